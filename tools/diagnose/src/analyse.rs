@@ -14,6 +14,7 @@ use crate::causes::{Cause, Edge, connected, graph, rank};
 use crate::clocks;
 use crate::computed::{self, Boot};
 use crate::facts::{self, Fact, id_matches};
+use crate::inventory::Inventory;
 use crate::knowledge::Knowledge;
 use crate::missing_evidence;
 use crate::model::*;
@@ -22,7 +23,7 @@ use crate::rulebook::Rulebook;
 use crate::rules::{FactRole, RuleError, RuleSet, Severity};
 use crate::scan::{FileReport, scan};
 use crate::selection::{Input, Quotes, Selection};
-use crate::verdict::{Findings, outcome};
+use crate::verdict::{Findings, context, outcome};
 use crate::window::{TimeArg, Window, host_has_evidence};
 use crate::words::Localised;
 
@@ -108,13 +109,7 @@ pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> R
     let facts = facts_of_moment(&selection, knowledge, &all, &graph(knowledge, &all, uncertainty));
     let edges = graph(knowledge, &facts, uncertainty);
     let mut causes = rank(knowledge, &facts, &edges);
-    let is_bystander = |cause: &Cause| {
-        cause.thin_evidence
-            && cause.explains.is_empty()
-            && !cause.is_break_in
-            && cause.roots.iter().all(|root| selection.is_far_from_each_stop(&facts[*root]))
-    };
-    causes.retain(|cause| !is_bystander(cause));
+    let aside = selection.set_aside(&mut causes, &facts, &edges);
     let builder = Builder {
         knowledge,
         files,
@@ -122,6 +117,7 @@ pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> R
         all: &all,
         facts: &facts,
         selection: &selection,
+        aside: &aside,
         boots,
         window,
         outside,
@@ -227,6 +223,8 @@ struct Builder<'a> {
     facts: &'a [Fact],
     boots: &'a [Boot],
     selection: &'a Selection<'a>,
+    /// The causes that do not explain the heaviest lines.
+    aside: &'a [Cause],
     window: &'a Window,
     /// Number of facts excluded by the requested host and time range (`window`).
     outside: usize,
@@ -258,6 +256,7 @@ impl Builder<'_> {
             summary: Summary {
                 verdict,
                 outcome: main_cause(causes).and_then(|cause| outcome(cause, self.facts)),
+                context: self.aside.iter().map(|cause| context(cause, self.facts, &quotes)).collect(),
                 moment: quotes.at.map(|m| self.format_cluster_time(m)),
                 is_moment_given: self.window.at.is_some(),
                 headline: headline.en,
@@ -275,6 +274,7 @@ impl Builder<'_> {
                 bytes: self.files.iter().map(|f| f.bytes).sum(),
             },
             hosts: self.hosts(quotes.at.or(incident_start)),
+            conclusion: None,
             timeline: self.timeline(),
             facts: self.all.iter().map(|f| self.fact(f)).collect(),
             causes: causes.iter().enumerate().map(|(i, c)| self.cause(i + 1, c)).collect(),
@@ -462,11 +462,17 @@ impl Builder<'_> {
         notices: &[Notice],
     ) -> Vec<MissingEvidence> {
         let known: BTreeSet<&str> = self.settled.hosts.keys().map(String::as_str).collect();
+        let has_silent_hosts = notices.iter().any(|notice| notice.kind == NoticeKind::SilentHost);
+        let bundle = Inventory {
+            files: self.files,
+            settled: self.settled,
+            window: self.window,
+            facts: self.facts,
+            has_silent_hosts,
+        };
         let mut out =
-            Vec::from_iter(leading(causes).flat_map(|cause| missing_evidence::for_cause(cause, self.facts)));
-        out.extend(missing_evidence::for_unexplained(self.knowledge, self.facts, causes, edges, |f, m| {
-            self.format_host_time(&f.host, m)
-        }));
+            Vec::from_iter(leading(causes).flat_map(|cause| missing_evidence::for_cause(cause, &bundle)));
+        out.extend(missing_evidence::for_unexplained(self.knowledge, causes, edges, &bundle));
         let boots = self.boots.iter().filter(|boot| self.selection.overlaps(boot.at, boot.at));
         out.extend(missing_evidence::for_boots(boots, |host, m| self.format_host_time(host, m)));
         out.extend(missing_evidence::for_peers(self.facts, quotes.names.values(), &known));

@@ -85,7 +85,8 @@ impl Annotator {
             action: Regex::new(
                 r"(?i)(?-u:\b)(?:failed to|unable to|cannot|can't|could not|couldn't) ([^:,;(]{3,80})",
             )?,
-            clause: Regex::new(r"(?i)(?-u:\b)(?:because(?: of)?|due to|reason[:=]) ?([^;]{6,120})")?,
+            // A single word, as in "due to failure", is no reason.
+            clause: Regex::new(r"(?i)(?-u:\b)(?:because(?: of)?|due to|reason[:=]) ?([^; ]+ [^;]{3,120})")?,
             duration: Regex::new(
                 r"(?-u)\b(?:idle|blocked|stuck|silent|hung) for (?:more than )?(\d+(?:\.\d+)?) ?(?:s|secs?|seconds)\b",
             )?,

@@ -69,6 +69,8 @@ pub struct Cause {
     pub thin_evidence: bool,
     /// True if the cause is an intruder.
     pub is_break_in: bool,
+    /// True if any fault just before this cause may have led to it.
+    pub may_be_effect: bool,
     /// ID of another cause that led to this one.
     pub consequence_of: Option<String>,
     /// Measures that would have prevented this cause.
@@ -334,6 +336,7 @@ pub fn rank(knowledge: &Knowledge, facts: &[Fact], edges: &[Edge]) -> Vec<Cause>
             contradicts,
             thin_evidence: thin,
             is_break_in: rule.break_in,
+            may_be_effect: rule.may_be_effect,
             consequence_of: None,
             prevented_by: rule.prevented_by.clone(),
             recommend,

@@ -10,8 +10,9 @@ use std::fmt::Write as _;
 use serde::Deserialize;
 
 use crate::facts::{Fact, id_matches};
+use crate::inventory::Log;
 use crate::rules::{RuleError, parse};
-use crate::words::chinese;
+use crate::words::{Localised, chinese};
 
 /// A rule stating that one kind of fact may cause another.
 #[derive(Debug, Clone, Deserialize)]
@@ -69,6 +70,9 @@ pub struct CauseRule {
     /// True if the cause is an intruder. It is then reported first, whenever it happened.
     #[serde(default)]
     pub(crate) break_in: bool,
+    /// True if any fault just before this cause may have led to it. The cause does not lead after such a fault.
+    #[serde(default)]
+    pub(crate) may_be_effect: bool,
     /// Facts that suffice to report this cause, even if it explains no user-visible impact.
     #[serde(default)]
     pub(crate) alone: Vec<SufficientFact>,
@@ -129,15 +133,44 @@ fn no_limit() -> usize {
     usize::MAX
 }
 
+/// A request for evidence.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct MissingRule {
     /// Fact ID patterns. A fact that matches one of them makes the file unnecessary.
+    #[serde(default)]
     pub(crate) unless: Vec<String>,
+    /// The usual logs that are wanted. The report asks only for those that the bundle lacks.
+    #[serde(default)]
+    pub(crate) logs: Vec<Log>,
+    /// The description of further evidence, or empty if `logs` are all that is wanted.
+    #[serde(default)]
     pub(crate) file: String,
-    /// The question that the file would answer, if there is more to say than that it decides the cause.
+    /// Parts of a path. The bundle has the further evidence if one of them is in the path of a file of the host.
+    #[serde(default)]
+    pub(crate) paths: Vec<String>,
+    /// The question that the evidence would answer, if there is more to say than that it decides the cause.
     pub(crate) would_show: Option<String>,
+    /// The commands or places that give the further evidence.
+    #[serde(default)]
     pub(crate) how: String,
+}
+
+impl MissingRule {
+    /// Returns the description of each part that is lacking, with the way to get it.
+    pub(crate) fn parts(
+        &self,
+        lacks: impl Fn(Log) -> bool,
+        lacks_further: bool,
+    ) -> Vec<(Localised, Localised)> {
+        let further = (lacks_further && !self.file.is_empty())
+            .then(|| (Localised::new(&self.file, &[]), Localised::new(&self.how, &[])));
+        self.logs.iter().filter(|log| lacks(**log)).map(|log| log.request()).chain(further).collect()
+    }
+
+    fn texts(&self) -> impl Iterator<Item = &String> {
+        [&self.file, &self.how].into_iter().chain(&self.would_show)
+    }
 }
 
 /// A recommended action.
@@ -161,9 +194,7 @@ pub struct Recommendation {
 #[serde(deny_unknown_fields)]
 pub struct FactFamily {
     pub(crate) facts: Vec<String>,
-    pub(crate) file: String,
-    pub(crate) decides: String,
-    pub(crate) how: String,
+    pub(crate) missing: MissingRule,
 }
 
 impl FactFamily {
@@ -219,11 +250,11 @@ impl Knowledge {
     pub fn report_texts(&self) -> impl Iterator<Item = &str> {
         let edges = self.edges.iter().flat_map(|e| [&e.mechanism, &e.alternative]);
         let causes = self.causes.iter().flat_map(|c| {
-            let missing = c.missing.iter().flat_map(|m| [&m.file, &m.how].into_iter().chain(&m.would_show));
+            let missing = c.missing.iter().flat_map(MissingRule::texts);
             let advice = c.recommend.iter().flat_map(|r| [&r.urgency, &r.owner, &r.text]);
             [&c.title, &c.prevented_by].into_iter().chain(missing).chain(advice)
         });
-        let families = self.families.iter().flat_map(|f| [&f.file, &f.decides, &f.how]);
+        let families = self.families.iter().flat_map(|f| f.missing.texts());
         let repairs = self.repairs.iter().map(|repair| &repair.text);
         edges.chain(causes).chain(families).chain(repairs).map(String::as_str).filter(|t| !t.is_empty())
     }
@@ -272,8 +303,8 @@ impl CauseRule {
             if self.alone.is_empty() && self.alone_on_hosts == 0 { alone } else { "some of its facts" };
         line("alone", some.to_owned());
         line("prevented by", self.prevented_by.clone());
-        for m in &self.missing {
-            line("decided by", format!("{} ({})", m.file, m.how));
+        for (file, how) in self.missing.iter().flat_map(|m| m.parts(|_| true, true)) {
+            line("decided by", format!("{} ({how})", file.replace("{host}", "the host")));
         }
         for r in &self.recommend {
             line("to do", format!("[{}] {}: {}", r.urgency, r.owner, r.text));

@@ -1,7 +1,7 @@
 //! Missing evidence: for each unexplained impact or error, the file that would explain it and how to obtain
 //! that file.
 //!
-//! If something failed and no cause is reported, at least one missing file is listed. Evidence is requested
+//! A request leaves out the parts that the bundle has. Evidence is requested
 //! for the first fact of a chain, not for each consequence.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +11,7 @@ use holdfast_evidence::read::{Notice, NoticeKind};
 use crate::causes::{Cause, Edge, neighbours, reachable_from};
 use crate::computed::Boot;
 use crate::facts::Fact;
+use crate::inventory::Inventory;
 use crate::knowledge::{Knowledge, MissingRule};
 use crate::model::MissingEvidence;
 use crate::rules::{FactRole, Severity};
@@ -20,18 +21,39 @@ use crate::words::Localised;
 const MAX_FACTS: usize = 8;
 
 /// Returns the missing evidence that would confirm or refute a cause.
-pub fn for_cause(cause: &Cause, facts: &[Fact]) -> Vec<MissingEvidence> {
-    let roots: Vec<String> = cause.roots.iter().take(MAX_FACTS).map(|i| facts[*i].id.clone()).collect();
-    let of = |rule: &MissingRule| MissingEvidence {
-        file: Localised::new(&rule.file, &[]),
-        would_show: match &rule.would_show {
-            Some(text) => Localised::new(text, &[]),
-            None => Localised::new("confirms or refutes {cause}", &[("cause", &cause.id)]),
-        },
-        how: Localised::new(&rule.how, &[]),
-        facts: roots.clone(),
+pub(crate) fn for_cause(cause: &Cause, bundle: &Inventory<'_>) -> Vec<MissingEvidence> {
+    cause.missing.iter().filter_map(|rule| request(rule, &cause.id, &cause.roots, bundle)).collect()
+}
+
+/// Asks for the parts of a rule's evidence that the bundle lacks for the first of the facts `about`. `subject` is the ID of
+/// the cause or rule that the evidence would decide.
+fn request(
+    rule: &MissingRule,
+    subject: &str,
+    about: &[usize],
+    bundle: &Inventory<'_>,
+) -> Option<MissingEvidence> {
+    let first = &bundle.facts[*about.first()?];
+    let parts = rule.parts(|log| !bundle.has(log, first), !bundle.has_path(&rule.paths, first));
+    let (files, mut hows): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
+    hows.dedup();
+    let time = first
+        .start
+        .map_or_else(|| "it".to_owned(), |at| bundle.window.format(bundle.settled, &first.host, at));
+    let fill = |text: &str| text.replace("{host}", &first.host).replace("{time}", &time);
+    let join = |texts: &[Localised], separator: &str| {
+        let (en, zh): (Vec<_>, Vec<_>) = texts.iter().map(|text| (fill(&text.en), fill(&text.zh))).unzip();
+        Localised::both(en.join(separator), zh.join(separator))
     };
-    cause.missing.iter().map(of).collect()
+    (!files.is_empty()).then(|| MissingEvidence {
+        file: join(&files, ", "),
+        would_show: match &rule.would_show {
+            Some(text) => Localised::new(text, &[("host", &first.host)]),
+            None => Localised::new("confirms or refutes {cause}", &[("cause", &subject)]),
+        },
+        how: join(&hows, "; "),
+        facts: about.iter().take(MAX_FACTS).map(|i| bundle.facts[*i].id.clone()).collect(),
+    })
 }
 
 /// Returns true if a fact with this severity and role is a failure. A `State` fact is a pre-existing
@@ -52,13 +74,13 @@ pub fn is_warning_sign(severity: Severity, role: FactRole) -> bool {
 }
 
 /// Returns the missing evidence for the unexplained facts, most severe first.
-pub fn for_unexplained(
+pub(crate) fn for_unexplained(
     knowledge: &Knowledge,
-    facts: &[Fact],
     causes: &[Cause],
     edges: &[Edge],
-    shown: impl Fn(&Fact, i64) -> String,
+    bundle: &Inventory<'_>,
 ) -> Vec<MissingEvidence> {
+    let facts = bundle.facts;
     // Group the unexplained facts by `FactFamily` and host, so that the report asks for each file only once.
     let mut groups: BTreeMap<(usize, &str), Vec<usize>> = BTreeMap::new();
     for head in unexplained_roots(facts, causes, edges) {
@@ -71,20 +93,10 @@ pub fn for_unexplained(
         let worst = list.iter().map(|i| facts[*i].severity).max();
         (std::cmp::Reverse(worst), list.first().copied())
     });
-    let of = |((family, host), list): ((usize, &str), Vec<usize>)| {
-        let family = &knowledge.families[family];
-        let first = &facts[list[0]];
-        let time = first.start.map_or_else(|| "it".to_owned(), |m| shown(first, m));
-        let put = |text: &str| Localised::new(text, &[("host", &host), ("time", &time)]);
-        let ids: Vec<String> = list.iter().take(MAX_FACTS).map(|i| facts[*i].id.clone()).collect();
-        MissingEvidence {
-            file: put(&family.file),
-            would_show: put(&family.decides),
-            how: put(&family.how),
-            facts: ids,
-        }
+    let of = |((family, _), list): ((usize, &str), Vec<usize>)| {
+        request(&knowledge.families[family].missing, &facts[list[0]].rule, &list, bundle)
     };
-    groups.into_iter().map(of).collect()
+    groups.into_iter().filter_map(of).collect()
 }
 
 /// Follows the edges backwards from each problem that no cause explains. Returns the indices of the facts at

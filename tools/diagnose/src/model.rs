@@ -15,6 +15,9 @@ use crate::words::Localised;
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Report {
     pub summary: Summary,
+    /// The explanation of `holdfast why`, if the cluster was asked and knows a fault. The summary has its headline.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub conclusion: Option<holdfast_why::Explanation>,
     pub hosts: Vec<HostOut>,
     /// Abridged facts in chronological order, for the per-host timeline chart.
     pub timeline: Vec<TimelineEntry>,
@@ -33,7 +36,7 @@ pub struct Report {
     pub lines: Vec<Quote>,
     /// The moments that were not chosen, the most important first.
     pub other_moments: Vec<OtherMoment>,
-    /// Errors that occur throughout the logs or at a boot, the most frequent first.
+    /// Warnings and errors that occur throughout the logs or at a boot, the most important first.
     pub recurring: Vec<Quote>,
     /// Host names by address, from lines that have both.
     pub addresses: BTreeMap<String, String>,
@@ -66,6 +69,8 @@ pub struct Summary {
     pub main_cause: Option<usize>,
     /// The worst damage that the cause explains, and how long after its first sign it came.
     pub outcome: Option<Localised>,
+    /// The faults and acts that rules have found, but that do not explain the heaviest lines.
+    pub context: Vec<Localised>,
     /// The time of the moment that the report is about. `None` if all lines count as one moment, or have no clock.
     pub moment: Option<String>,
     /// True if `--at` gave the moment.
@@ -296,13 +301,15 @@ pub struct Quote {
     pub message: String,
     /// True if the line has no timestamp and continues the line before it.
     pub is_continuation: bool,
-    /// The severity of its fact, or else of its worst keyword.
+    /// The severity of its fact, or else of its stated level and its worst keyword.
     pub severity: crate::rules::Severity,
     /// ID and title of its fact, if a rule knows the line.
     pub fact: Option<String>,
     pub title: Option<Localised>,
     /// The mechanism by which an earlier step of the cause's chain led to this fact.
     pub because: Option<Localised>,
+    /// The other days on which the host logged the same warning or error.
+    pub history: Option<Localised>,
     /// Host names of the addresses in the message.
     pub names: BTreeMap<String, String>,
     #[serde(flatten)]

@@ -11,10 +11,6 @@ use crate::facts::id_matches;
 use crate::knowledge::{CauseRule, EdgeRule, Knowledge};
 use crate::rules::{Rule, RuleError, RuleSet, parse};
 
-/// A fact ID that no rule produces. A cause uses it as `unless = ["log.none"]` to request a missing file
-/// unconditionally. The linter must therefore accept it.
-const PLACEHOLDER_FACT: &str = "log.none";
-
 /// An operator's rule file. Its tables have the format of the built-in files.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -84,8 +80,7 @@ fn faults(rules: &RuleSet, knowledge: &Knowledge) -> Vec<String> {
     }
     for pattern in knowledge.patterns() {
         let known = rules.rules.iter().any(|r| id_matches(pattern, &r.id))
-            || catalogue::COMPUTED_FACTS.iter().any(|k| id_matches(pattern, k.id))
-            || id_matches(pattern, PLACEHOLDER_FACT);
+            || catalogue::COMPUTED_FACTS.iter().any(|k| id_matches(pattern, k.id));
         if !known {
             out.push(format!("{pattern} is named by a cause or edge but nothing finds it"));
         }

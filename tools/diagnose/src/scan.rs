@@ -5,6 +5,7 @@
 
 mod journal;
 mod kinds;
+mod levels;
 mod restarts;
 mod results;
 mod search_ahead;
@@ -17,7 +18,7 @@ use std::sync::Arc;
 
 use holdfast_evidence::civil::MICROS;
 use holdfast_evidence::format::{
-    JournalEntry, JournalExport, Record, parse_inner_epoch, parse_line, parse_tagged, repeat_count,
+    JournalEntry, JournalExport, Record, parse_line, parse_tagged, repeat_count,
 };
 use holdfast_evidence::place::{FileKind, Place, kind_of, split_root};
 use holdfast_evidence::read::{Block, NoticeKind, Source, for_each_block};
@@ -146,8 +147,8 @@ struct Scanner<'r> {
     last_match: Option<usize>,
     kinds: Kinds,
     restarts: Restarts,
-    /// True if the lines have no timestamps, but the first one states a Unix time.
-    has_inner_epochs: bool,
+    /// True if the first line has its time inside its text. The other lines are then read in the same way.
+    has_inner_times: bool,
     /// Number of lines that have a timestamp of their own.
     stamped_lines: u64,
     /// True if the file is the output of a command, or comes from the kernel or a package.
@@ -210,7 +211,7 @@ impl<'r> Scanner<'r> {
             last_match: None,
             kinds: Kinds::default(),
             restarts: Restarts::default(),
-            has_inner_epochs: false,
+            has_inner_times: false,
             stamped_lines: 0,
             is_state_dump: is_state_dump(&source.path),
             export: None,
@@ -419,12 +420,7 @@ impl<'r> Scanner<'r> {
             self.host_lines += 1;
             Some(parse_tagged(&line[self.head.len()..]))
         } else {
-            let mut record = parse_line(line);
-            if record.is_none() && (self.has_inner_epochs || number == 1 && self.report.kind == FileKind::Log)
-            {
-                record = parse_inner_epoch(line);
-                self.has_inner_epochs |= record.is_some();
-            }
+            let record = parse_line(line).or_else(|| self.parse_unknown_format(line, number));
             match &record {
                 Some(record) => self.take_record(record, line, number, offset),
                 None => self.head.clear(),
@@ -448,10 +444,8 @@ impl<'r> Scanner<'r> {
         // Command output such as `RX errors 0 dropped 0` is not an error message.
         let is_message =
             self.now != LogTime::None || self.report.kind == FileKind::Log && !self.is_state_dump;
-        let mut severity = hits.severity.filter(|_| is_message).unwrap_or(Severity::Info);
-        if let Some(event) = record.map(|record| record.message).filter(|it| it.starts_with(b"{\"seq\":")) {
-            severity = event_level(event);
-        }
+        let mut severity =
+            if is_message { levels::severity(hits.severity, line, record) } else { Severity::Info };
         let mut of_rules = None;
         if !hits.rules.is_empty() {
             // Convert a line in GBK (a Chinese encoding) to UTF-8 first. Otherwise `.` in a rule's pattern
@@ -621,15 +615,6 @@ impl<'r> Scanner<'r> {
         }
         self.report
     }
-}
-
-/// Returns the level that an event of Holdfast states. Its words would mislead, as in "failure detector".
-fn event_level(json: &[u8]) -> Severity {
-    let levels = [(r#""level":"info""#, Severity::Info), (r#""level":"warning""#, Severity::Warning)];
-    levels
-        .iter()
-        .find(|(text, _)| memchr::memmem::find(json, text.as_bytes()).is_some())
-        .map_or(Severity::Error, |it| it.1)
 }
 
 /// Returns true for small files whose content is needed even if they are located among logs.

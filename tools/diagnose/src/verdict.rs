@@ -1,22 +1,17 @@
 //! Chooses the verdict of a report and words its headline.
 //!
 //! "No sign of an incident" requires timestamped lines in the window, files that were read whole, and no line anywhere
-//! that reports an error.
+//! that reports an error or repeats a warning.
 
 use holdfast_evidence::civil::MICROS;
 
 use crate::causes::{Cause, path_to_worst};
 use crate::facts::Fact;
 use crate::missing_evidence::{is_warning_sign, needs_explanation};
-use crate::model::{Quote, Verdict};
+use crate::model::Verdict;
 use crate::rules::Severity;
 use crate::selection::{BEFORE, Quotes};
 use crate::words::Localised;
-
-/// A reason is offered only from this many of the most important lines.
-const REASON_RANKS: usize = 3;
-/// A reason in a mere warning counts only if an error follows within this time.
-const REASON_WITHIN: i64 = 60 * MICROS;
 
 /// The state of the evidence, for a report without a cause.
 pub struct Findings<'a> {
@@ -35,21 +30,33 @@ pub struct Findings<'a> {
 impl Findings<'_> {
     pub fn verdict(&self) -> (Verdict, Localised) {
         let Quotes { lines, is_incident, other_moments, recurring, .. } = self.quotes;
-        let worst = lines.iter().map(|line| line.severity).max().unwrap_or(Severity::Info);
+        // A usual error beside a new warning does not make that warning a failure.
+        let worst = lines
+            .iter()
+            .filter(|line| line.history.is_none() || line.rank == 1)
+            .map(|line| line.severity)
+            .max()
+            .unwrap_or(Severity::Info);
         let has_failed =
             worst >= Severity::Error || self.facts.iter().any(|f| needs_explanation(f.severity, f.role));
         let has_warned =
             worst == Severity::Warning || self.facts.iter().any(|f| is_warning_sign(f.severity, f.role));
-        if let Some((line, reason)) = self.reason().filter(|_| *is_incident) {
+        let ranked = |rank| lines.iter().find(|line| line.rank == rank);
+        if let Some(line) = self.quotes.reason.and_then(ranked) {
             let speaker = if line.speaker.is_empty() { line.evidence.file_name() } else { &line.speaker };
-            let fields: [(&str, &dyn std::fmt::Display); 2] = [("speaker", &speaker), ("reason", &reason)];
             return (
                 Verdict::ReasonGiven,
                 Localised::new(
                     "No cause is established. The reason that {speaker} gives: “{reason}”",
-                    &fields,
+                    &[("speaker", &speaker), ("reason", &line.message.trim())],
                 ),
             );
+        } else if let Some(history) = self.shared_history() {
+            let headline = Localised::new(
+                "No cause is established. The complaints here repeat: the heaviest came {history}",
+                &[],
+            );
+            return (Verdict::SomethingFailed, headline.with("history", history));
         } else if has_failed && !is_incident {
             return (
                 Verdict::SomethingFailed,
@@ -79,14 +86,15 @@ impl Findings<'_> {
                 "no log line lies in that time: the logs reach from {a} to {b}",
                 &[("a", a), ("b", b)],
             ),
-            None if has_trouble => {
-                Localised::new("No new line reports trouble at this time, but lines at other moments do", &[])
-            }
+            None if has_trouble => Localised::new(
+                "No new line reports trouble at this time, but lines at other moments do. No cause is established",
+                &[],
+            ),
             None if !lines.is_empty() => {
                 Localised::new("No cause is established, and no new line has a word of error", &[])
             }
             None if !recurring.is_empty() => {
-                Localised::new("Nothing is new, but errors occur throughout the logs", &[])
+                Localised::new("Nothing is new, but complaints repeat throughout the logs", &[])
             }
             None if !self.has_clock => Localised::new(
                 "no line of this input has a time that can be read: nothing can be said about an incident",
@@ -105,22 +113,25 @@ impl Findings<'_> {
         (Verdict::NothingNew, headline)
     }
 
-    /// Returns the most important line that states a reason for a failure, with that reason.
-    fn reason(&self) -> Option<(&Quote, &String)> {
-        let lines = &self.quotes.lines;
-        let is_failure = |line: &Quote| {
-            let follows = |error: &Quote| match (line.micros, error.micros) {
-                (Some(reason), Some(failure)) => (0..=REASON_WITHIN).contains(&(failure - reason)),
-                _ => error.evidence.file == line.evidence.file,
-            };
-            line.severity > Severity::Info
-                && lines.iter().any(|error| error.severity >= Severity::Error && follows(error))
-        };
-        let stated = lines.iter().filter_map(|line| Some((line, line.annotation.stated_reason.as_ref()?)));
-        let first = lines.iter().find(|line| line.rank == 1)?;
-        let is_leading = |line: &Quote| line.rank <= REASON_RANKS && line.at.is_some() == first.at.is_some();
-        stated.filter(|(line, _)| is_leading(line) && is_failure(line)).min_by_key(|(line, _)| line.rank)
+    /// Returns the history of the heaviest complaint, if every complaint of the moment also occurred on other days.
+    fn shared_history(&self) -> Option<&Localised> {
+        let mut complaints = self.quotes.lines.iter().filter(|line| line.severity > Severity::Info);
+        let heaviest = complaints.clone().min_by_key(|line| line.rank)?;
+        heaviest.history.as_ref().filter(|_| complaints.all(|line| line.history.is_some()))
     }
+}
+
+/// Mentions a cause that was set aside, with its distance from the heaviest line.
+pub fn context(cause: &Cause, facts: &[Fact], quotes: &Quotes) -> Localised {
+    let start = cause.roots.iter().filter_map(|root| facts[*root].start).max();
+    let heaviest = quotes.lines.iter().find(|line| line.rank == 1).and_then(|line| line.micros);
+    let words = match start.zip(heaviest).map(|(start, heaviest)| (heaviest - start) / (60 * MICROS)) {
+        Some(n @ 2..) => {
+            Localised::new("Seen {n} minutes earlier, but not shown to be the cause: {title}", &[("n", &n)])
+        }
+        _ => Localised::new("Seen, but not shown to be the cause: {title}", &[]),
+    };
+    words.with("title", &Localised::both(cause.title.clone(), cause.title_zh.clone()))
 }
 
 /// Says what the worst effect of a cause was, and how long after the first dated step it came.

@@ -122,6 +122,15 @@ impl Window {
         })
     }
 
+    /// Returns true if a period overlaps the time that the operator asks about, with `--at` or else with `--since`.
+    pub fn is_asked(&self, start: i64, end: i64) -> bool {
+        let range = self.since.map(|since| (since, self.until.unwrap_or(i64::MAX)));
+        self.at
+            .map(|at| (at - BEFORE, at + AFTER))
+            .or(range)
+            .is_some_and(|(from, to)| start <= to && end >= from)
+    }
+
     /// Returns true if the fact overlaps the window.
     pub fn includes(&self, fact: &Fact) -> bool {
         self.overlaps(&fact.host, fact.start, fact.end)

@@ -45,6 +45,12 @@ impl Localised {
         Localised { en, zh, in_chinese: false }
     }
 
+    /// Substitutes a field whose value has both languages.
+    pub fn with(self, name: &str, value: &Localised) -> Localised {
+        let field = format!("{{{name}}}");
+        Localised::both(self.en.replace(&field, &value.en), self.zh.replace(&field, &value.zh))
+    }
+
     /// Makes `Display` and `Serialize` use the Chinese text.
     pub fn switch_to_chinese(&mut self) {
         self.in_chinese = true;

@@ -227,6 +227,27 @@ pub fn epoch(text: &[u8]) -> Option<(Stamp, usize)> {
     Some((Stamp::from_epoch_micros(micros), whole + 1 + n))
 }
 
+/// Parses the value of a time field that counts seconds, milliseconds, microseconds or nanoseconds since 1970. The number
+/// of digits tells the unit, which holds for the years 2001 to 2286.
+pub(crate) fn unix(text: &[u8]) -> Option<Stamp> {
+    let whole = text.iter().take_while(|b| b.is_ascii_digit()).count();
+    let fraction =
+        text[whole..].strip_prefix(b".").unwrap_or_default().iter().take_while(|b| b.is_ascii_digit());
+    let places = text[..whole].iter().chain(fraction).chain(std::iter::repeat(&b'0')).take(16);
+    let micros = places.fold(0, |value, digit| value * 10 + i64::from(digit - b'0'));
+    matches!(whole, 10 | 13 | 16 | 19).then(|| Stamp::from_epoch_micros(micros))
+}
+
+/// Parses `0310 03:12:00.123456` of klog. Newer versions of glog write the year before the month.
+pub(crate) fn klog(text: &[u8]) -> Option<Stamp> {
+    let (date, len @ (4 | 8)) = digits(text) else { return None };
+    let (hour, minute, second, micro, _) = time_of_day(text[len..].strip_prefix(b" ")?)?;
+    let (year, month, day) = ((date / 10_000) as i32, (date / 100 % 100) as u8, (date % 100) as u8);
+    let civil = Civil { year, month, day, hour, minute, second, micro };
+    let check = if year == 0 { Civil { year: 2000, ..civil } } else { civil };
+    (check.is_valid() && check.year >= 1970).then_some(Stamp { civil, offset: None, epoch: None })
+}
+
 /// Parses `[  123.456789]`. Returns the kernel uptime in microseconds and the length including the brackets.
 pub fn kernel_seconds(text: &[u8]) -> Option<(i64, usize)> {
     if text.first() != Some(&b'[') {

@@ -15,10 +15,13 @@ pub fn translate(report: &mut Report) {
         cause.single_points_of_failure.iter_mut().for_each(switch);
         cause.prevented_by.switch_to_chinese();
     }
-    report.summary.outcome.iter_mut().for_each(switch);
+    report.summary.outcome.iter_mut().chain(&mut report.summary.context).for_each(switch);
     let lines =
         report.lines.iter_mut().chain(report.other_moments.iter_mut().flat_map(|moment| &mut moment.lines));
-    lines.flat_map(|line| line.title.iter_mut().chain(&mut line.because)).for_each(switch);
+    lines
+        .chain(&mut report.recurring)
+        .flat_map(|line| line.title.iter_mut().chain(&mut line.because).chain(&mut line.history))
+        .for_each(switch);
     report.facts.iter_mut().map(|f| &mut f.refuted_by).for_each(switch);
     report.contradictions.iter_mut().map(|c| &mut c.text).for_each(switch);
     let missing = report.missing_evidence.iter_mut();

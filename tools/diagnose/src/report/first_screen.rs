@@ -2,6 +2,8 @@
 //!
 //! The lines are quoted, never paraphrased, and each cites its file and line. The most important ones that fit are shown.
 
+use holdfast_why::format_utc;
+
 use super::Lang;
 use super::lines::{self, citation, time_of_day};
 use super::wrap::{COLUMNS, paragraph, rows, truncate};
@@ -16,7 +18,7 @@ const MAX_LISTED: usize = 3;
 
 pub fn render(report: &Report, lang: Lang) -> String {
     let (head, foot) = (head(report, lang), foot(report, lang));
-    let others = |lines| other_moments(report, lang, lines);
+    let others = |lines| other_moments(report, lang, lines) + &repeated(report, lang, 0..1);
     let room = ROWS.saturating_sub(rows(&head) + rows(&others(0)));
     let room = room.saturating_sub(rows(&foot)).max(MIN_LINE_ROWS.min(room)).max(MIN_LINE_ROWS / 2);
     let lines = lines::fitting(report, lang, room);
@@ -24,6 +26,8 @@ pub fn render(report: &Report, lang: Lang) -> String {
     let left = room.saturating_sub(rows(&lines)) + rows(&others(0));
     let others =
         (1..=MAX_LISTED).rev().map(others).find(|text| rows(text) <= left).unwrap_or_else(|| others(0));
+    let spare = ROWS.saturating_sub(rows(&head) + rows(&lines) + rows(&others) + rows(&foot));
+    let others = others + &repeated(report, lang, 1..1 + spare.min(MAX_LISTED));
     Vec::from_iter([head, lines, others, foot].into_iter().filter(|part| !part.is_empty())).join("\n")
 }
 
@@ -45,11 +49,16 @@ pub fn sentences(report: &Report, lang: Lang) -> Vec<String> {
     for cause in others.iter().filter(|cause| cause.is_break_in) {
         out.push(format!("{}{}", lang.pick("Act first: ", "首先处理："), break_in(report, cause, lang)));
     }
+    let further = report.conclusion.iter().flat_map(|conclusion| &conclusion.other_faults);
+    out.extend(
+        further.map(|fault| format!("{}{}", lang.pick("Also: ", "另外："), fault.trim_end_matches('.'))),
+    );
     let also = others.iter().filter(|cause| !cause.is_break_in && cause.consequence_of.is_none());
     out.extend(
         also.take(2)
             .map(|cause| format!("{} ({}): {}", lang.pick("Also", "另外"), cause.confidence, title(cause))),
     );
+    out.extend(summary.context.iter().take(2).map(ToString::to_string));
     out.into_iter().map(|sentence| sentence + lang.pick(".", "。")).collect()
 }
 
@@ -66,7 +75,20 @@ fn break_in(report: &Report, cause: &CauseOut, lang: Lang) -> String {
 
 fn head(report: &Report, lang: Lang) -> String {
     let mut out = String::new();
-    sentences(report, lang).iter().for_each(|sentence| paragraph(&mut out, "", 2, sentence));
+    let mut sentences = sentences(report, lang);
+    if let Some(conclusion) = &report.conclusion {
+        // The conclusion is not wrapped, so the first line is the same as that of `holdfast why`.
+        out += &(sentences.remove(0) + "\n");
+        for it in conclusion.causes.iter().rev().flat_map(|claim| &claim.evidence).take(MAX_LISTED) {
+            paragraph(
+                &mut out,
+                "  ",
+                4,
+                &format!("[{}, {}] {}", it.node_name, format_utc(it.at_ms), it.text),
+            );
+        }
+    }
+    sentences.iter().for_each(|sentence| paragraph(&mut out, "", 2, sentence));
     let silent = report.notices.iter().filter(|notice| notice.is_silent_host());
     list(
         &mut out,
@@ -89,11 +111,6 @@ fn head(report: &Report, lang: Lang) -> String {
 /// of the first line as fits one row.
 fn other_moments(report: &Report, lang: Lang, count: usize) -> String {
     let mut out = String::new();
-    let quote = |line: &Quote| match (&line.title, line.message.trim()) {
-        (Some(title), _) if !lines::is_quoted(line) => title.to_string(),
-        (_, message) if line.speaker.is_empty() => message.to_owned(),
-        (_, message) => format!("{}: {message}", line.speaker),
-    };
     for moment in &report.other_moments {
         let first = &moment.lines[0];
         let place = match first.logged_at.as_ref().or(first.at.as_ref()) {
@@ -113,14 +130,29 @@ fn other_moments(report: &Report, lang: Lang, count: usize) -> String {
     if !out.is_empty() {
         out.insert_str(0, lang.pick("Other moments\n", "其他时刻\n"));
     }
-    if let Some(line) = report.recurring.first() {
-        let more = Some(report.recurring.len() - 1)
-            .filter(|more| *more > 0)
-            .map_or(String::new(), |more| format!(" (+{more})"));
-        let label = lang.pick("Errors throughout the log or at boot", "贯穿日志或启动时的错误");
-        out += &(truncate(&format!("{label}{more}: x{} {}", line.count, quote(line)), COLUMNS) + "\n");
-    }
     out
+}
+
+/// Gives one row to each of the recurring complaints in `range`.
+fn repeated(report: &Report, lang: Lang, range: std::ops::Range<usize>) -> String {
+    let row = |line: &Quote| {
+        let label = match &line.history {
+            Some(history) => format!("{}{history}", lang.pick("Repeats, ", "重复出现，")),
+            None => lang.pick("Repeated or at boot", "重复或启动时出现").to_owned(),
+        };
+        truncate(&format!("{label}: x{} {}", line.count, quote(line)), COLUMNS) + "\n"
+    };
+    let is_heaviest =
+        |it: &Quote| report.lines.iter().any(|line| line.rank == 1 && line.message == it.message);
+    report.recurring.iter().filter(|it| !is_heaviest(it)).take(range.end).skip(range.start).map(row).collect()
+}
+
+fn quote(line: &Quote) -> String {
+    match (&line.title, line.message.trim()) {
+        (Some(title), _) if !lines::is_quoted(line) => title.to_string(),
+        (_, message) if line.speaker.is_empty() => message.to_owned(),
+        (_, message) => format!("{}: {message}", line.speaker),
+    }
 }
 
 fn foot(report: &Report, lang: Lang) -> String {

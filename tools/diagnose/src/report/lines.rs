@@ -74,6 +74,9 @@ fn layout(report: &Report, lang: Lang, ranks: &Shown, has_mechanisms: bool) -> S
     explained.sort_by_key(|line| line.rank);
     let mut names = BTreeSet::new();
     explained.retain(|line| names.insert(line.annotation.reason.as_ref().map(|reason| &reason.name)));
+    // The rows for a further entry are not spent on an error that is usual.
+    let first = explained.first().map(|line| line.rank);
+    explained.retain(|line| line.history.is_none() || Some(line.rank) == first);
     explained.truncate(MAX_REASONS);
     let (mut out, mut is_first) = (String::new(), true);
     for section in shown.chunk_by(|a, b| section(a) == section(b)) {
@@ -162,7 +165,7 @@ fn heading(report: &Report, line: &Quote, has_hosts: bool, names_moment: bool, l
         };
         let time =
             if moment.starts_with(day) && moment.ends_with(zone) { time_of_day(moment) } else { moment };
-        text += &format!("{}{time}{why}", lang.pick(": new around ", "：新出现于 "));
+        text += &format!("{}{time}{why}", lang.pick(": around ", "：时刻 "));
     }
     text
 }
@@ -180,7 +183,7 @@ fn margin(line: &Quote, is_continuation: bool) -> String {
     }
 }
 
-/// Returns a line's title, speaker and message, with its count, its other hosts and the names of its addresses.
+/// Returns a line's title, speaker and message, with its count, its history, its other hosts and the names of its addresses.
 /// With `one_row`, the message is cut so that the text has at most that many columns.
 fn text(line: &Quote, has_hosts: bool, one_row: Option<usize>, lang: Lang) -> String {
     let mut notes = Vec::from_iter(line.names.values().map(|name| format!("= {name}")));
@@ -188,6 +191,7 @@ fn text(line: &Quote, has_hosts: bool, one_row: Option<usize>, lang: Lang) -> St
         line.logged_at.iter().map(|at| format!("{} {}", lang.pick("logged at", "记录于"), time_of_day(at))),
     );
     notes.extend((line.count > 1).then(|| format!("x{}", line.count)));
+    notes.extend(line.history.iter().map(ToString::to_string));
     if !line.also_on.is_empty() {
         let more =
             if line.also_on.len() > 3 { format!(" +{}", line.also_on.len() - 3) } else { String::new() };

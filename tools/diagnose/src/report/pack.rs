@@ -65,7 +65,8 @@ pub fn render(report: &Report) -> Result<String, regex::Error> {
         + &section(
             "Other moments",
             report.other_moments.iter().map(|moment| cited(&moment.lines[0])).collect(),
-        );
+        )
+        + &section("Repeated or at boot", report.recurring.iter().take(2).map(cited).collect());
     let mut entries = Vec::from_iter(report.lines.iter().map(|line| (line.rank, names.entry(&cited(line)))));
     loop {
         let lines = String::from_iter(entries.iter().map(|(_, entry)| entry.as_str()));
@@ -85,7 +86,7 @@ fn cited(line: &Quote) -> String {
     let at = line.logged_at.clone().or(line.at.clone()).or(line.uptime_seconds.map(|up| format!("[{up}]")));
     let mut parts = Vec::from_iter(at.into_iter().chain([line.host.clone(), lines::citation(line)]));
     parts.extend((line.count > 1).then(|| format!("x{}", line.count)));
-    parts.extend(line.title.iter().map(|title| format!("({title})")));
+    parts.extend(line.title.iter().chain(&line.history).map(|note| format!("({note})")));
     parts.extend((!line.speaker.is_empty()).then(|| format!("{}:", line.speaker)));
     parts.extend(lines::is_quoted(line).then(|| line.message.trim().to_owned()));
     parts.join(" ")
@@ -110,8 +111,13 @@ impl StandIns {
             | \b(?i:r?host(?:name)?|node|peer|server)[\ =:]+["']?(?P<host>[A-Za-z][\w-]*\d[\w-]*)"#,
         )?;
         let mut names = BTreeMap::new();
-        let lines =
-            Vec::from_iter(report.lines.iter().chain(report.other_moments.iter().flat_map(|it| &it.lines)));
+        let lines = Vec::from_iter(
+            report
+                .lines
+                .iter()
+                .chain(&report.recurring)
+                .chain(report.other_moments.iter().flat_map(|it| &it.lines)),
+        );
         for found in lines
             .iter()
             .filter(|line| !line.message.starts_with('#'))
@@ -135,6 +141,8 @@ impl StandIns {
         let hosts = hosts
             .chain(report.addresses.values())
             .chain(report.notices.iter().filter(|it| it.is_silent_host()).map(|it| &it.path));
+        let records = report.conclusion.iter().flat_map(|it| &it.timeline).flat_map(|claim| &claim.evidence);
+        let hosts = hosts.chain(records.map(|record| &record.node_name));
         let short = hosts
             .filter_map(|host| host.split(['.', '/', '@']).next())
             .filter(|name| name.starts_with(char::is_alphabetic));

@@ -45,7 +45,11 @@ fn worth_details(fact: &FactOut) -> bool {
 
 /// Formats a line with its whole path and header.
 fn cited(line: &Quote) -> String {
-    format!("{}:{} (x{}): {}", line.evidence.file, line.evidence.line, line.count, line.evidence.text)
+    let history = String::from_iter(line.history.iter().map(|history| format!("; {history}")));
+    format!(
+        "{}:{} (x{}{history}): {}",
+        line.evidence.file, line.evidence.line, line.count, line.evidence.text
+    )
 }
 
 fn render_details(out: &mut String, report: &Report, lang: Lang) {
@@ -120,11 +124,7 @@ fn render_details(out: &mut String, report: &Report, lang: Lang) {
         lang.pick("other moments", "其他时刻"),
         report.other_moments.iter().flat_map(|it| &it.lines).map(cited),
     );
-    section(
-        out,
-        lang.pick("errors throughout the log or at boot", "贯穿日志或启动时的错误"),
-        report.recurring.iter().map(cited),
-    );
+    section(out, lang.pick("repeated or at boot", "重复或启动时出现"), report.recurring.iter().map(cited));
     section(
         out,
         lang.pick("read with a remark", "读取说明"),

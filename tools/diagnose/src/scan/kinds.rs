@@ -23,8 +23,11 @@ const LINE_TIME: i64 = 10 * MICROS;
 const MAX_KINDS: usize = 8192;
 /// Maximum number of samples of a kind, outside an excerpt.
 const MAX_SAMPLES: usize = 6;
-/// The same for a kind of error. An operator may ask about any of its recent occasions.
-const MAX_ERROR_SAMPLES: usize = 16;
+/// Maximum number of samples of a warning or error. An operator may ask about any of its occasions.
+const MAX_COMPLAINT_SAMPLES: usize = 256;
+/// Number of those samples that each kind is sure to get, and the number of further ones that the kinds of a file share.
+const OWN_COMPLAINT_SAMPLES: usize = 16;
+const SHARED_SAMPLES: usize = 8192;
 /// Maximum number of samples from a kind's first occasion. They differ in their numbers.
 const MAX_VARIANTS: usize = 3;
 
@@ -49,7 +52,7 @@ pub struct Kind {
     pub host: String,
     /// The program's name, or empty if the lines have none.
     pub program: String,
-    /// The severity of its rule, or else that of its worst keyword.
+    /// The severity of its rule, or else that of its stated level and its worst keyword.
     pub severity: Severity,
     pub count: u64,
     /// Number of runs of lines that [`OCCASION_GAP`] separates.
@@ -92,6 +95,8 @@ pub(super) struct Kinds {
     by_key: BTreeMap<u64, Kind>,
     /// Number of kinds that were dropped to make room.
     forgotten: u64,
+    /// Number of the [`SHARED_SAMPLES`] that kinds have taken.
+    shared: usize,
 }
 
 impl Kinds {
@@ -118,7 +123,7 @@ impl Kinds {
             }
         };
         if let Some(kind) = self.by_key.get_mut(&key) {
-            return kind.add(here, line.is_stamped, sample);
+            return kind.add(here, line.is_stamped, &mut self.shared, sample);
         }
         if self.by_key.len() >= MAX_KINDS {
             self.forget();
@@ -158,16 +163,33 @@ impl Kinds {
 }
 
 impl Kind {
-    fn add(&mut self, here: (LogTime, u64), is_stamped: bool, sample: impl FnOnce() -> Sample) {
+    fn add(
+        &mut self,
+        here: (LogTime, u64),
+        is_stamped: bool,
+        shared: &mut usize,
+        sample: impl FnOnce() -> Sample,
+    ) {
         let is_new_occasion = (position(here) - position(self.last)).abs() > OCCASION_GAP
             || !is_stamped && (here.1 - self.last.1) as i64 * LINE_TIME > OCCASION_GAP;
         (self.count, self.occasions, self.last) =
             (self.count + 1, self.occasions + u64::from(is_new_occasion), here);
         let in_excerpt = here.1 <= EXCERPT_LINES;
         if is_new_occasion {
-            let most = if self.severity >= Severity::Error { MAX_ERROR_SAMPLES } else { MAX_SAMPLES };
+            let held = self.samples.len();
+            let most = if self.severity == Severity::Info {
+                MAX_SAMPLES
+            } else if is_stamped
+                && *shared < SHARED_SAMPLES
+                && (OWN_COMPLAINT_SAMPLES..MAX_COMPLAINT_SAMPLES).contains(&held)
+            {
+                *shared += 1;
+                held + 1
+            } else {
+                held.max(OWN_COMPLAINT_SAMPLES)
+            };
             // A complaint keeps its first occasion, its largest and its latest ones.
-            while !in_excerpt && self.severity > Severity::Info && self.samples.len() >= most {
+            if !in_excerpt && self.severity > Severity::Info && held == most {
                 let is_largest = self.samples[2..].iter().all(|later| later.count < self.samples[1].count);
                 self.samples.remove(1 + usize::from(is_largest));
             }

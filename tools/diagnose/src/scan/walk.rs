@@ -5,8 +5,8 @@
 use std::sync::Arc;
 
 use holdfast_evidence::civil::{DAY_SECONDS, MICROS, days_from_civil};
-use holdfast_evidence::format::Record;
-use holdfast_evidence::place::Place;
+use holdfast_evidence::format::{Record, parse_inner_time, parse_prefixed};
+use holdfast_evidence::place::{FileKind, Place};
 use holdfast_evidence::stamp::Stamp;
 use holdfast_evidence::text::printable;
 use holdfast_evidence::zone::from_pair;
@@ -21,6 +21,19 @@ const MAX_HOSTS: usize = 500;
 const OTHER_HOSTS: &str = "other-hosts";
 
 impl Scanner<'_> {
+    /// Looks for the time inside a line that fits no format. The dates in configuration and in a command's output say
+    /// nothing about the time of their lines.
+    pub(super) fn parse_unknown_format<'l>(&mut self, line: &'l [u8], number: u64) -> Option<Record<'l>> {
+        if self.report.kind != FileKind::Log || self.is_state_dump {
+            return None;
+        }
+        parse_prefixed(line).or_else(|| {
+            let record = (self.has_inner_times || number == 1).then(|| parse_inner_time(line))??;
+            self.has_inner_times = true;
+            Some(record)
+        })
+    }
+
     /// Updates the current time and host from a record.
     pub(super) fn take_record(&mut self, record: &Record<'_>, line: &[u8], number: u64, offset: u64) {
         let at = match record.stamp {

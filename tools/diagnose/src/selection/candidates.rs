@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use holdfast_evidence::civil::MICROS;
 use holdfast_evidence::{FileKind, parse_line};
 
+use super::Input;
 use super::novelty::{Baseline, Extent, is_burst, join};
-use super::{AFTER, BEFORE, Input};
 use crate::facts::{Fact, Proof};
 use crate::rules::{FactRole, Severity};
 use crate::scan::{EXCERPT_LINES, FileReport, Kind, LogTime, OCCASION_GAP, Sample, is_state_dump};
@@ -25,18 +25,17 @@ const SHUTDOWN_LINES: i64 = 10_000 * MICROS;
 const FLOOD_LINES: u64 = 100;
 /// Novelty of a burst of a usual complaint.
 const BURST_NOVELTY: f64 = 0.8;
-/// Novelty of a usual error at the time that the operator asks about.
-const ASKED_NOVELTY: f64 = 0.1;
-/// An error with more occasions is near any time by chance.
-const MAX_ASKED_OCCASIONS: u64 = 32;
+/// A complaint with more occasions is often near the asked time by chance, and counts less in proportion.
+const FEW_OCCASIONS: f64 = 8.0;
 /// A host with more files was gathered as a whole. Its logs without timestamps, such as those of installers, may be of
 /// any age, and count only with `UNDATED_SHARE`.
 const MAX_PICKED_FILES: usize = 12;
 const UNDATED_SHARE: f64 = 0.1;
 /// Maximum time from a program's last error to the line that says that it has stopped.
 const LAST_WORDS: i64 = 2 * MICROS;
-/// Novelty of a rule's failure that occurs throughout the log. It may be all that is wrong.
-const FAILURE_NOVELTY: f64 = 0.35;
+/// Novelty of a repeated complaint at the asked time, and of a rule's repeated failure at any time. Either may be all that
+/// is wrong.
+const REPEAT_NOVELTY: f64 = 0.35;
 
 /// A scale on which positions, in microseconds, can be compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,6 +96,30 @@ impl<'a> Candidate<'a> {
         }
     }
 
+    /// Returns true for a warning or error at the time that the operator asks about.
+    pub fn is_asked_complaint(&self, input: Input<'_>) -> bool {
+        self.severity > Severity::Info
+            && self.axis == Axis::Clock
+            && input.window.is_asked(self.from, self.to)
+    }
+
+    /// Returns the least novelty of a line whose kind has this many occasions. A long run counts as many occasions.
+    fn least_novelty(&self, input: Input<'_>, occasions: u64) -> f64 {
+        let occasions = occasions as f64 + ((self.to - self.from) / OCCASION_GAP) as f64;
+        if self.is_asked_complaint(input) {
+            REPEAT_NOVELTY * (FEW_OCCASIONS / occasions).min(1.0)
+        } else {
+            0.0
+        }
+    }
+
+    /// Returns true if the line is from or about a part that storage, clustering or virtual machines depend on.
+    pub fn is_of_subsystem(&self, input: Input<'_>) -> bool {
+        [self.speaker.as_str(), self.message]
+            .iter()
+            .any(|text| input.book.rules.vocabulary.names_subsystem(text))
+    }
+
     /// Returns a value that is equal for candidates of the same kind or rule.
     pub fn likeness(&self) -> (u64, &'a str) {
         match self.source {
@@ -155,20 +178,23 @@ fn of_file<'a>(
             continue;
         }
         for (index, sample) in kind.samples.iter().enumerate() {
+            let [from, to] = [(sample.line.at, sample.line.place.line), sample.last]
+                .map(|at| input.locate(file, &host, at).1);
+            if is_routine
+                && index > 0
+                && !is_burst(kind, sample)
+                && !input.window.is_asked(from, to.max(from))
+            {
+                continue;
+            }
             let line = Candidate { is_chosen, ..of_line(input, file, &host, kind, sample) };
             if is_routine && index == 0 {
                 lines.push(Candidate { to: last, count: kind.count, weight: 0.0, ..line.clone() });
             }
-            let is_asked = line.axis == Axis::Clock
-                && line.severity >= Severity::Error
-                && kind.occasions <= MAX_ASKED_OCCASIONS
-                && input.window.at.is_some_and(|at| (at - BEFORE..=at + AFTER).contains(&line.from));
             let least = if is_burst(kind, sample) {
                 BURST_NOVELTY
-            } else if is_asked {
-                ASKED_NOVELTY
             } else {
-                0.0
+                line.least_novelty(input, kind.occasions)
             };
             let own = if is_routine { 0.0 } else { novelty(line.axis) * if index == 0 { 1.0 } else { 0.7 } };
             if !is_routine || least > 0.0 {
@@ -231,10 +257,7 @@ fn of_line<'a>(
     if input.book.annotator.reason(message).is_some() {
         weight *= 1.15;
     }
-    if words.names_subsystem(&kind.program) || words.names_subsystem(message) {
-        weight *= 1.8;
-    }
-    Candidate {
+    let line = Candidate {
         file,
         host: host.to_owned(),
         axis,
@@ -254,10 +277,12 @@ fn of_line<'a>(
         weight,
         is_chosen: false,
         has_only_uptime: matches!(sample.line.at, LogTime::Uptime(..)),
-    }
+    };
+    Candidate { weight: weight * if line.is_of_subsystem(input) { 1.8 } else { 1.0 }, ..line }
 }
 
-fn fact_weight(fact: &Fact) -> f64 {
+/// Returns the weight that a fact has if it is new.
+pub fn fact_weight(fact: &Fact) -> f64 {
     let impact = if fact.role == FactRole::Impact { 4.0 } else { 0.0 };
     match (fact.role, fact.severity) {
         (FactRole::Context | FactRole::State, _) => 0.0,
@@ -318,14 +343,13 @@ fn of_facts<'a>(
     let is_excerpt = input.is_excerpt();
     for candidate in out.iter_mut().filter(|candidate| !candidate.is_chosen && !is_excerpt) {
         let Some(fact) = candidate.fact() else { continue };
-        let novelty = baseline.novelty(
-            candidate.file,
-            candidate.axis,
-            rules[&(&fact.rule, &fact.host, candidate.axis)],
-        );
+        let extent = rules[&(&fact.rule, &fact.host, candidate.axis)];
+        let novelty = baseline
+            .novelty(candidate.file, candidate.axis, extent)
+            .max(candidate.least_novelty(input, extent.occasions));
         candidate.weight *= match fact.severity {
             Severity::Critical => novelty.max(0.9),
-            Severity::Error => novelty.max(FAILURE_NOVELTY),
+            Severity::Error => novelty.max(REPEAT_NOVELTY),
             Severity::Warning | Severity::Info => novelty,
         };
     }

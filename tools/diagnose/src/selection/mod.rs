@@ -2,14 +2,17 @@
 //!
 //! 1. `candidates` weighs each sample of each kind, and each fact: by how new it is, and by how bad it sounds.
 //! 2. `moments` groups the candidates by time, and chooses the group that the report is about.
-//! 3. `quotes` ranks the lines of that moment and annotates them.
+//! 3. `quotes` ranks the lines of that moment and annotates them. `history` says when else they occurred.
+//! 4. `relevance` decides whether a cause or a stated reason belongs to the heaviest of those lines.
 //!
 //! The selection never names a cause. It only decides which facts the causes may rest on.
 
 mod candidates;
+mod history;
 mod moments;
 mod novelty;
 mod quotes;
+mod relevance;
 
 use holdfast_evidence::civil::MICROS;
 
@@ -74,25 +77,6 @@ impl<'a> Selection<'a> {
     /// Returns true if a fact lies in the chosen moment, or has no time.
     pub fn includes(&self, fact: &Fact) -> bool {
         fact.standing || fact.start.zip(fact.end).is_none_or(|(start, end)| self.overlaps(start, end))
-    }
-
-    /// Returns true if something has stopped in the chosen moment, but not near this fact.
-    pub fn is_far_from_each_stop(&self, fact: &Fact) -> bool {
-        const NEAR: i64 = 120 * MICROS;
-        let Some((start, end)) = fact.start.zip(fact.end).filter(|_| !self.input.is_excerpt()) else {
-            return false;
-        };
-        let lines = self
-            .choice
-            .parts
-            .iter()
-            .flatten()
-            .flat_map(|moment| &moment.members)
-            .map(|index| &self.candidates[*index]);
-        let mut stops = lines
-            .filter(|it| it.axis == Axis::Clock && self.input.book.rules.vocabulary.reports_stop(it.message))
-            .peekable();
-        stops.peek().is_some() && stops.all(|stop| stop.from > end + NEAR || stop.to < start - NEAR)
     }
 
     /// Returns true if a period in UTC microseconds overlaps the chosen moment.

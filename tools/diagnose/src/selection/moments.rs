@@ -79,6 +79,11 @@ fn group(candidates: &[Candidate<'_>], indices: impl Iterator<Item = usize>) -> 
     groups.into_iter().map(|members| Moment::new(members, candidates)).collect()
 }
 
+/// Returns the share with which the lines of a period count, if the operator asks about the time `at`.
+pub fn nearness(at: i64, from: i64, to: i64) -> f64 {
+    if from <= at + 60 * MICROS && to >= at - NOTICED_WITHIN { 1.0 } else { 0.5 }
+}
+
 /// Sorts moments by score. Among equal ones, the latest comes first.
 fn rank(moments: &mut [Moment]) {
     moments.reverse();
@@ -102,7 +107,7 @@ pub fn choose(input: Input<'_>, candidates: &[Candidate<'_>]) -> Choice {
         let mut near = take(at - BEFORE, at + AFTER, Axis::Clock);
         for moment in &mut near {
             let (from, to) = moment.period(candidates);
-            moment.score *= if from <= at + 60 * MICROS && to >= at - NOTICED_WITHIN { 1.0 } else { 0.5 };
+            moment.score *= nearness(at, from, to);
         }
         choice.parts.push(near);
     } else if input.is_excerpt() {
@@ -119,8 +124,11 @@ pub fn choose(input: Input<'_>, candidates: &[Candidate<'_>]) -> Choice {
     let rivals =
         choice.parts.iter().flatten().map(|it| it.score).chain((!chosen.is_empty()).then_some(CHOSEN_SCORE));
     let min_score = (rivals.fold(0.0, f64::max) * RIVAL_SHARE).max(MIN_SCORE);
-    let is_worth =
-        |it: &&Moment| it.score >= min_score || input.is_excerpt() && it.peak(candidates).axis != Axis::Clock;
+    let is_worth = |it: &&Moment| {
+        it.score >= min_score
+            || it.members.iter().any(|index| candidates[*index].is_asked_complaint(input))
+            || input.is_excerpt() && it.peak(candidates).axis != Axis::Clock
+    };
     if let Some(best) = moments.iter().find(is_eligible).filter(is_worth) {
         let ((from, to), peak) = (best.period(candidates), best.peak(candidates));
         // Lines that are far apart in a file without timestamps may be days apart.

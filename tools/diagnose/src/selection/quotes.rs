@@ -16,13 +16,15 @@ use crate::model::{OtherMoment, Quote};
 use crate::rules::{FactRole, Severity};
 use crate::words::Localised;
 
-/// Maximum number of quoted lines in a report, and of errors that occur throughout the log.
+/// Maximum number of quoted lines in a report, and of complaints that occur throughout the log.
 const MAX_QUOTES: usize = 80;
 const MAX_RECURRING: usize = 10;
 /// A line is left out if its priority is below this share of the best line's.
 const MIN_SHARE: f64 = 0.07;
 /// Number of lines around the heaviest line that count as its neighbours.
 const NEIGHBOURS: u64 = 4;
+/// Number of repeated complaints of a moment that compete with new lines. The others get the rows that are left.
+const MAX_REPEATED: usize = 3;
 /// Maximum number of addresses whose host names are kept.
 const MAX_NAMES: usize = 256;
 
@@ -33,6 +35,8 @@ pub struct Quotes {
     pub lines: Vec<Quote>,
     /// True if the lines matter for certain: an operator has chosen them or their time, or one reports a stop.
     pub is_incident: bool,
+    /// The rank of the line whose stated reason the headline may quote.
+    pub reason: Option<usize>,
     pub other_moments: Vec<OtherMoment>,
     pub recurring: Vec<Quote>,
     /// Host names by address, from lines that have both.
@@ -80,6 +84,7 @@ impl Selection<'_> {
             || self.input.is_excerpt()
             || quoted.iter().map(|index| &self.candidates[*index]).any(|it| it.is_chosen || is_stop(it));
         let mut order = Vec::from_iter(quoted.into_iter().map(|index| &self.candidates[index]).zip(lines));
+        let reason = self.reason(&order);
         // Lines with a clock come in the order of time, and the others by file. The more important part comes first.
         let part = |it: &Candidate<'_>| (it.axis != Axis::Clock).then_some(it.file);
         let mut parts = BTreeMap::new();
@@ -98,6 +103,7 @@ impl Selection<'_> {
         Quotes {
             at: self.choice.at,
             is_incident,
+            reason,
             lines: order.into_iter().map(|(_, quote)| quote).collect(),
             other_moments: self.choice.others.iter().map(other).collect(),
             recurring: self.recurring().into_iter().map(|candidate| self.quote(candidate, &names)).collect(),
@@ -106,27 +112,37 @@ impl Selection<'_> {
     }
 
     /// Returns the candidates of all parts, the most important first. Each part gets a share that follows its score.
+    /// A light complaint of the asked time is not left out, but comes after all the others.
     fn ranked(&self) -> Vec<usize> {
-        let mut all = Vec::new();
+        let (mut all, mut light) = (Vec::new(), Vec::new());
         for part in &self.choice.parts {
             let mut lines =
                 Vec::from_iter(part.iter().flat_map(|moment| self.priorities(moment, part[0].score)));
             lines.sort_by(|a, b| b.1.total_cmp(&a.1));
             let floor = lines[0].1 * MIN_SHARE;
-            lines.retain(|(index, priority)| *priority >= floor || self.candidates[*index].is_chosen);
+            let below = lines
+                .extract_if(.., |(index, priority)| *priority < floor && !self.candidates[*index].is_chosen);
+            light.extend(below.filter(|(index, _)| self.candidates[*index].is_asked_complaint(self.input)));
             all.extend(
                 lines.into_iter().zip(0..).map(|((index, _), rank)| (index, f64::from(rank) / part[0].score)),
             );
         }
         all.sort_by(|a, b| a.1.total_cmp(&b.1));
-        all.into_iter().map(|(index, _)| index).collect()
+        all.into_iter().chain(light).map(|(index, _)| index).collect()
     }
 
     /// A plain line often explains the complaint beside it, so neighbours of the heaviest line gain priority.
     fn priorities(&self, moment: &Moment, best_score: f64) -> Vec<(usize, f64)> {
         let (peak, mut seen) = (moment.peak(&self.candidates), BTreeMap::new());
+        let mut repeated = 0;
         let priority = |index: &usize| {
             let it = &self.candidates[*index];
+            if it.fact().is_none() && it.is_asked_complaint(self.input) && self.history(it).is_some() {
+                repeated += 1;
+                if repeated > MAX_REPEATED {
+                    return (*index, 0.0);
+                }
+            }
             let is_beside = it.file == peak.file && it.line().abs_diff(peak.line()) <= NEIGHBOURS;
             let is_same_speaker = it.speaker == peak.speaker && it.file == peak.file;
             let share = 0.04 + if is_beside { 0.12 } else { 0.0 } + if is_same_speaker { 0.06 } else { 0.0 };
@@ -139,13 +155,25 @@ impl Selection<'_> {
         moment.members.iter().map(priority).collect()
     }
 
-    /// Returns the errors that occur throughout the log, the most frequent first.
+    /// Returns the complaints that occur throughout the log, and the errors of boots. The most frequent error comes first.
+    /// The repeated complaints of subsystems follow, however rare they are.
     fn recurring(&self) -> Vec<&Candidate<'_>> {
+        let is_repeated = |it: &Candidate<'_>| match it.source {
+            Source::Line(kind, _) => kind.occasions > 2 || it.to - it.from > super::BEFORE,
+            Source::Fact(fact) => fact.role != FactRole::State,
+        };
         let mut all = Vec::from_iter(
-            self.candidates.iter().filter(|it| it.weight == 0.0 && it.severity >= Severity::Error),
+            self.candidates.iter().filter(|it| it.weight == 0.0 && it.severity > Severity::Info),
         );
-        all.retain(|candidate| candidate.fact().is_none());
-        all.sort_by_key(|candidate| Reverse((candidate.count, candidate.severity)));
+        all.retain(|it| is_repeated(it) || it.severity >= Severity::Error && it.fact().is_none());
+        all.sort_by_key(|it| Reverse((it.severity >= Severity::Error, it.count)));
+        let is_vital = |it: &Candidate<'_>| {
+            let is_tolerated = self.input.book.rules.vocabulary.is_tolerated(it.message);
+            is_repeated(it) && !is_tolerated && (it.fact().is_some() || it.is_of_subsystem(self.input))
+        };
+        if let [_, rest @ ..] = &mut all[..] {
+            rest.sort_by_cached_key(|it| !is_vital(it));
+        }
         let mut seen = BTreeSet::new();
         all.into_iter().filter(|candidate| seen.insert(candidate.likeness())).take(MAX_RECURRING).collect()
     }
@@ -169,7 +197,9 @@ impl Selection<'_> {
 
     fn quote(&self, candidate: &Candidate<'_>, names: &BTreeMap<String, String>) -> Quote {
         let message = text_of(candidate).into_owned();
-        let annotation = self.input.book.annotator.annotate(&message);
+        let mut annotation = self.input.book.annotator.annotate(&message);
+        // An error that its program ignores needs no advice.
+        annotation.reason.take_if(|_| self.input.book.rules.vocabulary.is_tolerated(&message));
         let time = |micros: i64| self.input.window.format(self.input.settled, &candidate.host, micros);
         let logged = (candidate.axis == Axis::Clock).then_some(candidate.from);
         let lasted = annotation.lasted_seconds.map(|seconds| (seconds * MICROS as f64) as i64);
@@ -193,6 +223,7 @@ impl Selection<'_> {
             fact: candidate.fact().map(|fact| fact.id.clone()),
             title: candidate.fact().map(|fact| Localised::both(fact.title.clone(), fact.title_zh.clone())),
             because: None,
+            history: self.history(candidate),
             names: known.filter(|(_, name)| !candidate.message.contains(name)).collect(),
             annotation,
             evidence: candidate.proof(),

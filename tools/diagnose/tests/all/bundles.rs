@@ -24,7 +24,8 @@ fn the_twin_without_malware_names_no_malware_and_says_what_would_decide() {
     let report = story_report("incident-clean", 1);
     assert_eq!(report.causes[0].id, "interface-raised");
     assert!(report.causes.iter().all(|c| !c.id.starts_with("malware")));
-    assert!(report.missing_evidence.iter().any(|m| m.file.contains("crontab")));
+    // The bundle has the crontabs.
+    assert_eq!(&*report.missing_evidence[0].file, "the shell history of root");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::path::Path;
 use crate::synth::write;
 use holdfast_diagnose::model::Report;
 use holdfast_diagnose::report::{Lang, terminal};
+use holdfast_diagnose::window::TimeArg;
 use holdfast_diagnose::{Options, analyse};
 
 /// Writes a file under `folder`, creating its parent directories.
@@ -29,6 +30,18 @@ pub fn report<C: AsRef<[u8]>>(files: &[(&str, C)]) -> Report {
 /// Analyses one syslog file.
 pub fn syslog(content: impl AsRef<[u8]>) -> Report {
     report(&[("syslog", content)])
+}
+
+/// Analyses one log with the given options.
+pub fn with_options(options: &Options, log: &str) -> Report {
+    let dir = tempfile::tempdir().expect("a folder");
+    put(dir.path(), "syslog", log);
+    analyse(&[dir.path().to_owned()], options, &Default::default()).expect("the log is readable")
+}
+
+/// Analyses one log with `--at`.
+pub fn at(time: &str, log: &str) -> Report {
+    with_options(&Options { at: TimeArg::parse(time), ..Options::default() }, log)
 }
 
 /// Generates the logs of the incident scenario `name` and analyses them.

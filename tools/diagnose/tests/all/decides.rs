@@ -117,3 +117,29 @@ fn a_cause_with_one_kind_of_evidence_is_only_rated_possible() {
         assert!(cause.id == "nic-hang" && cause.confidence != "possible" && !said(&more), "{cause:?}");
     }
 }
+
+#[test]
+fn evidence_is_requested_only_if_the_bundle_lacks_it() {
+    let full = "2026-03-03T10:00:00Z n1 pumpd: write: No space left on device\n";
+    let link = "2026-03-03T10:00:00Z n1 corosync[9]: [KNET  ] link: host: 2 link: 0 is down\n";
+    let panic = "2026-03-03T10:00:00Z n1 kernel: Kernel panic - not syncing: x\n";
+    let df = "Filesystem Size Used Avail Use% Mounted on\n/dev/sdb1 9G 9G 0 100% /srv\n";
+    let dead = r#"{"seq":1,"time_ms":1772532000000,"node":1,"level":"warning","subjects":{"liveness":"dead","node":"2"}}"#;
+    let other = r#"{"seq":1,"time_ms":1772532000000,"node":2,"level":"info","message":"x"}"#;
+    for (log, wish, added, suffices) in [
+        (full, "df", ("commands/df", df), true),
+        (link, "kern.log", ("var/log/all", "2026-03-03T09:00:00Z n1 kernel: x\n"), true),
+        (link, "kern.log", ("var/log/all", "2026-03-03T09:00:00Z n2 kernel: x\n"), false),
+        (link, "kern.log", ("var/log/kern.log.4", "2026-02-03T09:00:00Z n1 kernel: x\n"), false),
+        (link, "other hosts", ("var/log/all", "2026-03-03T09:00:00Z n2 kernel: x\n"), true),
+        (panic, "vmcore", ("var/crash/vmcore-dmesg.txt", "[    1.000000] x\n"), true),
+        (dead, "nodes that are away", ("var/log/other.jsonl", other), true),
+    ] {
+        let asks = |files: &[_]| report(files).missing_evidence.iter().any(|it| it.file.contains(wish));
+        let files = [("var/log/syslog", log), added];
+        assert_eq!((asks(&files[..1]), asks(&files)), (true, !suffices), "{wish}: {added:?}");
+    }
+    let seen = report(&[("var/log/syslog", full), ("commands/df", df)]);
+    assert_eq!(seen.summary.headline, "a file system or thin pool ran full");
+    assert!(seen.lines.iter().any(|line| line.message.ends_with("100% /srv")));
+}

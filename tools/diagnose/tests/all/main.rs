@@ -15,6 +15,7 @@ mod decides;
 mod fence_timing;
 mod field_notes;
 mod first_screen;
+mod headlines;
 mod healthy;
 mod holdfast_logs;
 mod incident;

@@ -26,6 +26,7 @@ struct Index {
 struct Log {
     name: String,
     expect: Vec<String>,
+    headline: String,
 }
 
 #[test]
@@ -33,12 +34,13 @@ fn every_published_log_gets_its_cause_or_none_and_has_lines_quoted() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/real");
     let index: Index =
         toml::from_str(&std::fs::read_to_string(folder.join("index.toml")).expect("an index")).expect("TOML");
-    for Log { name, expect } in index.log {
+    for Log { name, expect, headline } in index.log {
         let report = read(&folder.join(&name));
         match report.causes.first() {
             Some(cause) => assert!(expect.contains(&cause.id), "{name}: {}", cause.id),
             None => assert!(expect.is_empty() || INCONCLUSIVE.contains(&name.as_str()), "{name}"),
         }
+        assert_eq!(report.summary.headline, headline, "{name}");
         assert!(!report.lines.is_empty(), "{name}");
     }
 }

@@ -1,9 +1,7 @@
 //! Tests of the selection: which moment a report is about, and which lines it quotes. No rule knows most lines here.
 
-use crate::common::{put, report, screen, syslog, week};
+use crate::common::{at, report, screen, syslog, week};
 use holdfast_diagnose::model::{Report, Verdict};
-use holdfast_diagnose::window::TimeArg;
-use holdfast_diagnose::{Options, analyse};
 
 const FAILURE: [&str; 3] = [
     "4 10:00:01 flanged[9]: switching to the spare flange",
@@ -19,13 +17,6 @@ const REBOOT: [&str; 4] = [
 
 fn messages(report: &Report) -> Vec<&str> {
     report.lines.iter().map(|line| line.message.as_str()).collect()
-}
-
-fn at(time: &str, log: &str) -> Report {
-    let dir = tempfile::tempdir().expect("a folder");
-    put(dir.path(), "syslog", log);
-    let options = Options { at: TimeArg::parse(time), ..Options::default() };
-    analyse(&[dir.path().to_owned()], &options, &Default::default()).expect("the log is readable")
 }
 
 #[test]
@@ -51,7 +42,7 @@ fn a_given_time_selects_its_own_lines_and_causes() {
         at("2026-03-06 08:04", &log).causes.first().map(|cause| cause.id.as_str()),
         Some("admin-reboot")
     );
-    let plain = at("23:52", &log);
+    let plain = at("23:56", &log);
     assert_eq!(
         (messages(&plain), plain.summary.verdict),
         (vec!["the valve is now open"], Verdict::NothingNew)
@@ -70,7 +61,7 @@ fn a_given_date_supplies_the_year_that_a_log_lacks() {
 fn errors_throughout_a_log_are_not_new_and_are_not_called_healthy() {
     let seen = syslog(week("n1", &[]));
     assert_eq!((seen.summary.verdict, seen.lines.len()), (Verdict::NothingNew, 0));
-    assert_eq!(seen.summary.headline, "Nothing is new, but errors occur throughout the logs");
+    assert_eq!(seen.summary.headline, "Nothing is new, but complaints repeat throughout the logs");
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! The program name is set if the format implies it. Sources: OVS lib/vlog.c, libvirt src/util/virlog.c, Ceph
 //! src/log/Entry.h, kernel printk and `dmesg -T`, lich lines as quoted in incident notes.
 
-use super::{Record, holdfast, number, record, skip_spaces, syslog, word};
+use super::{Level, Record, holdfast, number, record, skip_spaces, syslog, word};
 use crate::stamp;
 use crate::zone::{Offset, from_suffix};
 
@@ -13,8 +13,15 @@ use crate::zone::{Offset, from_suffix};
 pub(super) fn bracketed(line: &[u8]) -> Option<Record<'_>> {
     if let Some((uptime, n)) = stamp::kernel_seconds(line) {
         let message = skip_spaces(&line[n..]);
-        let mut out =
-            Record { stamp: None, uptime: Some(uptime), host: b"", program: b"kernel", pid: None, message };
+        let mut out = Record {
+            stamp: None,
+            uptime: Some(uptime),
+            host: b"",
+            program: b"kernel",
+            pid: None,
+            priority: None,
+            message,
+        };
         let (first, after) = word(message);
         if !first.ends_with(b":") && (after.starts_with(b"kernel: ") || has_pid_tag(after)) {
             syslog::host_and_tag(&mut out, message);
@@ -73,7 +80,7 @@ pub(super) fn dmesg_decoded(line: &[u8]) -> Option<Record<'_>> {
     if !is_name(facility) || !is_name(level) || !rest.starts_with(b" [") {
         return None;
     }
-    bracketed(&line[facility.len() + level.len() + 3..])
+    Some(Record { priority: Level::of_name(level), ..bracketed(&line[facility.len() + level.len() + 3..])? })
 }
 
 /// Parses `debug 2026-03-03T10:00:00.123+0000 7f0b4c7f8700 -1 osd.3 12 text`, which Ceph logs in a container.

@@ -6,7 +6,7 @@
 
 use serde::Deserialize;
 
-use super::{Record, number};
+use super::{Level, Record, number};
 use crate::stamp::Stamp;
 
 /// The limit of plausible times, in microseconds since 1970.
@@ -25,6 +25,7 @@ pub struct JournalEntry {
     identifier: Vec<u8>,
     command: Vec<u8>,
     pid: Option<u32>,
+    priority: Option<Level>,
     message: Vec<u8>,
 }
 
@@ -41,6 +42,7 @@ impl JournalEntry {
             b"SYSLOG_IDENTIFIER" => self.identifier = value.to_vec(),
             b"_COMM" => self.command = value.to_vec(),
             b"_PID" => self.pid = number(value),
+            b"PRIORITY" => self.priority = number(value).map(Level::of_priority),
             b"MESSAGE" => self.message = value.to_vec(),
             _ => {}
         }
@@ -65,6 +67,7 @@ impl JournalEntry {
             (b"SYSLOG_IDENTIFIER", fields.identifier),
             (b"_COMM", fields.command),
             (b"_PID", fields.pid),
+            (b"PRIORITY", fields.priority),
             (b"MESSAGE", fields.message),
         ] {
             if let Some(value) = value.and_then(JsonValue::bytes) {
@@ -87,6 +90,7 @@ impl JournalEntry {
             host: &self.host,
             program: self.program(),
             pid: self.pid,
+            priority: self.priority,
             message: &self.message,
         })
     }
@@ -148,6 +152,8 @@ struct JsonFields {
     command: Option<JsonValue>,
     #[serde(rename = "_PID")]
     pid: Option<JsonValue>,
+    #[serde(rename = "PRIORITY")]
+    priority: Option<JsonValue>,
     #[serde(rename = "MESSAGE")]
     message: Option<JsonValue>,
 }

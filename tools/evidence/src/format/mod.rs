@@ -8,10 +8,12 @@
 mod daemon;
 mod holdfast;
 mod journal;
+mod stated;
 mod syslog;
 
 pub use holdfast::{event_node, event_text};
 pub use journal::{JournalEntry, JournalExport, Part as JournalPart};
+pub use stated::{Level, parse_inner_time, parse_prefixed};
 pub use syslog::repeat_count;
 
 use crate::stamp::{self, Stamp};
@@ -28,6 +30,8 @@ pub struct Record<'a> {
     /// Program name, or empty if the line has none.
     pub program: &'a [u8],
     pub pid: Option<u32>,
+    /// The level in the header of the line. [`Level::of_message`] finds a level in the message.
+    pub priority: Option<Level>,
     /// The rest of the line.
     pub message: &'a [u8],
 }
@@ -55,22 +59,22 @@ pub fn parse_line(line: &[u8]) -> Option<Record<'_>> {
         b' ' => syslog::cjk(line),
         _ => None,
     }
+    .or_else(|| stated::structured(line))
 }
 
 /// Parses the `program[pid]: message` that follows the timestamp and host of a syslog line.
 pub fn parse_tagged(text: &[u8]) -> Record<'_> {
-    let mut out = Record { stamp: None, uptime: None, host: b"", program: b"", pid: None, message: text };
+    let mut out = Record {
+        stamp: None,
+        uptime: None,
+        host: b"",
+        program: b"",
+        pid: None,
+        priority: None,
+        message: text,
+    };
     syslog::split_tag(&mut out, skip_spaces(text));
     out
-}
-
-/// Dates a line that has no timestamp, but states a Unix time in its text: `restart at 1452161689.790394`.
-pub fn parse_inner_epoch(line: &[u8]) -> Option<Record<'_>> {
-    let after = |mark: &[u8]| {
-        memchr::memmem::find_iter(line, mark).find_map(|at| stamp::epoch(&line[at + mark.len()..]))
-    };
-    let (stamp, _) = [&b" at "[..], b"time=", b"ts="].into_iter().find_map(after)?;
-    Some(record(stamp, line))
 }
 
 /// Strips leading NULs. A log that was open during a crash often has them before the next line.
@@ -80,7 +84,7 @@ fn strip_leading_nuls(line: &[u8]) -> &[u8] {
 }
 
 pub(crate) fn record(stamp: Stamp, message: &[u8]) -> Record<'_> {
-    Record { stamp: Some(stamp), uptime: None, host: b"", program: b"", pid: None, message }
+    Record { stamp: Some(stamp), uptime: None, host: b"", program: b"", pid: None, priority: None, message }
 }
 
 pub(crate) fn skip_spaces(text: &[u8]) -> &[u8] {

@@ -4,14 +4,18 @@
 //! message. Also handles the similar log files of Corosync and Pacemaker. Sources: RFC 3164, RFC 5424,
 //! sysklogd, rsyslog.
 
-use super::{Record, number, record, skip_spaces, word};
+use super::{Level, Record, number, record, skip_spaces, word};
 use crate::stamp;
 
 /// Parses a line that starts with a syslog priority: `<13>Jan  7 ...`, `<13>1 2016-...` or
 /// `<4>[   12.345678] ...`.
 pub(super) fn with_priority(line: &[u8]) -> Option<Record<'_>> {
     let close = line.iter().take(6).position(|b| *b == b'>')?;
-    let rest = &line[close + 1..];
+    let priority = number(&line[1..close]).map(Level::of_priority);
+    Some(Record { priority, ..after_priority(&line[close + 1..])? })
+}
+
+fn after_priority(rest: &[u8]) -> Option<Record<'_>> {
     if let Some(after) = rest.strip_prefix(b"1 ")
         && let Some(record) = rfc5424(after)
     {
@@ -100,6 +104,7 @@ pub(super) fn year_first(line: &[u8]) -> Option<Record<'_>> {
     out.stamp.as_mut()?.civil.year = year as i32;
     let (level, tagged) = word(out.message);
     if out.program.is_empty() && level.iter().all(u8::is_ascii_uppercase) {
+        out.priority = Level::of_name(level);
         split_tag(&mut out, tagged);
     }
     out.stamp?.civil.is_valid().then_some(out)

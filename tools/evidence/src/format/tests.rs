@@ -222,7 +222,11 @@ fn repeats_are_counted_in_both_wordings() {
 
 #[test]
 fn no_prefix_of_any_line_panics() {
-    let lines: [&[u8]; 7] = [
+    let lines: [&[u8]; 11] = [
+        b"E0310 03:12:00.123456 812 a.go:1] x",
+        br#"{"a":{"b":"\""},"ts":1773112320.1234567,"level":"warn"}"#,
+        br#"time="2026-03-10T03:12:00Z" level=error"#,
+        b"  -4> 2026-03-10T03:12:00.123+0000 7f0b4c7f8700 -1 x",
         b"<165>1 2026-10-11T22:14:15.003Z web evntslog 12 ID47 [a@1 b=\"c\\\"] text",
         b"2016-01-07 18:13:11[1452161591] /lich/x.c:88 net_hb [2994] WARNING",
         b"Jan  7 18:14:30 cvk1 kernel: [ 1234.567890] o2net: x",
@@ -233,7 +237,8 @@ fn no_prefix_of_any_line_panics() {
     ];
     for line in lines {
         for cut in 0..=line.len() {
-            let _ = parse_line(&line[..cut]);
+            let line = &line[..cut];
+            let _ = (parse_line(line), parse_prefixed(line), parse_inner_time(line), Level::of_message(line));
         }
     }
 }

@@ -1,0 +1,67 @@
+//! Says on which other days a host logged the same warning or error. That pattern is often the diagnosis.
+//!
+//! Only the samples that the scanner has kept count, so a very frequent line may have occurred on more days.
+
+use std::collections::BTreeSet;
+
+use holdfast_evidence::civil::{DAY_SECONDS, MICROS};
+
+use super::candidates::{Axis, Candidate, Source};
+use super::{Input, Selection};
+use crate::rules::Severity;
+use crate::words::Localised;
+
+const DAY: i64 = DAY_SECONDS * MICROS;
+const HOUR: i64 = DAY / 24;
+
+impl Selection<'_> {
+    /// Returns the history of a complaint, or `None` if it occurred on no other day.
+    pub(super) fn history(&self, line: &Candidate<'_>) -> Option<Localised> {
+        if line.axis != Axis::Clock || line.severity == Severity::Info {
+            return None;
+        }
+        let zone = self.input.settled.hosts.get(&line.host).map_or(0, |host| host.zone.micros());
+        let day = |micros: i64| (micros + zone).div_euclid(DAY);
+        let mut others = self.occasions(line);
+        // An incident that crosses midnight is still one incident.
+        others.retain(|(from, to)| *from < line.from - HOUR || *to > line.from + HOUR);
+        let mut days = BTreeSet::from_iter(others.iter().flat_map(|(from, to)| day(*from)..=day(*to)));
+        days.remove(&day(line.from));
+        let is_same_hour = others
+            .iter()
+            .all(|(from, to)| to - from < DAY / 2 && (from - line.from + HOUR).rem_euclid(DAY) <= 2 * HOUR);
+        Some(match days.len() {
+            0 => return None,
+            1 => Localised::new("also on 1 other day", &[]),
+            n if is_same_hour => Localised::new("also on {n} other days, at about this hour", &[("n", &n)]),
+            n => Localised::new("also on {n} other days", &[("n", &n)]),
+        })
+    }
+
+    /// Returns the start and end of each occasion of a line's kind or rule on its host.
+    fn occasions(&self, line: &Candidate<'_>) -> Vec<(i64, i64)> {
+        let Input { files, settled, facts, .. } = self.input;
+        match line.source {
+            Source::Fact(fact) => {
+                let alike = facts.iter().filter(|it| it.rule == fact.rule && it.host == fact.host);
+                // A computed fact, such as a reset, can span days on which nothing was logged.
+                alike.filter_map(|it| it.start.zip(if it.count > 1 { it.end } else { it.start })).collect()
+            }
+            Source::Line(kind, _) => {
+                let kinds = files
+                    .iter()
+                    .enumerate()
+                    .flat_map(|(file, report)| report.kinds.iter().map(move |it| (file, it)));
+                let alike = kinds.filter(|(file, it)| {
+                    it.shape == kind.shape && settled.host_of(files, *file, &it.host) == line.host
+                });
+                let samples =
+                    alike.flat_map(|(file, it)| it.samples.iter().map(move |sample| (file, sample)));
+                let instant = |file, at| settled.instant(file, &line.host, at);
+                samples
+                    .filter_map(|(file, it)| instant(file, it.line.at).zip(instant(file, it.last.0)))
+                    .collect()
+            }
+        }
+    }
+}
