@@ -88,7 +88,7 @@ impl Selection<'_> {
 
     /// Returns the rank of the line whose stated reason the headline may quote. `lines` are sorted by rank.
     ///
-    /// That is the heaviest line. If the heaviest line reports a stop, the last words of that program come first.
+    /// The reason comes from the heaviest line. If that line reports a stop, the last words of that program come first.
     pub(super) fn reason(&self, lines: &[(&Candidate<'_>, Quote)]) -> Option<usize> {
         let (top, top_quote) = lines.first()?;
         let is_new = |it: &Candidate<'_>, quote: &Quote| {
