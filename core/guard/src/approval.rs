@@ -1,6 +1,6 @@
 //! Decides which changes an approval of planned work covers, and how the hosts share approvals (docs/decisions/0107).
 
-use crate::{Author, Fingerprint};
+use crate::{Author, Fingerprint, Version};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -42,12 +42,16 @@ impl Window<'_> {
         is_needed(self.approval, now) && now.0 <= self.approval.until().0.saturating_add(GUARD_GRACE_SECONDS)
     }
 
+    pub(crate) fn covers_version(&self, Version { at, authors, is_indirect, .. }: &Version) -> bool {
+        !is_indirect && !authors.is_empty() && authors.iter().all(|author| self.covers(*at, author))
+    }
+
     /// Returns true if the approval covers a change that this author made at this time.
     pub fn covers(&self, at: UnixSeconds, author: &Author) -> bool {
         let Approval { login, command, from, .. } = self.approval;
-        let is_login = login.is_some() && *login == author.login;
+        let is_login = login.is_some() && login.as_ref() == author.direct_login();
         let is_command = command.filter(|_| self.is_own).is_some_and(|command| {
-            author.session().iter().any(|it| it.pid == command.pid && it.started_ms >= command.started_ms)
+            author.waiting().any(|it| it.pid == command.pid && it.started_ms >= command.started_ms)
         });
         (*from..=self.approval.until()).contains(&at) && author.can_be_approved() && (is_login || is_command)
     }
@@ -73,7 +77,8 @@ impl SharedApprovals {
         for (host, _, summary) in guards {
             for approval in summary.approvals.iter().filter(|it| it.login.is_some() && is_needed(it, now)) {
                 if *host != node {
-                    shared.foreign.push(approval.clone());
+                    // A guard whose clock is behind must not confirm an approval that it does not apply yet.
+                    shared.foreign.extend((approval.from <= now).then(|| approval.clone()));
                     continue;
                 }
                 let id = String::from(approval_key(approval).id());

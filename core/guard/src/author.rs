@@ -12,6 +12,8 @@ const SCHEDULERS: [&str; 4] = ["/sbin/cron", "/sbin/crond", "/sbin/anacron", "/s
 const INSTALLERS: [&str; 1] = ["/usr/bin/dpkg"];
 const LOGIN_SERVERS: [&str; 2] = ["/usr/sbin/sshd", "/usr/lib/openssh/sshd-session"];
 const CONSOLE_LOGINS: [&str; 2] = ["/usr/bin/login", "/bin/login"];
+/// Programs that run commands for whoever connects to them.
+const MULTIPLEXERS: [&str; 2] = ["/usr/bin/tmux", "/usr/bin/screen"];
 /// Length to which the kernel cuts a process's name (TASK_COMM_LEN, without the NUL).
 const NAME_BYTES: usize = 15;
 
@@ -64,12 +66,15 @@ pub struct Author {
     pub certainty: Certainty,
     /// The process itself, followed by its parents. Empty if the author is unknown.
     pub processes: Vec<Process>,
+    /// Number of the first processes that were all still running. A daemon has outlived one of its parents.
+    pub running: usize,
     /// `None` for a service or a scheduled job, and for a login that the logs do not show.
     pub login: Option<Login>,
 }
 
 impl Author {
-    pub const UNKNOWN: Author = Author { certainty: Certainty::Unknown, processes: Vec::new(), login: None };
+    pub const UNKNOWN: Author =
+        Author { certainty: Certainty::Unknown, processes: Vec::new(), running: 0, login: None };
 
     /// Lowers the certainty to [`Certainty::Probable`].
     #[must_use]
@@ -96,6 +101,18 @@ impl Author {
     pub fn entrance(&self) -> &[Process] {
         let above = &self.processes[self.session().len()..];
         &above[..above.iter().take_while(|process| process.lets_people_in()).count()]
+    }
+
+    /// Returns the processes that have waited for this author. A daemon or tmux may work for somebody else than the
+    /// person who has once started it.
+    pub(crate) fn waiting(&self) -> impl Iterator<Item = &Process> {
+        let running = self.processes.iter().take(self.running.min(self.session().len() + 1));
+        running.take_while(|process| !process.runs(&MULTIPLEXERS))
+    }
+
+    /// Returns the login, unless a daemon or tmux lies between it and this author.
+    pub fn direct_login(&self) -> Option<&Login> {
+        self.login.as_ref().filter(|_| self.waiting().any(Process::lets_people_in))
     }
 
     /// Returns false for a login that is not known to have used an ssh key.
@@ -143,6 +160,8 @@ impl Author {
     pub(crate) fn common_ancestor(mut self, other: &Author) -> Author {
         let pairs = self.processes.iter().rev().zip(other.processes.iter().rev());
         let shared = pairs.take_while(|(a, b)| a == b).count();
+        let running_above = |it: &Author| it.running.saturating_sub(it.processes.len() - shared);
+        self.running = running_above(&self).min(running_above(other));
         self.processes.drain(..self.processes.len() - shared);
         self.login.take_if(|login| Some(&*login) != other.login.as_ref());
         if shared == 0 { Author::UNKNOWN } else { self.inferred() }
@@ -157,6 +176,7 @@ impl fmt::Display for Author {
         }
         f.write_str(&Vec::from_iter(self.processes.iter().map(|process| &*process.name)).join(" < "))?;
         f.write_str(if self.certainty == Certainty::Seen { "" } else { " (probably)" })?;
-        self.login.iter().try_for_each(|login| write!(f, ", logged in as {login}"))
+        let how = if self.direct_login().is_some() { "logged in as" } else { "left running by" };
+        self.login.iter().try_for_each(|login| write!(f, ", {how} {login}"))
     }
 }

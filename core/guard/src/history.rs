@@ -121,6 +121,12 @@ impl FileHistory {
         self.0.iter().rfind(|version| version.is_whole())
     }
 
+    /// Returns the number of the first whole version after `number` that lacks a fact.
+    pub(crate) fn end_of(&self, fact: &Fingerprint, number: u32) -> Option<u32> {
+        let lacks_it = |it: &&Version| it.number > number && it.is_whole() && !it.facts.contains_key(fact);
+        self.0.iter().find(lacks_it).map(|version| version.number)
+    }
+
     /// Returns the last repair at boot, unless an operator has restored a version since.
     pub(crate) fn last_repair(&self) -> Option<&Version> {
         let last = self

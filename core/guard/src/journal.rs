@@ -38,6 +38,8 @@ pub enum GuardRequest {
     Exchange(SharedApprovals),
     /// The answer is the progress of this host's approvals. Its shape is private to the guard's program.
     Approvals,
+    /// The answer is the `Author` that a process is, or null until the guard has looked it up.
+    Author { pid: u32 },
 }
 
 /// The type of a journal entry.

@@ -42,7 +42,7 @@ pub use links::{LinkAuthors, LinkChange, LinkLog, RaisedLink};
 pub use logins::{BURST_SECONDS, LoginAttempt, logins_after_failures};
 pub use losses::Losses;
 pub use processes::{Listener, ObservedProcess, Origin};
-pub use repair::Doubt;
+pub use repair::{Doubt, has_later_deletion, has_later_edit};
 pub use story::{Actor, stories};
 pub use verdict::{Acceptance, Accepted, ExaminedFile, Judge};
 pub use witness::{JournalReply, Notice, WITNESSES, Witness, WitnessMemory, overrulings, witnesses_of};

@@ -17,6 +17,8 @@ const MAX_DEPTH: usize = 24;
 /// Time for which an exited process is kept after all events were read. The kernel reports the files that it closes
 /// for the process after the exit.
 const KEEP_EXITED: Duration = Duration::from_secs(10);
+/// Time by which the report of a change may follow the exit of its author or of a parent.
+const REPORT_DELAY: Duration = Duration::from_secs(1);
 
 /// A record of the kernel. A `pid` names a process, and a `tid` one of its threads.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -189,7 +191,14 @@ impl ProcessTable {
             program: execution.program.get().cloned().unwrap_or_default(),
             started_ms: execution.started_ms,
         };
+        let was_running = |execution: &&Execution| {
+            self.entries.get(&execution.pid).is_some_and(|owner| {
+                owner.exited.is_none_or(|at| at + REPORT_DELAY >= self.settled)
+                    && owner.execution.chain().any(|own| core::ptr::eq(own, *execution))
+            })
+        };
         let author = Author {
+            running: entry.execution.chain().take_while(was_running).count(),
             certainty: Certainty::Seen,
             processes: entry.execution.chain().map(process).collect(),
             login: None,

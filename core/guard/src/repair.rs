@@ -1,6 +1,8 @@
 //! Decides what the repair at boot may write. Nobody is there to ask, so in doubt it changes nothing.
 
 use crate::{ExaminedFile, Fact, FileState, FindingCode, Judge, Version};
+use alloc::collections::BTreeSet;
+use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_types::UnixSeconds;
 
@@ -10,7 +12,7 @@ const RECORDING_SECONDS: u64 = 60;
 /// The reason why a damaged file is left as it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Doubt {
-    /// The file became empty by a write that the guard has not recorded, perhaps from a rescue system.
+    /// The file became empty or all zeros by a write that the guard has not recorded, perhaps from a rescue system.
     EmptiedUnseen,
     /// The guard has no copy of the last whole version, or that version was empty or removed.
     NoVersion,
@@ -20,6 +22,8 @@ pub enum Doubt {
     OpenFinding,
     /// The file grants access.
     GrantsAccess,
+    /// The file is watched only because a job uses it.
+    UnknownKind,
 }
 
 impl core::fmt::Display for Doubt {
@@ -30,6 +34,7 @@ impl core::fmt::Display for Doubt {
             Doubt::LaterEdits => "it was edited after its last whole version",
             Doubt::OpenFinding => "its last whole version has an open finding",
             Doubt::GrantsAccess => "an old version may give access back",
+            Doubt::UnknownKind => "the guard does not know what kind of file it is",
         })
     }
 }
@@ -38,22 +43,47 @@ pub(crate) fn is_empty(file: Option<&FileState>) -> bool {
     file.is_some_and(|state| state.size == 0)
 }
 
+fn has_text(content: &[u8]) -> bool {
+    content.iter().any(|byte| *byte != 0)
+}
+
 impl ExaminedFile {
-    /// Returns the version from which a repair starts. `changed` is the change time of the file's inode, and
-    /// `is_crontab` says that the file's reader has ignored the damaged versions.
-    pub fn repair_version(&self, changed: UnixSeconds, is_crontab: bool) -> Result<&Version, Doubt> {
-        let versions = self.history.versions();
-        // A power cut loses the data of a write, and keeps its time. The guard has recorded that write.
-        let is_recorded =
-            |last: &Version| (changed.0..=changed.0.saturating_add(RECORDING_SECONDS)).contains(&last.at.0);
-        if is_empty(self.file.as_ref()) && !versions.last().is_some_and(is_recorded) {
+    /// Returns the version from which a repair starts. `changed` is the change time of the file's inode, and `present`
+    /// is its content.
+    pub fn repair_version(&self, changed: UnixSeconds, present: &[u8]) -> Result<&Version, Doubt> {
+        let size = |version: &Version| version.file.as_ref().map_or(0, |state| state.size);
+        // A power cut loses the data of a write, and keeps its time. shred(1) fills up the file's last block.
+        let is_explained = |last: &Version| {
+            (changed.0..=changed.0.saturating_add(RECORDING_SECONDS)).contains(&last.at.0)
+                || (1..=size(last)).contains(&(present.len() as u64))
+        };
+        if !has_text(present) && !self.history.versions().last().is_some_and(is_explained) {
             return Err(Doubt::EmptiedUnseen);
         }
-        let has_content = |version: &&Version| version.file.as_ref().is_some_and(|state| state.size > 0);
-        let whole = self.history.last_whole().filter(has_content).ok_or(Doubt::NoVersion)?;
-        let is_later_edit = |it: &Version| it.number > whole.number && !it.is_partial && it.file != self.file;
-        if !is_crontab && versions.iter().any(is_later_edit) { Err(Doubt::LaterEdits) } else { Ok(whole) }
+        self.history.last_whole().filter(|whole| size(whole) > 0).ok_or(Doubt::NoVersion)
     }
+}
+
+/// Returns true if the `later` contents of a file show an edit, and not only the loss of parts of `whole`.
+pub fn has_later_edit(whole: &[u8], later: &[Vec<u8>]) -> bool {
+    let whole = String::from_utf8_lossy(whole);
+    later
+        .iter()
+        .any(|content| String::from_utf8_lossy(content).split('\0').any(|part| !whole.contains(part.trim())))
+}
+
+/// Returns true if somebody has deleted a line of `repaired` from a damaged crontab. New lines do not count, because
+/// writers that collide leave such lines, and cron has never run them.
+pub fn has_later_deletion(repaired: &[u8], later: &[Vec<u8>]) -> bool {
+    fn lines(content: &[u8]) -> BTreeSet<&[u8]> {
+        content.split(|byte| [0, b'\n'].contains(byte)).collect()
+    }
+    let zeros = |content: &[u8]| content.iter().filter(|byte| **byte == 0).count();
+    let Some((present, earlier)) = later.split_last().filter(|(present, _)| has_text(present)) else {
+        return false;
+    };
+    let missing = &lines(repaired) - &lines(present);
+    earlier.iter().any(|content| zeros(content) >= zeros(present) && !lines(content).is_disjoint(&missing))
 }
 
 impl Judge<'_> {

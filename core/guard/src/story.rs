@@ -18,6 +18,13 @@ pub enum Actor {
     Process(Process),
 }
 
+impl Actor {
+    /// Returns true also for two logins from one address, because an intruder returns with the key that they planted.
+    fn may_be(&self, other: &Actor) -> bool {
+        self == other || matches!((self, other), (Actor::Login(a), Actor::Login(b)) if a.address == b.address)
+    }
+}
+
 impl fmt::Display for Actor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -46,7 +53,9 @@ pub fn stories(findings: &[Finding]) -> Vec<(Option<Actor>, Vec<&Finding>)> {
 /// Makes the findings critical by which one stranger has added both a way in and code that runs. A login with a key
 /// whose earlier work was accepted on this host is no stranger.
 pub(crate) fn rank_stories(findings: &mut [Finding], accepted: &Accepted) {
-    use FindingCode::{AccessUnexplained, AutostartUnexplained, ListenerUnexplained, ProgramChanged};
+    use FindingCode::{
+        AccessUnexplained, AutostartUnexplained, ListenerUnexplained, ProcessUnexplained, ProgramChanged,
+    };
     let is_colleague = |actor: &Actor| match actor {
         Actor::Login(login) => {
             login.key.is_some() && accepted.values().any(|it| it.login.as_ref() == Some(login))
@@ -61,13 +70,15 @@ pub(crate) fn rank_stories(findings: &mut [Finding], accepted: &Accepted) {
         let deeds = chosen.filter_map(|(at, it)| Some((at, it.actor()?, it.since?)));
         Vec::from_iter(deeds.filter(|(_, actor, _)| !is_colleague(actor)))
     };
-    let (access, code) =
-        (deeds(&[AccessUnexplained]), deeds(&[AutostartUnexplained, ProgramChanged, ListenerUnexplained]));
+    let (access, code) = (
+        deeds(&[AccessUnexplained]),
+        deeds(&[AutostartUnexplained, ProgramChanged, ListenerUnexplained, ProcessUnexplained]),
+    );
     for (deeds, others, what) in [(&access, &code, "code that runs"), (&code, &access, "a way in")] {
         for (at, actor, since) in deeds {
             let other = others
                 .iter()
-                .find(|(_, by, then)| by == actor && then.0.abs_diff(since.0) <= ONE_DEED_SECONDS);
+                .find(|(_, by, then)| by.may_be(actor) && then.0.abs_diff(since.0) <= ONE_DEED_SECONDS);
             if let Some((other, ..)) = other {
                 let detail = format!("the same author also added {what}, in {}", findings[*other].path);
                 findings[*at].fact.level = Level::Critical;

@@ -3,6 +3,7 @@
 //! The first rule that applies decides:
 //!
 //! 1. An operator has accepted the fact: silent. Accepted damage is a finding again if the file was whole in between.
+//!    So is access or approved work that was removed and has come back.
 //! 2. The fact is damage: a finding, unless the package manager has removed the file.
 //! 3. The file equals its package's checksum: silent.
 //! 4. A packaged version or template of the file had the same effect, or the package manager was seen to add it: silent.
@@ -120,38 +121,72 @@ impl Judge<'_> {
         findings
     }
 
-    /// Returns the acceptances for the changes of files that an approval covers. Damage and critical findings stay open.
-    pub fn approved(&self, files: &[&ExaminedFile], windows: &[Window<'_>]) -> Accepted {
+    /// Returns the acceptances for the changes of files that an approval covers, each with its finding's fingerprint and
+    /// the version that brought it. Damage and critical findings stay open.
+    pub fn approved<'a>(
+        &self,
+        files: &[&'a ExaminedFile],
+        windows: &[Window<'_>],
+    ) -> Vec<(Fingerprint, Acceptance, &'a Version)> {
         let acceptance = |finding: Finding| {
             let file = files.iter().find(|file| file.path == finding.path)?;
-            let origin = file.history.origin(finding.covers.first().unwrap_or(&finding.fact.fingerprint))?;
-            let Window { approval, .. } =
-                windows.iter().find(|it| it.is_in_force(self.now) && self.is_work_of(it, file, origin))?;
+            let facts = Vec::from_iter(finding.covers.iter().chain([&finding.fact.fingerprint]));
+            let origin = file.history.origin(facts[0])?;
+            let mut in_force = windows.iter().filter(|window| window.is_in_force(self.now));
+            let Window { approval, .. } = in_force.find(|window| {
+                self.is_work_of(window, file, origin, &facts) && !self.is_foreign_copy(window, files, origin)
+            })?;
             let acceptance = finding.acceptance(self.now, approval.reason.clone());
             Some((
                 finding.fact.fingerprint,
                 Acceptance { approval: Some(approval_key(approval)), ..acceptance },
+                origin,
             ))
         };
         let is_routine = |it: &Finding| it.fact.level < Level::Critical && !it.fact.code.is_damage();
         self.single_findings(files).into_iter().filter(is_routine).filter_map(acceptance).collect()
     }
 
-    /// Returns true if the new effects of a version are the approved author's alone. An edit can give a stranger's
-    /// effect a new identity, as in a script, so a stranger's open effect must not have vanished on the way.
-    fn is_work_of(&self, window: &Window<'_>, file: &ExaminedFile, origin: &Version) -> bool {
-        let is_covered = |it: &Version| {
-            !it.is_indirect
-                && !it.authors.is_empty()
-                && it.authors.iter().all(|author| window.covers(it.at, author))
+    /// Returns true if `facts`, which `origin` has brought, are the approved author's alone.
+    fn is_work_of(
+        &self,
+        window: &Window<'_>,
+        file: &ExaminedFile,
+        origin: &Version,
+        facts: &[&Fingerprint],
+    ) -> bool {
+        let is_covered = |version: &Version| window.covers_version(version);
+        let was_open = |version: &Version, fact: &Fingerprint| self.was_open(file, version, fact);
+        let earlier =
+            || file.history.versions().iter().rev().filter(|version| version.number < origin.number);
+        // The work may have switched a stranger's job off and on.
+        let is_revived = earlier().any(|it| !is_covered(it) && facts.iter().any(|fact| was_open(it, fact)));
+        // An edit gives a script a new identity, together with a stranger's part of it.
+        let has_vanished_effect =
+            |it: &Version| it.facts.keys().any(|fact| !origin.facts.contains_key(fact) && was_open(it, fact));
+        let last_foreign = earlier().find(|it| !is_covered(it) && (it.is_whole() || has_vanished_effect(it)));
+        is_covered(origin) && !is_revived && !last_foreign.is_some_and(has_vanished_effect)
+    }
+
+    /// Returns true if a version has the content of a stranger's open change, as after a rename or a copy.
+    fn is_foreign_copy(&self, window: &Window<'_>, files: &[&ExaminedFile], copy: &Version) -> bool {
+        let is_same = |it: &&Version| {
+            it.file.as_ref().zip(copy.file.as_ref()).is_some_and(|(a, b)| a.sha256 == b.sha256)
         };
-        let has_vanished_effect = |version: &Version| {
-            let mut vanished = version.facts.iter().filter(|(fact, _)| !origin.facts.contains_key(fact));
-            vanished.any(|(fact, code)| !code.is_damage() && self.is_open(file, fact, *code))
-        };
-        let earlier = file.history.versions().iter().rev().filter(|version| version.number < origin.number);
-        let mut sources = earlier.take_while(|version| !version.is_whole() || has_vanished_effect(version));
-        is_covered(origin) && sources.all(|version| is_covered(version) || !has_vanished_effect(version))
+        files.iter().any(|file| {
+            let mut foreign =
+                file.history.versions().iter().filter(is_same).filter(|it| !window.covers_version(it));
+            foreign.any(|version| version.facts.keys().any(|fact| self.was_open(file, version, fact)))
+        })
+    }
+
+    /// Returns true if a version had this effect, and neither a package nor an acceptance explains it there.
+    fn was_open(&self, file: &ExaminedFile, version: &Version, fact: &Fingerprint) -> bool {
+        let was_valid =
+            |it: &Acceptance| file.history.end_of(fact, it.version).is_none_or(|end| version.number < end);
+        version.facts.get(fact).is_some_and(|code| !code.is_damage())
+            && !file.was_shipped(fact)
+            && !self.acceptances(fact).any(was_valid)
     }
 
     /// Returns the findings of a host, each ranked without regard to its author's other findings.
@@ -197,18 +232,24 @@ impl Judge<'_> {
         groups.into_iter().map(|(facts, origin)| Self::finding(file, facts, origin, can_restore)).collect()
     }
 
+    fn acceptances(&self, fact: &Fingerprint) -> impl Iterator<Item = &Acceptance> {
+        self.accepted
+            .get(fact)
+            .into_iter()
+            .chain(self.accepted.values().filter(|accepted| accepted.covers.contains(fact)))
+    }
+
     pub(crate) fn is_open(&self, file: &ExaminedFile, fact: &Fingerprint, code: FindingCode) -> bool {
-        match self.accepted.get(fact) {
-            Some(accepted) => {
-                let mut versions = file.history.versions().iter();
-                code.is_damage() && versions.any(|v| v.number > accepted.version && v.is_whole())
-            }
-            None if code.is_damage() => true,
-            None => {
-                !file.was_shipped(fact)
-                    && !self.accepted.values().any(|accepted| accepted.covers.contains(fact))
-            }
+        let has_ended = |accepted: &Acceptance| file.history.end_of(fact, accepted.version).is_some();
+        if code.is_damage() {
+            return self.accepted.get(fact).is_none_or(has_ended);
         }
+        let has_returned = |accepted: &Acceptance| {
+            (accepted.approval.is_some() || code == FindingCode::AccessUnexplained)
+                && has_ended(accepted)
+                && file.history.origin(fact).is_some_and(|origin| origin.source == Source::Changed)
+        };
+        !file.was_shipped(fact) && self.acceptances(fact).all(has_returned)
     }
 
     fn finding(
@@ -261,6 +302,21 @@ impl Judge<'_> {
             }
             (false, false) => format!("if it is yours, run {accept}; otherwise undo the change"),
         };
+        // The author may only have brought back a stranger's line, for example by undoing a quarantine.
+        let before = file
+            .history
+            .versions()
+            .iter()
+            .take_while(|it| origin.is_some_and(|origin| it.number < origin.number));
+        let first =
+            before.into_iter().find(|it| it.facts.contains_key(covers.first().unwrap_or(&fact.fingerprint)));
+        details.extend(first.map(|first| {
+            format!(
+                "version {} had this before{}",
+                first.number,
+                String::from_iter(first.authors.iter().map(|author| format!("; by {author}")))
+            )
+        }));
         if source == Some(Source::Baseline) {
             details.push("it was there when the guard first looked".into());
         }

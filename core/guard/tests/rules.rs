@@ -152,17 +152,28 @@ fn a_repair_starts_from_the_last_whole_version_and_only_after_a_recorded_write()
     [&[][..], &[job("open")], &[job("open")]]
         .iter()
         .for_each(|facts| record(&mut file, facts, Writers::default()));
-    let start = |file: &ExaminedFile, changed| {
-        let emptied = ExaminedFile { file: Some(FileState::default()), ..file.clone() };
-        emptied.repair_version(UnixSeconds(changed), false).map(|version| version.number)
-    };
+    let start =
+        |changed, present| file.repair_version(UnixSeconds(changed), present).map(|version| version.number);
+    assert_eq!([start(119, b""), start(500, b"\0")], [Ok(3); 2]);
     // The clock of a rescue system may be behind.
-    assert_eq!(
-        [119, 121, 0].map(|at| start(&file, at)),
-        [Ok(3), Err(Doubt::EmptiedUnseen), Err(Doubt::EmptiedUnseen)]
-    );
-    record(&mut file, &[], Writers { collided: true, ..Writers::default() });
-    assert_eq!(start(&file, 180), Err(Doubt::LaterEdits));
+    assert_eq!([start(121, b""), start(0, b""), start(500, &[0; 4096])], [Err(Doubt::EmptiedUnseen); 3]);
+}
+
+#[test]
+fn a_repair_tells_an_edit_of_a_damaged_file_from_its_damage() {
+    for (later, is_edit, is_deletion) in [
+        (["a\n", "a\n\0\0c\n"], false, false),
+        (["a\nb\nc\n\0", "a\n\0\0c\n\0"], false, false),
+        (["a\nnew\n", "\0\0"], true, false),
+        (["a\nb\nc\n\0", "a\nc\n\0"], true, true),
+    ] {
+        let (whole, contents) = (b"a\nb\nc\n", later.map(Vec::from));
+        assert_eq!(
+            (has_later_edit(whole, &contents), has_later_deletion(whole, &contents)),
+            (is_edit, is_deletion),
+            "{later:?}"
+        );
+    }
 }
 
 #[test]
@@ -249,6 +260,10 @@ fn an_approved_command_covers_neither_a_server_that_it_started_nor_a_crowd_with_
     );
     start(&mut table, at(6), 4, 2, "../sbin/cron");
     assert!(!covers(true, 10, &start(&mut table, at(7), 5, 4, "job")));
+    start(&mut table, at(7), 6, 3, "daemon");
+    table.apply(at(7), ProcessEvent::Exited { pid: 3, tid: 3 });
+    table.settle(at(5000));
+    assert!(!covers(true, 10, &table.author(6)));
     for pid in 10..20 {
         pending.note(
             at(8),

@@ -96,24 +96,28 @@ pub enum Error {
         "you are logged in as {0}, and approvals need an ssh key; log in with one, or accept the findings by their IDs"
     )]
     LoginWithoutKey(Login),
-    #[error("the guard cannot tell whether you logged in with an ssh key: {0}")]
-    LoginUnknown(String),
     #[error(
-        "this process belongs to no ssh login, perhaps because of tmux or cron; give a command after --, or --key and --from"
+        "the guard cannot tell whether you logged in with an ssh key; see \"Not checked\" in `holdfast guard check`"
+    )]
+    LoginUnknown,
+    #[error(
+        "this process belongs to no ssh login, perhaps because of tmux or cron; give a command such as `-- bash`, or --key and --from"
     )]
     NoLogin,
     #[error(
         "--key {0} is neither a file with one public key nor a fingerprint; `ssh-keygen -l -f FILE` prints SHA256:..."
     )]
     NoKey(String),
-    #[error("an approval lasts at most {} hours, and its reason and account have at most {MAX_APPROVAL_TEXT_BYTES} printable bytes", MAX_APPROVAL_SECONDS / 3600)]
+    #[error("--reason and --account have at most {MAX_APPROVAL_TEXT_BYTES} printable bytes; shorten them")]
+    ApprovalText,
+    #[error("an approval lasts at most {} hours; choose a shorter --for", MAX_APPROVAL_SECONDS / 3600)]
     ApprovalTooLong,
     #[error(
         "this host has {MAX_APPROVALS} approvals that are open or have just ended; end some with --end ID, and wait 2 minutes"
     )]
     TooManyApprovals,
     #[error(
-        "no such approval is open on this host; it has expired, or must be ended on the host that gave it. `holdfast guard expect` lists the approvals"
+        "no such approval is open on this host; it has expired, or must be ended on the host that gave it, which its notice names"
     )]
     NoApproval,
     #[error("no watching guard answers, and an approval needs one; see `systemctl status holdfast-guard`")]

@@ -5,10 +5,11 @@ use crate::activity::Activity;
 use crate::job::Job;
 use crate::state::State;
 use holdfast_alarm::{Approval, GuardSummary};
-use holdfast_guard_core::{GuardRequest, RaisedLink, SharedApprovals};
+use holdfast_guard_core::{Author, GuardRequest, RaisedLink, SharedApprovals};
 use holdfast_journal::Journal;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -19,6 +20,7 @@ use std::time::{Duration, Instant};
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Time without progress after which the guard stops answering. Its summary would otherwise hide that it hangs.
 const STALE_AFTER: Duration = Duration::from_secs(10);
+const MAX_ASKED_AUTHORS: usize = 100;
 const MAX_REQUEST_BYTES: u64 = 4 << 20;
 
 /// The answer to [`GuardRequest::Approvals`].
@@ -36,6 +38,8 @@ pub struct ApprovalProgress {
 struct Answers {
     /// The cluster's approvals, with the time when the daemon told them.
     shared: Option<(Instant, SharedApprovals)>,
+    /// The processes that commands have asked about, each with its author once that is looked up.
+    authors: BTreeMap<u32, Option<Author>>,
     is_idle: bool,
     summary: GuardSummary,
     activity: Activity,
@@ -65,6 +69,14 @@ impl Published {
 
     pub fn set_journal(&self, journal: Option<Journal>) {
         self.lock().journal = journal;
+    }
+
+    /// Looks up the authors that commands have asked for.
+    pub fn answer_authors(&self, mut author: impl FnMut(u32) -> Author) {
+        let asked = Vec::from_iter(self.lock().authors.keys().copied().take(MAX_ASKED_AUTHORS));
+        let running = asked.into_iter().filter(|pid| crate::proc::stat(*pid).is_some());
+        let authors = running.map(|pid| (pid, Some(author(pid)))).collect();
+        self.lock().authors = authors;
     }
 
     pub fn set_idle(&self, is_idle: bool) {
@@ -122,6 +134,7 @@ impl Published {
                     .map(|(_, shared)| shared),
                 is_idle: answers.is_idle,
             })?,
+            (GuardRequest::Author { pid }, _) => serde_json::to_vec(answers.authors.entry(pid).or_default())?,
             (GuardRequest::Activity, _) => serde_json::to_vec(&answers.activity)?,
             (GuardRequest::RaisedLinks, _) => serde_json::to_vec(&answers.raised_links)?,
             (GuardRequest::Journal { from }, Some(journal)) => serde_json::to_vec(journal.page(from))?,

@@ -76,13 +76,14 @@ pub(super) async fn deliver(services: &Arc<Services>) {
 /// count, because its root may be the intruder.
 async fn is_approved(services: &Arc<Services>, host: NodeId, notice: &Notice) -> bool {
     let Some(key) = &notice.approval else { return false };
-    let (map, now, own) = (services.map(), unix_seconds(), services.guard.summary());
-    if approving_host(now, key, host, own.iter().map(|summary| (services.node, summary))).is_some() {
-        return true;
-    }
+    let map = services.map();
     let guards = map.guards().map(|(node, summary)| (*node, &**summary));
-    let Some(origin) = approving_host(now, key, host, guards) else { return false };
-    let witnesses = running_witnesses(&map, origin).into_iter().filter(|node| *node != host).collect();
+    let Some(origin) = approving_host(unix_seconds(), key, host, guards) else { return false };
+    let mut witnesses = BTreeSet::from_iter(running_witnesses(&map, origin));
+    // An approval of this node may have no other witness that is up.
+    if origin != services.node || witnesses.len() > 1 {
+        witnesses.remove(&host);
+    }
     let request = |_| NodeRequest::HasWitnessed { host: origin, approval: key.clone() };
     let read = |_, answer| matches!(answer, NodeAnswer::HasWitnessed(true)).then_some(());
     !services.peers.ask_nodes(&map, witnesses, ASK_TIMEOUT, request, read).await.answered.is_empty()

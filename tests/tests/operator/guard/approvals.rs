@@ -20,7 +20,8 @@ const PLAYBOOK: &str = r##"
 - hosts: all
   gather_facts: false
   tasks:
-    - command: holdfast guard expect --reason 'Ansible run' --for 30m
+    - command: holdfast guard expect --reason 'Ansible run' --for 30m --json
+      register: approval
       run_once: true
     - copy: { dest: /var/local/bob/.ssh/, src: authorized_keys, owner: "1000", mode: "600" }
     - lineinfile: { path: /etc/passwd, line: "bob:x:1000:1000::/var/local/bob:/bin/sh" }
@@ -29,7 +30,7 @@ const PLAYBOOK: &str = r##"
       run_once: true
     - copy: { dest: /var/local/report, content: "#!/bin/sh\ntrue\n", mode: "755" }
     - lineinfile: { path: /etc/cron.d/report, line: "@daily root /var/local/report", create: true, mode: "644" }
-    - command: holdfast guard expect --end
+    - command: holdfast guard expect --end {{ (approval.stdout | from_json).id }}
       run_once: true
 "##;
 
@@ -102,9 +103,9 @@ fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
             second.levels(),
             [
                 "critical /etc/cron.d/key",
+                "critical /etc/cron.d/password",
                 "critical /etc/sudoers.d/rule",
-                "warning /etc/cron.d/address",
-                "warning /etc/cron.d/password"
+                "warning /etc/cron.d/address"
             ]
         );
         let login = |path| second.wait_finding(JOB, path)["author"]["login"].take();
@@ -122,7 +123,7 @@ fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
         );
         assert!(String::from_utf8_lossy(&second.run(&["check"]).stdout).contains(&story));
         let refused =
-            desk.shell(&format!("! {by_password} holdfast guard expect --reason mine -- true 2>&1"));
+            desk.shell(&format!("{by_password} setsid -f holdfast guard expect --reason mine -- true 2>&1"));
         assert!(refused.contains("approvals need an ssh key"), "{refused}");
 
         // The approval has ended. Its author is known by now, so the same deed as the stranger's is not critical.
@@ -153,7 +154,7 @@ fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
 fn the_approval_of_a_command_covers_only_that_commands_own_ordinary_changes() {
     let mut tree = GuardedTree::new();
     tree.write("/etc/cron.d/old", "@daily root /opt/old\n");
-    tree.shell("mkdir opt etc/cron.daily");
+    tree.shell("mkdir opt etc/cron.daily etc/sudoers.d; echo false | tee opt/appended opt/replaced");
     tree.watch();
     assert!(tree.refused(&["accept", "0123abcd", "--reason", "x"]).contains("matches 0 open findings"));
     assert!(
@@ -167,8 +168,10 @@ fn the_approval_of_a_command_covers_only_that_commands_own_ordinary_changes() {
         ChildGuard(command.spawn().expect("holdfast runs"))
     };
     let mut work = expect(
-        "umask >began; read line; echo true | tee -a opt/own opt/shared etc/cron.daily/edited; chmod +x opt/*
-        echo '@daily root /opt/own; /opt/shared; /opt/planted' >>etc/cron.d/both; echo '@daily root /tmp/a' >etc/cron.d/grave; exit 7",
+        "mv etc/cron.d/old away; echo 'bob ALL=ALL' >etc/sudoers.d/temporary; umask >began; read line
+        cp away etc/cron.d/copy; mv away etc/cron.d/old; rm etc/sudoers.d/temporary; echo true | tee -a opt/own opt/appended etc/cron.daily/edited
+        sed -i '$a true' opt/own opt/shared opt/replaced; chmod +x opt/*; echo '@daily root /tmp/a' >etc/cron.d/grave
+        echo '@daily root /opt/own; /opt/shared; /opt/planted; /opt/appended; /opt/replaced' >>etc/cron.d/both; exit 7",
     );
     until("the work has begun", LIMIT, || tree.path("/began").exists());
     tree.shell(
@@ -181,8 +184,16 @@ fn the_approval_of_a_command_covers_only_that_commands_own_ordinary_changes() {
         (work.0.wait().expect("it ends").code(), tree.shell("cat began")),
         (Some(7), tree.shell("umask"))
     );
-    let warnings =
-        ["/etc/cron.d/both", "/etc/cron.d/old", "/etc/cron.daily/edited", "/opt/planted", "/opt/shared"];
+    let warnings = [
+        "/etc/cron.d/both",
+        "/etc/cron.d/copy",
+        "/etc/cron.d/old",
+        "/etc/cron.daily/edited",
+        "/opt/appended",
+        "/opt/planted",
+        "/opt/replaced",
+        "/opt/shared",
+    ];
     assert_eq!(
         tree.levels(),
         [&["critical /etc/cron.d/grave".into()], &warnings.map(|path| format!("warning {path}"))[..]]
@@ -190,6 +201,9 @@ fn the_approval_of_a_command_covers_only_that_commands_own_ordinary_changes() {
     );
     assert_eq!(tree.wait_finding(JOB, "/etc/cron.d/both")["line"], 1);
     assert!(tree.changes("/opt/own").iter().any(|change| change["text"].to_string().contains("planned")));
+
+    tree.write("/etc/sudoers.d/temporary", "bob ALL=ALL\n");
+    tree.wait_finding("access-unexplained", "/etc/sudoers.d/temporary");
 
     let (killed, is_open) = (expect("read line"), || tree.json(&["expect"])["approvals"] != json!([]));
     until("the approval is open", LIMIT, is_open);

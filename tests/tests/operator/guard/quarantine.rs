@@ -247,12 +247,16 @@ fn a_quarantine_leaves_no_file_that_means_something_else() {
         ("/etc/systemd/system/ssh.service.d/override.conf", "/etc/profile", "/etc/bash.bashrc");
     [appended, block].iter().for_each(|path| tree.write(path, "umask 022\n"));
     tree.write(drop_in, "[Service]\nExecStart=\nExecStart=/usr/sbin/sshd -D -e\n");
+    let (hardened, ours) = ("/etc/systemd/system/web.service.d/ours.conf", "[Service]\nUser=web\n");
+    tree.write(hardened, ours);
     tree.baseline();
+    tree.write(hardened, format!("{ours}ExecStartPre=/opt/a\n"));
     tree.write(appended, "umask 022\n/opt/a\n");
     tree.write(block, "umask 022\nif true; then\n/opt/a\nfi\n");
     tree.baseline();
     let id = |path| id_of(&tree, "autostart-unexplained", path);
-    [drop_in, appended].iter().for_each(|path| _ = tree.json(&["quarantine", &id(path), "--yes"]));
+    [drop_in, appended, hardened].iter().for_each(|path| _ = tree.json(&["quarantine", &id(path), "--yes"]));
     assert_eq!((tree.path(drop_in).exists(), tree.read(appended)), (false, b"umask 022\n".into()));
+    assert_eq!(tree.read(hardened), ours.as_bytes());
     assert!(tree.refused(&["quarantine", &id(block), "--yes"]).contains("may mean something else"));
 }

@@ -5,7 +5,6 @@
 use super::Options;
 use crate::error::Error;
 use crate::host::now;
-use crate::logins::Logins;
 use crate::socket::{self, ApprovalProgress};
 use crate::state::State;
 use crate::{output, proc};
@@ -38,7 +37,7 @@ pub fn run(options: &Options<'_>, umask: Mode) -> Result<ExitCode, Error> {
     if let Some(id) = arguments.get_one::<String>("end") {
         end(options, &state, |it| approval_key(it).id() == id)?;
     } else if arguments.contains_id("end") {
-        let login = caller(options, &state)?.login;
+        let login = caller(&state)?.login;
         end(options, &state, |it| it.command.is_none() && it.login == login)?;
     } else if !arguments.contains_id("reason") {
         list(options, &state)?;
@@ -60,14 +59,17 @@ pub fn run(options: &Options<'_>, umask: Mode) -> Result<ExitCode, Error> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the author that this process is. Fails if no approval can cover that author.
-fn caller(options: &Options<'_>, state: &State) -> Result<Author, Error> {
-    let mut logins = Logins::default();
-    match logins.identify(&options.host(Some(state))?, proc::author(std::process::id())) {
-        author if author.can_be_approved() => Ok(author),
-        Author { login: Some(login), .. } => Err(Error::LoginWithoutKey(login)),
-        _ => Err(Error::LoginUnknown(logins.failure().unwrap_or_default().into())),
+/// Returns the author that this process is. Only the watching guard knows the parents that have exited.
+fn caller(state: &State) -> Result<Author, Error> {
+    let deadline = Instant::now() + CONFIRM_TIMEOUT;
+    while state.is_watched() && Instant::now() < deadline {
+        match socket::ask::<Author>(state, GuardRequest::Author { pid: std::process::id() }) {
+            None => std::thread::sleep(POLL_INTERVAL),
+            Some(author) if author.can_be_approved() && author != Author::UNKNOWN => return Ok(author),
+            Some(author) => return Err(author.login.map_or(Error::LoginUnknown, Error::LoginWithoutKey)),
+        }
     }
+    Err(Error::NotWatching)
 }
 
 /// Returns the fingerprint as sshd logs it, from a fingerprint or from the path of a public key.
@@ -85,7 +87,9 @@ fn fingerprint(given: &str) -> Option<String> {
 
 fn new_approval(options: &Options<'_>, caller: &Author) -> Result<Approval, Error> {
     let arguments = options.arguments;
-    let own = caller.processes.first().filter(|_| arguments.contains_id("command"));
+    let own = proc::stat(std::process::id())
+        .map(|stat| stat.process())
+        .filter(|_| arguments.contains_id("command"));
     let command = own.map(|own| ApprovedCommand { pid: own.pid, started_ms: own.started_ms });
     let login = match arguments.get_one::<String>("key") {
         Some(key) => Some(Login {
@@ -94,21 +98,22 @@ fn new_approval(options: &Options<'_>, caller: &Author) -> Result<Approval, Erro
             key: Some(fingerprint(key).ok_or_else(|| Error::NoKey(key.clone()))?),
         }),
         None if command.is_some() => None,
-        None => Some(caller.login.clone().ok_or(Error::NoLogin)?),
+        None => Some(caller.direct_login().cloned().ok_or(Error::NoLogin)?),
     };
     let mut approver = caller.login.as_ref().map_or(caller.to_string(), Login::to_string);
     approver.truncate(approver.floor_char_boundary(MAX_APPROVAL_TEXT_BYTES));
     let seconds = arguments.get_one::<Duration>("for").map_or(DEFAULT_SECONDS, Duration::as_secs);
     let approval =
         Approval { reason: options.reason()?, approver, login, command, from: now(), seconds, ended: None };
-    if approval.is_valid() { Ok(approval) } else { Err(Error::ApprovalTooLong) }
+    match approval.is_valid() {
+        true => Ok(approval),
+        false if seconds > holdfast_alarm::MAX_APPROVAL_SECONDS => Err(Error::ApprovalTooLong),
+        false => Err(Error::ApprovalText),
+    }
 }
 
 fn begin(options: &Options<'_>, state: &State) -> Result<Approval, Error> {
-    let approval = new_approval(options, &caller(options, state)?)?;
-    if !state.is_watched() {
-        return Err(Error::NotWatching);
-    }
+    let approval = new_approval(options, &caller(state)?)?;
     let added = state.change_approvals(|all| (all.len() < MAX_APPROVALS).then(|| all.push(approval.clone())));
     added.map_err(|error| state.error(error))?.ok_or(Error::TooManyApprovals)?;
     let gap = confirm(state, &approval)

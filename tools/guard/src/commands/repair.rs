@@ -10,7 +10,7 @@ use crate::places::is_vendor;
 use crate::state::State;
 use crate::tree::HostFile;
 use crate::{output, packages, watch};
-use holdfast_guard_core::{Doubt, ExaminedFile, Source, Writers};
+use holdfast_guard_core::{Doubt, ExaminedFile, Source, Writers, has_later_deletion, has_later_edit};
 use holdfast_types::UnixSeconds;
 use serde::Serialize;
 use serde_json::json;
@@ -94,23 +94,40 @@ fn repair_files(mut host: Host, state: &State) -> (Vec<Repaired>, Vec<String>) {
 
 fn repair(host: &mut Host, state: &State, path: &HostPath, file: &ExaminedFile) -> Result<Repaired, Error> {
     let doubt = |doubt| Error::NotRepaired { path: path.clone(), doubt };
-    let place =
-        host.homes().place(path).filter(|place| !place.is_secret).ok_or(doubt(Doubt::GrantsAccess))?;
+    let place = host.homes().place(path).ok_or(doubt(Doubt::UnknownKind))?;
+    if place.is_secret {
+        return Err(doubt(Doubt::GrantsAccess));
+    }
     // Without the acceptances, every job of the operator would be left out.
     state.accepted().map_err(|error| state.error(error))?;
     let about = host.tree().metadata(path).map_err(|source| Error::Read { path: path.clone(), source })?;
     let changed = UnixSeconds(about.map_or(0, |about| about.ctime() as u64));
-    let version = file.repair_version(changed, place.grammar.is_crontab()).map_err(doubt)?;
+    let present = read(host, path)?.and_then(|file| file.content).unwrap_or_default();
+    let version = file.repair_version(changed, &present).map_err(doubt)?;
     let stored = version.file.as_ref().and_then(|about| Some((about, state.content(path, about)?)));
     let (attributes, content) = stored.ok_or(doubt(Doubt::NoVersion))?;
     let whole = HostFile { state: attributes.clone(), content: Some(content.clone()), target: None };
     let whole = host.examine(path, Some(&whole)).clone();
     let left_out = host.judge().lines_to_leave_out(&whole).map_err(doubt)?;
-    let content = without_lines(&content, &left_out);
-    if content.is_empty() {
-        return Err(doubt(Doubt::OpenFinding));
+    let repaired = without_lines(&content, &left_out);
+    let later = file.history.versions().iter().filter(|later| later.number > version.number);
+    let later =
+        Vec::from_iter(later.filter_map(|later| state.content(path, later.file.as_ref()?)).chain([present]));
+    let is_edited = match place.grammar.is_crontab() {
+        true => has_later_deletion(&repaired, &later),
+        false => has_later_edit(&content, &later),
+    };
+    if is_edited || repaired.is_empty() {
+        return Err(doubt(if is_edited { Doubt::LaterEdits } else { Doubt::OpenFinding }));
     }
-    replace(host, state, path, file.file.as_ref(), (attributes, &content), Source::Repaired(version.number))?;
+    replace(
+        host,
+        state,
+        path,
+        file.file.as_ref(),
+        (attributes, &repaired),
+        Source::Repaired(version.number),
+    )?;
     Ok(Repaired { path: path.to_string(), restored: version.number, left_out })
 }
 

@@ -338,7 +338,10 @@ fn whole_file(source: Source<'_>, file: &HostFile) -> Effect {
             .collect(),
         ..Effect::default()
     }
-    .critical_if(code.iter().flatten().any(|line| shell::executed_download(line).is_some()))
+    .critical_if(
+        code.is_some()
+            && content.replace("\\\n", " ").lines().any(|line| shell::executed_download(line).is_some()),
+    )
 }
 
 fn fingerprint(path: &HostPath, identity: &str) -> Fingerprint {

@@ -14,7 +14,8 @@ const WRAPPERS: [&str; 9] = ["nice", "ionice", "nohup", "setsid", "env", "exec",
 /// Programs that read their argument as code. A version may follow the name.
 const INTERPRETERS: [&str; 11] =
     [".", "source", "sh", "bash", "dash", "zsh", "python", "perl", "ruby", "php", "node"];
-const DOWNLOADERS: [&str; 3] = ["curl", "wget", "lwp-request"];
+/// Programs that deliver code which nobody can read on the host.
+const DOWNLOADERS: [&str; 4] = ["curl", "wget", "lwp-request", "base64"];
 const KEYWORDS: [&str; 9] = ["if", "then", "else", "elif", "fi", "do", "done", "esac", "!"];
 /// Commands that run nothing, as long as their line has no redirection and no substitution.
 const HARMLESS_COMMANDS: [&str; 15] = [
@@ -99,6 +100,15 @@ pub enum Use {
     Named(String),
 }
 
+impl Use {
+    fn program(self) -> Option<String> {
+        match self {
+            Use::Read(word) | Use::Run(word) => Some(word),
+            Use::Named(_) => None,
+        }
+    }
+}
+
 pub fn is_system_folder(folder: &str) -> bool {
     SYSTEM_FOLDERS.contains(&folder)
 }
@@ -147,10 +157,7 @@ fn commands(line: &str) -> Vec<Vec<Use>> {
 }
 
 fn programs(line: &str) -> impl Iterator<Item = String> {
-    commands(line).into_iter().flatten().filter_map(|used| match used {
-        Use::Read(word) | Use::Run(word) => Some(word),
-        Use::Named(_) => None,
-    })
+    commands(line).into_iter().flatten().filter_map(Use::program)
 }
 
 /// Returns the files that a line names by their whole path, or after a `cd`. A name that is read may have a `*`.
@@ -188,14 +195,15 @@ pub fn uses(line: &str) -> Vec<Use> {
 
 /// Returns the program whose download a line hands to an interpreter as code.
 pub fn executed_download(line: &str) -> Option<String> {
-    let words = line.split(|c: char| c.is_whitespace() || "\"'();|&`=".contains(c));
-    let program = words.into_iter().find(|word| DOWNLOADERS.contains(&base_name(word)))?;
+    // A rule of udev has its command after a `=`.
+    let program = &programs(&line.replace('=', ";")).find(|word| DOWNLOADERS.contains(&base_name(word)))?;
     let (before, after) = line.split_once(program)?;
     let reads_code = |stage: &str| {
         let words =
             stage.split([';', '&', ')', '>', '"', '\'', '#']).next().unwrap_or_default().split_whitespace();
-        let mut words =
-            words.skip_while(|word| WRAPPERS.contains(word) || word.starts_with('-') || word.contains('='));
+        let mut words = words.skip_while(|word| {
+            WRAPPERS.contains(&base_name(word)) || word.starts_with('-') || word.contains('=')
+        });
         // An interpreter with a script of its own reads the download as data.
         words.next().is_some_and(is_interpreter)
             && words
@@ -206,15 +214,24 @@ pub fn executed_download(line: &str) -> Option<String> {
     let outside = ["$(", "<(", "`"].iter().find_map(|opening| before.trim_end().strip_suffix(opening));
     let receiver =
         outside.and_then(|text| text.split([' ', '"', '\'', '=']).rfind(|word| !["", "-c"].contains(word)));
-    (is_piped || receiver.is_some_and(|word| word == "eval" || is_interpreter(word))).then(|| program.into())
+    let saved = after
+        .split([' ', ';', '&'])
+        .skip_while(|word| !["-o", "-O", "-qO", "-so", ">"].contains(word))
+        .nth(1);
+    let is_saved_and_run = saved.is_some_and(|file| programs(line).any(|program| program == file));
+    (is_piped || is_saved_and_run || receiver.is_some_and(|word| word == "eval" || is_interpreter(word)))
+        .then(|| program.into())
 }
 
 /// Returns a program of the line together with the reason why no administrator would run it in this way.
 pub fn suspicion(line: &str) -> Option<(String, &'static str)> {
     if let Some(program) = executed_download(line) {
-        return Some((program, ", and executes the download"));
+        return Some((program, ", and executes what it delivers"));
+    } else if line.contains("/dev/tcp/") && line.contains("sh -i") {
+        return Some(("a shell".into(), ", which takes its orders from the network"));
     }
-    programs(line).filter(|word| word.starts_with('/')).find_map(|word| {
+    let after_cd = uses(line).into_iter().filter_map(Use::program);
+    programs(line).chain(after_cd).filter(|word| word.starts_with('/')).find_map(|word| {
         let path = HostPath::new(&word);
         let is_disguised = path.as_str().starts_with("/etc/cron.")
             && Place::of(&path)

@@ -95,7 +95,8 @@ pub fn keys(source: &Source<'_>) -> Vec<Effect> {
     let home = source.host.homes.of(source.path);
     let owners = source.host.accounts.iter().filter(|account| Some(&account.home) == home.as_ref());
     let owner = owners.min_by_key(|account| account.uid);
-    let is_for_system = owner.is_some_and(super::Account::is_never_for_logins);
+    // Many sites let their backup server log in under Debian's account for backups.
+    let is_for_system = owner.is_some_and(|it| it.is_never_for_logins() && it.name != "backup");
     let owner = owner.map_or("every new account", |account| &account.name);
     let effect = |line: Line| {
         let words = line.words();

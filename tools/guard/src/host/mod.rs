@@ -16,8 +16,8 @@ use crate::places::{Found, Homes, is_required, is_vendor};
 use crate::state::State;
 use crate::tree::{HostFile, Tree, is_no_file};
 use holdfast_guard_core::{
-    Accepted, Author, Change, Condition, ExaminedFile, FileHistory, FileState, Finding, Judge, LinkLog,
-    Record, RecordKind, Source, Window, Writers,
+    Acceptance, Accepted, Author, Change, Condition, ExaminedFile, FileHistory, FileState, Finding,
+    Fingerprint, Judge, LinkLog, Record, RecordKind, Source, Version, Window, Writers,
 };
 use holdfast_types::UnixSeconds;
 use std::collections::{BTreeMap, BTreeSet};
@@ -559,7 +559,7 @@ impl Host {
     }
 
     /// Returns the acceptances of the findings that these approvals cover.
-    pub fn approved(&self, windows: &[Window<'_>]) -> Accepted {
+    pub fn approved(&self, windows: &[Window<'_>]) -> Vec<(Fingerprint, Acceptance, &Version)> {
         self.judge().approved(&Vec::from_iter(self.files.values()), windows)
     }
 

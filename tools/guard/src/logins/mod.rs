@@ -5,10 +5,9 @@
 
 pub mod sshd_log;
 
-use crate::host::{Host, now};
+use crate::host::Host;
 use crate::path::HostPath;
 use crate::proc;
-use crate::sensors::clock;
 use holdfast_alarm::Login;
 use holdfast_guard_core::{Author, Process};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +20,7 @@ const LOG_WAIT: Duration = Duration::from_secs(3);
 const LOG_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time after a failed lookup within which the guard neither waits nor repeats it. A silent sshd must not slow it down.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
-/// The greatest distance between the start of sshd's process and its login, with some drift of the clock.
+/// The greatest distance between the start of sshd's process and its login.
 const LOGIN_SECONDS: u64 = 600;
 
 /// The logins that were looked up.
@@ -70,17 +69,15 @@ fn look_up(host: &Host, entrance: &[Process], deadline: Instant) -> io::Result<L
             .ok_or_else(|| io::Error::other("the kernel does not name the account of a console login"))?;
         return Ok(Login { account: host.account_name(uid), address: None, key: None });
     }
-    let booted = now().0.saturating_sub(clock().0 / 1_000_000_000);
     loop {
         let (real_root, pids) = (host.root().to_owned(), Vec::from_iter(entrance.iter().map(|it| it.pid)));
         let lines = host.tree().attempt(&HostPath::new("/var/log"), move |root, _| {
             sshd_log::accepted(root, &real_root, &pids)
         })?;
-        // An earlier process with the same ID has logged before this one started. The three times are rounded.
+        // An earlier process with the same ID has logged before this one started. The times are rounded.
         let own = lines.into_iter().flatten().filter(|(pid, at, _)| {
-            let mut starts =
-                entrance.iter().filter(|it| it.pid == *pid).map(|it| booted + it.started_ms / 1000);
-            starts.any(|start| (start.saturating_sub(2)..start + LOGIN_SECONDS).contains(&at.0))
+            let mut starts = entrance.iter().filter(|it| it.pid == *pid).map(|it| it.started_ms / 1000);
+            starts.any(|start| (start.saturating_sub(2)..start + LOGIN_SECONDS).contains(at))
         });
         let mut logins = BTreeSet::from_iter(own.map(|(.., login)| login));
         match logins.pop_first() {

@@ -26,6 +26,8 @@ const MAX_REPEATS: usize = 20;
 /// A message of sshd.
 struct Message {
     at: UnixSeconds,
+    /// The seconds since the boot, which no step of the clock changes. Only the journal has them.
+    uptime: Option<u64>,
     pid: Option<u32>,
     text: String,
 }
@@ -38,10 +40,25 @@ pub fn attempts(root: &Root, real_root: &Path, seconds: u64) -> io::Result<Vec<L
     Ok(attempts)
 }
 
-/// Returns the logins that these processes of sshd have accepted, each with its process and its time.
-pub fn accepted(root: &Root, real_root: &Path, pids: &[u32]) -> io::Result<Vec<(u32, UnixSeconds, Login)>> {
-    let filter = Vec::from_iter(pids.iter().map(|pid| format!("_PID={pid}")));
-    read(root, real_root, &filter, &|it| Some((it.pid.filter(|pid| pids.contains(pid))?, it.at, it.login()?)))
+/// Returns the logins that these processes of sshd have accepted, each with its process and its second since the boot.
+pub fn accepted(root: &Root, real_root: &Path, pids: &[u32]) -> io::Result<Vec<(u32, u64, Login)>> {
+    let of_boot = format!("_BOOT_ID={}", crate::watch::boot_id().replace('-', ""));
+    let filter = Vec::from_iter(pids.iter().map(|pid| format!("_PID={pid}")).chain([of_boot]));
+    let booted = now().0.saturating_sub(crate::sensors::clock().0 / 1_000_000_000);
+    let take = |it: &Message| {
+        Some((
+            it.pid.filter(|pid| pids.contains(pid))?,
+            it.uptime.or(it.at.0.checked_sub(booted))?,
+            it.login()?,
+        ))
+    };
+    match read(root, real_root, &filter, &take)? {
+        // The author of a change in another tree has logged in to this machine.
+        found if found.is_empty() && real_root != Path::new("/") => {
+            Ok(from_journal(root, Path::new("/"), &filter, &take).unwrap_or_default())
+        }
+        found => Ok(found),
+    }
 }
 
 /// Returns the values that `take` finds in the messages. `filter` holds arguments of journalctl.
@@ -80,7 +97,14 @@ fn from_journal<T>(
     if real_root != Path::new("/") {
         command.arg("--root").arg(real_root);
     }
-    command.args(["--quiet", "--no-pager", "--utc", "--output=short-iso", "--lines", MAX_MESSAGES]);
+    command.args([
+        "--quiet",
+        "--no-pager",
+        "--output=json",
+        "--output-fields=MESSAGE,_PID",
+        "--lines",
+        MAX_MESSAGES,
+    ]);
     command.args(filter);
     command.args(["_UID=0", "SYSLOG_IDENTIFIER=sshd", "SYSLOG_IDENTIFIER=sshd-session"]);
     let spawned =
@@ -91,12 +115,24 @@ fn from_journal<T>(
         .take()
         .into_iter()
         .flat_map(|out| BufReader::new(out).split(b'\n').map_while(Result::ok));
-    let found = lines.inspect(|_| root.step()).filter_map(|line| take(&parse(&line, 0)?)).collect();
+    let found = lines.inspect(|_| root.step()).filter_map(|line| take(&parse_entry(&line)?)).collect();
     if child.wait()?.success() {
         Ok(found)
     } else {
         Err(io::Error::other("journalctl cannot read the journal"))
     }
+}
+
+/// Parses an entry of the journal. A message that is no text is none of sshd's own.
+fn parse_entry(line: &[u8]) -> Option<Message> {
+    let entry: serde_json::Value = serde_json::from_slice(line).ok()?;
+    let seconds = |field: &str| Some(entry[field].as_str()?.parse::<u64>().ok()? / MICROS as u64);
+    Some(Message {
+        at: UnixSeconds(seconds("__REALTIME_TIMESTAMP")?),
+        uptime: seconds("__MONOTONIC_TIMESTAMP"),
+        pid: entry["_PID"].as_str().and_then(|pid| pid.parse().ok()),
+        text: escape(entry["MESSAGE"].as_str()?.trim_end().as_bytes()),
+    })
 }
 
 /// Parses a line. A time without a year lies before `written`, and one without a zone counts as UTC.
@@ -113,6 +149,7 @@ fn parse(line: &[u8], written: i64) -> Option<Message> {
     };
     Some(Message {
         at: UnixSeconds(u64::try_from(at(year) / MICROS).ok()?),
+        uptime: None,
         pid,
         text: escape(message.trim_ascii_end()),
     })

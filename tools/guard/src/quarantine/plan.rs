@@ -142,7 +142,7 @@ impl Planner<'_> {
         if self.plan.finding.fact.level == Level::Note {
             return refusal("it is in quarantine already".into());
         }
-        let is_it = |suspect: &&Suspect| suspect.condition.fact == self.plan.finding.fact;
+        let is_it = |suspect: &&Suspect| self.plan.finding.covers(&suspect.condition.fact);
         let Some(suspect) = host.activity().suspects().iter().find(is_it) else { return Ok(()) };
         self.plan.targets.processes.clone_from(&suspect.processes);
         if suspect.origin == Origin::Interpreter {
@@ -229,17 +229,25 @@ impl Planner<'_> {
     ) -> io::Result<Option<Edit>> {
         let (path, versions) = (HostPath::new(&file.path), file.history.versions());
         let is_unit = self.host.homes().place(&path).is_some_and(|place| place.names == Names::Units);
-        let is_new_file =
-            matches!(versions, [only] if only.source == Source::Changed && only.file == file.file);
-        let has_nothing_else = lines_of(&without_lines(content, &lines)).next().is_none();
-        if (is_unit || is_new_file || has_nothing_else) && self.check_move(&path, controller).is_ok() {
-            return Ok(None);
-        }
+        let rest = Vec::from_iter(lines_of(&without_lines(content, &lines)));
         let edit = Edit::new(content, lines);
-        let mut whole =
-            versions.iter().filter(|version| version.is_whole()).flat_map(|version| &version.file);
-        match whole.any(|earlier| earlier.sha256 == edit.after) {
-            true => Ok(Some(edit)),
+        let whole = || versions.iter().filter(|version| version.is_whole());
+        // The guard may have recorded a drop-in between its empty `ExecStart=` and the new one.
+        let lacks_command = is_unit
+            && rest
+                .iter()
+                .rfind(|it| it.text.starts_with("ExecStart="))
+                .is_some_and(|it| it.text.ends_with('='));
+        if !lacks_command
+            && whole().flat_map(|version| &version.file).any(|earlier| earlier.sha256 == edit.after)
+        {
+            return Ok(Some(edit));
+        }
+        // A file that had another content before may hold the operator's own settings.
+        let came_as_a_whole = whole().filter(|it| it.file.is_some()).all(|it| it.file == file.file)
+            && (is_unit || versions.first().is_some_and(|first| first.source == Source::Changed));
+        match (came_as_a_whole || rest.is_empty()) && self.check_move(&path, controller).is_ok() {
+            true => Ok(None),
             false => refusal(format!(
                 "the rest of {path} may mean something else without these lines; edit the file, or see `holdfast guard restore`"
             )),

@@ -51,13 +51,56 @@ pub struct FileSensor {
     paths: BTreeMap<Vec<u8>, BTreeSet<HostPath>>,
 }
 
+/// A `fanotify_event_metadata` with the `fanotify_event_info_fid` records after it.
+pub struct RawEvent {
+    pub mask: MaskFlags,
+    pub pid: u32,
+    /// The handle of each record. A folder's handle may come with the name of an entry.
+    pub objects: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+}
+
+pub fn open_group() -> io::Result<Fanotify> {
+    let names = InitFlags::from_bits_retain(libc::FAN_REPORT_DFID_NAME | libc::FAN_REPORT_FID);
+    // Unlimited marks need the same right as the IDs of other processes, so this fails instead of naming nobody.
+    let flags = InitFlags::FAN_CLOEXEC | InitFlags::FAN_NONBLOCK | InitFlags::FAN_UNLIMITED_MARKS;
+    Ok(Fanotify::init(flags | names, EventFFlags::O_RDONLY)?)
+}
+
+/// Returns the events that have arrived, without waiting.
+pub fn read_group(group: &Fanotify) -> Vec<RawEvent> {
+    let (mut events, mut buffer) = (Vec::new(), vec![0; READ_BYTES]);
+    for _ in 0..MAX_READS {
+        let Ok(length) = rustix::io::read(group, &mut buffer) else { break };
+        let mut rest = &buffer[..length];
+        while let Some((event, after)) =
+            field(rest, 0).and_then(|n| rest.split_at_checked(u32::from_ne_bytes(n).max(1) as usize))
+        {
+            events.extend(parse(event));
+            rest = after;
+        }
+    }
+    events
+}
+
+fn parse(event: &[u8]) -> Option<RawEvent> {
+    let mask = MaskFlags::from_bits_retain(u64::from_ne_bytes(field(event, 8)?));
+    let (pid, mut objects) = (u32::from_ne_bytes(field(event, 20)?), Vec::new());
+    let mut rest = event.get(usize::from(u16::from_ne_bytes(field(event, 6)?))..)?;
+    while let Some(length) = field(rest, 2).map(u16::from_ne_bytes) {
+        let (record, after) = rest.split_at_checked(length.into())?;
+        let (handle, name) =
+            record.get(16..)?.split_at_checked(4 + u32::from_ne_bytes(field(record, 12)?) as usize)?;
+        let name = Some(until_nul(name))
+            .filter(|name| record[0] == libc::FAN_EVENT_INFO_TYPE_DFID_NAME && name != b".");
+        objects.push((handle.into(), name.map(Vec::from)));
+        rest = after;
+    }
+    Some(RawEvent { mask, pid, objects })
+}
+
 impl FileSensor {
     pub fn open() -> io::Result<FileSensor> {
-        let names = InitFlags::from_bits_retain(libc::FAN_REPORT_DFID_NAME | libc::FAN_REPORT_FID);
-        // Unlimited marks need the same right as the IDs of other processes, so this fails instead of naming nobody.
-        let flags = InitFlags::FAN_CLOEXEC | InitFlags::FAN_NONBLOCK | InitFlags::FAN_UNLIMITED_MARKS;
-        let group = Fanotify::init(flags | names, EventFFlags::O_RDONLY)?;
-        Ok(FileSensor { group, handles: BTreeMap::new(), paths: BTreeMap::new() })
+        Ok(FileSensor { group: open_group()?, handles: BTreeMap::new(), paths: BTreeMap::new() })
     }
 
     /// Watches the file that `path` leads to now, or nothing if it does not exist.
@@ -88,38 +131,22 @@ impl FileSensor {
 
     /// Returns the events that have arrived, without waiting.
     pub fn read(&self) -> Vec<FileEvent> {
-        let (mut events, mut buffer) = (Vec::new(), vec![0; READ_BYTES]);
-        for _ in 0..MAX_READS {
-            let Ok(length) = rustix::io::read(&self.group, &mut buffer) else { break };
-            let mut rest = &buffer[..length];
-            while let Some((event, after)) =
-                field(rest, 0).and_then(|n| rest.split_at_checked(u32::from_ne_bytes(n).max(1) as usize))
-            {
-                self.parse(event, &mut events);
-                rest = after;
-            }
-        }
+        let mut events = Vec::new();
+        read_group(&self.group).into_iter().for_each(|event| self.convert(event, &mut events));
         events
     }
 
-    /// Parses a `fanotify_event_metadata` and the `fanotify_event_info_fid` records after it.
-    fn parse(&self, event: &[u8], events: &mut Vec<FileEvent>) -> Option<()> {
-        let mask = MaskFlags::from_bits_retain(u64::from_ne_bytes(field(event, 8)?));
+    fn convert(&self, RawEvent { mask, pid, objects }: RawEvent, events: &mut Vec<FileEvent>) {
         if mask.contains(MaskFlags::FAN_Q_OVERFLOW) {
             events.push(FileEvent::Lost);
         }
-        let (pid, mut paths) = (u32::from_ne_bytes(field(event, 20)?), BTreeSet::new());
-        let mut rest = event.get(usize::from(u16::from_ne_bytes(field(event, 6)?))..)?;
-        while let Some(length) = field(rest, 2).map(u16::from_ne_bytes) {
-            let (record, after) = rest.split_at_checked(length.into())?;
-            let (handle, name) =
-                record.get(16..)?.split_at_checked(4 + u32::from_ne_bytes(field(record, 12)?) as usize)?;
-            paths.extend(self.paths.get(handle).into_iter().flatten().map(|path| match until_nul(name) {
-                name if record[0] == libc::FAN_EVENT_INFO_TYPE_DFID_NAME && name != b"." => path.join(name),
-                _ => path.clone(),
-            }));
-            rest = after;
-        }
+        let paths = BTreeSet::from_iter(objects.iter().flat_map(|(handle, name)| {
+            self.paths
+                .get(handle)
+                .into_iter()
+                .flatten()
+                .map(|path| name.as_ref().map_or(path.clone(), |name| path.join(name)))
+        }));
         // The kernel merges the events of one process. This is the order in which they can have happened.
         let writes = [
             (ENTRY_EVENTS, Write::Replaced),
@@ -130,7 +157,6 @@ impl FileSensor {
         for (_, write) in writes.into_iter().filter(|(bits, _)| mask.intersects(*bits)) {
             events.extend(paths.iter().map(|path| FileEvent::Touched { path: path.clone(), write, pid }));
         }
-        Some(())
     }
 }
 

@@ -1,94 +1,125 @@
-//! Remembers who has written each file of whole file systems (fanotify(7)), while planned work is approved.
+//! Remembers who has touched each name of whole file systems (fanotify(7)), while planned work is approved.
 //!
 //! A script is watched only once a job names it, and a home folder only once its account exists. Their first versions
-//! would have no author, and no approval could cover them. This sensor sees only the closing of a written file, so the
-//! writes to a VM's disk cost nothing.
+//! would have no author, and no approval could cover them. An editor replaces a file with a changed copy, so a name
+//! keeps the writers of all files that it has had. A file from before the sensor's start has an unknown writer.
 
+use super::files::{RawEvent, open_group, read_group};
+use super::sys;
 use crate::path::HostPath;
 use crate::tree::Tree;
 use holdfast_guard_core::Author;
 use nix::fcntl::AT_FDCWD;
-use nix::sys::fanotify::{EventFFlags, Fanotify, InitFlags, MarkFlags, MaskFlags};
+use nix::sys::fanotify::{Fanotify, MarkFlags, MaskFlags};
 use std::collections::BTreeMap;
-use std::fs::{File, Metadata};
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::MetadataExt;
-use std::time::SystemTime;
+use std::os::unix::ffi::OsStrExt;
 
 /// The folders whose file systems are watched.
 const FOLDERS: [&str; 8] = ["/", "/etc", "/home", "/opt", "/root", "/srv", "/usr/local", "/var"];
-/// The types of ext4, XFS, Btrfs, ZFS, tmpfs and overlayfs (statfs(2)). Each event opens a file, and a share may hang.
-const LOCAL_TYPES: [u32; 6] = [0xef53, 0x5846_5342, 0x9123_683e, 0x2fc1_2fc1, 0x0102_1994, 0x794c_7630];
-/// Number of files in each of the two generations that are remembered.
-const GENERATION_FILES: usize = 10_000;
-/// Maximum number of one file's writers. An unknown author stands for the others.
-const MAX_WRITERS: usize = 8;
-/// Maximum number of reads in a row, so that a flood of events does not starve the other sensors.
-const MAX_READS: usize = 100;
+/// Number of entries in each of the two generations that are remembered.
+const GENERATION_ENTRIES: usize = 5000;
+/// Maximum number of one name's writers. An unknown author stands for the others.
+const MAX_WRITERS: usize = 32;
 
-/// The device, the inode and the birth time of a file. A rename keeps them.
-type Inode = (u64, u64, Option<SystemTime>);
-
-fn inode(about: &Metadata) -> Inode {
-    (about.dev(), about.ino(), about.created().ok())
+/// Something that has writers.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Key {
+    /// The handle of a folder, and a name in it.
+    Name(Vec<u8>, Vec<u8>),
+    /// All files that a process has renamed. The kernel merges events, so the halves of a rename cannot be paired.
+    MovedBy(u32),
 }
 
-/// A fanotify group, with the size and the writers of each written file.
+/// A fanotify group, with the writers that it has reported.
 pub struct WriterSensor {
     group: Fanotify,
-    generations: [BTreeMap<Inode, (u64, Vec<Author>)>; 2],
+    generations: [BTreeMap<Key, Vec<Author>>; 2],
+    /// The new names of the renames that may yet turn out to have replaced an older file, by process.
+    renames: BTreeMap<u32, Key>,
 }
 
 impl WriterSensor {
+    /// Fails if no file system can be watched.
     pub fn open(tree: &Tree) -> io::Result<WriterSensor> {
-        let of_events = EventFFlags::O_RDONLY | EventFFlags::O_NONBLOCK | EventFFlags::O_CLOEXEC;
-        let group = Fanotify::init(InitFlags::FAN_CLOEXEC | InitFlags::FAN_NONBLOCK, of_events)?;
-        for folder in FOLDERS.map(HostPath::new) {
-            let local = tree.attempt(&folder, |root, path| {
-                let folder = root.open(path, rustix::fs::OFlags::PATH)?;
-                Ok(LOCAL_TYPES.contains(&(rustix::fs::fstatfs(&folder)?.f_type as u32)).then_some(folder))
-            });
-            if let Ok(Some(Some(folder))) = local {
-                let (flags, name) = (
+        let group = open_group()?;
+        let mask = MaskFlags::FAN_CREATE
+            | MaskFlags::FAN_MOVE
+            | MaskFlags::FAN_MOVE_SELF
+            | MaskFlags::FAN_MODIFY
+            | MaskFlags::FAN_CLOSE_WRITE
+            | MaskFlags::FAN_ATTRIB;
+        let marks =
+            FOLDERS.iter().filter_map(|folder| tree.locate(&HostPath::new(folder)).ok()?).map(|folder| {
+                let name = format!("/proc/self/fd/{}", folder.as_raw_fd());
+                group.mark(
                     MarkFlags::FAN_MARK_ADD | MarkFlags::FAN_MARK_FILESYSTEM,
-                    format!("/proc/self/fd/{}", folder.as_raw_fd()),
-                );
-                group.mark(flags, MaskFlags::FAN_CLOSE_WRITE, AT_FDCWD, Some(name.as_str()))?;
-            }
-        }
-        Ok(WriterSensor { group, generations: Default::default() })
+                    mask,
+                    AT_FDCWD,
+                    Some(name.as_str()),
+                )
+            });
+        marks.reduce(Result::or).transpose()?;
+        Ok(WriterSensor { group, generations: Default::default(), renames: BTreeMap::new() })
     }
 
-    /// Returns the files that were closed, each with its process, without waiting.
-    pub fn read(&mut self) -> Vec<(Metadata, u32)> {
-        let mut closed = Vec::new();
-        for event in (0..MAX_READS).map_while(|_| self.group.read_events().ok()).flatten() {
-            match event.fd().and_then(|file| File::from(file.try_clone_to_owned().ok()?).metadata().ok()) {
-                Some(about) => closed.push((about, event.pid() as u32)),
-                // The queue has overflowed, so a stranger's write may be missing.
-                None => (closed, self.generations) = Default::default(),
-            }
-        }
-        closed.retain(|(about, pid)| about.nlink() > 0 && *pid != std::process::id());
-        closed
+    /// Returns the events that have arrived, without waiting. Pass them to [`WriterSensor::note`].
+    pub fn read(&self) -> Vec<RawEvent> {
+        read_group(&self.group)
     }
 
-    pub fn note(&mut self, about: &Metadata, author: Author) {
-        let ([new, old], key) = (&mut self.generations, inode(about));
-        let (_, mut writers) = new.remove(&key).or_else(|| old.remove(&key)).unwrap_or_default();
-        if !writers.contains(&author) && writers.len() <= MAX_WRITERS {
-            writers.push(if writers.len() < MAX_WRITERS { author } else { Author::UNKNOWN });
+    pub fn note(&mut self, author: Author, RawEvent { mask, pid, objects }: RawEvent) {
+        if mask.contains(MaskFlags::FAN_Q_OVERFLOW) || self.renames.len() > GENERATION_ENTRIES {
+            (self.generations, self.renames) = Default::default();
         }
-        if new.len() >= GENERATION_FILES {
+        let renamed = self.renames.remove(&pid);
+        let Some(name) = objects.into_iter().find_map(|(folder, name)| Some(Key::Name(folder, name?))) else {
+            // A rename ends with FAN_MOVE_SELF. Before that, the kernel reports the link count of a replaced file.
+            if let Some(name) = renamed.filter(|_| mask.contains(MaskFlags::FAN_ATTRIB)) {
+                self.add(name, vec![Author::UNKNOWN]);
+            }
+            return;
+        };
+        let (is_older, mut writers) =
+            (self.get(&name).is_empty() && !mask.contains(MaskFlags::FAN_CREATE), vec![author]);
+        if mask.contains(MaskFlags::FAN_MOVED_TO) {
+            writers.extend(self.get(&Key::MovedBy(pid)));
+            self.renames.extend(is_older.then(|| (pid, name.clone())));
+        }
+        if is_older && mask & MaskFlags::FAN_MOVE != MaskFlags::FAN_MOVED_TO {
+            writers.push(Author::UNKNOWN);
+        }
+        self.add(name.clone(), writers);
+        if mask.contains(MaskFlags::FAN_MOVED_FROM) {
+            self.add(Key::MovedBy(pid), self.get(&name));
+            // A merged event does not tell whether the name was created first, or after an older file was moved away.
+            self.add(name, Vec::from_iter(mask.contains(MaskFlags::FAN_CREATE).then_some(Author::UNKNOWN)));
+        }
+    }
+
+    fn get(&self, key: &Key) -> Vec<Author> {
+        self.generations.iter().find_map(|entries| entries.get(key)).cloned().unwrap_or_default()
+    }
+
+    fn add(&mut self, key: Key, authors: Vec<Author>) {
+        let [new, old] = &mut self.generations;
+        let mut writers = new.remove(&key).or_else(|| old.remove(&key)).unwrap_or_default();
+        for author in authors {
+            if !writers.contains(&author) && writers.len() <= MAX_WRITERS {
+                writers.push(if writers.len() < MAX_WRITERS { author } else { Author::UNKNOWN });
+            }
+        }
+        if new.len() >= GENERATION_ENTRIES {
             *old = std::mem::take(new);
         }
-        new.insert(key, (about.len(), writers));
+        new.insert(key, writers);
     }
 
-    /// Returns the writers of a file. Returns none if somebody who keeps it open has changed its size since.
-    pub fn writers(&self, about: &Metadata) -> &[Author] {
-        let known = self.generations.iter().find_map(|files| files.get(&inode(about)));
-        known.filter(|(size, _)| *size == about.len()).map_or(&[], |(_, writers)| writers)
+    /// Returns the writers of a path, or `None` unless all of them are known.
+    pub fn writers(&self, tree: &Tree, path: &HostPath) -> Option<Vec<Author>> {
+        let folder = sys::file_handle(&tree.locate(&path.split().0).ok()??).ok()?;
+        let writers = self.get(&Key::Name(folder, path.raw().file_name()?.as_bytes().into()));
+        Some(writers).filter(|writers| !writers.is_empty() && !writers.contains(&Author::UNKNOWN))
     }
 }

@@ -6,6 +6,7 @@ use crate::sensors::writers::WriterSensor;
 use crate::{output, proc};
 use holdfast_alarm::{Approval, ApprovedCommand, GuardSummary};
 use holdfast_guard_core::{Fingerprint, SharedApprovals, Window};
+use holdfast_types::UnixSeconds;
 use std::collections::BTreeSet;
 use std::io;
 
@@ -14,15 +15,25 @@ const ACCEPTANCES_LIMIT: &str = "the acceptance of approved changes";
 const WRITERS_LIMIT: &str = "the authors of new scripts (fanotify)";
 
 /// The approvals that the guard applies.
-#[derive(Default)]
 pub struct Approvals {
     own: Vec<Approval>,
     shared: SharedApprovals,
-    /// The findings that were accepted, each with the key of its approval. An operator's undo must last.
-    used: BTreeSet<(Fingerprint, Option<Fingerprint>)>,
+    /// An operator's undo must last. So a finding is accepted once for each version that brings it, and only by the
+    /// guard that has recorded this version.
+    used: BTreeSet<(Fingerprint, u32)>,
+    started: UnixSeconds,
 }
 
 impl Approvals {
+    pub fn new() -> Approvals {
+        Approvals {
+            own: Vec::new(),
+            shared: SharedApprovals::default(),
+            used: BTreeSet::new(),
+            started: now(),
+        }
+    }
+
     /// Returns the approvals that are in force.
     pub fn windows(&self) -> Vec<Window<'_>> {
         let own = self.own.iter().map(|approval| Window { approval, is_own: true });
@@ -56,6 +67,8 @@ impl Watch {
             (self.available(APPROVALS_LIMIT, own).unwrap_or_default(), self.published.shared_approvals());
         self.is_stale |= own != self.approvals.own || shared.foreign != self.approvals.shared.foreign;
         self.is_stale |= self.limits.contains_key(ACCEPTANCES_LIMIT);
+        // The clock may have been set back.
+        self.approvals.started = self.approvals.started.min(now());
         self.journal.add_approvals(&own);
         (self.approvals.own, self.approvals.shared) = (own, shared);
         if self.approvals.windows().is_empty() {
@@ -68,8 +81,14 @@ impl Watch {
 
     /// Accepts the covered findings before anybody sees them. The caller holds the state's lock.
     pub(super) fn accept_approved(&mut self) {
-        let mut new = self.host.approved(&self.approvals.windows());
-        new.retain(|fact, it| !self.approvals.used.contains(&(fact.clone(), it.approval.clone())));
+        let Approvals { used, started, .. } = &self.approvals;
+        let approved = self.host.approved(&self.approvals.windows()).into_iter();
+        let (new, uses): (Vec<_>, Vec<_>) = approved
+            .filter(|(fact, _, origin)| {
+                origin.at >= *started && !used.contains(&(fact.clone(), origin.number))
+            })
+            .map(|(fact, acceptance, origin)| ((fact.clone(), acceptance), (fact, origin.number)))
+            .unzip();
         if new.is_empty() {
             return;
         }
@@ -79,7 +98,7 @@ impl Watch {
         });
         if self.available(ACCEPTANCES_LIMIT, stored).is_some() {
             new.iter().for_each(|(fact, it)| output::log(format!("{}: {}", it.path, it.describe(fact))));
-            self.approvals.used.extend(new.into_iter().map(|(fact, it)| (fact, it.approval)));
+            self.approvals.used.extend(uses);
             self.refresh_accepted();
         }
     }

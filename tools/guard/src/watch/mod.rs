@@ -158,7 +158,7 @@ impl Watch {
             links: None,
             writers: None,
             logins: Logins::default(),
-            approvals: Approvals::default(),
+            approvals: Approvals::new(),
             table: ProcessTable::default(),
             pending: PendingWrites::default(),
             link_authors: LinkAuthors::default(),
@@ -267,11 +267,11 @@ impl Watch {
         let began = clock();
         let file_events = self.files.as_ref().map(FileSensor::read).unwrap_or_default();
         let link_events = self.links.as_ref().map(LinkSensor::read).unwrap_or_default();
-        let closed = self.writers.as_mut().map(WriterSensor::read).unwrap_or_default();
+        let anywhere = self.writers.as_ref().map(WriterSensor::read).unwrap_or_default();
         let now = clock();
         self.read_processes(now);
         if let Some(sensor) = &mut self.writers {
-            closed.iter().for_each(|(about, pid)| sensor.note(about, self.table.author(*pid)));
+            anywhere.into_iter().for_each(|event| sensor.note(self.table.author(event.pid), event));
         }
         for event in file_events {
             match event {
@@ -405,6 +405,7 @@ impl Watch {
         self.searches_left = SEARCHES_PER_TICK;
         self.refresh_accepted();
         self.refresh_approvals();
+        self.published.answer_authors(|pid| self.logins.identify(&self.host, self.table.author(pid)));
         self.available(LOGINS_LIMIT, self.logins.failure().map_or(Ok(()), |why| Err(io::Error::other(why))));
         for name in self.canary.advance(now, self.files.as_mut(), self.processes.is_some()) {
             self.lost(name);
@@ -463,15 +464,14 @@ impl Watch {
     /// Adds the logins to the writers of a file, and those writers that only the [`WriterSensor`] has seen.
     fn complete(&mut self, path: &HostPath, file: Option<&HostFile>, mut writers: Writers) -> Writers {
         let known = self.host.examined(path).and_then(|known| known.file.as_ref());
-        // The writer of a link's target has not made the link.
+        // The maker of a link has not written its target.
         let is_new = file.is_some_and(|it| {
             it.target.is_none() && known.is_none_or(|known| known.sha256 != it.state.sha256)
         });
         if let Some(sensor) = self.writers.as_ref().filter(|_| writers.is_indirect && is_new)
-            && let Ok(Some(about)) = self.host.tree().metadata(path)
-            && let seen @ [_, ..] = sensor.writers(&about)
+            && let Some(seen) = sensor.writers(self.host.tree(), path)
         {
-            (writers.authors, writers.is_indirect) = (seen.to_vec(), false);
+            (writers.authors, writers.is_indirect) = (seen, false);
         }
         let authors =
             writers.authors.into_iter().map(|author| self.logins.identify(&self.host, author)).collect();
