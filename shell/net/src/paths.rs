@@ -57,7 +57,7 @@ impl Drop for Detour {
 pub struct Route {
     /// The relaying node, or `None` for a direct connection.
     pub relay: Option<NodeId>,
-    /// True if the connection uses a relay although heartbeats have found no broken path.
+    /// True if the path that the heartbeats have chosen did not work, so that the connection takes the other one.
     pub is_detour: bool,
 }
 

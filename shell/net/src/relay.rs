@@ -6,7 +6,8 @@
 //!
 //! Heartbeats normally determine the path (see `paths.rs`). A direct connection can still fail when they show
 //! no problem, for example just after a daemon starts or if a port is blocked. The connection then uses a
-//! relay on its own initiative, which is called a detour.
+//! relay on its own initiative, which is called a detour. The reverse detour takes the direct path while no relay
+//! works: busy hosts may judge all their paths as broken, and would otherwise cut each other off.
 
 use crate::connect::{CONNECT_TIMEOUT, ConnectError, ConnectStage, check_not_removed, connect, connect_over};
 use crate::hello::{ANSWER_BYTES, Hello, HelloResponse, Purpose};
@@ -28,11 +29,11 @@ const RELAY_HEAD_START: Duration = Duration::from_millis(100);
 /// Timeout for a relay to connect to the destination. It is shorter than `CONNECT_TIMEOUT`, for which the
 /// requesting node waits.
 const REACH_TIMEOUT: Duration = Duration::from_millis(500);
-/// Initial delay before a connection that fell back to a relay tries the direct path again. The delay is
+/// Initial delay before a connection that makes a detour tries the chosen path again. The delay is
 /// short, because a daemon that has just started soon becomes reachable. It doubles up to
-/// `DIRECT_PROBE_MAX_DELAY`.
-const DIRECT_PROBE_MIN_DELAY: Duration = Duration::from_millis(250);
-const DIRECT_PROBE_MAX_DELAY: Duration = Duration::from_secs(10);
+/// `PROBE_MAX_DELAY`.
+const PROBE_MIN_DELAY: Duration = Duration::from_millis(250);
+const PROBE_MAX_DELAY: Duration = Duration::from_secs(10);
 /// Timeout for a relay to receive the request that names the destination.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// A relay's buffer size per direction.
@@ -56,7 +57,15 @@ pub async fn dial(
 ) -> Result<Dialled, ConnectError> {
     let known = identity.paths().get(to);
     if known == Some(PeerPath::Relayed) {
-        return dial_relayed(identity, to, address, purpose).await;
+        return match dial_relayed(identity, to, address, purpose).await {
+            Err(error @ ConnectError::NoRelay { .. }) => {
+                let stream = connect(identity, to, address, purpose, ProcessIncarnation(0))
+                    .await
+                    .map_err(|_| error)?;
+                Ok(Dialled { stream, route: Route { relay: None, is_detour: true } })
+            }
+            relayed => relayed,
+        };
     }
     let error = match connect(identity, to, address, purpose, ProcessIncarnation(0)).await {
         Ok(stream) => return Ok(Dialled { stream, route: Route::default() }),
@@ -91,12 +100,21 @@ pub async fn outdated(identity: &Identity, route: Route, to: NodeId, address: So
         if !route.is_detour {
             return paths.path_changed(route.path(), to).await;
         }
-        let _detour = paths.detour(to);
-        let mut pause = DIRECT_PROBE_MIN_DELAY;
+        let _detour = route.relay.map(|_| paths.detour(to));
+        let mut pause = PROBE_MIN_DELAY;
         loop {
             sleep(pause).await;
-            pause = (pause * 2).min(DIRECT_PROBE_MAX_DELAY);
-            if connect(identity, to, address, purpose, ProcessIncarnation(0)).await.is_ok() {
+            pause = (pause * 2).min(PROBE_MAX_DELAY);
+            let works = match (route.path(), paths.get(to)) {
+                (PeerPath::Relayed, _) => {
+                    connect(identity, to, address, purpose, ProcessIncarnation(0)).await.is_ok()
+                }
+                (PeerPath::Direct, Some(PeerPath::Relayed)) => {
+                    dial_relayed(identity, to, address, purpose).await.is_ok()
+                }
+                (PeerPath::Direct, _) => return paths.path_changed(PeerPath::Direct, to).await,
+            };
+            if works {
                 return;
             }
         }

@@ -229,3 +229,19 @@ async fn dial_uses_the_known_path_and_falls_back_to_a_detour() {
         () = accept => {}
     }
 }
+
+#[tokio::test]
+async fn nodes_that_judge_all_paths_as_broken_connect_directly_until_a_relay_works() {
+    let nodes = cluster(3).await;
+    let [one, two, three] = &nodes[..] else { unreachable!() };
+    [one, three].iter().for_each(|node| node.identity.paths().set(NodeId(2), Some(PeerPath::Relayed)));
+    let address = two.listener.address();
+    let Dialled { route, .. } = dial(&one.identity, NodeId(2), address, Purpose::Control).await.unwrap();
+    assert_eq!(route.path(), PeerPath::Direct);
+    let mut replaced = std::pin::pin!(outdated(&one.identity, route, NodeId(2), address, Purpose::Control));
+    assert!(tokio::time::timeout(Duration::from_millis(500), &mut replaced).await.is_err());
+    three.identity.paths().set(NodeId(2), Some(PeerPath::Direct));
+    tokio::time::timeout(Duration::from_secs(60), replaced)
+        .await
+        .expect("[timeout] the relay is tried again");
+}

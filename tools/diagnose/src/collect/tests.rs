@@ -47,7 +47,7 @@ fn write_killed_node_dir(data: &Path, node: u32) {
         fs::create_dir_all(data.join(folder)).unwrap();
     }
     let events = concat!(
-        r#"133035a9 {"seq":13,"time_ms":1795637168058,"node":1,"level":"warning","who":"failure detector","kind":"liveness","what":"node 2 is dead","why":"heartbeats"}"#,
+        r#"133035a9 {"seq":13,"time_ms":1795637168058,"node":1,"level":"warning","who":"failure detector","kind":"liveness","what":"node 2 is dead","why":"heartbeats","subjects":{"liveness":"dead","node":"2"}}"#,
         "\n",
         r#"f5a0da37 {"seq":15,"time_ms":1795637168059,"node":1,"level":"error","who":"control","kind":"segments-wait","what":"1 segments have too few copies in reach","why":"node 1 leads"}"#,
         "\n",
