@@ -41,7 +41,8 @@ fn mentions(text: &str, is_markdown: bool) -> Vec<String> {
 
 /// Returns the first word that is not a subcommand or long option of the command before it.
 fn unknown_word<'a>(mut command: &Command, arguments: &'a str) -> Option<&'a str> {
-    let arguments = arguments.split(['|', '&', ';', '#', '(', ')']).next()?;
+    // The words after `--` belong to another program.
+    let arguments = arguments.split(" -- ").next()?.split(['|', '&', ';', '#', '(', ')']).next()?;
     let mut words = arguments.split_whitespace().map(|word| word.trim_matches(['[', ']', ',']));
     while let Some(word) = words.next() {
         if let Some(option) = word.strip_prefix("--") {
