@@ -74,7 +74,8 @@ pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> R
     let (rules, knowledge) = (&book.rules, &book.knowledge);
     let collected = Mutex::new(Vec::new());
     let mut notices = read_all(bundles, &options.limits, progress, &|source| {
-        let report = scan(rules, source, options.limits.threads);
+        let report =
+            scan(rules, source, options.limits.threads, options.at.or(options.since).and_then(TimeArg::date));
         collected.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).push(report);
     })?;
     let mut files = collected.into_inner().unwrap_or_else(|poisoned| poisoned.into_inner());
@@ -97,6 +98,8 @@ pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> R
     notices.sort();
     require_evidence(&files, &notices)?;
     let (settled, mut all, boots) = derive_facts(rules, &files, options);
+    // The operator may have added a silent host's bundle by hand.
+    notices.retain(|it| it.kind != NoticeKind::SilentHost || !settled.file_host.contains(&it.path));
     let window = Window::new(options, &files, &settled, &all)?;
     computed::intrusion::drop_old_findings(&mut all, window.at.or(window.end_of_logs()));
     let before = all.len();

@@ -17,7 +17,7 @@ use crate::words::Localised;
 /// A log whose last line is older than this at the time of a fact is taken for an old rotation.
 const MAX_QUIET: i64 = DAY_SECONDS * MICROS;
 
-/// Evidence that `holdfast collect` puts into a bundle.
+/// Evidence that several rules ask for. `holdfast collect` gathers it, except for the logs of switches and arrays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Log {
@@ -31,6 +31,9 @@ pub enum Log {
     Ovs,
     Ceph,
     Df,
+    Switch,
+    /// The log of a storage array or an iSCSI target.
+    Array,
     /// The logs of the other hosts of a cluster.
     Peers,
     /// The logs of the Holdfast nodes that facts name.
@@ -41,6 +44,18 @@ impl Log {
     /// Returns the description of the log, in which `{host}` is still open, and the way to get it.
     pub fn request(self) -> (Localised, Localised) {
         let file = match self {
+            Log::Switch => {
+                return (
+                    Localised::new("the log of the switch", &[]),
+                    Localised::new("show logging on the switch", &[]),
+                );
+            }
+            Log::Array => {
+                return (
+                    Localised::new("the log of the target or array that {host} uses", &[]),
+                    Localised::new("`journalctl -u UNIT` on the target; the event log of the array", &[]),
+                );
+            }
             Log::Kernel => Localised::new("kern.log of {host}", &[]),
             Log::System => Localised::new("the journal of {host}", &[]),
             Log::Logins => Localised::new("auth.log of {host}", &[]),
@@ -91,6 +106,8 @@ impl Inventory<'_> {
                 return true;
             }
             Log::Df => (&["commands/df", "filesys/df"], &[]),
+            Log::Switch => return self.has_device(&["switch"], fact),
+            Log::Array => return self.has_device(&["array", "target"], fact),
             Log::Peers => return self.has_peers(fact),
             Log::Nodes => return self.has_named_nodes(),
         };
@@ -114,6 +131,13 @@ impl Inventory<'_> {
             is_same_machine(&self.settled.file_host[index], &fact.host)
                 && parts.iter().any(|part| file.path.contains(part.as_ref()))
         })
+    }
+
+    /// Returns true if the name of a dated log for the time of a fact begins with one of `names`, whatever its host is.
+    fn has_device(&self, names: &[&str], fact: &Fact) -> bool {
+        let logs = self.covering(fact).filter(|(_, file)| file.span.is_some());
+        logs.filter_map(|(_, file)| file.path.rsplit('/').next())
+            .any(|file| names.iter().any(|name| file.starts_with(name)))
     }
 
     fn has_peers(&self, fact: &Fact) -> bool {
@@ -147,6 +171,6 @@ impl Inventory<'_> {
 }
 
 /// Returns true if the files of `host` speak for the host of a fact. Several nodes on one machine are named `host/node1`.
-fn is_same_machine(host: &str, of_fact: &str) -> bool {
+pub(crate) fn is_same_machine(host: &str, of_fact: &str) -> bool {
     of_fact == "cluster" || host.split('/').next() == of_fact.split('/').next()
 }

@@ -1,6 +1,6 @@
 //! Scans a file in one pass for rule matches, boots, gaps, clock steps and the kinds of its lines.
 //!
-//! Memory per file is bounded regardless of its length, and the result depends only on the content. Times are
+//! Memory per file is bounded regardless of its length, and the result depends on no other file. Times are
 //! stored as logged ([`LogTime`]). Years and zones are resolved later, once all files are known.
 
 mod journal;
@@ -64,10 +64,10 @@ const LOGGER_STARTS: [&str; 5] = [
 const MAX_KEPT: usize = 64 * 1024;
 
 /// Scans one file. If the file is long and `threads` is above 1, helper threads search upcoming blocks for
-/// the rules' literals (fixed strings).
-pub fn scan(rules: &RuleSet, source: Source<'_>, threads: usize) -> FileReport {
+/// the rules' literals (fixed strings). A frequent complaint keeps its samples around the time `asked`.
+pub fn scan(rules: &RuleSet, source: Source<'_>, threads: usize, asked: Option<i64>) -> FileReport {
     let kind = kind_of(&source.path);
-    let mut scanner = Scanner::new(rules, &source, kind);
+    let mut scanner = Scanner::new(rules, &source, kind, asked);
     if let Some(target) = &source.link {
         if source.path.contains("log") {
             scanner.notice(
@@ -147,7 +147,7 @@ struct Scanner<'r> {
     last_match: Option<usize>,
     kinds: Kinds,
     restarts: Restarts,
-    /// True if the first line has its time inside its text. The other lines are then read in the same way.
+    /// True if the first lines have their times inside their text. The other lines are then read in the same way.
     has_inner_times: bool,
     /// Number of lines that have a timestamp of their own.
     stamped_lines: u64,
@@ -163,7 +163,7 @@ struct Scanner<'r> {
 }
 
 impl<'r> Scanner<'r> {
-    fn new(rules: &'r RuleSet, source: &Source<'_>, kind: FileKind) -> Scanner<'r> {
+    fn new(rules: &'r RuleSet, source: &Source<'_>, kind: FileKind, asked: Option<i64>) -> Scanner<'r> {
         let (root, _) = split_root(&source.path);
         Scanner {
             rules,
@@ -209,7 +209,7 @@ impl<'r> Scanner<'r> {
             open: HashMap::new(),
             per_rule: HashMap::new(),
             last_match: None,
-            kinds: Kinds::default(),
+            kinds: Kinds::new(asked),
             restarts: Restarts::default(),
             has_inner_times: false,
             stamped_lines: 0,
@@ -300,6 +300,7 @@ impl<'r> Scanner<'r> {
                 if block.offset == 0 && self.is_binary(block.bytes, &mut elf) {
                     return ControlFlow::Break(());
                 }
+                self.has_inner_times |= block.offset == 0 && walk::has_inner_times(block.bytes);
                 if self.export.is_some() {
                     // Pass a journal export to its own parser, which searches each entry for literals. Skip
                     // the NUL detection below, because the format's length prefixes contain NULs.
@@ -420,7 +421,7 @@ impl<'r> Scanner<'r> {
             self.host_lines += 1;
             Some(parse_tagged(&line[self.head.len()..]))
         } else {
-            let record = parse_line(line).or_else(|| self.parse_unknown_format(line, number));
+            let record = parse_line(line).or_else(|| self.parse_unknown_format(line));
             match &record {
                 Some(record) => self.take_record(record, line, number, offset),
                 None => self.head.clear(),

@@ -3,6 +3,7 @@
 //! A keyword proves nothing and is never part of a causal chain. Keywords are found by the same case-sensitive
 //! search as the rules' literals, so each has three spellings, such as `error`, `Error` and `ERROR`.
 
+use holdfast_evidence::format::Level;
 use regex::Regex;
 use serde::Deserialize;
 
@@ -97,7 +98,7 @@ impl Vocabulary {
         let is_setting = keyword.severity == Severity::Warning && after.starts_with(b"=")
             || MOUNT_OPTIONS.iter().any(|option| after.starts_with(option));
         let is_harmless = goes_on && !keyword.has_any_ending || NEGATIONS.iter().any(ends_with) || is_setting;
-        (!is_harmless && !is_zero(after)).then_some(keyword.severity)
+        (!is_harmless && !is_zero(after) && !is_empty_field(after)).then_some(keyword.severity)
     }
 
     /// Returns true if a message only says that a unit, session or job began or ended in order.
@@ -105,9 +106,9 @@ impl Vocabulary {
         self.lifecycle.is_match(message)
     }
 
-    /// Returns true if a message says that something has stopped working.
+    /// Returns true if a message says that something has stopped working, and does not call itself information.
     pub fn reports_stop(&self, message: &str) -> bool {
-        self.stopped.is_match(message)
+        self.stopped.is_match(message) && Level::of_message(message.as_bytes()) != Some(Level::Info)
     }
 
     /// Returns true if a program calls its own error harmless.
@@ -137,6 +138,15 @@ fn is_name(before: &[u8], found: &[u8], after: &[u8]) -> bool {
         || last == Some(&b'-') && after.first() == Some(&b'-')
         || after.first() == Some(&b'.') && is_letter(after.get(1))
         || after.starts_with(b"_log")
+}
+
+/// Returns true if the keyword is a key without a value, as in `"error": null` or `error=""`.
+fn is_empty_field(after: &[u8]) -> bool {
+    const EMPTY: [&[u8]; 8] = [b"null", b"nil", b"<nil>", b"false", b"0", b"\"\"", b"[]", b"{}"];
+    after.strip_prefix(b"\":").or(after.strip_prefix(b"=")).is_some_and(|value| {
+        let mut rests = EMPTY.iter().filter_map(|empty| value.trim_ascii_start().strip_prefix(*empty));
+        rests.any(|rest| rest.first().is_none_or(|next| b",} \r\n".contains(next)))
+    })
 }
 
 /// Returns true if a count of zero follows, as in `errors: 0` or `dropped=0`.

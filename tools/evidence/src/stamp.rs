@@ -177,6 +177,13 @@ pub fn iso(text: &[u8]) -> Option<(Stamp, usize)> {
     if let Some((found, n)) = text.get(end..).and_then(from_suffix) {
         offset = Some(found);
         end += n;
+    } else if let Some((found, n @ 5..)) = text[end..].strip_prefix(b" ").and_then(from_suffix)
+        && found.0 % 900 == 0
+        && text.get(end + 1 + n).is_none_or(|next| b" \t\"]".contains(next))
+    {
+        // After a space, only whole quarters of an hour count, because a message can begin with a signed number.
+        offset = Some(found);
+        end += 1 + n;
     } else if text.get(end) == Some(&b'[') {
         // The lich storage daemon appends the Unix time in brackets: `2016-01-07 18:13:11[1452161591]`.
         let rest = &text[end + 1..];

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use holdfast_evidence::civil::MICROS;
+use holdfast_evidence::civil::{Civil, DAY_SECONDS, MICROS, days_from_civil};
 use holdfast_evidence::place::Place;
 use holdfast_evidence::text::printable;
 
@@ -28,6 +28,9 @@ const MAX_COMPLAINT_SAMPLES: usize = 256;
 /// Number of those samples that each kind is sure to get, and the number of further ones that the kinds of a file share.
 const OWN_COMPLAINT_SAMPLES: usize = 16;
 const SHARED_SAMPLES: usize = 8192;
+/// Maximum number of days on which a kind remembers the times of its dropped samples.
+const MAX_DROPPED_DAYS: usize = 64;
+const DAY: i64 = DAY_SECONDS * MICROS;
 /// Maximum number of samples from a kind's first occasion. They differ in their numbers.
 const MAX_VARIANTS: usize = 3;
 
@@ -61,6 +64,8 @@ pub struct Kind {
     pub last: (LogTime, u64),
     /// Lines in file order, beginning with the first. Never empty.
     pub samples: Vec<Sample>,
+    /// The first and last time of the samples that were dropped, by day.
+    dropped: BTreeMap<i64, (LogTime, LogTime)>,
     /// True if the last line counts towards the last sample.
     is_sampled: bool,
 }
@@ -97,9 +102,15 @@ pub(super) struct Kinds {
     forgotten: u64,
     /// Number of the [`SHARED_SAMPLES`] that kinds have taken.
     shared: usize,
+    /// The time that the operator asks about, in any zone.
+    asked: Option<i64>,
 }
 
 impl Kinds {
+    pub fn new(asked: Option<i64>) -> Kinds {
+        Kinds { asked, ..Kinds::default() }
+    }
+
     pub fn count(
         &mut self,
         path: &Arc<str>,
@@ -123,7 +134,7 @@ impl Kinds {
             }
         };
         if let Some(kind) = self.by_key.get_mut(&key) {
-            return kind.add(here, line.is_stamped, &mut self.shared, sample);
+            return kind.add(here, line.is_stamped, &mut self.shared, self.asked, sample);
         }
         if self.by_key.len() >= MAX_KINDS {
             self.forget();
@@ -138,6 +149,7 @@ impl Kinds {
             occasions: 1,
             last: here,
             samples,
+            dropped: BTreeMap::new(),
             is_sampled: true,
         };
         self.by_key.insert(key, kind);
@@ -162,12 +174,49 @@ impl Kinds {
     }
 }
 
+/// Returns the distance of a logged time from the asked one, to within the difference of their zones.
+fn distance(at: LogTime, asked: i64) -> Option<i64> {
+    const YEAR: i64 = 366 * DAY;
+    match at {
+        LogTime::Utc(at) | LogTime::Local(at) => Some((at - asked).abs()),
+        LogTime::Yearless(at) => {
+            let in_year = Civil { year: 2000, ..Civil::from_micros(asked) }.to_micros()
+                - days_from_civil(2000, 1, 1) * DAY;
+            Some((at - in_year).rem_euclid(YEAR).min((in_year - at).rem_euclid(YEAR)))
+        }
+        LogTime::Uptime(..) | LogTime::None => None,
+    }
+}
+
 impl Kind {
+    /// Returns the first and last time of each sample, and of the dropped samples of each day.
+    pub fn periods(&self) -> impl Iterator<Item = (LogTime, LogTime)> {
+        self.samples
+            .iter()
+            .map(|sample| (sample.line.at, sample.last.0))
+            .chain(self.dropped.values().copied())
+    }
+
+    /// Makes room for a sample. A complaint keeps its first occasion, its largest one, and those nearest to the asked
+    /// time. Without such a time it keeps the latest ones.
+    fn drop_sample(&mut self, asked: Option<i64>) {
+        let is_largest = self.samples[2..].iter().all(|later| later.count < self.samples[1].count);
+        let (oldest, latest) = (1 + usize::from(is_largest), self.samples.len() - 1);
+        let away = |index: usize| distance(self.samples[index].line.at, asked?);
+        let index = if away(latest) > away(oldest) { latest } else { oldest };
+        let Sample { line, last: (end, _), .. } = self.samples.remove(index);
+        self.dropped.entry(line.at.micros().div_euclid(DAY)).or_insert((line.at, end)).1 = end;
+        if self.dropped.len() > MAX_DROPPED_DAYS {
+            self.dropped.pop_first();
+        }
+    }
+
     fn add(
         &mut self,
         here: (LogTime, u64),
         is_stamped: bool,
         shared: &mut usize,
+        asked: Option<i64>,
         sample: impl FnOnce() -> Sample,
     ) {
         let is_new_occasion = (position(here) - position(self.last)).abs() > OCCASION_GAP
@@ -188,10 +237,8 @@ impl Kind {
             } else {
                 held.max(OWN_COMPLAINT_SAMPLES)
             };
-            // A complaint keeps its first occasion, its largest and its latest ones.
             if !in_excerpt && self.severity > Severity::Info && held == most {
-                let is_largest = self.samples[2..].iter().all(|later| later.count < self.samples[1].count);
-                self.samples.remove(1 + usize::from(is_largest));
+                self.drop_sample(asked);
             }
             self.is_sampled = in_excerpt || self.samples.len() < most;
             return self.samples.extend(self.is_sampled.then(sample));

@@ -5,7 +5,7 @@ use super::*;
 fn scan_text(path: &str, text: &[u8]) -> FileReport {
     let rules = &RuleSet::read(Vec::new()).unwrap();
     let mut body = text;
-    scan(rules, Source { path: path.into(), mtime: None, link: None, body: &mut body }, 1)
+    scan(rules, Source { path: path.into(), mtime: None, link: None, body: &mut body }, 1, None)
 }
 
 fn ids(report: &FileReport) -> Vec<(String, u64)> {
@@ -183,7 +183,8 @@ fn a_line_of_four_gigabytes_is_cut_and_the_line_after_it_is_read() {
         left: 4 << 30,
         tail: b"\nMar  3 10:00:00 h kernel: [8.000001] Kernel panic - not syncing: x\n",
     };
-    let report = scan(rules, Source { path: "h/syslog".into(), mtime: None, link: None, body: &mut body }, 2);
+    let report =
+        scan(rules, Source { path: "h/syslog".into(), mtime: None, link: None, body: &mut body }, 2, None);
     assert_eq!(ids(&report), [("kernel.panic".to_owned(), 1)]);
     assert_eq!(
         (report.episodes[0].first.place.line, report.episodes[0].first.place.offset),
@@ -212,7 +213,7 @@ fn a_long_file_gives_the_same_on_one_core_and_on_several() {
     let run = |threads| {
         let mut body = &text[..];
         let source = Source { path: "h/syslog".into(), mtime: None, link: None, body: &mut body };
-        format!("{:?}", scan(rules, source, threads))
+        format!("{:?}", scan(rules, source, threads, None))
     };
     let one = run(1);
     assert!(one.len() > 10_000);
@@ -291,7 +292,7 @@ fn parallel_search_gives_identical_results() {
     let of = |threads| {
         let mut body = &text[..];
         let source = Source { path: "n1/var/log/syslog".into(), mtime: Some(1), link: None, body: &mut body };
-        format!("{:#?}", scan(rules, source, threads))
+        format!("{:#?}", scan(rules, source, threads, None))
     };
     let one = of(1);
     for what in ["Connection refused", "duplicate address", "were longer than 256 KiB", "len: 300"] {

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use holdfast_evidence::civil::{DAY_SECONDS, MICROS, days_from_civil};
-use holdfast_evidence::format::{Record, parse_inner_time, parse_prefixed};
+use holdfast_evidence::format::{Record, parse_inner_time, parse_line, parse_prefixed};
 use holdfast_evidence::place::{FileKind, Place};
 use holdfast_evidence::stamp::Stamp;
 use holdfast_evidence::text::printable;
@@ -20,18 +20,27 @@ const BURST: i64 = 5 * MICROS;
 const MAX_HOSTS: usize = 500;
 const OTHER_HOSTS: &str = "other-hosts";
 
+/// Number of lines at the start of a file that show how it is dated.
+const FIRST_LINES: usize = 40;
+
+/// Returns true if the first line, or most of the first lines, have a time only inside their text.
+pub(super) fn has_inner_times(start: &[u8]) -> bool {
+    let lines = start.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()).take(FIRST_LINES);
+    let is_dated = |line| {
+        parse_line(line).or_else(|| parse_prefixed(line)).is_none() && parse_inner_time(line).is_some()
+    };
+    let dated = Vec::from_iter(lines.map(is_dated));
+    dated.first() == Some(&true) || 2 * dated.iter().filter(|it| **it).count() > dated.len()
+}
+
 impl Scanner<'_> {
     /// Looks for the time inside a line that fits no format. The dates in configuration and in a command's output say
     /// nothing about the time of their lines.
-    pub(super) fn parse_unknown_format<'l>(&mut self, line: &'l [u8], number: u64) -> Option<Record<'l>> {
+    pub(super) fn parse_unknown_format<'l>(&self, line: &'l [u8]) -> Option<Record<'l>> {
         if self.report.kind != FileKind::Log || self.is_state_dump {
             return None;
         }
-        parse_prefixed(line).or_else(|| {
-            let record = (self.has_inner_times || number == 1).then(|| parse_inner_time(line))??;
-            self.has_inner_times = true;
-            Some(record)
-        })
+        parse_prefixed(line).or_else(|| self.has_inner_times.then(|| parse_inner_time(line))?)
     }
 
     /// Updates the current time and host from a record.

@@ -15,6 +15,8 @@ use crate::scan::{EXCERPT_LINES, FileReport, Kind, LogTime, OCCASION_GAP, Sample
 const MAX_CHOSEN_FILES: usize = 8;
 /// Time after the kernel's start in which a host logs its boot.
 const BOOT_TIME: i64 = 150 * MICROS;
+/// Share of its weight that a complaint keeps if it may be a usual part of a boot.
+const BOOT_SHARE: f64 = 0.15;
 /// Maximum time from the first line of a shutdown to the next boot.
 const SHUTDOWN_TIME: i64 = 900 * MICROS;
 /// In a file without timestamps, a boot or shutdown lasts while rare lines follow each other at this distance.
@@ -363,7 +365,7 @@ fn of_facts<'a>(
 /// Takes the weight from the lines of boots and shutdowns, which are rare and mean nothing.
 ///
 /// A line keeps its weight if the logs have another boot, and the line is not in that one. A program that stops during
-/// the boot keeps its last errors.
+/// the boot keeps its last errors. A complaint at the asked time always keeps some weight.
 fn fold_boots(input: Input<'_>, candidates: &mut [Candidate<'_>]) {
     let mut boots: BTreeMap<(Axis, String), BTreeSet<i64>> = BTreeMap::new();
     let mut shutdowns = boots.clone();
@@ -423,11 +425,11 @@ fn fold_boots(input: Input<'_>, candidates: &mut [Candidate<'_>]) {
                     Source::Line(kind, _)
                         if is_usual || kind.occasions > 1 && it.severity < Severity::Error =>
                     {
-                        0.0
+                        if it.is_asked_complaint(input) { BOOT_SHARE } else { 0.0 }
                     }
                     _ if times.len() > 1 && it.from >= boot => 1.0,
                     _ if it.severity == Severity::Info => 0.0,
-                    _ => 0.15,
+                    _ => BOOT_SHARE,
                 };
             }
         }

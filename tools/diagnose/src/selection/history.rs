@@ -1,6 +1,4 @@
 //! Says on which other days a host logged the same warning or error. That pattern is often the diagnosis.
-//!
-//! Only the samples that the scanner has kept count, so a very frequent line may have occurred on more days.
 
 use std::collections::BTreeSet;
 
@@ -23,8 +21,16 @@ impl Selection<'_> {
         let zone = self.input.settled.hosts.get(&line.host).map_or(0, |host| host.zone.micros());
         let day = |micros: i64| (micros + zone).div_euclid(DAY);
         let mut others = self.occasions(line);
-        // An incident that crosses midnight is still one incident.
-        others.retain(|(from, to)| *from < line.from - HOUR || *to > line.from + HOUR);
+        others.sort_unstable();
+        // An incident that crosses midnight is still one incident, unless it goes on for a whole day.
+        let start = others
+            .iter()
+            .rev()
+            .fold(line.from, |start, (from, to)| if *to >= start - HOUR { start.min(*from) } else { start });
+        let end = others
+            .iter()
+            .fold(line.from, |end, (from, to)| if *from <= end + HOUR { end.max(*to) } else { end });
+        others.retain(|(from, to)| end - start >= DAY || *from < start || *to > end);
         let mut days = BTreeSet::from_iter(others.iter().flat_map(|(from, to)| day(*from)..=day(*to)));
         days.remove(&day(line.from));
         let is_same_hour = others
@@ -55,12 +61,9 @@ impl Selection<'_> {
                 let alike = kinds.filter(|(file, it)| {
                     it.shape == kind.shape && settled.host_of(files, *file, &it.host) == line.host
                 });
-                let samples =
-                    alike.flat_map(|(file, it)| it.samples.iter().map(move |sample| (file, sample)));
+                let periods = alike.flat_map(|(file, it)| it.periods().map(move |period| (file, period)));
                 let instant = |file, at| settled.instant(file, &line.host, at);
-                samples
-                    .filter_map(|(file, it)| instant(file, it.line.at).zip(instant(file, it.last.0)))
-                    .collect()
+                periods.filter_map(|(file, (from, to))| instant(file, from).zip(instant(file, to))).collect()
             }
         }
     }

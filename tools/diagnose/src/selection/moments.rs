@@ -137,7 +137,9 @@ pub fn choose(input: Input<'_>, candidates: &[Candidate<'_>]) -> Choice {
             _ => (from.min(peak.from - BEFORE), to.max(peak.from + AFTER)),
         };
         if peak.axis == Axis::Clock && choice.at.is_none() {
-            (choice.at, choice.period) = (Some(peak.from), Some((from, to)));
+            // A long run of lines may have begun before the window.
+            let at = input.window.since.map_or(peak.from, |since| since.max(peak.from));
+            (choice.at, choice.period) = (Some(at), Some((from, to)));
         }
         let is_inside = |it: &mut Moment| {
             let (first, last) = it.period(candidates);

@@ -12,15 +12,20 @@ use super::candidates::{Axis, Candidate, fact_weight};
 use super::moments::nearness;
 use crate::causes::{Cause, Edge, connected};
 use crate::facts::Fact;
+use crate::inventory::is_same_machine;
 use crate::model::Quote;
 use crate::rules::{FactRole, Severity};
 
 /// Lines that are at most this far apart may belong to one fault.
 const NEAR: i64 = 120 * MICROS;
-/// A crash takes this long to print its own lines.
+/// A crash or a stop takes this long to print its own lines, in any order.
 const CRASH_TIME: i64 = 2 * MICROS;
 /// Maximum time from a program's reason to its stop.
 const REASON_WITHIN: i64 = 60 * MICROS;
+/// Maximum number of letters that the name of a unit adds to that of its program.
+const MAX_UNIT_ENDING: usize = 2;
+/// An operator gives the time to the minute.
+const ASKED_PRECISION: i64 = 60 * MICROS;
 
 impl Selection<'_> {
     /// Removes causes from the top of a ranking until one explains the heaviest lines, and returns the removed ones.
@@ -52,14 +57,20 @@ impl Selection<'_> {
         let complaints = members
             .map(|index| &self.candidates[*index])
             .filter(|it| it.severity > Severity::Info && is_comparable(it));
-        // No edge leads to a line that no rule knows, so a fault is taken to explain the complaints beside it.
+        // No edge leads to a line that no rule knows, so a fault is taken to explain the next complaints of its host.
         let is_lone = cause.thin_evidence && cause.explains.is_empty();
         let explains = |fault: &Candidate<'_>, line: &Candidate<'_>| {
             let reaches = !is_lone
                 || program(fault).is_none()
                 || fault.is_of_subsystem(self.input)
                 || is_about(line, fault);
-            fault.severity > Severity::Info && is_near(fault, line) && reaches
+            // A driver often complains before the line that a rule knows.
+            let is_first_sign = !is_lone && line.speaker == fault.speaker && line.is_of_subsystem(self.input);
+            let is_in_order = fault.from <= line.from + CRASH_TIME || is_first_sign;
+            // A host reports on a peer, such as one that it cannot fence, only after that peer has failed.
+            let names_host = fault.fact().is_some_and(|fact| fact.fields.values().any(|it| *it == line.host));
+            let is_related = if is_same_machine(&line.host, &fault.host) { is_in_order } else { names_host };
+            fault.severity > Severity::Info && is_near(fault, line) && is_related && reaches
         };
         let (explained, open): (Vec<_>, Vec<_>) =
             complaints.partition(|line| is_own(line) || own.iter().any(|fault| explains(fault, line)));
@@ -68,14 +79,42 @@ impl Selection<'_> {
             own.iter().filter_map(|it| Some(fact_weight(it.fact()?) * self.nearness(it))).fold(0.0, f64::max);
         let is_outweighed = open.iter().any(|it| it.weight * self.nearness(it) > heaviest);
         // A single kind of line, or an ordinary act such as a reboot, is too little if something else has stopped.
-        let is_weak = is_lone || roots().all(|root| root.severity == Severity::Info);
+        let is_act = roots().all(|root| root.severity == Severity::Info);
+        let is_weak = is_lone || is_act;
         let has_stop =
             |lines: &[&Candidate<'_>]| lines.iter().any(|it| self.reports_stop(it) && !self.is_picked(it));
         let is_bystander = is_weak && has_stop(&open) && !has_stop(&explained);
         let first = own.iter().find(|it| it.severity >= Severity::Error).filter(|_| cause.may_be_effect);
-        let is_effect = first
-            .is_some_and(|first| explained.iter().any(|it| !is_own(it) && self.is_fault_before(it, first)));
-        !(is_outweighed || is_bystander || is_effect)
+        let is_effect = first.is_some_and(|first| {
+            explained.iter().chain(&open).any(|it| !is_own(it) && self.is_fault_before(it, first))
+        });
+        // The operator probably asks about the complaint that is nearest to the time.
+        let is_late =
+            self.input.window.at.is_some_and(|at| own.iter().all(|it| it.from > at + ASKED_PRECISION));
+        let mut rivals = open.iter().filter(|it| is_act || self.is_new_error(it));
+        let is_remote = (is_weak || is_late)
+            && !is_standing
+            && rivals.any(|it| self.is_nearer(it, &own, ASKED_PRECISION));
+        !(is_outweighed || is_bystander || is_effect || is_remote)
+    }
+
+    /// Returns true if a line is nearer to the asked time than all `others`, by more than `margin`.
+    fn is_nearer(&self, line: &Candidate<'_>, others: &[&Candidate<'_>], margin: i64) -> bool {
+        let distance = |it: &Candidate<'_>| {
+            let at = self.input.window.at.filter(|_| it.axis == Axis::Clock)?;
+            Some((it.from - at).max(at - it.to).max(0))
+        };
+        let least = others.iter().filter_map(|it| distance(it)).min();
+        distance(line).zip(least).is_some_and(|(own, least)| own + margin < least)
+    }
+
+    fn is_new_error(&self, line: &Candidate<'_>) -> bool {
+        line.severity >= Severity::Error && self.is_complaint(line) && self.history(line).is_none()
+    }
+
+    /// Returns true for a warning or error that its program does not call harmless.
+    fn is_complaint(&self, line: &Candidate<'_>) -> bool {
+        line.severity > Severity::Info && !self.input.book.rules.vocabulary.is_tolerated(line.message)
     }
 
     fn is_fault_before(&self, line: &Candidate<'_>, crash: &Candidate<'_>) -> bool {
@@ -91,27 +130,43 @@ impl Selection<'_> {
     /// The reason comes from the heaviest line. If that line reports a stop, the last words of that program come first.
     pub(super) fn reason(&self, lines: &[(&Candidate<'_>, Quote)]) -> Option<usize> {
         let (top, top_quote) = lines.first()?;
-        let is_new = |it: &Candidate<'_>, quote: &Quote| {
-            quote.history.is_none() && !self.input.book.rules.vocabulary.is_tolerated(it.message)
-        };
+        let all = || lines.iter().map(|(it, _)| *it);
         let states = |it: &Candidate<'_>, quote: &Quote| {
-            quote.annotation.stated_reason.is_some() && it.severity > Severity::Info && is_new(it, quote)
+            let is_rival = |other| {
+                !is_about(other, it)
+                    && self.is_nearer(other, &[it, top], CRASH_TIME)
+                    && self.is_new_error(other)
+            };
+            quote.annotation.stated_reason.is_some() && self.is_complaint(it) && !all().any(is_rival)
         };
         let ends = |line: &Candidate<'_>, stop: &Candidate<'_>| {
-            self.reports_stop(stop) && precedes(line, stop) && is_about(stop, line)
+            let is_later_complaint = |it| {
+                precedes(line, it)
+                    && precedes(it, stop)
+                    && is_about(it, line)
+                    && it.message != line.message
+                    && self.is_complaint(it)
+                    && !self.reports_stop(it)
+            };
+            self.reports_stop(stop)
+                && precedes(line, stop)
+                && is_about(stop, line)
+                && !all().any(is_later_complaint)
         };
-        if let Some((_, last_words)) = lines.iter().find(|(it, quote)| states(it, quote) && ends(it, top)) {
+        // A complaint that came on other days without the stop does not explain the stop.
+        let is_usual = |quote: &Quote| quote.history.is_some() && quote.history != top_quote.history;
+        if let Some((_, last_words)) =
+            lines.iter().find(|(it, quote)| ends(it, top) && !is_usual(quote) && states(it, quote))
+        {
             return Some(last_words.rank);
         }
-        let has_stopped = self.reports_stop(top) || lines.iter().any(|(stop, _)| ends(top, stop));
+        let has_stopped = self.reports_stop(top) || all().any(|stop| ends(top, stop));
         // A long log has harmless errors with an errno near any time, so only a stop makes its reason count.
         let matters = top.is_chosen || self.input.is_excerpt();
         // An error that follows another one may only be its consequence.
-        let follows = lines
-            .iter()
-            .any(|(it, quote)| it.severity >= Severity::Error && is_new(it, quote) && precedes(it, top));
+        let follows = all().any(|it| precedes(it, top) && self.is_new_error(it));
         let is_failure = has_stopped || matters && top.severity >= Severity::Error && !follows;
-        (is_failure && states(top, top_quote)).then_some(top_quote.rank)
+        (is_failure && top_quote.history.is_none() && states(top, top_quote)).then_some(top_quote.rank)
     }
 
     /// Returns true if a person has picked the line as a part of the incident.
@@ -158,8 +213,13 @@ fn is_about(line: &Candidate<'_>, other: &Candidate<'_>) -> bool {
         let mut words = line.message.split([' ', '.', '@', ':']);
         words.any(|word| word.trim_end_matches('d').eq_ignore_ascii_case(name.trim_end_matches('d')))
     };
+    // A unit may also have a longer name, as postgresql.service does.
+    let unit = line.message.split_once(".service:").and_then(|(unit, _)| unit.split('@').next());
+    let has_unit = |name: &str| {
+        unit.and_then(|unit| unit.strip_prefix(name)).is_some_and(|rest| rest.len() <= MAX_UNIT_ENDING)
+    };
     match program(other) {
-        Some(name) => line.speaker == name || has_name(name),
+        Some(name) => line.speaker == name || has_name(name) || has_unit(name),
         None => {
             line.speaker == other.speaker && line.message.split(' ').next() == other.message.split(' ').next()
         }

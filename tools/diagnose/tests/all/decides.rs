@@ -123,6 +123,7 @@ fn evidence_is_requested_only_if_the_bundle_lacks_it() {
     let full = "2026-03-03T10:00:00Z n1 pumpd: write: No space left on device\n";
     let link = "2026-03-03T10:00:00Z n1 corosync[9]: [KNET  ] link: host: 2 link: 0 is down\n";
     let panic = "2026-03-03T10:00:00Z n1 kernel: Kernel panic - not syncing: x\n";
+    let port = "2026-03-03T10:00:00Z n1 kernel: e1000e 0000:00:1f.6 eno2: NIC Link is Down\n";
     let df = "Filesystem Size Used Avail Use% Mounted on\n/dev/sdb1 9G 9G 0 100% /srv\n";
     let dead = r#"{"seq":1,"time_ms":1772532000000,"node":1,"level":"warning","subjects":{"liveness":"dead","node":"2"}}"#;
     let other = r#"{"seq":1,"time_ms":1772532000000,"node":2,"level":"info","message":"x"}"#;
@@ -132,6 +133,9 @@ fn evidence_is_requested_only_if_the_bundle_lacks_it() {
         (link, "kern.log", ("var/log/all", "2026-03-03T09:00:00Z n2 kernel: x\n"), false),
         (link, "kern.log", ("var/log/kern.log.4", "2026-02-03T09:00:00Z n1 kernel: x\n"), false),
         (link, "other hosts", ("var/log/all", "2026-03-03T09:00:00Z n2 kernel: x\n"), true),
+        (link, "switch", ("var/log/switch.log", "2026-03-03T09:00:00Z sw1 port: x\n"), true),
+        (link, "switch", ("var/log/ovs-vswitchd.log", "2026-03-03T09:00:00Z n1 ovs: x\n"), false),
+        (port, "counters", ("commands/ethtool_-S_eno2", "rx_packets: 4\n"), true),
         (panic, "vmcore", ("var/crash/vmcore-dmesg.txt", "[    1.000000] x\n"), true),
         (dead, "nodes that are away", ("var/log/other.jsonl", other), true),
     ] {

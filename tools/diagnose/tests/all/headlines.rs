@@ -13,6 +13,9 @@ const REBOOT: &str = "7 03:01:00 systemd-logind[6]: System is rebooting.";
 const BOOT: &str = "7 03:03:00 kernel: [    0.000000] Linux version 6.8.12-4 (build@example.org) #1 SMP";
 const STOP: &str = "7 03:12:01 systemd[1]: pump.service: Failed with result 'exit-code'.";
 const PANIC: &str = "7 03:12:00 kernel: Kernel panic - not syncing: Fatal exception";
+const OOM: &str =
+    "kernel: Out of memory: Killed process 44 (chrome) total-vm:100kB, anon-rss:100kB, file-rss:0kB";
+const CORRUPT: &str = "7 03:12:50 mysqld[3]: [ERROR] InnoDB: Database page corruption on disk";
 const HANG: &str = "kernel: mlx5_core ens1: transmit queue 4 timed out";
 
 /// Buries lines in a week, asks about their time and checks the headline.
@@ -148,6 +151,10 @@ fn the_time_and_level_are_read_wherever_a_line_states_them() {
         (r#"{"msg": "TEXT", "severity": "ERR", "time": UNIX000}"#, FAILED),
         ("E030@ 03:12:00.000001     812 pump.go:12] TEXT", FAILED),
         ("2026-03-0@T03:12:00Z n1 kubelet[8]: W030@ 03:12:00.000001 8 pump.go:12] TEXT", TROUBLE),
+        ("2026-03-0@T03:12:00.000000000Z stderr F E030@ 03:12:00.000000 1 a.go:1] TEXT", FAILED),
+        (r#"{"level":50,"time":UNIX000,"msg":"TEXT"}"#, FAILED),
+        (r#"{"t":{"$date":"2026-03-0@T03:12:00.000+00:00"},"s":"F","msg":"TEXT"}"#, FAILED),
+        ("2026-03-0@T03:12:00.000Z\tWARN\tmain.go:3\tTEXT", TROUBLE),
         ("<27>Mar  @ 03:12:00 n1 pumpd: TEXT", FAILED),
         ("106: Mar  @ 03:12:00 n1 pumpd: error: TEXT", FAILED),
         ("    -4> 2026-03-0@T03:12:00.000+0000 7f0b4c7f8700 -1 error: TEXT", FAILED),
@@ -171,4 +178,97 @@ fn a_date_in_a_sentence_does_not_move_the_clock() {
     let report =
         check(&["7 03:12:00 pumpd[4]: error: the licence is void\n  since 2020-01-01 00:00:00"], FAILED);
     assert_eq!(report.lines.len(), 2);
+}
+
+#[test]
+fn a_fault_explains_nothing_before_it_or_on_another_host() {
+    check(&[&format!("7 03:12:00 {OOM}"), STOP], "the host ran out of memory");
+    check(&[&format!("7 03:13:40 {OOM}"), STOP], FAILED);
+    let elsewhere = week("n1", &[&format!("7 03:12:00 {OOM}"), STOP]).replace("n1 kernel", "n2 kernel");
+    assert_eq!(at(ASKED, &elsewhere).summary.headline, FAILED);
+}
+
+#[test]
+fn a_lone_cause_yields_to_a_new_error_nearer_to_the_asked_time() {
+    check(&[&format!("7 03:08:00 {OOM}"), CORRUPT], FAILED);
+}
+
+#[test]
+fn a_fault_that_follows_each_boot_is_shown() {
+    let today = [REBOOT, BOOT, &format!("7 03:04:50 {HANG}")];
+    let earlier = today.map(|line| line.replacen('7', "3", 1));
+    let report =
+        at("2026-03-07T03:05", &week("n1", &[today, earlier.each_ref().map(String::as_str)].concat()));
+    assert_eq!(report.summary.headline, repeats("also on 1 other day"));
+    assert!(screen(&report).contains("queue 4 timed out"));
+}
+
+#[test]
+fn only_the_last_complaint_of_the_nearest_failure_is_a_reason() {
+    let optional = "7 03:11:10 pumpd[4]: warning: optional map: No such file or directory";
+    check(&[optional, "7 03:12:00 pumpd[4]: [emerg] unknown directive", STOP], FAILED);
+    check(&["7 03:12:00 pumpd[4]: cannot fetch: Network is unreachable", STOP, CORRUPT], FAILED);
+    check(&[r#"7 03:12:00 pumpd[4]: level=info msg="plugin failed to start: Permission denied""#], TROUBLE);
+}
+
+#[test]
+fn a_reason_is_quoted_for_a_longer_unit_name_and_for_a_nightly_stop() {
+    let denied = nightly("postgres[4]: cannot open a: Permission denied");
+    let stops = nightly("systemd[1]: postgresql.service: Failed with result 'exit-code'.");
+    let headline =
+        "No cause is established. The reason that postgres gives: “cannot open a: Permission denied”";
+    check(&[&denied[4], &stops[4]], headline);
+    check(&[denied, stops].concat(), headline);
+}
+
+#[test]
+fn a_zone_after_a_space_and_times_after_a_banner_are_read() {
+    for log in [
+        "time=\"2026-03-07 11:12:00 +0800\" level=error msg=gone\n",
+        "Pump v1\n[main] 2026-03-07T03:11:00Z tick\n[main] 2026-03-07T03:12:00Z cannot write\n",
+    ] {
+        let report = at("2026-03-07T03:13Z", log);
+        assert_eq!(report.summary.headline, FAILED, "{log}");
+        assert!(report.lines.iter().any(|line| line.micros == Some(1_772_853_120_000_000)), "{log}");
+    }
+}
+
+/// Returns a week with a hang at each of these minutes since its start.
+fn hangs(minutes: impl Iterator<Item = u32>) -> String {
+    let lines = Vec::from_iter(
+        minutes.map(|n| format!("{} {:02}:{:02}:00 {HANG}", 1 + n / 1440, n / 60 % 24, n % 60)),
+    );
+    week("n1", &Vec::from_iter(lines.iter().map(String::as_str)))
+}
+
+#[test]
+fn a_frequent_fault_keeps_the_asked_occasion_and_all_its_days() {
+    let dated = hangs((0..7 * 1440).step_by(20));
+    let yearless = dated.replace("2026-03-0", "Mar  ").replace('T', " ").replace('Z', "");
+    for log in [dated, yearless] {
+        let report = at("2026-03-02T03:01", &log);
+        assert_eq!(report.summary.headline, repeats("also on 6 other days"));
+        assert_eq!(heaviest(&report).at.as_deref(), Some("2026-03-02T03:00:00+00:00"));
+    }
+}
+
+#[test]
+fn one_incident_through_a_night_does_not_repeat() {
+    let range = Options {
+        since: TimeArg::parse("2026-03-07T03:00"),
+        until: TimeArg::parse(ASKED),
+        ..Options::default()
+    };
+    let report = with_options(&range, &hangs((8200..9000).step_by(2)));
+    assert_eq!(report.summary.headline, TROUBLE);
+    assert_eq!(report.summary.moment, report.summary.since);
+}
+
+#[test]
+fn an_empty_error_field_is_no_complaint() {
+    let line = |value: &str| [format!(r#"7 03:12:00 pumpd[4]: {{"msg": "done", "error": {value}}}"#)];
+    for value in ["null", "\"\"", "false", "0"] {
+        check(&line(value), "No cause is established, and no new line has a word of error");
+    }
+    check(&line("\"null pointer\""), FAILED);
 }

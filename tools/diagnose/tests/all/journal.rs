@@ -107,7 +107,7 @@ fn every_rule_finds_its_example_in_all_forms() {
         let found = |name: &str, bytes: &[u8]| {
             let mut body = bytes;
             let source = Source { path: name.into(), mtime: None, link: None, body: &mut body };
-            let scanned = scan(rules, source, 1);
+            let scanned = scan(rules, source, 1, None);
             scanned
                 .episodes
                 .iter()

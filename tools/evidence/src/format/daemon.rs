@@ -62,11 +62,15 @@ pub(super) fn weekday(line: &[u8]) -> Option<Record<'_>> {
         return None;
     }
     let (mut stamp, len) = stamp::iso(&line[4..])?;
-    let (zone, body) = word(skip_spaces(&line[4 + len..]));
-    stamp.offset = match zone {
-        b"UTC" => Some(Offset::UTC),
-        _ => from_suffix(zone).map(|(offset, _)| offset),
-    };
+    let mut body = skip_spaces(&line[4 + len..]);
+    if stamp.offset.is_none() {
+        let zone;
+        (zone, body) = word(body);
+        stamp.offset = match zone {
+            b"UTC" => Some(Offset::UTC),
+            _ => from_suffix(zone).map(|(offset, _)| offset),
+        };
+    }
     let mut out = record(stamp, body);
     syslog::host_and_tag(&mut out, body);
     Some(out)
@@ -104,6 +108,10 @@ fn after_iso(stamp: stamp::Stamp, rest: &[u8]) -> Record<'_> {
         Some(b' ') => {
             let body = skip_spaces(rest);
             let (first, after) = word(body);
+            // A container runtime writes the stream, and whether the line is full or partial (the CRI log format).
+            if let (b"stdout" | b"stderr", (b"F" | b"P", message)) = (first, word(after)) {
+                return record(stamp, message);
+            }
             if first.len() >= 8
                 && first.iter().all(u8::is_ascii_hexdigit)
                 && after.first().is_some_and(|b| b.is_ascii_digit() || *b == b'-')

@@ -45,9 +45,50 @@ impl Level {
         NAMES.iter().find(|(_, names)| is_named(names)).map(|(level, _)| *level)
     }
 
-    /// Returns the level that a message in klog, logfmt or JSON states.
+    /// Returns the level that a message states in klog, logfmt or JSON, or with its first word.
     pub fn of_message(message: &[u8]) -> Option<Level> {
-        klog(message).map(|(level, _)| level).or_else(|| field(message, &LEVEL_KEYS, Level::of_name))
+        klog(message)
+            .map(|(level, _)| level)
+            .or_else(|| {
+                field(message, &LEVEL_KEYS, |value| Level::of_name(value).or_else(|| Level::of_number(value)))
+            })
+            .or_else(|| Level::of_mongodb(message))
+            .or_else(|| Level::of_first_word(message))
+    }
+
+    /// Reads the levels of pino and bunyan. Smaller numbers rise in some programs and fall in others.
+    fn of_number(text: &[u8]) -> Option<Level> {
+        match stamp::digits(text).0 {
+            10 | 20 | 30 => Some(Level::Info),
+            40 => Some(Level::Warning),
+            50 => Some(Level::Error),
+            60 => Some(Level::Critical),
+            _ => None,
+        }
+    }
+
+    fn of_letter(text: &[u8]) -> Option<Level> {
+        match text {
+            b"I" => Some(Level::Info),
+            b"W" => Some(Level::Warning),
+            b"E" => Some(Level::Error),
+            b"F" => Some(Level::Critical),
+            _ => None,
+        }
+    }
+
+    fn of_mongodb(message: &[u8]) -> Option<Level> {
+        message.starts_with(b"{\"t\":").then(|| field(message, &[b"s"], Level::of_letter))?
+    }
+
+    /// Reads `WARN text` or `[warn] text`. A word before a colon does not count: the kernel reports a hang as `INFO:`.
+    fn of_first_word(message: &[u8]) -> Option<Level> {
+        let first = message.trim_ascii_start().split(u8::is_ascii_whitespace).next()?;
+        match first {
+            [b'[', name @ .., b']'] if name.iter().all(u8::is_ascii_alphabetic) => Level::of_name(name),
+            _ if first.iter().all(u8::is_ascii_uppercase) => Level::of_name(first),
+            _ => None,
+        }
     }
 }
 
@@ -83,14 +124,7 @@ pub fn parse_inner_time(line: &[u8]) -> Option<Record<'_>> {
 
 /// Parses the start of `E0310 03:12:00.123456    812 file.go:12] text`.
 fn klog(text: &[u8]) -> Option<(Level, Stamp)> {
-    let level = match text.first()? {
-        b'I' => Level::Info,
-        b'W' => Level::Warning,
-        b'E' => Level::Error,
-        b'F' => Level::Critical,
-        _ => return None,
-    };
-    Some((level, stamp::klog(&text[1..])?))
+    Some((Level::of_letter(text.get(..1)?)?, stamp::klog(&text[1..])?))
 }
 
 /// Returns the first value of one of `keys` that `parse` accepts, in a JSON object or a logfmt line. Keys inside a quoted
