@@ -13,7 +13,7 @@ impl Cluster {
         self.wait_diagnosed_since(asked, UNIX_EPOCH, words);
     }
 
-    /// Ignores the faults that had ended before `since`. Any stall of a busy host would outrank a minor fault.
+    /// Ignores the faults that had ended before `since`. An earlier hard fault would outrank a minor one.
     #[track_caller]
     pub fn wait_diagnosed_since(&self, asked: usize, since: SystemTime, words: &[&str]) {
         let seconds = since.duration_since(UNIX_EPOCH).expect("the time is after 1970").as_secs();

@@ -6,8 +6,8 @@
 use crate::alarms::KnownProblem;
 use crate::answer::{Explanation, Verdict, format_utc};
 use crate::facts::{AccountFacts, NodeNow, Period, Record};
-use crate::fate::fate;
-use crate::outages::{self, Outage};
+use crate::fate::{SKEW_TOLERANCE_MS, fate, stopped};
+use crate::outages::{self, Kind, Outage};
 use crate::{node, vm};
 use alloc::{collections::BTreeSet, format, string::String, vec, vec::Vec};
 use core::cmp::Reverse;
@@ -33,12 +33,30 @@ enum Sign<'a> {
     Outage(Outage<'a>),
     Event(&'a Record),
     Problem(&'a KnownProblem),
+    /// The outages, planned or not, left no majority of the hosts.
+    NoMajority,
+}
+
+/// How well a fault answers the question what broke, the best first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Class {
+    Hard,
+    /// An alarm about something that still works: it is slow, or a guard has a finding.
+    Background,
+    /// An event about a guest's own traffic.
+    Minor,
+    /// Slowness that is too new for an alarm.
+    Unconfirmed,
+    /// A short stall that ended by itself, as on any busy host.
+    Passing,
 }
 
 struct Fault<'a> {
     sign: Sign<'a>,
     code: Code,
     subject: Subject,
+    /// The hosts to which the fault is confined. Empty if any host may be involved.
+    nodes: Vec<u16>,
     severity: Severity,
     since_ms: u64,
     ended_ms: Option<u64>,
@@ -55,6 +73,9 @@ pub(crate) fn account(facts: &AccountFacts, period: Period) -> Explanation {
         let root = roots.remove(0);
         let mut account = root.account(facts, &all);
         root.absorb_alike(facts, &mut roots, &mut account);
+        if let Some(loss) = all.iter().find(|it| matches!(it.sign, Sign::NoMajority) && root.explains(it)) {
+            account.headline += &format!(" {}", loss.account(facts, &all).headline);
+        }
         let effects = all.iter().filter(|it| it.severity == Severity::Critical && root.explains(it));
         if let Some(effect) =
             effects.filter_map(Fault::problem).max_by_key(|it| it.problem.code.entry().health)
@@ -82,10 +103,11 @@ fn faults(facts: &AccountFacts, period: Period) -> Vec<Fault<'_>> {
         None => (period.until_ms.unwrap_or(facts.asked.1).saturating_sub(DAY_MS), u64::MAX),
     };
     let (from, to) = (from.max(period.since_ms.unwrap_or(0)), to.min(period.until_ms.unwrap_or(u64::MAX)));
-    let all = outages::find(facts).into_iter().map(Fault::of_outage);
-    let all = all
-        .chain(facts.events().filter_map(Fault::of_event))
-        .chain(facts.problems.iter().map(Fault::of_problem));
+    let outages = outages::find(facts);
+    let all = (outages.iter().copied().filter(|outage| outage.kind != Kind::Planned).map(Fault::of_outage))
+        .chain(outages::without_majority(facts, &outages).into_iter().map(Fault::of_lost_majority))
+        .chain(facts.events().filter_map(|event| Fault::of_event(facts, event)))
+        .chain(facts.problems.iter().map(|known| Fault::of_problem(facts, known)));
     let mut all = Vec::from_iter(all.filter(|fault| fault.since_ms < to && fault.end_ms() >= from));
     all.sort_by_key(|fault| fault.rank(facts, fault.severity));
     // A failing disk logs many events, and one stands for all.
@@ -110,7 +132,59 @@ fn roots<'a>(facts: &AccountFacts, all: &'a [Fault<'a>]) -> Vec<&'a Fault<'a>> {
     let mut roots =
         Vec::from_iter(all.iter().filter(|it| it.is_incident()).filter(is_root).filter(is_relevant));
     roots.sort_by_cached_key(|root| root.rank(facts, severity(root)));
+    let is_acute = |root: &Fault| {
+        root.is_recent(facts)
+            || root.ended_ms.is_none() && severity(root) == Severity::Critical && !root.is_break_in()
+    };
+    if let Some(best) = roots.iter().filter(|root| is_acute(root)).map(|root| root.class(facts)).min() {
+        roots.sort_by_key(|root| root.class(facts).max(best));
+    }
+    // Other faults must not push an open break-in off the list.
+    if let Some(place) = roots.iter().position(|root| root.is_break_in() && root.ended_ms.is_none()) {
+        roots[place.min(MAX_OTHER_FAULTS)..=place].rotate_right(1);
+    }
     roots
+}
+
+fn nodes_of(facts: &AccountFacts, subject: &Subject) -> Vec<u16> {
+    let owners = facts
+        .hosts
+        .iter()
+        .filter(|host| subject.object_type == ObjectType::Disk && host.disks.contains(&subject.id));
+    owners.map(|host| host.node).chain(subject.nodes().map(|node| node.0)).collect()
+}
+
+/// Names the hosts whose absence left no majority.
+fn lost_majority(facts: &AccountFacts, since_ms: u64, ended_ms: Option<u64>) -> Explanation {
+    let mut absent = outages::find(facts);
+    absent.retain(|outage| outage.covers(since_ms));
+    let reasons = listed(absent.iter().map(|outage| match outage.kind {
+        Kind::Planned => format!("{} {}", facts.name(outage.node), stopped(outage.event.at_ms)),
+        _ => format!("{} did not answer", facts.name(outage.node)),
+    }));
+    let since = format_utc(since_ms);
+    let time = match ended_ms {
+        Some(ended) => format!("was present from {since} until {}", format_utc(ended)),
+        None => format!("has been present since {since}"),
+    };
+    let is_planned = absent.iter().all(|outage| outage.kind == Kind::Planned);
+    let claims = Vec::from_iter(absent.iter().map(|outage| facts.claim(outage.event)));
+    Explanation {
+        verdict: if is_planned { Verdict::CauseFound } else { Verdict::NothingConclusive },
+        headline: format!("No majority of the hosts {time}: {reasons}."),
+        at_ms: Some(since_ms),
+        timeline: claims.clone(),
+        causes: claims,
+        advice: Vec::from_iter(ended_ms.is_none().then(|| "start the daemons of these hosts".into())),
+        ..Explanation::default()
+    }
+}
+
+/// Joins phrases about hosts, and only counts those that a headline has no room for.
+fn listed(hosts: impl ExactSizeIterator<Item = String>) -> String {
+    let more = hosts.len().saturating_sub(MAX_NAMED_HOSTS);
+    Vec::from_iter(hosts.take(MAX_NAMED_HOSTS).chain((more > 0).then(|| format!("and {more} more"))))
+        .join(", ")
 }
 
 impl<'a> Fault<'a> {
@@ -119,13 +193,19 @@ impl<'a> Fault<'a> {
             sign: Sign::Outage(outage),
             code: Code::NodeDown,
             subject: Subject::new(ObjectType::Node, outage.node),
+            nodes: vec![outage.node],
             severity: Severity::Critical,
             since_ms: outage.event.at_ms,
             ended_ms: outage.ended_ms,
         }
     }
 
-    fn of_event(event: &'a Record) -> Option<Self> {
+    fn of_lost_majority((since_ms, ended_ms): (u64, Option<u64>)) -> Self {
+        let (code, subject, severity) = (Code::NoQuorum, Subject::cluster(), Severity::Critical);
+        Self { sign: Sign::NoMajority, code, subject, nodes: Vec::new(), severity, since_ms, ended_ms }
+    }
+
+    fn of_event(facts: &AccountFacts, event: &'a Record) -> Option<Self> {
         let (code, subject, severity) = match &event.clue {
             Clue::Fault { code, subject } => (*code, subject.clone(), Severity::Warning),
             Clue::Stall(StallEvent::DiskSilent { disk, .. }) => {
@@ -146,13 +226,31 @@ impl<'a> Fault<'a> {
             _ => return None,
         };
         let since_ms = event.at_ms;
-        Some(Self { sign: Sign::Event(event), code, subject, severity, since_ms, ended_ms: Some(since_ms) })
+        let nodes =
+            if subject.object_type == ObjectType::Vm { vec![event.node] } else { nodes_of(facts, &subject) };
+        Some(Self {
+            sign: Sign::Event(event),
+            code,
+            subject,
+            nodes,
+            severity,
+            since_ms,
+            ended_ms: Some(since_ms),
+        })
     }
 
-    fn of_problem(known: &'a KnownProblem) -> Self {
+    fn of_problem(facts: &AccountFacts, known: &'a KnownProblem) -> Self {
         let KnownProblem { problem: Problem { code, severity, ref subject, .. }, since_ms, ended_ms, .. } =
             *known;
-        Self { sign: Sign::Problem(known), code, subject: subject.clone(), severity, since_ms, ended_ms }
+        Self {
+            sign: Sign::Problem(known),
+            code,
+            subject: subject.clone(),
+            nodes: nodes_of(facts, subject),
+            severity,
+            since_ms,
+            ended_ms,
+        }
     }
 
     fn problem(&self) -> Option<&'a KnownProblem> {
@@ -167,14 +265,52 @@ impl<'a> Fault<'a> {
         self.since_ms >= facts.moment_ms().saturating_sub(BEFORE_MS)
     }
 
+    fn is_break_in(&self) -> bool {
+        self.code.is_from_guard() && self.code != Code::HostExposed && self.severity == Severity::Critical
+    }
+
+    /// Returns true for a fault that says what happened, but not why.
+    fn is_symptom(&self) -> bool {
+        self.code == Code::NodeDown || Code::NodeDown.explains(self.code) && !self.code.is_network_fault()
+    }
+
+    fn has_passed(&self) -> bool {
+        match self.sign {
+            Sign::Outage(outage) => outage.kind == Kind::Passing,
+            Sign::Problem(_) => {
+                self.is_symptom() && self.end_ms().saturating_sub(self.since_ms) < TOGETHER_MS
+            }
+            Sign::Event(_) | Sign::NoMajority => false,
+        }
+    }
+
+    fn class(&self, facts: &AccountFacts) -> Class {
+        let is_slow = matches!(
+            self.code,
+            Code::DiskSlow | Code::ControlSlow | Code::ControlWritesSlow | Code::PacketsLost
+        );
+        let is_asked_for = facts.at_ms.is_some_and(|at| at.abs_diff(self.since_ms) <= TOGETHER_MS);
+        match self.problem().and_then(|known| known.alarm) {
+            _ if self.code.is_from_guard() => Class::Background,
+            _ if self.severity == Severity::Info => Class::Minor,
+            _ if is_asked_for => Class::Hard,
+            _ if self.has_passed() => Class::Passing,
+            Some(_) if is_slow => Class::Background,
+            None if is_slow => Class::Unconfirmed,
+            _ => Class::Hard,
+        }
+    }
+
     /// Returns a key that is least for the most important fault. A fault gets a point for each step of severity, one
-    /// for being recent, and one for lasting at the asked moment. The nearest fault wins a tie.
+    /// for being recent, and one for lasting at the asked moment. The nearest start or coming end wins a tie.
     fn rank(&self, facts: &AccountFacts, severity: Severity) -> (Reverse<u8>, u64) {
         let moment = facts.moment_ms();
         let lasts = self.since_ms <= moment.saturating_add(TOGETHER_MS) && moment < self.end_ms();
         (
             Reverse(severity as u8 + u8::from(self.is_recent(facts)) + u8::from(lasts)),
-            self.since_ms.abs_diff(moment),
+            self.since_ms
+                .abs_diff(moment)
+                .min(facts.at_ms.and_then(|at| self.ended_ms?.checked_sub(at)).unwrap_or(u64::MAX)),
         )
     }
 
@@ -184,6 +320,7 @@ impl<'a> Fault<'a> {
         // Every orderly restart has such effects for a moment.
         let may_pass = known.alarm.is_none() && Code::NodeStopped.explains(code);
         let does_harm = code.entry().health > holdfast_alarm::Health::Healthy
+            || self.is_break_in()
             || code.is_network_fault()
             || code.explains(Code::CopiesMissing)
             || matches!(code, Code::ClockSkew | Code::DiskFailing);
@@ -196,10 +333,24 @@ impl<'a> Fault<'a> {
 
     /// Returns true if `effect` follows from this fault.
     fn explains(&self, effect: &Fault) -> bool {
-        // A planned stop excuses nothing critical, and a fault that is over excuses nothing critical that lasts.
-        let is_excusable = effect.severity < Severity::Critical
-            || self.severity > Severity::Info && (self.ended_ms.is_none() || effect.ended_ms.is_some());
+        if matches!(effect.sign, Sign::NoMajority) {
+            return matches!(self.sign, Sign::Outage(outage) if outage.covers(effect.since_ms));
+        }
+        let is_outlasted = self.ended_ms.is_some() && effect.ended_ms.is_none();
+        let is_excusable = match effect.severity {
+            // A planned stop excuses nothing critical, and neither does a fault that is over.
+            Severity::Critical => {
+                self.severity > Severity::Info
+                    && !is_outlasted
+                    && effect.since_ms <= self.end_ms().saturating_add(SKEW_TOLERANCE_MS)
+            }
+            _ => !(is_outlasted && self.has_passed()),
+        };
+        let is_related = self.nodes.is_empty()
+            || effect.nodes.is_empty()
+            || self.nodes.iter().any(|node| effect.nodes.contains(node));
         is_excusable
+            && is_related
             && self.overlaps(effect)
             && self.since_ms <= effect.since_ms.saturating_add(TOGETHER_MS)
             && match (self.code, effect.code) {
@@ -216,13 +367,11 @@ impl<'a> Fault<'a> {
         self.subject == other.subject
             && self.overlaps(other)
             && match (self.sign, other.sign) {
-                (Sign::Outage(_), Sign::Problem(_)) => other.code == self.code && (lasts || !other_lasts),
+                (Sign::Outage(_) | Sign::NoMajority, Sign::Problem(_)) => {
+                    other.code == self.code && (lasts || !other_lasts)
+                }
                 (Sign::Problem(_), Sign::Event(_)) => other.code == self.code,
                 (Sign::Problem(_), Sign::Outage(_)) => match self.code {
-                    // The record of the stop is on the node that does not answer.
-                    Code::NodeStopping | Code::NodeStopped => {
-                        self.since_ms <= other.since_ms + TOGETHER_MS && lasts && other_lasts
-                    }
                     Code::NodeStuck | Code::NodeCrashing | Code::NodeExpelled => lasts || !other_lasts,
                     _ => false,
                 },
@@ -233,9 +382,15 @@ impl<'a> Fault<'a> {
     fn account(&self, facts: &AccountFacts, all: &[Fault]) -> Explanation {
         let mut replaced = all.iter().filter(|other| self.replaces(other));
         let (headline, claim, advice) = match self.sign {
-            Sign::Outage(Outage { node, event, ended_ms }) => {
-                let now = NodeNow { node, is_up: ended_ms.is_some(), findings: Vec::new() };
-                let advice = replaced.filter_map(|other| other.problem()?.advice()).collect();
+            Sign::NoMajority => return lost_majority(facts, self.since_ms, self.ended_ms),
+            Sign::Outage(Outage { node, event, ended_ms, .. }) => {
+                let now =
+                    NodeNow { node, is_up: ended_ms.is_some() && facts.answers(node), findings: Vec::new() };
+                // A host that may be cut off must not advise to give up the others.
+                let advice = replaced
+                    .filter(|_| !facts.is_minority_view())
+                    .filter_map(|other| other.problem()?.advice())
+                    .collect();
                 return Explanation { advice, ..node::outage(facts, &now, event) };
             }
             Sign::Event(event) => {
@@ -266,10 +421,7 @@ impl<'a> Fault<'a> {
                 (headline, claim, known.advice())
             }
         };
-        // An effect whose cause is not among the faults says only what happened.
-        let is_symptom = self.code == Code::NodeDown
-            || Code::NodeDown.explains(self.code) && !self.code.is_network_fault();
-        let is_known = !is_symptom && self.severity > Severity::Info;
+        let is_known = !self.is_symptom() && self.severity > Severity::Info;
         Explanation {
             verdict: if is_known { Verdict::CauseFound } else { Verdict::NothingConclusive },
             headline,
@@ -286,7 +438,10 @@ impl<'a> Fault<'a> {
         let Sign::Outage(own) = self.sign else { return };
         let (cause, mut nodes) = (fate(facts, own.node, self.since_ms).cause, BTreeSet::new());
         roots.retain(|other| match other.sign {
-            Sign::Outage(Outage { node, .. }) if other.since_ms.abs_diff(self.since_ms) <= TOGETHER_MS => {
+            Sign::Outage(Outage { node, .. })
+                if other.since_ms.abs_diff(self.since_ms) <= TOGETHER_MS
+                    && other.ended_ms.is_some() == self.ended_ms.is_some() =>
+            {
                 let fate = fate(facts, node, other.since_ms);
                 if fate.cause == cause {
                     nodes.insert(node);
@@ -297,13 +452,9 @@ impl<'a> Fault<'a> {
             _ => true,
         });
         nodes.remove(&own.node);
-        let mut names: Vec<String> =
-            nodes.iter().take(MAX_NAMED_HOSTS).map(|node| facts.name(*node)).collect();
-        if nodes.len() > names.len() {
-            names.push(format!("and {} more", nodes.len() - names.len()));
-        }
-        if !names.is_empty() {
-            account.headline += &format!(" The same happened to {} within a minute.", names.join(", "));
+        if !nodes.is_empty() {
+            let names = listed(nodes.iter().map(|node| facts.name(*node)));
+            account.headline += &format!(" The same happened to {names} within a minute.");
         }
     }
 }

@@ -53,6 +53,8 @@ pub struct VmNow {
     pub is_settled: bool,
     /// Human-readable reason for the state.
     pub reason: Option<String>,
+    /// The ID and the name of each of its volumes.
+    pub volumes: Vec<(u64, String)>,
 }
 
 /// The current state of a node.
@@ -86,6 +88,10 @@ pub struct HostRecords {
     pub events: Option<Vec<Record>>,
     /// The host's flight recorder data. `None` if the host has none or did not reply.
     pub recorded: Option<RecorderHistory>,
+    /// The IDs of the host's disks.
+    pub disks: Vec<String>,
+    /// The orderly stops that the host has announced to the cluster.
+    pub stops: Vec<crate::KnownProblem>,
 }
 
 /// An entry from a host's event log.
@@ -290,6 +296,21 @@ impl AccountFacts {
     /// Returns the time that the user asked about, or else the present.
     pub(crate) fn moment_ms(&self) -> u64 {
         self.at_ms.unwrap_or(self.asked.1)
+    }
+
+    pub(crate) fn answers(&self, node: u16) -> bool {
+        self.host(node).is_some_and(|host| host.events.is_some())
+    }
+
+    /// Returns true if the hosts that answer are no majority. They cannot tell on which side the fault lies.
+    pub(crate) fn is_minority_view(&self) -> bool {
+        2 * self.hosts.iter().filter(|host| host.events.is_some()).count() <= self.hosts.len()
+    }
+
+    /// Returns the time at which a node was first heard again after `at_ms`.
+    pub(crate) fn return_ms(&self, node: u16, at_ms: u64) -> Option<u64> {
+        self.after(at_ms, u64::MAX, |event| event.liveness_of(node) == Some(Liveness::Alive))
+            .map(|it| it.at_ms)
     }
 
     pub(crate) fn events(&self) -> impl Iterator<Item = &Record> {

@@ -1,6 +1,7 @@
 //! Determines what happened to a host whose heartbeats stopped or whose daemon restarted. The host's own
 //! records show the cause, and the other hosts' records show the time.
 
+use crate::alarms::KnownProblem;
 use crate::answer::{Claim, Evidence, MissingEvidence, format_utc};
 use crate::facts::{
     AccountFacts, HostRecords, KernelFault, KernelMessage, Record, RecordedPeriod, RecorderHistory, Silence,
@@ -8,7 +9,7 @@ use crate::facts::{
 use alloc::{format, string::String, vec, vec::Vec};
 
 /// Tolerance for clock skew between hosts and for the one-second sampling interval.
-const SKEW_TOLERANCE_MS: u64 = 5_000;
+pub(crate) const SKEW_TOLERANCE_MS: u64 = 5_000;
 /// Time span to search for a host's failure, counting back from a VM failover or a daemon start. It applies
 /// if no heartbeat record shows when the host failed.
 const LOST_WITHIN_MS: u64 = 60_000;
@@ -110,15 +111,14 @@ fn silences(facts: &AccountFacts, node: u16, around_ms: u64) -> Vec<(&HostRecord
 }
 
 fn silence_claim(name: &str, silences: &[(&HostRecords, Silence)]) -> Option<Claim> {
-    let of = |(host, silence): &(&HostRecords, Silence)| {
-        let until =
-            silence.until_ms.map_or("since then".into(), |until| format!("until {}", format_utc(until)));
-        host.recorder_evidence(silence.since_ms, format!("no heartbeat from {name} {until}"))
-    };
-    let mut evidence: Vec<Evidence> = silences.iter().map(of).collect();
+    let mut evidence = Vec::from_iter(silences.iter().map(|(host, it)| host.silence_evidence(name, it)));
     evidence.sort_by_key(|evidence| evidence.at_ms);
-    (!evidence.is_empty())
-        .then(|| Claim::new(format!("The other nodes stopped receiving heartbeats from {name}."), evidence))
+    let observers = match silences {
+        [] => return None,
+        [(host, _)] => format!("Host {}", host.name),
+        _ => "The other nodes".into(),
+    };
+    Some(Claim::new(format!("{observers} stopped receiving heartbeats from {name}."), evidence))
 }
 
 /// Returns the periods before and after a gap in a host's recording. Searches around the last heartbeat if it
@@ -134,6 +134,11 @@ fn gap(
     };
     let pairs = recorded.stretches.iter().zip(recorded.stretches.iter().skip(1));
     pairs.rev().find(|(before, after)| before.to_ms <= to && after.from_ms >= from)
+}
+
+/// Describes an orderly stop without the host's flight recorder.
+pub(crate) fn stopped(at_ms: u64) -> String {
+    format!("was stopped on request at {}", format_utc(at_ms))
 }
 
 /// Explains a time in which a daemon lived but did not run. Appends the record that decides to `evidence`.
@@ -173,6 +178,22 @@ pub(crate) fn find_oom_kill(
 }
 
 impl HostRecords {
+    /// Returns the announced stop that covers an absence. The host's own log is more exact, so it decides if it is at hand.
+    pub(crate) fn announced_stop(&self, since_ms: u64, ended_ms: Option<u64>) -> Option<&KnownProblem> {
+        self.stops.iter().filter(|_| self.events.is_none()).rfind(|stop| match ended_ms {
+            None => stop.ended_ms.is_none(),
+            Some(ended) => {
+                stop.since_ms <= since_ms + SKEW_TOLERANCE_MS && stop.ended_ms.is_none_or(|end| end >= ended)
+            }
+        })
+    }
+
+    fn silence_evidence(&self, name: &str, silence: &Silence) -> Evidence {
+        let until =
+            silence.until_ms.map_or("since then".into(), |until| format!("until {}", format_utc(until)));
+        self.recorder_evidence(silence.since_ms, format!("no heartbeat from {name} {until}"))
+    }
+
     fn silences(&self) -> impl Iterator<Item = &Silence> {
         self.recorded.iter().flat_map(|recorded| &recorded.silences)
     }
@@ -188,7 +209,14 @@ impl Fate {
         let is_dead = |event: &Record| event.is_death_of(node);
         let dead = facts.before(around_ms + SKEW_TOLERANCE_MS, LOST_WITHIN_MS, is_dead);
         self.claims.extend(dead.map(|event| facts.claim(event)));
-        self.text = match heard.or(dead.map(|event| event.at_ms)) {
+        let since = heard.or(dead.map(|event| event.at_ms));
+        if let (Some(host), Some(since)) = (facts.host(node), since)
+            && let Some(stop) =
+                host.announced_stop(since, facts.return_ms(node, dead.map_or(since, |it| it.at_ms)))
+        {
+            return self.conclude(&host.name, (Cause::Stopped, stopped(since)), stop.claim(facts).evidence);
+        }
+        self.text = match since {
             Some(since) => format!("became unreachable at {}", format_utc(since)),
             None => "did not answer".into(),
         };
@@ -319,11 +347,16 @@ impl Fate {
         let links = links.map(|link| {
             host.recorder_evidence(link.at_ms, format!("interface {} has no carrier", link.name))
         });
-        let silences = recorded.silences.iter().filter(|silence| near(silence.since_ms));
-        let silences = silences.map(|s| {
-            host.recorder_evidence(s.since_ms, format!("no heartbeat from {} since then", facts.name(s.node)))
+        let mut evidence = Vec::from_iter(links);
+        let silences = recorded.silences.iter().filter(|silence| {
+            silence.since_ms <= lost_ms + SKEW_TOLERANCE_MS
+                && silence.until_ms.is_none_or(|until| until > lost_ms)
         });
-        let evidence: Vec<Evidence> = links.chain(silences).collect();
+        // A host that still heard a majority was not the one that was cut off.
+        if 2 * silences.clone().count() >= facts.hosts.len() {
+            evidence
+                .extend(silences.map(|silence| host.silence_evidence(&facts.name(silence.node), silence)));
+        }
         if !evidence.is_empty() {
             let text = format!("was cut off from the others at {}, but kept running", format_utc(lost_ms));
             return self.conclude(name, (Cause::CutOff, text), evidence);

@@ -3,17 +3,24 @@
 use crate::answer::{Claim, Evidence, Explanation, Source, Verdict, format_utc};
 use crate::facts::{AccountFacts, NodeNow, Record};
 use crate::fate::fate;
+use crate::outages;
 use alloc::format;
 
 /// Time span before a node's start, stop or failure that is searched for a failure detector event about that
 /// node.
 const LIVENESS_LOOKBACK_MS: u64 = 60_000;
 
-/// Returns the latest event in which the node was declared dead or expelled, or its daemon started or stopped.
+/// Returns the start of the outage at the asked time. Otherwise, returns the latest event in which the node went out or
+/// was expelled, or its daemon started or stopped.
 fn last<'a>(facts: &'a AccountFacts, node: &NodeNow) -> Option<&'a Record> {
-    let node = node.node;
+    let (is_down, node) = (!node.is_up && facts.at_ms.is_none(), node.node);
+    let mut outages = outages::find(facts);
+    outages.retain(|outage| outage.node == node);
+    if let Some(outage) = outages.iter().find(|outage| facts.at_ms.is_some_and(|at| outage.covers(at))) {
+        return Some(outage.event);
+    }
     facts.latest(|event| {
-        event.is_death_of(node)
+        event.is_death_of(node) && (is_down || outages.iter().any(|outage| outage.covers(event.at_ms)))
             || event.is_expulsion_of(node)
             || event.is_start_of(node)
             || event.is_stop_of(node)
@@ -71,11 +78,20 @@ pub(crate) fn outage(facts: &AccountFacts, node: &NodeNow, event: &Record) -> Ex
         };
     }
     let fate = fate(facts, number, event.at_ms);
-    let now = match start {
+    let now = match start.and(facts.before(u64::MAX, u64::MAX, is_start)) {
         Some(start) => format!("its daemon has been running since {}", format_utc(start.at_ms)),
         None if node.is_up => "it is up now".into(),
         None if facts.latest(|event| event.is_expulsion_of(number)).is_some() => {
             "it can return only as a new node".into()
+        }
+        None if !facts.answers(number) && facts.return_ms(number, event.at_ms).is_some() => {
+            "it came back, but does not answer now".into()
+        }
+        None if !fate.is_known() && facts.is_minority_view() => {
+            format!(
+                "it is still down, or {} is itself cut off, so ask another host too",
+                facts.name(facts.asked.0)
+            )
         }
         None => "it is still down".into(),
     };

@@ -1,61 +1,162 @@
-//! Finds the unplanned outages of the nodes in the event logs. The `fate` module explains them.
+//! Finds the times in which nodes were away. The `fate` module explains them.
 //!
-//! A node is out while most of the other nodes that answer declare it dead. A single node's word is not enough,
-//! because a node that is cut off declares all others dead. A start without a stop before it is an outage too.
+//! A node is out once most of the witnesses declare it dead. The witnesses are the other nodes that answer now and ran
+//! then. A single node's word is not enough, because a node that is cut off declares all others dead. A start without a
+//! stop before it is an outage too.
 
-use crate::facts::{AccountFacts, Record};
-use alloc::{collections::BTreeSet, vec::Vec};
-use holdfast_events::{Clue, Liveness, NodeEvent};
+use crate::facts::{AccountFacts, HostRecords, Record};
+use crate::fate::SKEW_TOLERANCE_MS;
+use alloc::{collections::BTreeMap, collections::BTreeSet, vec::Vec};
+use core::ops::Range;
+use holdfast_events::{Clue, Liveness, NodeEvent, VmEvent};
 
 /// Time for which a running daemon must be out. A busy host causes shorter silences, and no recorder shows them.
 const MIN_OUTAGE_MS: u64 = 3_000;
+/// Time within which a busy host recovers, or the hosts of a cluster stop or start together.
+const PASSING_MS: u64 = 10_000;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// The daemon was stopped on request.
+    Planned,
+    /// The same daemon was soon heard again. No signal had suspended it, and it lost no guest.
+    Passing,
+    Failure,
+}
 
 #[derive(Clone, Copy)]
 pub(crate) struct Outage<'a> {
     pub(crate) node: u16,
+    pub(crate) kind: Kind,
     /// The first event that shows the outage.
     pub(crate) event: &'a Record,
     pub(crate) ended_ms: Option<u64>,
 }
 
+impl Outage<'_> {
+    pub(crate) fn covers(&self, at_ms: u64) -> bool {
+        (self.event.at_ms..self.ended_ms.unwrap_or(u64::MAX)).contains(&at_ms)
+    }
+}
+
 pub(crate) fn find(facts: &AccountFacts) -> Vec<Outage<'_>> {
     let mut events = Vec::from_iter(facts.events().filter(|event| matches!(event.clue, Clue::Node(_))));
     events.sort_by_key(|event| event.at_ms);
-    facts.hosts.iter().flat_map(|host| of_node(facts, host.node, &events)).collect()
+    let answering = facts.hosts.iter().filter(|host| host.events.is_some());
+    let witnesses = answering.map(|host| (host.node, downtimes(host.node, &events))).collect();
+    let mut outages = Vec::from_iter(facts.hosts.iter().flat_map(|host| of_host(host, &witnesses, &events)));
+    let hard_signs = BTreeSet::from_iter(facts.events().filter_map(|event| match event.clue {
+        Clue::Node(NodeEvent::Continued) => Some((event.node, event.at_ms)),
+        Clue::Vm { event: VmEvent::Started { failed_host, .. }, .. } => Some((failed_host?.0, event.at_ms)),
+        _ => None,
+    }));
+    for Outage { node, kind, event, .. } in outages.iter_mut().filter(|it| it.kind == Kind::Passing) {
+        let until_ms = event.at_ms + PASSING_MS + SKEW_TOLERANCE_MS;
+        if hard_signs.range((*node, event.at_ms)..(*node, until_ms)).next().is_some() {
+            *kind = Kind::Failure;
+        }
+    }
+    outages
 }
 
-fn of_node<'a>(facts: &AccountFacts, node: u16, events: &[&'a Record]) -> Vec<Outage<'a>> {
-    let witnesses = facts.hosts.iter().filter(|host| host.node != node && host.events.is_some()).count();
-    let (mut outages, mut accusers, mut death) = (Vec::new(), BTreeSet::new(), None::<&Record>);
+/// Returns the start and the end of each time in which some hosts ran, but no majority. No alarm can record it.
+pub(crate) fn without_majority(facts: &AccountFacts, outages: &[Outage]) -> Vec<(u64, Option<u64>)> {
+    let mut changes = BTreeMap::<u64, isize>::new();
+    for outage in outages {
+        *changes.entry(outage.event.at_ms).or_default() -= 1;
+        if let Some(ended_ms) = outage.ended_ms {
+            *changes.entry(ended_ms).or_default() += 1;
+        }
+    }
+    let (mut present, mut since, mut times) = (facts.hosts.len(), None, Vec::new());
+    for (at_ms, change) in changes {
+        present = present.saturating_add_signed(change);
+        if (1..=facts.hosts.len() / 2).contains(&present) {
+            since.get_or_insert(at_ms);
+        } else if let Some(since) = since.take().filter(|since| at_ms - since >= PASSING_MS) {
+            times.push((since, Some(at_ms)));
+        }
+    }
+    times.extend(since.map(|since| (since, None)));
+    times
+}
+
+/// Returns the times in which a node had no daemon: it stopped or fell silent, and its next record is a start.
+fn downtimes(node: u16, events: &[&Record]) -> Vec<Range<u64>> {
+    let (mut times, mut since) = (Vec::new(), None);
+    for event in events {
+        if event.is_start_of(node) {
+            times.extend(since.take().map(|since| since..event.at_ms));
+        } else if event.is_stop_of(node) || event.is_death_of(node) {
+            since.get_or_insert(event.at_ms);
+        } else if event.node == node {
+            since = None;
+        }
+    }
+    times
+}
+
+fn of_host<'a>(
+    host: &HostRecords,
+    witnesses: &BTreeMap<u16, Vec<Range<u64>>>,
+    events: &[&'a Record],
+) -> Vec<Outage<'a>> {
+    let node = host.node;
+    let are_most = |accusers: &BTreeSet<u16>, at_ms| {
+        let running =
+            witnesses.iter().filter(|(id, down)| **id != node && !down.iter().any(|it| it.contains(&at_ms)));
+        2 * running.clone().filter(|(id, _)| accusers.contains(id)).count() > running.count()
+    };
+    let (mut outages, mut accusers) = (Vec::new(), BTreeSet::new());
+    let mut add = |kind, event: &'a Record, ended_ms| {
+        let kind = host.announced_stop(event.at_ms, ended_ms).map_or(kind, |_| Kind::Planned);
+        outages.push(Outage { node, kind, event, ended_ms });
+    };
+    let (mut death, mut stop) = (None::<&Record>, None);
+    let starts = BTreeSet::from_iter(events.iter().filter(|it| it.is_start_of(node)).map(|it| it.at_ms));
     // A node that joins is declared dead until its first run begins.
     let is_first_run =
         |event: &&Record| event.node == node && event.clue == Clue::Node(NodeEvent::Started { run: 1 });
     let mut should_run = !events.iter().any(is_first_run);
     for &event in events {
-        let ended_ms = Some(event.at_ms);
-        match event.clue {
-            _ if event.is_stop_of(node) => should_run = false,
+        let now = event.at_ms;
+        let is_over = match event.clue {
+            _ if event.is_stop_of(node) => {
+                (should_run, stop) = (false, Some(event));
+                true
+            }
             _ if event.is_start_of(node) => {
-                outages.extend(should_run.then_some(Outage {
-                    node,
-                    event: death.take().unwrap_or(event),
-                    ended_ms,
-                }));
+                match stop.take() {
+                    Some(stop) => add(Kind::Planned, stop, Some(now)),
+                    None if should_run => add(Kind::Failure, death.take().unwrap_or(event), Some(now)),
+                    None => {}
+                }
                 should_run = true;
                 accusers.clear();
+                true
             }
-            _ if event.is_death_of(node) => _ = accusers.insert(event.node),
-            _ if event.liveness_of(node) == Some(Liveness::Alive) => _ = accusers.remove(&event.node),
+            _ if event.is_death_of(node) => {
+                accusers.insert(event.node);
+                death = death.or_else(|| (should_run && are_most(&accusers, now)).then_some(event));
+                false
+            }
+            _ if event.liveness_of(node) == Some(Liveness::Alive) => {
+                accusers.remove(&event.node);
+                // A new daemon may be heard before it has logged its start.
+                let is_starting = starts.range(now..now + MIN_OUTAGE_MS).next().is_some();
+                !is_starting && !are_most(&accusers, now)
+            }
             // A new daemon judges anew.
-            Clue::Node(NodeEvent::Started { .. }) => _ = accusers.remove(&event.node),
-            _ => {}
-        }
-        if should_run && 2 * accusers.len() > witnesses {
-            death.get_or_insert(event);
-        } else if let Some(death) = death.take().filter(|death| event.at_ms - death.at_ms >= MIN_OUTAGE_MS) {
-            outages.push(Outage { node, event: death, ended_ms });
+            Clue::Node(NodeEvent::Started { .. }) => accusers.remove(&event.node) && accusers.is_empty(),
+            _ => false,
+        };
+        if let Some(death) = death.take_if(|_| is_over).filter(|death| now - death.at_ms >= MIN_OUTAGE_MS) {
+            let has_passed = now - death.at_ms < PASSING_MS;
+            add(if has_passed { Kind::Passing } else { Kind::Failure }, death, Some(now));
         }
     }
-    outages.extend(death.map(|event| Outage { node, event, ended_ms: None }));
+    if let Some(death) = death {
+        add(Kind::Failure, death, None);
+    }
     outages
 }

@@ -1,8 +1,9 @@
 //! Explains why a VM was restarted, exited or migrated, and why it is pending.
 
 use crate::answer::{Claim, Evidence, Explanation, MissingEvidence, Source, Verdict, format_utc};
-use crate::facts::{AccountFacts, HostRecords, Record, VmNow};
+use crate::facts::{AccountFacts, HostRecords, Record, VmNow, VolumeNow};
 use crate::fate::{Cause, Fate, explain_last_boot, fate, find_oom_kill, was_running};
+use crate::volume;
 use alloc::{format, string::String, vec, vec::Vec};
 use holdfast_events::{Clue, Exit, NodeEvent, PowerRequest, VmEvent};
 
@@ -35,10 +36,18 @@ pub(crate) fn account(facts: &AccountFacts, vm: &VmNow) -> Explanation {
     // Mention the current state only if the user did not request an earlier time.
     let mentions_state = facts.at_ms.is_none() && !vm.is_settled;
     let subject = if mentions_state { "It" } else { &format!("Virtual machine {name}") };
+    let held_up = held_up(facts, vm);
     let mut account = match incident {
         Some(account) => Explanation { headline: format!("{subject} {}", account.headline), ..account },
+        None if held_up.at_ms.is_some() => Explanation {
+            headline: format!("{subject} was held up."),
+            at_ms: held_up.at_ms,
+            ..Explanation::default()
+        },
         None => Explanation::nothing(&format!("virtual machine {name}")),
     };
+    account.headline += &held_up.headline;
+    account.timeline.extend(held_up.timeline);
     if mentions_state {
         let reason = vm.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         let now = format!("Virtual machine {name} is {} now{reason}.", vm.state);
@@ -46,6 +55,29 @@ pub(crate) fn account(facts: &AccountFacts, vm: &VmNow) -> Explanation {
         let ((node, at_ms), text) = (facts.asked, format!("{}{reason}", vm.state));
         let evidence = vec![Evidence { node, node_name: facts.name(node), at_ms, source: Source::Map, text }];
         account.causes.push(Claim::new(now, evidence));
+    }
+    account
+}
+
+/// Tells the latest stall of the VM's volumes and its latest freeze, if they followed its last incident.
+fn held_up(facts: &AccountFacts, vm: &VmNow) -> Explanation {
+    let (since_ms, mut account) = (incident_time(facts, vm), Explanation::default());
+    let volumes = vm.volumes.iter().cloned().map(|(id, name)| VolumeNow { id, name, ..VolumeNow::default() });
+    let stalls = volumes.filter_map(|volume| Some((volume::last(facts, &volume)?, volume)));
+    if let Some((stall, volume)) = stalls.max_by_key(|(stall, _)| stall.at_ms)
+        && Some(stall.at_ms) > since_ms
+        && let Some(time) = volume::wait(facts, &volume, stall, &mut account)
+    {
+        account.headline += &format!(" Its disk requests {time}; see `holdfast why volume:{}`.", volume.name);
+        account.at_ms = Some(stall.at_ms);
+    }
+    if let Some(freeze) = facts.latest(|event| event.of_vm(&vm.name) == Some(&VmEvent::Frozen))
+        && Some(freeze.at_ms) > since_ms
+    {
+        let (host, at) = (facts.name(freeze.node), format_utc(freeze.at_ms));
+        account.headline += &format!(" Host {host} reported it frozen at {at}, because its lease had ended.");
+        account.timeline.push(facts.claim(freeze));
+        account.at_ms.get_or_insert(freeze.at_ms);
     }
     account
 }

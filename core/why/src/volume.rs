@@ -30,7 +30,7 @@ fn is_silent_disk(event: &Record, volume: &VolumeNow) -> bool {
     volume.copies.iter().any(|(_, disk)| is_silence_of(event, disk))
 }
 
-fn last<'a>(facts: &'a AccountFacts, volume: &VolumeNow) -> Option<&'a Record> {
+pub(crate) fn last<'a>(facts: &'a AccountFacts, volume: &VolumeNow) -> Option<&'a Record> {
     facts.latest(|event| is_stall(event, volume) || is_silent_disk(event, volume))
 }
 
@@ -49,13 +49,35 @@ pub(crate) fn account(facts: &AccountFacts, volume: &VolumeNow) -> Explanation {
     account.timeline = account.causes.clone();
     account.timeline.push(facts.claim(last));
     account.verdict = if reasons.is_empty() { Verdict::NothingConclusive } else { Verdict::CauseFound };
-    // Several events report the same stall. The first of them gives the start time.
-    let from = last.at_ms.saturating_sub(LOOKBACK_MS);
-    let Some(began) = facts.after(from, LOOKBACK_MS, |event| is_stall(event, volume)) else {
+    let Some(time) = wait(facts, volume, last, &mut account) else {
         let what = reasons.join("; ");
         account.headline = format!("No request to volume {name} is known to have waited, but {what}.");
         return account;
     };
+    if reasons.is_empty() {
+        let what = "an event about an unreachable host or a silent disk".into();
+        account
+            .missing_evidence
+            .push(MissingEvidence { description: what, would_show: "what the requests waited for".into() });
+        reasons.push("the cause is not recorded".into());
+    }
+    account.headline = format!("Requests to volume {name} {time}: {}.", reasons.join("; "));
+    account
+}
+
+/// Returns the first of the events that report the same stall as `last`.
+fn first<'a>(facts: &'a AccountFacts, volume: &VolumeNow, last: &Record) -> Option<&'a Record> {
+    facts.after(last.at_ms.saturating_sub(LOOKBACK_MS), LOOKBACK_MS, |event| is_stall(event, volume))
+}
+
+/// Adds the start and the end of a stall to the timeline. Returns a phrase such as "waited from A until B".
+pub(crate) fn wait(
+    facts: &AccountFacts,
+    volume: &VolumeNow,
+    last: &Record,
+    account: &mut Explanation,
+) -> Option<String> {
+    let began = first(facts, volume, last)?;
     let waited_ms = match began.clue {
         Clue::Stall(StallEvent::Stalled { waited_ms, .. }) => waited_ms,
         _ => 0,
@@ -68,20 +90,11 @@ pub(crate) fn account(facts: &AccountFacts, volume: &VolumeNow) -> Explanation {
     };
     let resumed = facts.after(last.at_ms, u64::MAX, goes_on);
     account.timeline.extend([began].into_iter().chain(resumed).map(|event| facts.claim(event)));
-    let time = match resumed {
+    Some(match resumed {
         Some(event) => format!("waited from {since} until {}", format_utc(event.at_ms)),
         None if volume.is_stalled => format!("have been waiting since {since}"),
         None => format!("started waiting at {since}"),
-    };
-    if reasons.is_empty() {
-        let what = "an event about an unreachable host or a silent disk".into();
-        account
-            .missing_evidence
-            .push(MissingEvidence { description: what, would_show: "what the requests waited for".into() });
-        reasons.push("the cause is not recorded".into());
-    }
-    account.headline = format!("Requests to volume {name} {time}: {}.", reasons.join("; "));
-    account
+    })
 }
 
 /// Adds a cause to `account` for each of the volume's disks that was unresponsive. Returns a phrase about
@@ -114,14 +127,21 @@ fn disks(facts: &AccountFacts, volume: &VolumeNow, last: &Record, account: &mut 
 fn hosts(facts: &AccountFacts, volume: &VolumeNow, last: &Record, account: &mut Explanation) -> Vec<String> {
     let nodes: BTreeSet<u16> = volume.copies.iter().map(|(node, _)| *node).collect();
     let mut reasons = Vec::new();
+    // The last report of a stall may follow the return of the host that caused it.
+    let began = first(facts, volume, last).unwrap_or(last);
+    let times = [last.at_ms, began.at_ms, began.at_ms.saturating_sub(DETECTION_MS)];
     for node in nodes {
         let is_told = |event: &Record| event.liveness_of(node).is_some();
         let is_own = |event: &Record| event.is_start_of(node) || event.is_stop_of(node);
         // Use the node's last known state before the stall, however old it is.
-        let word = facts.before(last.at_ms, u64::MAX, |event| is_told(event) || is_own(event));
+        let word = |at_ms| facts.before(at_ms, u64::MAX, |event| is_told(event) || is_own(event));
         let is_away = |event: &&Record| event.is_death_of(node) || event.is_stop_of(node);
-        let later = || facts.after(last.at_ms, DETECTION_MS, |event| is_told(event) && is_away(&event));
-        let Some(event) = word.filter(is_away).or_else(later) else { continue };
+        let later = || {
+            facts.after(began.at_ms, last.at_ms - began.at_ms + DETECTION_MS, |event| {
+                is_told(event) && is_away(&event)
+            })
+        };
+        let Some(event) = times.into_iter().filter_map(word).find(is_away).or_else(later) else { continue };
         let fate = fate(facts, node, event.at_ms);
         reasons.push(format!("{} {}", facts.name(node), fate.text));
         account.causes.push(facts.claim(event));

@@ -41,7 +41,13 @@ fn hosts(events: Vec<Record>, of_1: RecorderHistory) -> Vec<HostRecords> {
                 ..RecorderHistory::default()
             },
         };
-        HostRecords { node, name: format!("kvm{node}"), events: Some(events), recorded: Some(recorded) }
+        HostRecords {
+            node,
+            name: format!("kvm{node}"),
+            events: Some(events),
+            recorded: Some(recorded),
+            ..HostRecords::default()
+        }
     };
     (1..=3).map(host).collect()
 }
@@ -52,6 +58,7 @@ fn web(state: &str, reason: Option<&str>) -> Object {
         state: state.into(),
         is_settled: state != "pending",
         reason: reason.map(Into::into),
+        volumes: vec![(3, "demo".into())],
     })
 }
 

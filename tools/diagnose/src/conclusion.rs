@@ -15,6 +15,9 @@ use crate::model::{RecommendationOut, Report, Verdict};
 use crate::rules::Severity;
 use crate::words::Localised;
 
+/// Time after the cluster's incident from which a cause in other logs is a newer incident.
+const NEWER_MS: u64 = 15 * 60_000;
+
 /// Reads a conclusion, and escapes its control characters. Its texts may quote a kernel or a QEMU.
 pub fn read(path: &Path) -> std::io::Result<Explanation> {
     fn escape(value: &mut Value) {
@@ -30,22 +33,25 @@ pub fn read(path: &Path) -> std::io::Result<Explanation> {
     Ok(serde_json::from_value(value)?)
 }
 
-/// Makes the conclusion the report's headline, if it has an incident.
+/// Makes the conclusion the report's headline, if it has an incident and the other logs explain no newer one.
 pub fn lead_with(report: &mut Report, conclusion: Explanation) {
-    if conclusion.at_ms.is_none() {
-        return excuse_absences(report);
-    }
+    let Some(at_ms) = conclusion.at_ms else { return excuse_absences(report) };
     let own = report.facts.iter().filter(|fact| id_matches("holdfast.*", &fact.rule));
     let own = BTreeSet::from_iter(own.map(|fact| &fact.id));
     let are_own = |facts: &[String]| !facts.is_empty() && facts.iter().all(|id| own.contains(id));
     let summary = &mut report.summary;
-    let has_other_cause =
-        report.causes.iter().any(|it| Some(it.rank) == summary.main_cause && !are_own(&it.roots));
+    let headline = conclusion.headline.trim_end_matches('.').to_owned();
+    let other = report.causes.iter().find(|it| Some(it.rank) == summary.main_cause && !are_own(&it.roots));
+    let roots = report.facts.iter().filter(|fact| other.is_some_and(|cause| cause.roots.contains(&fact.id)));
+    let began_ms = roots.filter_map(|fact| u64::try_from(fact.start_micros? / 1000).ok()).min();
+    if began_ms > Some(at_ms.saturating_add(NEWER_MS)) {
+        return summary.context.insert(0, Localised::both(headline.clone(), headline));
+    }
     summary.verdict = match conclusion.verdict {
-        holdfast_why::Verdict::NothingConclusive if !has_other_cause => Verdict::SomethingFailed,
-        _ => Verdict::CauseFound,
+        holdfast_why::Verdict::NothingConclusive => Verdict::SomethingFailed,
+        holdfast_why::Verdict::CauseFound => Verdict::CauseFound,
     };
-    summary.headline = conclusion.headline.trim_end_matches('.').to_owned();
+    summary.headline = headline;
     summary.headline_zh = summary.headline.clone();
     (summary.main_cause, summary.outcome) = (None, None);
     report.causes.retain(|cause| !are_own(&cause.roots));

@@ -3,7 +3,7 @@
 use super::named::Named;
 use crate::context::Context;
 use crate::routes::Routes;
-use holdfast_alarm::{ObjectType, Problem};
+use holdfast_alarm::{Code, ObjectType, Problem};
 use holdfast_api::cluster::Health;
 use holdfast_api::events::Event;
 use holdfast_api::vms::VmState;
@@ -92,12 +92,9 @@ impl Context {
             });
         }
         known.extend(current.iter().filter(|problem| unraised.contains(&problem.key())).map(|problem| {
-            KnownProblem {
-                problem: problem.clone(),
-                alarm: None,
-                since_ms: problem.since_ms.unwrap_or(now_ms),
-                ended_ms: None,
-            }
+            // A follower looks for problems only when it is asked, so it may have missed the end of an earlier one.
+            let since_ms = problem.since_ms.filter(|_| alone.is_none()).unwrap_or(now_ms);
+            KnownProblem { problem: problem.clone(), alarm: None, since_ms, ended_ms: None }
         }));
         known
     }
@@ -105,7 +102,7 @@ impl Context {
     async fn account(
         &self,
         object: Object,
-        problems: Vec<KnownProblem>,
+        is_relevant: impl Fn(&Problem) -> bool,
         at_ms: Option<u64>,
     ) -> Result<Explanation, ApiError> {
         let map = view::observed_map(&self.services);
@@ -118,14 +115,20 @@ impl Context {
         let mut events =
             self.services.peers.ask_nodes(&map, nodes, REPLY_TIMEOUT, request, read).await.answered;
         let answering = events.keys().copied().collect();
+        let mut problems = self.known_problems(&map);
+        let stops =
+            problems.iter().filter(|it| matches!(it.problem.code, Code::NodeStopping | Code::NodeStopped));
         // The account names the hosts whose events are missing.
         let host = |node: &NodeId| HostRecords {
             node: node.0,
             name: map.nodes[node].name.clone(),
             events: events.remove(node).map(|events| events.into_iter().filter_map(decode).collect()),
             recorded: None,
+            disks: map.disks_of(*node).map(|disk| disk.id.to_string()).collect(),
+            stops: stops.clone().filter(|it| it.problem.subject.nodes().eq([*node])).cloned().collect(),
         };
         let (asked, hosts) = ((self.services.node.0, unix_ms()), map.nodes.keys().map(host).collect());
+        problems.retain(|known| is_relevant(&known.problem));
         let facts = AccountFacts { object, problems, at_ms, asked, hosts };
         let (around_ms, mut facts) = think(move || (incident_time(&facts), facts)).await?;
         let Some(around_ms) = around_ms else { return think(move || account(&facts)).await };
@@ -144,12 +147,15 @@ impl Context {
         let map = view::observed_map(&self.services);
         match self.find_named(&map, text)? {
             Named::Vm(vm) => {
+                let volumes = vm.spec.volumes();
+                let volumes =
+                    volumes.filter_map(|id| Some((id.0, map.volumes.get(&id)?.name.clone()))).collect();
                 let vm = self.show_vm(&map, &vm.name).await?;
                 let state = serde_json::to_value(vm.state).ok();
                 let state = state.and_then(|word| Some(word.as_str()?.replace('-', " ")));
                 let state = state.unwrap_or_default();
                 let is_settled = matches!(vm.state, VmState::Running | VmState::Stopped);
-                Ok(Object::Vm(VmNow { name: vm.name, state, is_settled, reason: vm.reason }))
+                Ok(Object::Vm(VmNow { name: vm.name, state, is_settled, reason: vm.reason, volumes }))
             }
             Named::Node(node) => {
                 let is_up = map.is_responsive(node);
@@ -176,15 +182,14 @@ impl Context {
     /// selects the type, as in `volume:web`.
     async fn why(self, object: String, query: WhyQuery) -> Result<Explanation, ApiError> {
         let map = view::observed_map(&self.services);
-        let (named, mut problems) = (self.find_named(&map, &object)?, self.known_problems(&map));
-        problems.retain(|known| concerns(&map, &named, &known.problem));
-        self.account(self.find_object(&object).await?, problems, query.at_ms).await
+        let named = self.find_named(&map, &object)?;
+        self.account(self.find_object(&object).await?, |problem| concerns(&map, &named, problem), query.at_ms)
+            .await
     }
 
     /// Returns the incident report for the fault that matters most in the cluster.
     pub(super) async fn why_cluster(self, query: ClusterWhyQuery) -> Result<Explanation, ApiError> {
         let ClusterWhyQuery { at_ms, since_ms, until_ms } = query;
-        let problems = self.known_problems(&view::observed_map(&self.services));
-        self.account(Object::Cluster(Period { since_ms, until_ms }), problems, at_ms).await
+        self.account(Object::Cluster(Period { since_ms, until_ms }), |_| true, at_ms).await
     }
 }

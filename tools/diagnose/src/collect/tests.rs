@@ -49,7 +49,7 @@ fn write_killed_node_dir(data: &Path, node: u32) {
     let events = concat!(
         r#"133035a9 {"seq":13,"time_ms":1795637168058,"node":1,"level":"warning","who":"failure detector","kind":"liveness","what":"node 2 is dead","why":"heartbeats","subjects":{"liveness":"dead","node":"2"}}"#,
         "\n",
-        r#"f5a0da37 {"seq":15,"time_ms":1795637168059,"node":1,"level":"error","who":"control","kind":"segments-wait","what":"1 segments have too few copies in reach","why":"node 1 leads"}"#,
+        r#"f5a0da37 {"seq":15,"time_ms":1795637168059,"node":1,"level":"error","who":"control","kind":"segments-wait","what":"1 segments have too few copies in reach","why":"node 1 leads","clue":{"stall":{"segments-wait":{"segments":1,"volumes":[1]}}}}"#,
         "\n",
         r#"79da09b1 {"seq":16,"time_ms":17956371684"#,
     );

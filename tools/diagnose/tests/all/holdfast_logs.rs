@@ -159,3 +159,14 @@ fn the_conclusion_replaces_what_the_rules_make_of_holdfasts_lines() {
         assert_eq!(seen.summary.headline.starts_with("The cluster knows no fault"), is_excused);
     }
 }
+
+#[test]
+fn a_cause_in_other_logs_leads_before_an_old_conclusion_and_does_not_settle_an_open_one() {
+    let panic = "2026-11-24T22:39:49+00:00 n1 kernel: [128.000001] Kernel panic - not syncing: x\n";
+    for (age_ms, verdict) in [(3_600_000, Verdict::CauseFound), (0, Verdict::SomethingFailed)] {
+        let mut seen = report(&[("n1/var/log/syslog", panic)]);
+        lead_with(&mut seen, Explanation { at_ms: Some(1_795_559_989_000 - age_ms), ..Default::default() });
+        assert_eq!((seen.summary.verdict, seen.summary.main_cause.is_some()), (verdict, age_ms > 0));
+        assert!(!seen.causes.is_empty());
+    }
+}
