@@ -890,7 +890,7 @@ install_all_packages() {
     if is_available libvirt-common; then install_packages libvirt-common; else install_packages libvirt0; fi
     # guestfish needs mdadm and lvm2, whose udev rules and cron jobs start by themselves, and which rewrite the boot files.
     # A machine that boots gets it only from its user or from CI. Without it, one test is listed as skipped.
-    [ -d /run/systemd/system ] && [ -z "${CI:-}" ] || install_packages guestfish
+    [ -d /run/systemd/system ] && [ -z "${CI:-}" ] || install_packages guestfish ntfs-3g
 }
 
 # Builds all tests, and everything that they need.

@@ -11,6 +11,7 @@ export interface Entry {
 /** The replies to one request. */
 export interface Replies {
   filesystems: { device: string; format: string }[];
+  mounts: { path: string; device: string; disk: string | null }[];
   /** The listed path itself, and then its entries. */
   entries: Entry[];
   unreadable: { path: string; reason: string }[];
@@ -53,13 +54,15 @@ export class Session {
   }
 
   private async exchange(request: object) {
-    const all: Replies = { filesystems: [], entries: [], unreadable: [], data: [] };
+    const all: Replies = { filesystems: [], mounts: [], entries: [], unreadable: [], data: [] };
     if (this.socket.readyState === WebSocket.OPEN) this.socket.send(`${JSON.stringify(request)}\n`);
     try {
       for (;;) {
         const it = JSON.parse(await this.line());
         if (it.reply === "done" || it.reply === "failed") return { ...all, failure: it.message };
         if (it.reply === "filesystem") all.filesystems.push(it);
+        if (it.reply === "mounted") all.mounts.push(it);
+        if (it.reply === "hole") all.data.push(new Uint8Array(it.length));
         if (it.reply === "entry") all.entries.push(it);
         if (it.reply === "unreadable") all.unreadable.push(it);
         for (let left = it.bytes ?? 0; left > 0; ) {

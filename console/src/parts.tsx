@@ -83,8 +83,10 @@ export function Facts({ of }: { of: [string, ComponentChildren][] }) {
 
 /** Summarises a task's result. Returns an empty string if it has none. */
 export function outcome(task: Task): string {
-  const { excluded_disks = [] } = (task.result ?? {}) as { excluded_disks?: string[] };
-  return [findings(task), excluded_disks.length && `without the excluded disks ${excluded_disks.join(", ")}`].filter(Boolean).join("; ");
+  const { excluded_disks, empty_disks, missing_cdroms } = (task.result ?? {}) as Record<string, string[] | undefined>;
+  const named = (what: string, names?: string[]) => names?.length && `${what} ${names.join(", ")}`;
+  const omissions = [named("without the content of the excluded disks", excluded_disks), named("with the empty disks", empty_disks), named("without the CD-ROMs", missing_cdroms)];
+  return [findings(task), ...omissions].filter(Boolean).join("; ");
 }
 
 function findings(task: Task): string {

@@ -43,7 +43,7 @@ add_modules network 9p 9pnet_virtio loop ext4 tun veth bridge 8021q bonding open
 # The appliance of guestfish gets this kernel too, because a build machine may have none.
 mkdir -p "appliance/lib/modules/$release"
 modprobe -d "${modules%/lib/modules/*}" -S "$release" --show-depends --all virtio_pci virtio_scsi virtio_console \
-    virtio_rng sd_mod ext4 crc32c_generic dm_mod | awk '$1 == "insmod" && !seen[$2]++ { print $2 }' |
+    virtio_rng sd_mod ext4 fuse crc32c_generic dm_mod | awk '$1 == "insmod" && !seen[$2]++ { print $2 }' |
     xargs cp -t "appliance/lib/modules/$release" "$modules"/modules.{order,builtin*}
 depmod -b appliance "$release"
 

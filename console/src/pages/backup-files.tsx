@@ -49,6 +49,7 @@ export function BackupFiles() {
         <a href="/backups">Backups</a>
         {parts.map((part, at) => <span key={at}> / <a href={link(parts.slice(0, at + 1).join("/"))}>{part || id.slice(0, 8)}</a></span>)}
       </p>
+      {listed?.mounts.map((it) => <p key={it.path} class="dim">{it.path} comes from {it.disk ? `disk ${it.disk} (${it.device})` : it.device}.</p>)}
       {[failure, download.failure, ...unreadable].map((text) => text && <p key={text} class="wrong" role="alert"><Icon of="critical" /><span><Text of={text} /></span></p>)}
       <Table title="Files" rows={listed?.entries.slice(isFolder ? 1 : 0) ?? []} id={(entry) => entry.name} sort="name"
         empty={failure ? (choices.length > 1 ? "Choose a file system above." : "No files could be listed.") : listed ? "The folder is empty." : mounted ? "Loading…" : "Opening the backup. This can take a minute…"}

@@ -35,10 +35,15 @@ pub enum FileRequest {
 #[serde(tag = "reply", rename_all = "kebab-case")]
 pub enum FileReply {
     Filesystem(Filesystem),
+    Mounted(Mount),
     Entry(FileEntry),
     /// The announcement of raw bytes, which follow the line. They are valid only if the response ends with `done`.
     Data {
         bytes: usize,
+    },
+    /// A run of zeros in a file, which is not sent.
+    Hole {
+        length: u64,
     },
     /// A place that is missing from the response.
     Unreadable(Omission),
@@ -55,6 +60,16 @@ pub struct Filesystem {
     pub device: String,
     /// Type, such as `ext4`.
     pub format: String,
+}
+
+/// The origin of the files below a path.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mount {
+    pub path: String,
+    /// The [`Filesystem::device`].
+    pub device: String,
+    /// The name that the disk's volume had. `None` for a device that may span disks, such as a logical volume.
+    pub disk: Option<String>,
 }
 
 /// An entry of a folder.

@@ -124,3 +124,11 @@ pub enum Report {
     Restored(RestorePoint),
     Done(Result<Value, Error>),
 }
+
+/// The part of a backup's description that a worker needs to find a guest's files.
+#[derive(Default, Serialize, Deserialize)]
+pub struct GuestDevices {
+    /// The name of each disk, even an excluded one, by its name in Linux, such as `vdb`. Uncertain names are absent.
+    #[serde(default)]
+    pub devices: std::collections::BTreeMap<String, String>,
+}

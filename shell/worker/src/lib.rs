@@ -12,7 +12,8 @@ mod nbd;
 mod rollback;
 
 pub use jobs::{
-    Ended, Operation, Protocol, Report, RepositoryJob, Source, SourceDisk, VolumeJob, VolumeRollback,
+    Ended, GuestDevices, Operation, Protocol, Report, RepositoryJob, Source, SourceDisk, VolumeJob,
+    VolumeRollback,
 };
 pub use nbd::Nbd;
 pub use rollback::overwrite;

@@ -56,6 +56,32 @@ fn a_backup_over_nbd_is_private_and_read_only_and_damage_is_an_error() {
     until("the worker ends with the daemon", LIMIT, || cluster.vm_pids(1).is_empty());
 }
 
+/// A script that makes the disks of a guest. Its second disk is excluded, and its third comes from Windows.
+const GUEST: &str = r#"PATH=$PATH:/sbin; mkdir -p ntfs guest/{bin,etc,data/{sub,scratch,windows}}; cd guest/data
+    printf '%s auto defaults 0 0\n' '/dev/vda /' '/dev/vdb /data/scratch' '/dev/vdc /data/windows' >../etc/fstab
+    seq 100000 >setuid; chown 71:72 . setuid; chmod 6777 setuid; echo odd >$'\e[2J"\n!id'; mkfifo pipe
+    ln -s /etc/shadow out; ln -s ../.. sub/up; ln -s /data/setuid sub/in
+    echo start >"it's sparse"; truncate -s 1G "it's sparse"; echo middle >>"it's sparse"
+    cd ../..; mke2fs -q -t ext4 -b 4096 -d guest system 16M
+    debugfs -w -R "sif \"/data/it's sparse\" size $((1 << 40))" system
+    truncate -s 16M windows; mkntfs -q -F -f windows
+    echo text >text; for end in a b; do LC_ALL=C.UTF-8 ntfscp windows text "$(printf 'я%.0s' {1..149})$end.doc"; done
+    ntfs-3g -o no_detach windows ntfs & until mountpoint -q ntfs; do kill -0 $!; sleep 0.05; done
+    trap 'umount ntfs; wait' EXIT; cp text ntfs/deduplicated
+    python3 -c 'import os; os.setxattr("ntfs/deduplicated", "system.ntfs_reparse_data", b"\x13\0\0\x80\x10" + bytes(19))'"#;
+
+fn back_up_guest(cluster: &Cluster) {
+    shell(cluster.folder(), GUEST).expect("the file systems");
+    succeed("nbdcopy", &[&cluster.folder().join("windows").to_string_lossy(), &cluster.nbd(1)]);
+    let add = ["image", "add", "linux", &cluster.folder().join("system").display().to_string()];
+    until("the node takes images", LIMIT, || cluster.try_cli(1, &add).is_ok());
+    cluster.run(1, "vm run linux db --memory 128M --stopped");
+    cluster.run(1, "vm disk add db --size 8M --volume scratch");
+    cluster.run(1, "vm disk add db --volume demo");
+    cluster.run(1, "backup policy add p --vms db --exclude-disks scratch --every 300d --keep 1");
+    until("the policy has run", LIMIT, || cluster.json(1, &["backup", "ls"])[0].is_object());
+}
+
 #[test]
 fn the_files_of_a_hostile_guest_are_copied_without_harm() {
     if shell(Path::new("/"), "command -v guestfish").is_err() {
@@ -73,24 +99,30 @@ fn the_files_of_a_hostile_guest_are_copied_without_harm() {
         ("SUPERMIN_KERNEL".into(), kernel.path().join("vmlinuz").display().to_string()),
         ("SUPERMIN_MODULES".into(), modules.trim().into()),
     ]);
-    let make = r#"mkdir -p guest/data/sub; cd guest/data
-        seq 100000 >setuid; chmod 6777 setuid; echo odd >$'\e[2J"\n!id'; mkfifo pipe
-        ln -s /etc/shadow out; ln -s ../.. sub/up; ln -s /data/setuid sub/in
-        cd ../..; /sbin/mke2fs -q -t ext4 -d guest image 16M"#;
-    shell(cluster.folder(), make).expect("a file system");
-    succeed("nbdcopy", &[&cluster.folder().join("image").to_string_lossy(), &cluster.nbd(1)]);
-    cluster.run(1, "backup now demo");
+    back_up_guest(&cluster);
 
-    let mut command = backup_command(&cluster, &["files", VOLUME, "/data", "--to", "to", "--json"]);
+    let mut command = backup_command(&cluster, &["files", "db", "/data", "--to", "to", "--json"]);
     let done = command.output().expect("it runs");
-    assert!(done.status.success(), "{done:?}");
-    let report: Value = serde_json::from_slice(&done.stdout).expect("a report");
-    assert_eq!(report["skipped"].as_array().map(Vec::len), Some(3), "{report}");
-    let look = "cmp guest/data/setuid to/data/sub/in; cd to; find data -perm /6022 ! -type l; find data | LC_ALL=C sort";
+    let report: Value = serde_json::from_slice(&done.stdout).unwrap_or_else(|_| panic!("{done:?}"));
+    let all = |list: &str, field: &str| -> Vec<&str> {
+        report[list].as_array().expect("a list").iter().filter_map(|it| it[field].as_str()).collect()
+    };
+    assert!(!done.status.success(), "{report}");
+    assert_eq!(all("unreadable", "path"), ["/data/scratch", "/data/windows/deduplicated"], "{report}");
+    assert_eq!(all("origins", "disk"), ["db", VOLUME]);
+    assert_eq!((all("skipped", "path").len(), all("shortened", "name").len()), (3, 2), "{report}");
+    // The copy would not end within the test's time if the holes were read.
+    let look = "cmp guest/data/setuid to/data/sub/in; cd to; cat data/windows/я*.doc; stat -c %u:%g data data/setuid
+        stat -c %s data/it*; head -c 6 data/it*; tail -c +$((2 ** 30 + 1)) data/it* | head -c 7; stat -c %a .";
     let found = shell(cluster.folder(), look).expect("the content is the same");
     assert_eq!(
-        found.lines().collect::<Vec<_>>(),
-        ["data", r#"data/\x1b[2J"\x0a!id"#, "data/setuid", "data/sub", "data/sub/in"]
+        Vec::from_iter(found.lines()),
+        ["text", "text", "71:72", "71:72", "1099511627776", "start", "middle", "700"]
+    );
+    let look = "cd to/data; find . -perm /6022 ! -type l; find * ! -name '*.doc' | LC_ALL=C sort";
+    assert_eq!(
+        Vec::from_iter(shell(cluster.folder(), look).expect("a listing").lines()),
+        [r#"\x1b[2J"\x0a!id"#, "it's sparse", "scratch", "setuid", "sub", "sub/in", "windows"]
     );
     assert!(
         String::from_utf8_lossy(&command.output().expect("it runs").stderr).contains("never overwritten")

@@ -83,3 +83,46 @@ fn a_restored_vm_keeps_its_disks_and_plans_and_a_reused_name_is_not_overwritten(
         cluster.assert_content(1, disk, &[(0..1, value)]);
     }
 }
+
+#[test]
+fn a_restore_names_all_that_is_missing_joins_no_networks_and_keeps_the_slots() {
+    let cluster = Cluster::start(1);
+    cluster.wait_for_snapshots();
+    cluster.add_image();
+    let run = |command: &str| cluster.run(1, command);
+    let refused = |command: &str| cluster.refused(1, &Vec::from_iter(command.split(' ')));
+    let networks =
+        ["network add office --bridge absent0 --vlan 21", "network add dmz --bridge absent1 --trunk 7,10-19"];
+    for command in networks {
+        run(command);
+    }
+    std::fs::write(cluster.folder().join("rescue"), [1; 4096]).expect("an image");
+    run(&format!("image add rescue {}/rescue", cluster.folder().display()));
+    run(&format!("backup target add {}/repo", cluster.folder().display()));
+    run("vm run tiny fw --memory 128M --stopped --network office --network dmz");
+    run("vm set fw --cdrom rescue");
+    for disk in ["cache", "logs"] {
+        run(&format!("vm disk add fw --size 8M --volume {disk}"));
+        cluster.fill(disk, 0..1, 1);
+    }
+    run("backup policy add p --vms fw --exclude-disks cache --every 300d --keep 2");
+    until("the policy has run", LIMIT, || cluster.json(1, &["backup", "status"])[0]["attempt"].is_object());
+    let before = cluster.json(1, &["vm", "show", "fw"]);
+    for command in ["vm rm fw --now", "network rm office", "network rm dmz", "image rm rescue"] {
+        run(&format!("{command} --yes"));
+    }
+
+    let said = refused("backup restore fw");
+    assert!(networks.iter().all(|command| said.contains(&format!("`holdfast {command}`"))), "{said}");
+    run(networks[0]);
+    assert!(refused("backup restore fw --network office").contains("would join"));
+    assert!(refused("backup restore fw --network dnz=user").contains("no network dnz"));
+    let said = run("backup restore fw --network dmz=user");
+    assert!(said.contains("CD-ROM rescue") && said.contains("file systems: cache."), "{said}");
+    let after = cluster.json(1, &["vm", "show", "fw"]);
+    assert_eq!([0, 1].map(|at| &after["interfaces"][at]["network"]), ["office", "user"]);
+    assert_eq!(after["disks"], before["disks"]);
+    cluster.assert_content(1, "cache", &[(0..1, 0)]);
+    cluster.assert_content(1, "logs", &[(0..1, 1)]);
+    assert!(run("backup policy ls").contains("cache"), "the empty disk stays excluded");
+}

@@ -1,28 +1,35 @@
 //! Answers a client's requests for the files in a backup (see [`holdfast_api::backup_files`]).
 
 use super::guestfish::{Fault, Guestfish};
-use super::{Disks, export};
+use super::mounts::{Layout, MOUNTS_MAX, Mounts, NAME_BYTES_MAX};
+use super::{Disks, export, holes};
 use holdfast_api::backup_files::{
-    FileEntry, FileKind, FileReply, FileRequest, Filesystem, MESSAGE_BYTES_MAX, Omission, escape,
+    FileEntry, FileKind, FileReply, FileRequest, Filesystem, MESSAGE_BYTES_MAX, Mount, Omission, escape,
     is_entry_name, join, unescape,
 };
 use rustix::fs::FileType;
 use std::io::{self, BufRead, BufReader, Read, Write};
+use std::ops::Range;
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::thread::Scope;
 use std::time::Duration;
 
 /// Time after which an idle client loses its appliance, so that a forgotten browser tab frees the memory.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// Maximum number of file systems and of mount points.
-const MOUNTS_MAX: usize = 1000;
-/// Maximum length of a name or of a link's target.
-const NAME_BYTES_MAX: usize = 4096;
+/// Size of a file's holes from which finding them is worth the further commands.
+const HOLES_BYTES_MIN: u64 = 16 << 20;
+/// The unit of `st_blocks`.
+const STAT_BLOCK_BYTES: u64 = 512;
+/// The start of the target of the link that ntfs-3g shows in place of a file that it cannot read.
+const REPARSE_LINK: &str = "unsupported reparse ";
 
 struct Browser<'a, 'r> {
     disks: &'a Disks<'r>,
     client: &'a UnixStream,
     fish: Guestfish,
+    layout: Layout,
+    mounts: Mounts,
 }
 
 /// Answers a client until it disconnects. A thread in `scope` remains until the process ends.
@@ -62,37 +69,39 @@ impl<'a, 'r> Browser<'a, 'r> {
             }
         });
         fish.boot((0..disks.sizes().count()).map(export::name))?;
-        Ok(Self { disks, client, fish })
+        Ok(Self { disks, client, fish, layout: Layout::of(disks.manifest), mounts: Mounts::new() })
     }
 
     fn mount(&mut self, chosen: Option<String>) -> Result<(), Fault> {
+        self.mounts.clear();
         self.fish.ask("umount-all", &[])?;
         let mut all = pairs(&self.fish.ask("list-filesystems", &[])?);
         all.retain(|(_, format)| !["swap", "unknown"].contains(&format.as_str()));
         for (device, format) in all.iter().cloned() {
             send(self.client, &FileReply::Filesystem(Filesystem { device, format }))?;
         }
+        let alone = |device| Mounts::from([("/".into(), Ok(device))]);
         let mounts = match (chosen, &all[..]) {
             (_, []) => return Err(Fault::Refused("the backup has no file system that guestfish knows; `holdfast backup nbd` serves its raw disks".into())),
-            (Some(device), _) => vec![("/".into(), device)],
-            (None, [(device, _)]) => match self.guest_mounts() {
-                Err(Fault::Refused(_)) => vec![("/".into(), device.clone())],
-                other => other?,
-            },
+            (Some(device), _) => alone(device),
+            (None, [(device, _)]) => Fault::optional(self.guest_mounts())?.unwrap_or_else(|| alone(device.clone())),
             (None, _) => self.guest_mounts()?,
         };
-        for (path, device) in mounts {
-            match self.fish.ask("mount-ro", &[&unescape(&device), &unescape(&path)]) {
-                Err(fault) if path == "/" => return Err(fault),
-                Err(fault) => self.omit(path, fault)?,
-                Ok(_) => {}
+        for (path, mut device) in mounts {
+            if let Ok(name) = &device {
+                match self.fish.ask("mount-ro", &[&unescape(name), &unescape(&path)]) {
+                    Err(Fault::Refused(why)) if path != "/" => device = Err(why),
+                    other => _ = other?,
+                }
             }
+            let path = self.real_path(&path)?;
+            self.mounts.insert(path, device);
         }
         Ok(())
     }
 
-    /// Returns the mount points and devices of the guest's only operating system, outer ones first.
-    fn guest_mounts(&mut self) -> Result<Vec<(String, String)>, Fault> {
+    /// Returns the mounts of the guest's only operating system.
+    fn guest_mounts(&mut self) -> Result<Mounts, Fault> {
         let roots = self.fish.ask("inspect-os", &[])?;
         let root = roots.trim_ascii_end();
         if root.is_empty() || root.contains(&b'\n') {
@@ -100,16 +109,38 @@ impl<'a, 'r> Browser<'a, 'r> {
                 "the backup has several file systems, and not exactly one operating system".into(),
             ));
         }
-        let mut mounts = pairs(&self.fish.ask("inspect-get-mountpoints", &[root])?);
-        // The guest's fstab may lack the root, or use a name that only the guest knows.
-        mounts.retain(|(path, _)| path != "/");
-        mounts.push(("/".into(), escape(root)));
-        mounts.sort_by_key(|(path, _)| path.len());
-        Ok(mounts)
+        let guessed = pairs(&self.fish.ask("inspect-get-mountpoints", &[root])?);
+        self.fish.ask("mount-ro", &[root, b"/"])?;
+        let fstab = self.fstab();
+        self.fish.ask("umount-all", &[])?;
+        Ok(self.layout.mounts(&escape(root), &fstab?, &guessed))
+    }
+
+    /// Returns the content of the guest's fstab. Windows has none.
+    fn fstab(&mut self) -> Result<Vec<u8>, Fault> {
+        const PATH: &[u8] = b"/etc/fstab";
+        let exists = self.fish.ask("is-file", &[PATH, b"followsymlinks:true"])?.starts_with(b"true");
+        if exists { self.fish.ask("download", &[PATH, b"-"]) } else { Ok(Vec::new()) }
+    }
+
+    /// Resolves the links in a path, if it exists.
+    fn real_path(&mut self, path: &str) -> Result<String, Fault> {
+        let line = Fault::optional(self.fish.ask("realpath", &[&inside(path)]))?;
+        Ok(escape(line.as_ref().and_then(|line| line.strip_suffix(b"\n")).unwrap_or(&inside(path))))
+    }
+
+    /// Returns the origin of a path. Fails if its file system is missing, whose mount point would pass for an empty folder.
+    fn origin(&mut self, path: &str) -> Result<Mount, Fault> {
+        let real = self.real_path(path)?;
+        let found = self.mounts.iter().rfind(|(point, _)| Path::new(&real).starts_with(point));
+        let (path, device) = found.ok_or_else(|| Fault::Refused("no file system is mounted".into()))?;
+        let device = device.clone().map_err(Fault::Refused)?;
+        Ok(Mount { path: path.clone(), disk: self.layout.disk_of(&device).cloned(), device })
     }
 
     fn list(&mut self, path: &str) -> Result<(), Fault> {
-        let own = self.entry("statns", path)?;
+        send(self.client, &FileReply::Mounted(self.origin(path)?))?;
+        let (own, _) = self.followed_entry(path)?;
         let is_folder = own.kind == FileKind::Folder;
         send(self.client, &FileReply::Entry(own))?;
         if !is_folder {
@@ -123,14 +154,23 @@ impl<'a, 'r> Browser<'a, 'r> {
             }
             let path = join(path, &escape(name));
             match self.entry("lstatns", &path) {
-                Ok(entry) => send(self.client, &FileReply::Entry(entry))?,
+                Ok((entry, _)) => send(self.client, &FileReply::Entry(entry))?,
                 Err(fault) => self.omit(path, fault)?,
             }
         }
         Ok(())
     }
 
-    fn entry(&mut self, command: &str, path: &str) -> Result<FileEntry, Fault> {
+    fn followed_entry(&mut self, path: &str) -> Result<(FileEntry, u64), Fault> {
+        match self.entry("statns", path) {
+            // A reparse point would seem not to exist.
+            Err(fault @ Fault::Refused(_)) => self.entry("lstatns", path).and(Err(fault)),
+            other => other,
+        }
+    }
+
+    /// Returns an entry, and the bytes that it occupies on its disk.
+    fn entry(&mut self, command: &str, path: &str) -> Result<(FileEntry, u64), Fault> {
         let fields = pairs(&self.fish.ask(command, &[&inside(path)])?);
         let number = |name: &str| -> u64 {
             fields.iter().find(|(key, _)| key == name).and_then(|(_, value)| value.parse().ok()).unwrap_or(0)
@@ -145,7 +185,13 @@ impl<'a, 'r> Browser<'a, 'r> {
             }
             _ => (FileKind::Special, None),
         };
-        Ok(FileEntry {
+        if let Some(tag) = link.as_ref().and_then(|link| link.strip_prefix(REPARSE_LINK)) {
+            return Err(Fault::Refused(format!(
+                "only Windows can read this entry (reparse {tag}); restore its disk with \
+                 `holdfast backup restore --disk`, and attach that to a Windows machine"
+            )));
+        }
+        let entry = FileEntry {
             name: path.rsplit('/').find(|name| !name.is_empty()).unwrap_or("/").into(),
             kind,
             size: number("st_size"),
@@ -154,20 +200,41 @@ impl<'a, 'r> Browser<'a, 'r> {
             gid: number("st_gid") as u32,
             modified_ms: number("st_mtime_sec").min(u32::MAX.into()) * 1000,
             link,
-        })
+        };
+        Ok((entry, number("st_blocks").saturating_mul(STAT_BLOCK_BYTES)))
     }
 
     fn read(&mut self, path: &str) -> Result<(), Fault> {
-        let entry = self.entry("statns", path)?;
+        let (entry, occupied) = self.followed_entry(path)?;
         // A pipe or a device may never end.
         if entry.kind != FileKind::File {
             return Err(Fault::Refused(format!("{path} is not a regular file")));
         }
-        let (mut client, mut left) = (self.client, entry.size);
-        self.fish.stream("download", &[&inside(path), b"-"], &mut |piece| {
+        let mut ranges = None;
+        if entry.size.saturating_sub(occupied) >= HOLES_BYTES_MIN {
+            let real = unescape(&self.real_path(path)?);
+            ranges = holes::data_ranges(&mut self.fish, &real, entry.size)?;
+        }
+        let Some(ranges) = ranges else { return self.send_range(path, 0..entry.size) };
+        let mut sent = 0;
+        for range in ranges {
+            send(self.client, &FileReply::Hole { length: range.start - sent })?;
+            sent = range.end;
+            self.send_range(path, range)?;
+        }
+        Ok(())
+    }
+
+    fn send_range(&mut self, path: &str, range: Range<u64>) -> Result<(), Fault> {
+        let (mut client, mut left) = (self.client, range.end - range.start);
+        let [offset, length] = [range.start, left].map(|number| number.to_string().into_bytes());
+        self.fish.stream("download-offset", &[&inside(path), b"-", &offset, &length], &mut |piece| {
             left = left
                 .checked_sub(piece.len() as u64)
                 .ok_or_else(|| io::Error::other(format!("{path} is longer than its size")))?;
+            if piece.iter().all(|byte| *byte == 0) {
+                return send(client, &FileReply::Hole { length: piece.len() as u64 });
+            }
             send(client, &FileReply::Data { bytes: piece.len() })?;
             client.write_all(piece)
         })?;

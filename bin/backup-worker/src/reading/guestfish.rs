@@ -42,6 +42,16 @@ pub(super) enum Fault {
     Broken(#[from] io::Error),
 }
 
+impl Fault {
+    /// Turns a refusal into `None`.
+    pub(super) fn optional<T>(result: Result<T, Self>) -> Result<Option<T>, Self> {
+        match result {
+            Err(Self::Refused(_)) => Ok(None),
+            other => other.map(Some),
+        }
+    }
+}
+
 /// A running `guestfish`. It ends with this value or this process, and its files are deleted.
 pub(super) struct Guestfish {
     connection: UnixStream,

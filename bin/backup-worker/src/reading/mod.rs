@@ -3,6 +3,8 @@
 mod export;
 mod files;
 mod guestfish;
+mod holes;
+mod mounts;
 
 use bytes::Bytes;
 use holdfast_backup::{Error, ErrorKind, Manifest, RandomAccess, Repository, Target};

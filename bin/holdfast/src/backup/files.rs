@@ -7,15 +7,15 @@ use crate::failure::Failure;
 use crate::output;
 use clap::Args;
 use holdfast_api::backup_files::{
-    BACKUP_FILES, FileEntry, FileKind, FileReply, FileRequest, Filesystem, MESSAGE_BYTES_MAX, Omission,
-    is_entry_name, unescape,
+    BACKUP_FILES, FileEntry, FileKind, FileReply, FileRequest, Filesystem, MESSAGE_BYTES_MAX, Mount,
+    Omission, is_entry_name, unescape,
 };
 use holdfast_api::console::Console;
 use holdfast_api::size::show;
 use holdfast_api::{ApiError, Client, ErrorKind};
 use serde_json::json;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
 /// List the files in a backup, or copy some to this computer; the node's host needs guestfish
@@ -25,7 +25,8 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
   holdfast backup files web /etc/nginx --to ./restored
   holdfast backup files 4f2a9c1e / --filesystem /dev/sdb1
 
-Nothing is overwritten. Owners, setuid bits, devices, and links that lead out of the copy are not copied.")]
+Nothing is overwritten. Only root keeps the owners. Setuid bits, devices, and links that lead out of the copy
+are not copied.")]
 pub struct Files {
     /// ID from `holdfast backup ls`, or a name for its latest backup
     backup: String,
@@ -49,9 +50,11 @@ impl Files {
         let name = path.rsplit('/').next().filter(|name| is_entry_name(&unescape(name))).unwrap_or("files");
         // Refuse a wrong destination before the slow start of the appliance.
         let destination = self.to.map(|to| copy::Destination::open(&to, name)).transpose()?;
+        let progress = output::progress(0, json);
+        progress.set_message("Opening the backup");
         let mut session =
             Session(BufReader::new(client.socket(&BACKUP_FILES, (backup.target, backup.id)).await?));
-        let Response { filesystems, mut unreadable, failure, .. } =
+        let Response { filesystems, failure, .. } =
             session.ask(FileRequest::Mount { filesystem: self.filesystem }).await?;
         let choices: Vec<String> =
             filesystems.iter().map(|it| format!("{} ({})", it.device, it.format)).collect();
@@ -61,30 +64,23 @@ impl Files {
             _ => ApiError::new(ErrorKind::Refused, message).hint(&choices),
         };
         failure.map_or(Ok(()), |message| Err(refused(message)))?;
-        // A file system that is not mounted matters if it has the path, or if a copy would include it.
-        unreadable.retain(|mount| {
-            Path::new(&path).starts_with(&mount.path)
-                || destination.is_some() && Path::new(&mount.path).starts_with(&path)
-        });
-        let mut listing = session.ask(FileRequest::List { path: path.clone() }).await?;
+        let listing = session.ask(FileRequest::List { path: path.clone() }).await?;
+        progress.finish_and_clear();
         if let Some(message) = listing.failure {
-            return Err(refused(
-                unreadable.first().map_or(message, |mount| format!("{}: {}", mount.path, mount.reason)),
-            )
-            .into());
+            return Err(refused(message).into());
         }
-        listing.unreadable.append(&mut unreadable);
         let unreadable = match destination {
-            Some(destination) => destination.fill(&mut session, &path, listing).await?.print(json)?,
+            Some(destination) => destination.fill(&mut session, &path, listing, json).await?.print(json)?,
             None => {
                 let own = listing.own.filter(|own| own.kind != FileKind::Folder);
                 let entries = own.map_or(listing.entries, |own| vec![own]);
                 if json {
                     output::json(
-                        &json!({ "entries": entries, "filesystems": filesystems, "unreadable": listing.unreadable }),
+                        &json!({ "entries": entries, "filesystems": filesystems, "origins": listing.origins, "unreadable": listing.unreadable }),
                     )?;
                 } else {
                     print_entries(entries)?;
+                    print_origins(&listing.origins)?;
                     print_omissions("Unreadable", &listing.unreadable)?;
                     if path == "/" && filesystems.len() > 1 {
                         output::line(&format!("\nThe option {choices}."))?;
@@ -96,7 +92,7 @@ impl Files {
         match unreadable {
             0 => Ok(()),
             _ => Err(ApiError::new(ErrorKind::Refused, format!("not all of {path} could be read"))
-                .hint("try another backup from `holdfast backup ls`")
+                .hint("see the reason at each path, or try another backup from `holdfast backup ls`")
                 .into()),
         }
     }
@@ -121,6 +117,13 @@ fn print_entries(entries: Vec<FileEntry>) -> Result<(), Failure> {
     )
 }
 
+fn print_origins(all: &[Mount]) -> Result<(), Failure> {
+    all.iter().try_for_each(|Mount { path, device, disk }| {
+        let origin = disk.as_ref().map_or(device.clone(), |disk| format!("disk {disk} ({device})"));
+        output::line(&output::printable(&format!("{path} comes from {origin}.")))
+    })
+}
+
 fn print_omissions(label: &str, all: &[Omission]) -> Result<(), Failure> {
     all.iter()
         .try_for_each(|it| output::line(&output::printable(&format!("{label}: {}: {}", it.path, it.reason))))
@@ -129,10 +132,17 @@ fn print_omissions(label: &str, all: &[Omission]) -> Result<(), Failure> {
 /// The connection to an open backup.
 struct Session(BufReader<Console>);
 
+/// A part of a file's content.
+enum Piece<'a> {
+    Data(&'a [u8]),
+    Hole(u64),
+}
+
 /// The replies to one request, without a file's content.
 #[derive(Default)]
 struct Response {
     filesystems: Vec<Filesystem>,
+    origins: Vec<Mount>,
     /// The entry of the listed path itself.
     own: Option<FileEntry>,
     entries: Vec<FileEntry>,
@@ -148,7 +158,7 @@ impl Session {
     async fn exchange(
         &mut self,
         request: FileRequest,
-        take: &mut dyn FnMut(&[u8]) -> Result<(), Failure>,
+        take: &mut dyn FnMut(Piece<'_>) -> Result<(), Failure>,
     ) -> Result<Response, Failure> {
         self.0.write_all(format!("{}\n", json!(request)).as_bytes()).await.map_err(lost)?;
         let mut response = Response::default();
@@ -159,6 +169,8 @@ impl Session {
                 FileReply::Filesystem(filesystem) => response.filesystems.push(filesystem),
                 FileReply::Entry(entry) if response.own.is_none() => response.own = Some(entry),
                 FileReply::Entry(entry) => response.entries.push(entry),
+                FileReply::Mounted(mount) => response.origins.push(mount),
+                FileReply::Hole { length } => take(Piece::Hole(length))?,
                 FileReply::Unreadable(omission) => response.unreadable.push(omission),
                 FileReply::Data { bytes } if bytes > MESSAGE_BYTES_MAX => {
                     return Err(lost(io::ErrorKind::InvalidData.into()));
@@ -166,7 +178,7 @@ impl Session {
                 FileReply::Data { bytes } => {
                     let mut data = vec![0; bytes];
                     self.0.read_exact(&mut data).await.map_err(lost)?;
-                    take(&data)?;
+                    take(Piece::Data(&data))?;
                 }
                 FileReply::Failed { message } => return Ok(Response { failure: Some(message), ..response }),
                 FileReply::Done => {

@@ -7,13 +7,15 @@ use clap::Args;
 use holdfast_api::backups::{LostRange, RESTORE_BACKUP, RestoreBackup, RestoreReport};
 use holdfast_api::size::show;
 use holdfast_api::snapshots::SubjectType;
-use holdfast_api::{Client, ErrorKind};
+use holdfast_api::{ApiError, Client, ErrorKind};
+use std::collections::BTreeMap;
 
 /// Restore a backup as a new volume, as a new, stopped virtual machine, or in place
 #[derive(Args)]
 #[command(after_help = "Examples:
   holdfast backup restore web
   holdfast backup restore 4f2a9c1e --as web-monday --network test
+  holdfast backup restore firewall --network office=lan --network dmz=outer
   holdfast backup restore web --disk web-2 --as old-data
   holdfast backup restore web --in-place
 
@@ -30,9 +32,9 @@ pub struct Restore {
     /// Number of copies of each volume [default: 3, or the number of nodes if smaller]
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
     copies: Option<u8>,
-    /// Network for all interfaces [default: the networks that they had]
-    #[arg(long, value_parser = value::name)]
-    network: Option<String>,
+    /// Use network NEW in place of OLD; repeat it for several. NEW alone is for a machine with one network
+    #[arg(long, value_name = "[OLD=]NEW", value_parser = replacement)]
+    network: Vec<(Option<String>, String)>,
     #[command(flatten)]
     target: TargetOption,
     /// Restore only the disk with this name, as a volume
@@ -52,22 +54,59 @@ pub struct Restore {
     force: bool,
 }
 
+fn replacement(text: &str) -> Result<(Option<String>, String), String> {
+    let (old, new) = text.split_once('=').map_or((None, text), |(old, new)| (Some(old), new));
+    Ok((old.map(value::name).transpose()?, value::name(new)?))
+}
+
+/// Returns the replacement for the only network, and those for named networks.
+fn replacements(
+    given: Vec<(Option<String>, String)>,
+) -> Result<(Option<String>, BTreeMap<String, String>), ApiError> {
+    let (mut only, mut named) = (None, BTreeMap::new());
+    for (old, new) in given {
+        let earlier = match old {
+            Some(old) => named.insert(old, new.clone()),
+            None => only.replace(new.clone()),
+        };
+        if let Some(earlier) = earlier {
+            return Err(ApiError::new(
+                ErrorKind::Invalid,
+                format!("{earlier} and {new} replace the same network"),
+            )
+            .hint("give --network OLD=NEW once for each network"));
+        }
+    }
+    Ok((only, named))
+}
+
+/// Returns a line for each part of the original that the restored object `name` lacks.
+fn omissions(report: &RestoreReport, name: &str) -> Vec<String> {
+    let disks = [
+        (
+            "These disks were excluded from the backup, so their content is not restored",
+            &report.excluded_disks,
+        ),
+        ("These empty disks are in their slots, and need new file systems", &report.empty_disks),
+    ];
+    let disks = disks
+        .iter()
+        .filter(|(_, all)| !all.is_empty())
+        .map(|(what, all)| format!("{what}: {}.", all.join(", ")));
+    let cdroms = report.missing_cdroms.iter().map(|image| {
+        format!(
+            "The CD-ROM {image} is left out, because this cluster lacks that image. Add the image, \
+             and insert it with `holdfast vm set {name} --cdrom IMAGE`."
+        )
+    });
+    disks.chain(cdroms).map(|line| output::printable(&line)).collect()
+}
+
 impl Restore {
     pub(super) async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
-        let Self {
-            backup,
-            name,
-            pool,
-            copies,
-            network,
-            target,
-            disk,
-            in_place,
-            new_identity,
-            accept_loss,
-            force,
-        } = self;
-        let backup = target.find_to_read(client, &backup, disk.as_ref()).await?;
+        let Self { name, pool, copies, disk, in_place, new_identity, accept_loss, force, .. } = self;
+        let (network, networks) = replacements(self.network)?;
+        let backup = self.target.find_to_read(client, &self.backup, disk.as_ref()).await?;
         let (what, is_vm) = (describe(&backup), backup.subject_type == SubjectType::Vm && disk.is_none());
         if !json {
             let disks = if is_vm && !backup.disks.is_empty() {
@@ -82,8 +121,18 @@ impl Restore {
         }
         // The node finds the original of a restore in place, because another object may have its name now.
         let name = name.or((!in_place).then(|| disk.clone().unwrap_or(backup.name)));
-        let request =
-            RestoreBackup { name, pool, copies, network, new_identity, accept_loss, disk, in_place, force };
+        let request = RestoreBackup {
+            name,
+            pool,
+            copies,
+            network,
+            networks,
+            new_identity,
+            accept_loss,
+            disk,
+            in_place,
+            force,
+        };
         let begun = client.send(&RESTORE_BACKUP, (backup.target, backup.id), &request).await?;
         let done = task::follow(client, begun.id, json).await.map_err(|failure| match failure {
             Failure::Api(error) if in_place && error.kind == ErrorKind::Refused => {
@@ -93,22 +142,21 @@ impl Restore {
         })?;
         let report: RestoreReport =
             done.result.clone().and_then(|result| serde_json::from_value(result).ok()).unwrap_or_default();
-        let name = report.name.or(request.name).unwrap_or_default();
+        let name = report.name.clone().or(request.name).unwrap_or_default();
         let mut text = format!("{what} is restored as {name}.");
-        if let Some(snapshot) = report.snapshot {
+        if let Some(snapshot) = &report.snapshot {
             text += &format!(" The snapshot {snapshot} has the former content.");
         }
         if is_vm {
             text += &format!(" `holdfast vm start {name}` starts it.");
         }
         match report.plans.as_deref() {
-            Some([]) => text += "\nNo policy or schedule backs it up; see `holdfast backup policy`.",
+            Some([]) => text += "\nNo policy backs it up; see `holdfast backup policy`.",
             Some(plans) => text += &format!("\nIt is backed up by {}.", plans.join(", ")),
             None => {}
         }
-        if !report.excluded_disks.is_empty() {
-            let names = output::printable(&report.excluded_disks.join(", "));
-            text += &format!("\nThese disks were excluded from the backup, and are not restored: {names}.");
+        for line in omissions(&report, &name) {
+            text += &format!("\n{line}");
         }
         if report.lost_bytes > 0 {
             text += &format!("\n{} could not be read, and became zeros:", show(report.lost_bytes));

@@ -1,6 +1,6 @@
 //! Executes a restore, and continues it from its recorded point after a failure (docs/decisions/0087).
 
-use super::Repository;
+use super::{Description, Repository};
 use crate::services::Services;
 use crate::snapshots::{take, timed_name};
 use crate::space;
@@ -10,10 +10,10 @@ use holdfast_api::backups::{LostRange, RestoreReport};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::ErrorKind as Kind;
 use holdfast_cluster::{
-    BackupCommand, ClusterMap, Command, OWN_SCHEDULE, RestoreCommand, RestorePoint, RestoreState, SpaceNeed,
-    Subject, TaskId,
+    BackupCommand, ClusterMap, Command, RestoreCommand, RestorePoint, RestoreState, SpaceNeed, Subject,
+    TaskId, Vm,
 };
-use holdfast_types::{SnapshotKind, VolumeId};
+use holdfast_types::{DiskRole, SnapshotKind, VolumeId};
 use holdfast_worker::Operation;
 use serde::de::DeserializeOwned;
 use std::ops::Range;
@@ -43,11 +43,28 @@ fn former_snapshot(map: &ClusterMap, volumes: &[(VolumeId, u16)]) -> Option<Stri
 }
 
 fn plans_in_words(map: &ClusterMap, subject: Subject) -> Vec<String> {
-    let all = map.backup_plans(subject).map(|plan| match plan.name {
-        OWN_SCHEDULE => format!("its schedule for target {}", plan.target),
-        name => format!("policy {name}"),
-    });
-    all.collect()
+    map.backup_plans(subject).map(|plan| format!("policy {}", plan.name)).collect()
+}
+
+/// Returns a report of the parts that the original had, and that a restore into `filled` does not bring back.
+fn omissions(
+    map: &ClusterMap,
+    original: Description,
+    new_vm: Option<&Vm>,
+    filled: &[(VolumeId, u16)],
+) -> RestoreReport {
+    let disks = new_vm.into_iter().flat_map(|vm| &vm.spec.disks).filter(|disk| disk.role == DiskRole::Disk);
+    let empty = disks.filter(|disk| filled.iter().all(|(volume, _)| *volume != disk.volume));
+    RestoreReport {
+        excluded_disks: original.excluded,
+        empty_disks: empty.filter_map(|disk| map.export_name(disk.volume)).collect(),
+        missing_cdroms: original
+            .vm
+            .zip(new_vm)
+            .map(|(old, new)| old.cdroms_missing_from(new))
+            .unwrap_or_default(),
+        ..RestoreReport::default()
+    }
 }
 
 impl Repository<'_> {
@@ -61,8 +78,7 @@ impl Repository<'_> {
         let manifest: holdfast_backup_core::Manifest =
             self.persist(task, |_, _| Ok(Operation::Manifest { backup: backup.into() })).await?;
         // A single disk can be restored even if the description is unreadable.
-        let excluded_disks =
-            serde_json::from_str::<super::Description>(&manifest.description).unwrap_or_default().excluded;
+        let description: Description = serde_json::from_str(&manifest.description).unwrap_or_default();
         // The claim is the last step before the first write.
         if map.tasks.get(&task).is_some_and(|task| task.claim.is_none()) {
             let ranges: Vec<Vec<Range<u64>>> =
@@ -96,7 +112,7 @@ impl Repository<'_> {
                 }
                 None => error,
             })?;
-        let new_vm = map.vms.values().find(|vm| vm.creation_task == Some(task)).map(|vm| Subject::Vm(vm.id));
+        let new_vm = map.vms.values().find(|vm| vm.creation_task == Some(task)).map(|vm| &**vm);
         if new_vm.is_some() {
             // A VM with a new identity gets a new cloud-init seed.
             images::fill(self.services, &map, task)
@@ -108,18 +124,13 @@ impl Repository<'_> {
             offset: range.start,
             length: range.end - range.start,
         };
-        let subject =
-            state.in_place.or(new_vm).or(volumes.first().map(|(volume, _)| Subject::Volume(*volume)));
+        let subject = state.in_place.or(new_vm.map(|vm| Subject::Vm(vm.id)));
+        let subject = subject.or(volumes.first().map(|(volume, _)| Subject::Volume(*volume)));
         let name = subject.and_then(|it| map.name_of(it)).map(String::from);
         let plans = subject.filter(|_| state.in_place.is_none()).map(|it| plans_in_words(&map, it));
-        Ok(RestoreReport {
-            name,
-            snapshot,
-            plans,
-            excluded_disks,
-            lost_bytes,
-            lost: lost.into_iter().map(show).collect(),
-        })
+        let (lost, omissions) =
+            (lost.into_iter().map(show).collect(), omissions(&map, description, new_vm, volumes));
+        Ok(RestoreReport { name, snapshot, plans, lost_bytes, lost, ..omissions })
     }
 
     /// Returns the newest map and the restore's state. Fails if the task has ended or moved.

@@ -67,7 +67,7 @@ pub struct Blueprint {
     uuid: String,
     settings: VmSettings,
     /// An entry for each volume, in the order of the backup's disks.
-    disks: Vec<Disk>,
+    pub(crate) disks: Vec<Disk>,
     pub interfaces: Vec<Adapter>,
     /// The version of the virtual hardware, if the guest keeps it across starts.
     #[serde(default)]
@@ -75,11 +75,17 @@ pub struct Blueprint {
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Disk {
-    role: DiskRole,
-    slot: u8,
-    bus: DiskBus,
-    read_only: bool,
+pub(crate) struct Disk {
+    pub role: DiskRole,
+    pub slot: u8,
+    pub bus: DiskBus,
+    pub read_only: bool,
+}
+
+impl From<Attachment> for Disk {
+    fn from(Attachment { role, slot, sata, read_only, .. }: Attachment) -> Self {
+        Self { role, slot, bus: if sata { DiskBus::Sata } else { DiskBus::Virtio }, read_only }
+    }
 }
 
 /// A network interface.
@@ -112,10 +118,7 @@ impl Blueprint {
     /// Describes a VM with the disks of one of its snapshots. Returns `None` if a part of the snapshot is gone.
     pub fn of(map: &ClusterMap, vm: &Vm, parts: &[SnapshotId]) -> Option<Blueprint> {
         let spec = &vm.spec;
-        let disk = |part: &SnapshotId| {
-            let Attachment { role, slot, sata, read_only, .. } = map.snapshot(*part)?.attachment?;
-            Some(Disk { role, slot, bus: if sata { DiskBus::Sata } else { DiskBus::Virtio }, read_only })
-        };
+        let disk = |part: &SnapshotId| map.snapshot(*part)?.attachment.map(Disk::from);
         let interfaces = spec.interfaces.iter().filter(|interface| !interface.detaching);
         let interfaces = interfaces.map(|interface| Adapter {
             network: interface.network.clone(),
@@ -145,6 +148,16 @@ impl Blueprint {
     /// Returns true if the disks were written under the firmware with which `vm` would start.
     pub fn has_firmware_of(&self, vm: &Vm) -> bool {
         self.settings.uefi == vm.settings_at_start().uefi
+    }
+
+    /// Returns the CD-ROMs that the original had and `vm` lacks.
+    pub(crate) fn cdroms_missing_from(&self, vm: &Vm) -> Vec<String> {
+        self.settings
+            .cdroms
+            .iter()
+            .filter(|image| !vm.spec.settings.cdroms.contains(image))
+            .cloned()
+            .collect()
     }
 
     /// Returns a stopped VM. `sources` has one entry for each of the blueprint's disks.

@@ -116,6 +116,7 @@ impl Context {
             || request.pool.is_some()
             || request.copies.is_some()
             || request.network.is_some()
+            || !request.networks.is_empty()
         {
             return Err(ApiError::new(
                 ErrorKind::Invalid,

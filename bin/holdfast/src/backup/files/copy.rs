@@ -3,18 +3,23 @@
 //! Every entry is new, and is created through its folder's descriptor, so nothing is overwritten and no link is
 //! followed. Only the caller's account can open the copy. A file gets its name when it is complete.
 
-use super::{Response, Session, print_omissions};
+use super::{Piece, Response, Session, print_omissions, print_origins};
 use crate::failure::Failure;
 use crate::output;
-use holdfast_api::backup_files::{FileEntry, FileKind, FileRequest, Omission, is_entry_name, join, unescape};
+use holdfast_api::backup_files::{
+    FileEntry, FileKind, FileRequest, Mount, Omission, is_entry_name, join, unescape,
+};
 use holdfast_api::size::show;
 use holdfast_api::{ApiError, ErrorKind};
-use rustix::fs::{self, AtFlags, Mode, OFlags, RenameFlags};
+use indicatif::ProgressBar;
+use rustix::fs::{self, AtFlags, Gid, Mode, OFlags, RenameFlags, Uid};
 use rustix::io::Errno;
+use rustix::process::geteuid;
 use serde::Serialize;
-use std::fs::File;
+use std::fs::{DirBuilder, File};
+use std::hash::{DefaultHasher, Hasher};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -23,6 +28,10 @@ const DEPTH_MAX: usize = 100;
 /// The permissions that a copy keeps.
 const KEPT_MODE: u32 = 0o755;
 const OWNER_MODE: u32 = 0o700;
+/// Maximum length of a name in Linux. NTFS allows as many characters, each of up to three bytes.
+const NAME_BYTES_MAX: usize = 255;
+/// Maximum length of the extension that a shortened name keeps.
+const EXTENSION_BYTES_MAX: usize = 16;
 
 /// A free name in a local folder.
 pub(super) struct Destination {
@@ -37,9 +46,22 @@ pub(super) struct Report {
     to: String,
     files: u64,
     bytes: u64,
-    /// The entries that are not safe or not possible here.
+    origins: Vec<Mount>,
+    /// Number of entries that belong to the caller, and not to their owner in the guest.
+    without_owner: u64,
+    shortened: Vec<Shortened>,
+    /// The entries that have no content, and are not safe here.
     skipped: Vec<Omission>,
+    /// The entries whose content is missing from the copy.
     unreadable: Vec<Omission>,
+}
+
+/// An entry whose name is too long for this computer.
+#[derive(Serialize)]
+struct Shortened {
+    path: String,
+    /// The name in the copy.
+    name: String,
 }
 
 struct Copier<'a> {
@@ -47,13 +69,18 @@ struct Copier<'a> {
     /// The copied path in the guest.
     top: &'a str,
     report: Report,
+    /// The copied bytes, out of those in the folders that are listed so far.
+    progress: ProgressBar,
 }
 
 impl Destination {
     pub(super) fn open(to: &Path, name: &str) -> Result<Self, Failure> {
-        let folder = std::fs::create_dir_all(to).and_then(|()| File::open(to));
-        let (folder, path) =
-            (folder.map_err(|source| Failure::File { path: to.into(), source })?, to.join(name));
+        let folder =
+            DirBuilder::new().recursive(true).mode(OWNER_MODE).create(to).and_then(|()| File::open(to));
+        let (folder, path) = (
+            folder.map_err(|source| Failure::File { path: to.into(), source })?,
+            to.join(&*String::from_utf8_lossy(&local_name(name))),
+        );
         if fs::statat(&folder, local_name(name), AtFlags::SYMLINK_NOFOLLOW).is_ok() {
             let what = format!("{} exists, and is never overwritten", path.display());
             return Err(ApiError::new(ErrorKind::Conflict, what)
@@ -69,22 +96,29 @@ impl Destination {
         session: &mut Session,
         top: &str,
         mut listing: Response,
+        quiet: bool,
     ) -> Result<Report, Failure> {
         let own = listing.own.take().filter(|own| matches!(own.kind, FileKind::File | FileKind::Folder));
         let own = own.ok_or_else(|| {
             ApiError::new(ErrorKind::Refused, format!("{top} is neither a regular file nor a folder"))
         })?;
         let own = FileEntry { name: self.name, mode: own.mode & OWNER_MODE, ..own };
-        let unreadable = std::mem::take(&mut listing.unreadable);
+        let origins = std::mem::take(&mut listing.origins);
         let mut copier = Copier {
             session,
             top,
-            report: Report { to: self.path.display().to_string(), unreadable, ..Report::default() },
+            report: Report { to: self.path.display().to_string(), origins, ..Report::default() },
+            progress: output::progress(content_bytes(&own), quiet),
         };
         match own.kind {
             FileKind::Folder => copier.folder(&self.folder, &own, top, listing, 0).await?,
             _ => copier.file(&self.folder, &own, top).await?,
         }
+        // In an open folder, the owner's number would give the copy to an unrelated account of this computer.
+        let is_private =
+            self.folder.metadata().is_ok_and(|it| it.uid() == geteuid().as_raw() && it.mode() & 0o077 == 0);
+        copier.finish(&self.folder, &own, top, is_private);
+        copier.progress.finish_and_clear();
         fs::syncfs(&self.folder).map_err(|e| unwritable(&self.path, e))?;
         Ok(copier.report)
     }
@@ -94,6 +128,16 @@ impl Report {
     /// Prints the report, and returns the number of unreadable places.
     pub(super) fn print(self, json: bool) -> Result<usize, Failure> {
         if !json {
+            print_origins(&self.origins)?;
+            for Shortened { path, name } in &self.shortened {
+                output::line(&output::printable(&format!("Shortened: {path}: its copy is named {name}")))?;
+            }
+            if self.without_owner > 0 {
+                output::line(&format!(
+                    "The owner is not kept for {} of the entries. To keep all, copy as root into a new folder.",
+                    self.without_owner
+                ))?;
+            }
             print_omissions("Skipped", &self.skipped)?;
             print_omissions("Unreadable", &self.unreadable)?;
         }
@@ -123,23 +167,58 @@ impl Copier<'_> {
         let folder = File::from(folder.map_err(|e| unwritable(&local, e))?);
         self.report.unreadable.extend(listing.unreadable);
         self.report.unreadable.extend(listing.failure.map(|reason| Omission { path: path.into(), reason }));
+        for origin in listing.origins {
+            if !self.report.origins.contains(&origin) {
+                self.report.origins.push(origin);
+            }
+        }
+        listing.entries.iter().for_each(|entry| self.progress.inc_length(content_bytes(entry)));
         for entry in listing.entries {
             let path = join(path, &entry.name);
-            let skipped = match Box::pin(self.entry(&folder, &entry, &path, depth)).await {
-                // A name that is too long or occurs twice must not cost the other files.
+            match Box::pin(self.entry(&folder, &entry, &path, depth)).await {
+                // A name that is refused here or occurs twice must not cost the other files.
                 Err(Failure::File { source, .. })
                     if matches!(
                         source.kind(),
                         io::ErrorKind::AlreadyExists | io::ErrorKind::InvalidFilename
                     ) =>
                 {
-                    Some(source.to_string())
+                    self.omit(&entry, path, source.to_string());
                 }
-                other => other?,
-            };
-            self.report.skipped.extend(skipped.map(|reason| Omission { path, reason }));
+                other => match other? {
+                    Some(reason) => self.omit(&entry, path, reason),
+                    None => self.finish(&folder, &entry, &path, true),
+                },
+            }
         }
         set_time(&folder, own).map_err(|e| unwritable(&local, e))
+    }
+
+    fn omit(&mut self, entry: &FileEntry, path: String, reason: String) {
+        let list = match entry.kind {
+            FileKind::File | FileKind::Folder => &mut self.report.unreadable,
+            FileKind::Link | FileKind::Special => &mut self.report.skipped,
+        };
+        list.push(Omission { path, reason });
+    }
+
+    /// Gives a copied entry its owner if that is allowed, and reports how it differs from the original.
+    fn finish(&mut self, folder: &File, entry: &FileEntry, path: &str, may_give_away: bool) {
+        let (name, flags) = (local_name(&entry.name), AtFlags::SYMLINK_NOFOLLOW);
+        // An unreadable file has no copy.
+        let Ok(copy) = fs::statat(folder, &name, flags) else { return };
+        let give = || {
+            fs::chownat(folder, &name, Some(Uid::from_raw(entry.uid)), Some(Gid::from_raw(entry.gid)), flags)
+        };
+        // The highest number is no ID, but means "unchanged".
+        let is_kept = (copy.st_uid, copy.st_gid) == (entry.uid, entry.gid)
+            || may_give_away && entry.uid.max(entry.gid) < u32::MAX && give().is_ok();
+        self.report.without_owner += u64::from(!is_kept);
+        if name != harmless_name(&entry.name) {
+            self.report
+                .shortened
+                .push(Shortened { path: path.into(), name: String::from_utf8_lossy(&name).into() });
+        }
     }
 
     /// Copies an entry of a folder, or returns why it is skipped.
@@ -179,12 +258,17 @@ impl Copier<'_> {
         let file =
             fs::openat(folder, &partial, flags, Mode::from_raw_mode(entry.mode & KEPT_MODE) | Mode::RUSR);
         let (file, mut size) = (File::from(file.map_err(|e| unwritable(&local, e))?), 0);
-        let mut write = |data: &[u8]| {
-            // A sparse file may be much larger than its disk.
-            if data.iter().any(|byte| *byte != 0) {
-                file.write_all_at(data, size).map_err(|e| unwritable(&local, e))?;
-            }
-            size += data.len() as u64;
+        self.progress.set_message(format!("Copying file {}", self.report.files + 1));
+        let mut write = |piece: Piece<'_>| {
+            let length = match piece {
+                Piece::Hole(length) => length,
+                Piece::Data(data) => {
+                    file.write_all_at(data, size).map_err(|e| unwritable(&local, e))?;
+                    data.len() as u64
+                }
+            };
+            size = length.saturating_add(size);
+            self.progress.inc(length);
             Ok(())
         };
         let response = self.session.exchange(FileRequest::Read { path: path.into() }, &mut write).await;
@@ -202,7 +286,7 @@ impl Copier<'_> {
             };
             named.map_err(|e| unwritable(&local, e))?;
             self.report.files += 1;
-            self.report.bytes += size;
+            self.report.bytes = self.report.bytes.saturating_add(size);
             Ok(())
         });
         // After a rename, the name is gone already.
@@ -224,8 +308,26 @@ fn set_time(file: &File, entry: &FileEntry) -> io::Result<()> {
     file.set_modified(UNIX_EPOCH + Duration::from_millis(entry.modified_ms))
 }
 
-/// Returns the bytes of a name. A name with control characters stays escaped, so that it harms no script or terminal.
+fn content_bytes(entry: &FileEntry) -> u64 {
+    if entry.kind == FileKind::File { entry.size } else { 0 }
+}
+
+/// Returns the name of an entry's copy. A name that is too long keeps its start and its extension, around a hash.
 fn local_name(name: &str) -> Vec<u8> {
+    let bytes = harmless_name(name);
+    if bytes.len() <= NAME_BYTES_MAX {
+        return bytes;
+    }
+    let (text, mut hash) = (String::from_utf8_lossy(&bytes), DefaultHasher::new());
+    hash.write(&bytes);
+    let extension = text.rfind('.').map(|dot| &text[dot..]).filter(|it| it.len() <= EXTENSION_BYTES_MAX);
+    let end = format!("~{:08x}{}", hash.finish() as u32, extension.unwrap_or_default());
+    let cut = (0..=NAME_BYTES_MAX - end.len()).rfind(|at| text.is_char_boundary(*at)).unwrap_or(0);
+    [&text[..cut], &end].concat().into()
+}
+
+/// Returns the bytes of a name. A name with control characters stays escaped, so that it harms no script or terminal.
+fn harmless_name(name: &str) -> Vec<u8> {
     let bytes = unescape(name);
     if String::from_utf8_lossy(&bytes).contains(char::is_control) { name.into() } else { bytes }
 }
