@@ -118,6 +118,7 @@ test_release() {
     check "it is written" inside nbdcopy /var/tmp/written nbd://127.0.0.1/demo
     check "it is read" volume_has_it
     check "a backup target is added" inside holdfast backup target add $DATA/backups
+    check "its password is confirmed" inside holdfast backup target password default --stored
     check "the volume is backed up" inside holdfast backup now demo
 
     check "an image is made" inside holdfast image add tiny /var/tmp/tiny.img

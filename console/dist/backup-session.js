@@ -28,7 +28,7 @@ export class Session {
         return new Promise((resolve) => (this.wake = resolve));
     }
     async exchange(request) {
-        const all = { filesystems: [], entries: [], unreadable: [], data: [] };
+        const all = { filesystems: [], mounts: [], entries: [], unreadable: [], data: [] };
         if (this.socket.readyState === WebSocket.OPEN)
             this.socket.send(`${JSON.stringify(request)}\n`);
         try {
@@ -38,6 +38,10 @@ export class Session {
                     return { ...all, failure: it.message };
                 if (it.reply === "filesystem")
                     all.filesystems.push(it);
+                if (it.reply === "mounted")
+                    all.mounts.push(it);
+                if (it.reply === "hole")
+                    all.data.push(new Uint8Array(it.length));
                 if (it.reply === "entry")
                     all.entries.push(it);
                 if (it.reply === "unreadable")

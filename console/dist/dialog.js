@@ -41,7 +41,7 @@ export function Dialog() {
     const asked = question.value;
     return asked ? _jsx(DialogForm, { ...asked }, asked.title) : null;
 }
-function DialogForm({ title, about, fields = [], typed: wanted, typedIf, verb, isDangerous, plan, act }) {
+function DialogForm({ title, about, fields: fixed = [], dependent, typed: wanted, typedIf, verb, dismiss = "Cancel", isDangerous, losses, plan, act }) {
     const box = useRef(null);
     const form = useRef(null);
     const [wrong, setWrong] = useState();
@@ -49,6 +49,9 @@ function DialogForm({ title, about, fields = [], typed: wanted, typedIf, verb, i
     const [isBusy, setBusy] = useState(false);
     const [typedNow, setTyped] = useState("");
     const [isTicked, setTicked] = useState(false);
+    const [lost, setLost] = useState([]);
+    const [chosen, setChosen] = useState(String(fixed.find(({ name }) => name === dependent?.on)?.value));
+    const fields = [...fixed, ...(dependent?.fields(chosen) ?? [])];
     const typed = typedIf && !isTicked ? undefined : wanted;
     const look = async () => {
         if (!plan || !form.current)
@@ -64,18 +67,41 @@ function DialogForm({ title, about, fields = [], typed: wanted, typedIf, verb, i
     };
     const change = () => {
         setTicked(!!typedIf && new FormData(form.current).has(typedIf));
+        if (dependent)
+            setChosen(String(new FormData(form.current).get(dependent.on)));
+        if (fields.length)
+            setLost([]);
         void look();
     };
     useEffect(() => {
         box.current?.showModal();
         void look();
+        if (!fields.length)
+            losses?.({}).then(setLost, setWrong);
     }, []);
+    useEffect(() => {
+        if (lost.length)
+            form.current?.querySelector("footer")?.scrollIntoView({ block: "nearest" });
+    }, [lost]);
     const submit = async (event) => {
         event.preventDefault();
         setBusy(true);
         try {
             const isOpen = () => question.value?.title === title;
-            const said = await act(read(form.current, fields), isOpen);
+            const values = read(form.current, fields);
+            if (losses) {
+                const found = await losses(values);
+                // The user may have closed the dialog while the server counted.
+                if (!box.current?.open)
+                    return;
+                if (found.some((loss) => !lost.includes(loss))) {
+                    setLost(found);
+                    setWrong(undefined);
+                    setBusy(false);
+                    return;
+                }
+            }
+            const said = await act(values, isOpen);
             // The action may have opened another dialog, which must stay open.
             if (isOpen())
                 question.value = undefined;
@@ -92,8 +118,8 @@ function DialogForm({ title, about, fields = [], typed: wanted, typedIf, verb, i
     };
     const fieldOf = (refused) => fields.find(({ name }) => refused.field.split(/[.[]/)[0] === name)?.name;
     const said = wrong && (_jsxs("p", { class: "wrong", id: "wrong", role: "alert", children: [_jsx(Icon, { of: "critical" }), _jsxs("span", { children: [_jsx(Text, { of: wrong.message }), wrong.hint && _jsxs(_Fragment, { children: [" \u2013 ", _jsx(Text, { of: wrong.hint })] })] })] }));
-    const input = (field) => (_jsx(Input, { field: field, wrong: wrong && fieldOf(wrong) === field.name ? said : undefined }, field.name));
-    return (_jsx("dialog", { ref: box, "aria-labelledby": "question", onClose: () => (question.value = undefined), children: _jsxs("form", { ref: form, onSubmit: submit, onChange: change, autocomplete: "off", children: [_jsx("h2", { id: "question", children: title }), about && _jsx("p", { children: about }), _jsx("div", { class: "fields", children: fields.filter((field) => !field.isRare).map(input) }), fields.some((field) => field.isRare) && (_jsxs("details", { children: [_jsx("summary", { children: "More" }), _jsx("div", { class: "fields", children: fields.filter((field) => field.isRare).map(input) })] })), planned && _jsx("div", { class: "plan", children: planned }), typed && (_jsxs("div", { class: "field", children: [_jsxs("label", { for: "typed", children: ["Type ", _jsx("b", { children: typed }), " to confirm"] }), _jsx("input", { id: "typed", value: typedNow, onInput: (event) => setTyped(event.currentTarget.value), autofocus: true })] })), wrong && !fieldOf(wrong) && said, _jsxs("footer", { children: [_jsx("button", { type: "button", onClick: () => box.current?.close(), children: "Cancel" }), _jsx("button", { class: isDangerous ? "danger" : "main", disabled: isBusy || (!!typed && typedNow !== typed), children: isBusy ? "…" : verb })] })] }) }));
+    const input = (field) => (_jsx(Input, { field: field, wrong: wrong && fieldOf(wrong) === field.name ? said : undefined }, fixed.includes(field) ? field.name : `${field.name} ${chosen}`));
+    return (_jsx("dialog", { ref: box, "aria-labelledby": "question", onClose: () => (question.value = undefined), children: _jsxs("form", { ref: form, onSubmit: submit, onChange: change, autocomplete: "off", children: [_jsx("h2", { id: "question", children: title }), about && _jsx("p", { children: about }), _jsx("div", { class: "fields", children: fields.filter((field) => !field.isRare).map(input) }), fields.some((field) => field.isRare) && (_jsxs("details", { children: [_jsx("summary", { children: "More" }), _jsx("div", { class: "fields", children: fields.filter((field) => field.isRare).map(input) })] })), planned && _jsx("div", { class: "plan", children: planned }), lost.length > 0 && _jsx("div", { class: "plan", role: "alert", children: _jsx("ul", { children: lost.map((loss) => _jsx("li", { children: loss }, loss)) }) }), typed && (_jsxs("div", { class: "field", children: [_jsxs("label", { for: "typed", children: ["Type ", _jsx("b", { children: typed }), " to confirm"] }), _jsx("input", { id: "typed", value: typedNow, onInput: (event) => setTyped(event.currentTarget.value), autofocus: true })] })), wrong && !fieldOf(wrong) && said, _jsxs("footer", { children: [_jsx("button", { type: "button", onClick: () => box.current?.close(), children: dismiss }), _jsx("button", { class: isDangerous || lost.length ? "danger" : "main", disabled: isBusy || (!!typed && typedNow !== typed), children: isBusy ? "…" : lost.length && !isDangerous ? `${verb} anyway` : verb })] })] }) }));
 }
 function Input({ field, wrong }) {
     const { name, label, kind = "text", options = [], value, hint, required } = field;

@@ -38,8 +38,10 @@ export function Facts({ of }) {
 }
 /** Summarises a task's result. Returns an empty string if it has none. */
 export function outcome(task) {
-    const { excluded_disks = [] } = (task.result ?? {});
-    return [findings(task), excluded_disks.length && `without the excluded disks ${excluded_disks.join(", ")}`].filter(Boolean).join("; ");
+    const { excluded_disks, empty_disks, missing_cdroms } = (task.result ?? {});
+    const named = (what, names) => names?.length && `${what} ${names.join(", ")}`;
+    const omissions = [named("without the content of the excluded disks", excluded_disks), named("with the empty disks", empty_disks), named("without the CD-ROMs", missing_cdroms)];
+    return [findings(task), ...omissions].filter(Boolean).join("; ");
 }
 function findings(task) {
     // A backup reports its bytes, and a verification whether it compared the content.

@@ -1,10 +1,20 @@
-import { Refused, allPages, callApi, pathSegment } from "./api.js";
+import { Refused, allPages, callApi, dryRun, pathSegment } from "./api.js";
 import { openDialog, showError } from "./dialog.js";
 import { span } from "./format.js";
 import { readSchedule, scheduleFields, scheduleText } from "./schedule.js";
 const policyPath = (name) => `/backup-policies/${pathSegment(name)}`;
+/** Returns the parts of a dialog that send `request`, after its dry run has said what it deletes or leaves out. */
+export const backupChange = (request, done) => ({
+    losses: async (values) => (await dryRun(...request(values))).losses,
+    act: async (values) => done(await callApi(...request(values))),
+});
+export const savedText = ({ policy }) => `Backup policy ${policy?.name} is saved`;
+export const removePolicy = (name) => openDialog({
+    title: `Remove backup policy ${name}?`, about: "Its backups stay until you delete them.", verb: "Remove", isDangerous: true,
+    ...backupChange(() => ["DELETE", policyPath(name)], () => `Backup policy ${name} is removed`),
+});
 export const verifiedText = ({ verified_age_seconds: age }) => (typeof age === "number" ? `${span(age * 1000)} old` : "none");
-export const planText = ({ policies, schedule, excepted }) => [...policies, ...(schedule ? [scheduleText(schedule)] : [])].join(", ") || (excepted ? "excepted" : "none");
+export const planText = ({ policies, own_policy, schedule, excepted }) => policies.map((name) => (schedule && name === own_policy ? `${name} (${scheduleText(schedule)})` : name)).join(", ") || (excepted ? "excepted" : "none");
 /** Describes what a policy covers, such as `all VMs except scratch`. */
 export function coverage({ all, except, vms, volumes, exclude_disks }) {
     const list = (start, names = []) => (names.length ? `${start} ${names.join(", ")}` : "");
@@ -28,12 +38,10 @@ async function edit(old) {
             ...scheduleFields(old?.schedule),
         ],
         verb: "Save",
-        act: async ({ name = old?.name, target, all, except, vms, volumes, exclude_disks, ...schedule }) => {
-            await callApi(old ? "PUT" : "POST", old ? policyPath(old.name) : "/backup-policies", {
-                name, target, all, except: names(except), vms: names(vms), volumes: names(volumes), exclude_disks: names(exclude_disks), schedule: readSchedule(schedule),
-            });
-            return `Backup policy ${name} is saved`;
-        },
+        ...backupChange(({ name = old?.name, target, all, except, vms, volumes, exclude_disks, ...schedule }) => [
+            old ? "PUT" : "POST", old ? policyPath(old.name) : "/backup-policies",
+            { name, target, all, except: names(except), vms: names(vms), volumes: names(volumes), exclude_disks: names(exclude_disks), schedule: readSchedule(schedule) },
+        ], savedText),
     });
 }
 export const policyCreation = {
@@ -41,11 +49,5 @@ export const policyCreation = {
 };
 export const policyActions = [
     { label: "Change…", role: "admin", run: (policy) => void edit(policy).catch(showError) },
-    {
-        label: "Remove…", role: "admin", isDangerous: true,
-        run: ({ name }) => openDialog({
-            title: `Remove backup policy ${name}?`, about: "Its backups stay until you delete them.", verb: "Remove", isDangerous: true,
-            act: async () => void (await callApi("DELETE", policyPath(name))),
-        }),
-    },
+    { label: "Remove…", role: "admin", isDangerous: true, run: ({ name }) => removePolicy(name) },
 ];

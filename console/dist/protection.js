@@ -3,6 +3,7 @@ import { Refused, allPages, callApi, pathSegment } from "./api.js";
 import { openDialog, showError } from "./dialog.js";
 import { count, time } from "./format.js";
 import { go } from "./place.js";
+import { backupChange, removePolicy, savedText } from "./policies.js";
 import { readSchedule, scheduleFields } from "./schedule.js";
 import { one } from "./store.js";
 export const noun = (type) => (type === "vm" ? "VM" : "volume");
@@ -73,14 +74,15 @@ async function scheduleSnapshots(of) {
         act: async (values) => void (await callApi("PUT", `${pathOf(of)}/snapshot-schedule`, readSchedule(values))),
     });
 }
-/** Returns the choice of a backup target, and the object's backup schedule. Fails if there is no target. */
+/** Returns the choice of a backup target, and the state of the object's backups in each. Fails if there is no target. */
 async function backupSettings(of) {
     const [targets, statuses] = await Promise.all([allPages("/backup-targets"), allPages("/backups")]);
     if (!targets.length)
         throw new Refused(0, "There is no backup target", "an admin can add one on the Backups page");
-    const current = backupStatusesOf(statuses, of).find(({ schedule }) => schedule);
-    const target = { name: "target", label: "Target", kind: "choice", options: targets.map(({ name }) => name), value: current?.target ?? undefined };
-    return { target, schedule: current?.schedule };
+    const own = backupStatusesOf(statuses, of);
+    const current = own.find(({ schedule }) => schedule);
+    const target = { name: "target", label: "Target", kind: "choice", options: targets.map(({ name }) => name), value: current?.target ?? targets[0].name };
+    return { target, statuses: own };
 }
 async function backUp(of) {
     const { target } = await backupSettings(of);
@@ -91,22 +93,24 @@ async function backUp(of) {
     });
 }
 async function scheduleBackups(of) {
-    const { target, schedule } = await backupSettings(of);
+    const { target, statuses } = await backupSettings(of);
     openDialog({
-        title: `Schedule backups of ${of.name}`, about: "Each target has its own schedule. A scheduled backup is deleted when no rule keeps it.",
-        fields: [...scheduleFields(schedule), target], verb: "Save",
-        act: async ({ target, ...values }) => void (await callApi("PUT", backupSchedulePath(of, target), readSchedule(values))),
+        title: `Schedule backups of ${of.name}`, about: `The schedule is a policy for this ${noun(of.type)} and one target. A scheduled backup is deleted when no rule keeps it.`,
+        fields: [target], verb: "Save",
+        dependent: { on: "target", fields: (chosen) => scheduleFields(statuses.find((status) => status.target === chosen)?.schedule) },
+        ...backupChange(({ target, ...values }) => ["PUT", backupSchedulePath(of, target), readSchedule(values)], savedText),
     });
 }
-const unschedule = (what, path) => ({
+export const unscheduleSnapshots = {
     label: "Remove schedule…", role: "admin", isDangerous: true,
     run: (of) => openDialog({
-        title: `End the scheduled ${what} of ${of.name}?`, about: `Existing ${what} stay.`, verb: "Remove schedule", isDangerous: true,
-        act: async () => void (await callApi("DELETE", path(of))),
+        title: `End the scheduled snapshots of ${of.name}?`, about: "Existing snapshots stay.", verb: "Remove schedule", isDangerous: true,
+        act: async () => void (await callApi("DELETE", `${pathOf(of)}/snapshot-schedule`)),
     }),
-});
-export const unscheduleSnapshots = unschedule("snapshots", (of) => `${pathOf(of)}/snapshot-schedule`);
-export const unscheduleBackups = unschedule("backups", (of) => backupSchedulePath(of, of.target));
+};
+export const unscheduleBackups = {
+    label: "Remove schedule…", role: "admin", isDangerous: true, run: ({ own_policy }) => removePolicy(own_policy),
+};
 const setCopies = (of, current) => openDialog({
     title: `Change the copies of ${of.name}`,
     about: `Each copy is on another host. The ${noun(of.type)} stays in use while new copies are built. The origins of a clone get as many copies as the clone.`,
@@ -139,6 +143,7 @@ function unlessNodesFailed(done, failed) {
 const targetOptions = (target) => [
     { name: "append_only", label: "Append-only", kind: "check", value: target?.append_only, hint: "the cluster deletes nothing; another computer prunes" },
     { name: "bytes_per_second", label: "Bandwidth", kind: "size", value: target?.bytes_per_second ? `${Math.round(target.bytes_per_second / 1024)}K` : "", hint: "per second for each job, like 20M; empty for no limit" },
+    { name: "check_bytes", label: "Limit of the check", kind: "size", value: target?.check_bytes ? `${Math.ceil(target.check_bytes / 1024)}K` : "", hint: "data that the daily check may download, like 50G; empty for no limit" },
 ];
 export const changeTarget = {
     label: "Change…", role: "admin",
@@ -150,17 +155,24 @@ export const changeTarget = {
             { name: "password", label: "Password of the repository", kind: "secret", isRare: true }, ...targetOptions(target),
         ],
         verb: "Save",
-        act: async ({ location, password, append_only, bytes_per_second = 0, ...credentials }) => {
-            const changed = await callApi("PATCH", targetPath(target.name), { location, password, append_only, bytes_per_second, credentials });
-            return unlessNodesFailed(`Backup target ${target.name} is saved`, changed.failed_nodes);
-        },
+        ...backupChange(({ location, password, append_only, bytes_per_second = 0, check_bytes = 0, ...credentials }) => ["PATCH", targetPath(target.name), { location, password, append_only, bytes_per_second, check_bytes, credentials }], (changed) => unlessNodesFailed(`Backup target ${target.name} is saved`, changed.failed_nodes)),
     }),
 };
-const showPassword = ({ name, password, failed_nodes }) => openDialog({
-    title: `Save the password of backup target ${name} now`,
-    about: _jsxs(_Fragment, { children: [_jsx("b", { children: "Keep the password outside this cluster." }), " It is not shown again, and nothing can be restored without it.", _jsx("code", { class: "secret", children: password }), failedNodes(failed_nodes)] }),
-    verb: "Done", act: async () => `Backup target ${name} is added. Its repository was created`,
+/** Shows the password of a target, and asks to confirm that it is stored. `warning` follows it. */
+const showPassword = (name, password, warning = "") => openDialog({
+    title: `Store the password of backup target ${name}`,
+    about: (_jsxs(_Fragment, { children: [_jsx("b", { children: "Keep the password outside this cluster." }), " Nothing can be restored without it. An alarm stays until you confirm this, and the password is never shown afterwards.", _jsx("code", { class: "secret", children: password }), _jsx("a", { href: `data:text/plain,${encodeURIComponent(`${password}\n`)}`, download: `holdfast-${name}-password.txt`, children: "Download it as a file" }), ". ", warning] })),
+    fields: [{ name: "stored", label: "The password is stored outside this cluster", kind: "check", required: true }],
+    verb: "Confirm", dismiss: "Later",
+    act: async () => {
+        await callApi("POST", `${targetPath(name)}/confirm-password`);
+        return `The password of backup target ${name} counts as stored`;
+    },
 });
+export const storePassword = {
+    label: "Store password…", role: "admin", fits: ({ password_unconfirmed }) => Boolean(password_unconfirmed),
+    run: ({ name }) => void callApi("POST", `${targetPath(name)}/show-password`).then(({ password }) => showPassword(name, password), showError),
+};
 /** Builds the action that adds a backup target. The names of `credentials` are the keys that the API expects. */
 const addTarget = (label, about, hint, credentials = []) => ({
     type: "backup-target", scheme: hint.split(":")[0], credentials, label, role: "admin",
@@ -174,11 +186,11 @@ const addTarget = (label, about, hint, credentials = []) => ({
             ...targetOptions(), { name: "chunk_bytes", label: "Chunk size", kind: "size", isRare: true, hint: "64K to 4M for a new repository; 1M if empty" },
         ],
         verb: "Add",
-        act: async ({ name, location, password, create, append_only, bytes_per_second, chunk_bytes, ...credentials }) => {
-            const added = await callApi("POST", "/backup-targets", { name, location, password, create, append_only, bytes_per_second, chunk_bytes, credentials });
-            if (!added.password)
-                return unlessNodesFailed(`Backup target ${added.name} is added. Its repository was ${added.created ? "created" : `found, with ${count(added.backups, "backup")}`}`, added.failed_nodes);
-            showPassword(added);
+        act: async ({ name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, ...credentials }) => {
+            const added = await callApi("POST", "/backup-targets", { name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, credentials });
+            if (!added.password_unconfirmed)
+                return unlessNodesFailed(`Backup target ${added.name} is added. Its repository was found, with ${count(added.backups, "backup")}`, added.failed_nodes);
+            showPassword(added.name, added.password ?? String(password), failedNodes(added.failed_nodes));
         },
     }),
 });

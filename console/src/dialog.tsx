@@ -27,12 +27,18 @@ export interface Question {
   title: string;
   about?: ComponentChildren;
   fields?: Field[];
+  /** Further fields, which are filled anew whenever the user changes the choice named `on`. That choice needs a `value`. */
+  dependent?: { on: string; fields: (chosen: string) => Field[] };
   /** Text that the user must type to confirm an irreversible action. */
   typed?: string;
   /** The checkbox that makes the action irreversible. If set, `typed` is required only while it is ticked. */
   typedIf?: string;
   verb: string;
+  /** The text of the button that closes the dialog. Defaults to "Cancel". */
+  dismiss?: string;
   isDangerous?: boolean;
+  /** Returns what the action would delete or leave out. The action runs only after the user has seen that. */
+  losses?: (values: Values) => Promise<string[]>;
   /** Returns a preview of the action, from a dry run. */
   plan?: (values: Values) => Promise<ComponentChildren>;
   /** Performs the action and returns a notification text. Long actions stop when the dialog closes. */
@@ -68,7 +74,7 @@ export function Dialog() {
   return asked ? <DialogForm key={asked.title} {...asked} /> : null;
 }
 
-function DialogForm({ title, about, fields = [], typed: wanted, typedIf, verb, isDangerous, plan, act }: Question) {
+function DialogForm({ title, about, fields: fixed = [], dependent, typed: wanted, typedIf, verb, dismiss = "Cancel", isDangerous, losses, plan, act }: Question) {
   const box = useRef<HTMLDialogElement>(null);
   const form = useRef<HTMLFormElement>(null);
   const [wrong, setWrong] = useState<Refused>();
@@ -76,6 +82,9 @@ function DialogForm({ title, about, fields = [], typed: wanted, typedIf, verb, i
   const [isBusy, setBusy] = useState(false);
   const [typedNow, setTyped] = useState("");
   const [isTicked, setTicked] = useState(false);
+  const [lost, setLost] = useState<string[]>([]);
+  const [chosen, setChosen] = useState(String(fixed.find(({ name }) => name === dependent?.on)?.value));
+  const fields = [...fixed, ...(dependent?.fields(chosen) ?? [])];
   const typed = typedIf && !isTicked ? undefined : wanted;
 
   const look = async () => {
@@ -90,19 +99,37 @@ function DialogForm({ title, about, fields = [], typed: wanted, typedIf, verb, i
   };
   const change = () => {
     setTicked(!!typedIf && new FormData(form.current!).has(typedIf));
+    if (dependent) setChosen(String(new FormData(form.current!).get(dependent.on)));
+    if (fields.length) setLost([]);
     void look();
   };
   useEffect(() => {
     box.current?.showModal();
     void look();
+    if (!fields.length) losses?.({}).then(setLost, setWrong);
   }, []);
+  useEffect(() => {
+    if (lost.length) form.current?.querySelector("footer")?.scrollIntoView({ block: "nearest" });
+  }, [lost]);
 
   const submit = async (event: Event) => {
     event.preventDefault();
     setBusy(true);
     try {
       const isOpen = () => question.value?.title === title;
-      const said = await act(read(form.current!, fields), isOpen);
+      const values = read(form.current!, fields);
+      if (losses) {
+        const found = await losses(values);
+        // The user may have closed the dialog while the server counted.
+        if (!box.current?.open) return;
+        if (found.some((loss) => !lost.includes(loss))) {
+          setLost(found);
+          setWrong(undefined);
+          setBusy(false);
+          return;
+        }
+      }
+      const said = await act(values, isOpen);
       // The action may have opened another dialog, which must stay open.
       if (isOpen()) question.value = undefined;
       if (said) note(said);
@@ -121,7 +148,7 @@ function DialogForm({ title, about, fields = [], typed: wanted, typedIf, verb, i
     </p>
   );
   const input = (field: Field) => (
-    <Input key={field.name} field={field} wrong={wrong && fieldOf(wrong) === field.name ? said : undefined} />
+    <Input key={fixed.includes(field) ? field.name : `${field.name} ${chosen}`} field={field} wrong={wrong && fieldOf(wrong) === field.name ? said : undefined} />
   );
   return (
     <dialog ref={box} aria-labelledby="question" onClose={() => (question.value = undefined)}>
@@ -136,6 +163,7 @@ function DialogForm({ title, about, fields = [], typed: wanted, typedIf, verb, i
           </details>
         )}
         {planned && <div class="plan">{planned}</div>}
+        {lost.length > 0 && <div class="plan" role="alert"><ul>{lost.map((loss) => <li key={loss}>{loss}</li>)}</ul></div>}
         {typed && (
           <div class="field">
             <label for="typed">Type <b>{typed}</b> to confirm</label>
@@ -144,9 +172,9 @@ function DialogForm({ title, about, fields = [], typed: wanted, typedIf, verb, i
         )}
         {wrong && !fieldOf(wrong) && said}
         <footer>
-          <button type="button" onClick={() => box.current?.close()}>Cancel</button>
-          <button class={isDangerous ? "danger" : "main"} disabled={isBusy || (!!typed && typedNow !== typed)}>
-            {isBusy ? "…" : verb}
+          <button type="button" onClick={() => box.current?.close()}>{dismiss}</button>
+          <button class={isDangerous || lost.length ? "danger" : "main"} disabled={isBusy || (!!typed && typedNow !== typed)}>
+            {isBusy ? "…" : lost.length && !isDangerous ? `${verb} anyway` : verb}
           </button>
         </footer>
       </form>

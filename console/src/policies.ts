@@ -1,17 +1,33 @@
 // The actions and the descriptions of backup policies.
 import type { Action } from "./actions.js";
-import { Refused, allPages, callApi, pathSegment } from "./api.js";
-import { type Field, openDialog, showError } from "./dialog.js";
+import { Refused, allPages, callApi, dryRun, pathSegment } from "./api.js";
+import { type Field, type Question, type Values, openDialog, showError } from "./dialog.js";
 import { span } from "./format.js";
 import { readSchedule, scheduleFields, scheduleText } from "./schedule.js";
-import type { BackupPolicy, BackupStatus, BackupTarget } from "./types.js";
+import type { BackupChange, BackupPolicy, BackupStatus, BackupTarget } from "./types.js";
 
 const policyPath = (name: string) => `/backup-policies/${pathSegment(name)}`;
 
+/** Returns the parts of a dialog that send `request`, after its dry run has said what it deletes or leaves out. */
+export const backupChange = <T extends { losses: string[] } = BackupChange>(
+  request: (values: Values) => Parameters<typeof callApi>, done: (answer: T) => string | undefined,
+): Pick<Question, "losses" | "act"> => ({
+  losses: async (values) => (await dryRun<T>(...request(values))).losses,
+  act: async (values) => done(await callApi<T>(...request(values))),
+});
+
+export const savedText = ({ policy }: BackupChange) => `Backup policy ${policy?.name} is saved`;
+
+export const removePolicy = (name: string) =>
+  openDialog({
+    title: `Remove backup policy ${name}?`, about: "Its backups stay until you delete them.", verb: "Remove", isDangerous: true,
+    ...backupChange(() => ["DELETE", policyPath(name)], () => `Backup policy ${name} is removed`),
+  });
+
 export const verifiedText = ({ verified_age_seconds: age }: BackupStatus) => (typeof age === "number" ? `${span(age * 1000)} old` : "none");
 
-export const planText = ({ policies, schedule, excepted }: BackupStatus) =>
-  [...policies, ...(schedule ? [scheduleText(schedule)] : [])].join(", ") || (excepted ? "excepted" : "none");
+export const planText = ({ policies, own_policy, schedule, excepted }: BackupStatus) =>
+  policies.map((name) => (schedule && name === own_policy ? `${name} (${scheduleText(schedule)})` : name)).join(", ") || (excepted ? "excepted" : "none");
 
 /** Describes what a policy covers, such as `all VMs except scratch`. */
 export function coverage({ all, except, vms, volumes, exclude_disks }: BackupPolicy): string {
@@ -37,12 +53,10 @@ async function edit(old?: BackupPolicy) {
       ...scheduleFields(old?.schedule),
     ],
     verb: "Save",
-    act: async ({ name = old?.name, target, all, except, vms, volumes, exclude_disks, ...schedule }) => {
-      await callApi(old ? "PUT" : "POST", old ? policyPath(old.name) : "/backup-policies", {
-        name, target, all, except: names(except), vms: names(vms), volumes: names(volumes), exclude_disks: names(exclude_disks), schedule: readSchedule(schedule),
-      });
-      return `Backup policy ${name} is saved`;
-    },
+    ...backupChange(({ name = old?.name, target, all, except, vms, volumes, exclude_disks, ...schedule }) => [
+      old ? "PUT" : "POST", old ? policyPath(old.name) : "/backup-policies",
+      { name, target, all, except: names(except), vms: names(vms), volumes: names(volumes), exclude_disks: names(exclude_disks), schedule: readSchedule(schedule) },
+    ], savedText),
   });
 }
 
@@ -52,12 +66,5 @@ export const policyCreation: Action<void> & { type: string } = {
 
 export const policyActions: Action<BackupPolicy>[] = [
   { label: "Change…", role: "admin", run: (policy) => void edit(policy).catch(showError) },
-  {
-    label: "Remove…", role: "admin", isDangerous: true,
-    run: ({ name }) =>
-      openDialog({
-        title: `Remove backup policy ${name}?`, about: "Its backups stay until you delete them.", verb: "Remove", isDangerous: true,
-        act: async () => void (await callApi("DELETE", policyPath(name))),
-      }),
-  },
+  { label: "Remove…", role: "admin", isDangerous: true, run: ({ name }) => removePolicy(name) },
 ];

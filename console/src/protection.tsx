@@ -4,9 +4,10 @@ import { Refused, allPages, callApi, pathSegment } from "./api.js";
 import { type Field, openDialog, showError } from "./dialog.js";
 import { count, time } from "./format.js";
 import { go } from "./place.js";
+import { backupChange, removePolicy, savedText } from "./policies.js";
 import { readSchedule, scheduleFields } from "./schedule.js";
 import { one } from "./store.js";
-import type { BackupStatus, BackupTarget, ChangedBackupTarget, ChangedCopies, Deleted, Holder, NewBackupTarget, Snapshot, SnapshotList, SubjectType } from "./types.js";
+import type { BackupPassword, BackupStatus, BackupTarget, ChangedBackupTarget, ChangedCopies, Deleted, Holder, NewBackupTarget, Snapshot, SnapshotList, SubjectType } from "./types.js";
 
 /** A volume or a VM, by its name. */
 export interface Named {
@@ -98,13 +99,14 @@ async function scheduleSnapshots(of: Named) {
   });
 }
 
-/** Returns the choice of a backup target, and the object's backup schedule. Fails if there is no target. */
+/** Returns the choice of a backup target, and the state of the object's backups in each. Fails if there is no target. */
 async function backupSettings(of: Named) {
   const [targets, statuses] = await Promise.all([allPages<BackupTarget>("/backup-targets"), allPages<BackupStatus>("/backups")]);
   if (!targets.length) throw new Refused(0, "There is no backup target", "an admin can add one on the Backups page");
-  const current = backupStatusesOf(statuses, of).find(({ schedule }) => schedule);
-  const target: Field = { name: "target", label: "Target", kind: "choice", options: targets.map(({ name }) => name), value: current?.target ?? undefined };
-  return { target, schedule: current?.schedule };
+  const own = backupStatusesOf(statuses, of);
+  const current = own.find(({ schedule }) => schedule);
+  const target: Field = { name: "target", label: "Target", kind: "choice", options: targets.map(({ name }) => name), value: current?.target ?? targets[0]!.name };
+  return { target, statuses: own };
 }
 
 async function backUp(of: Named) {
@@ -117,24 +119,27 @@ async function backUp(of: Named) {
 }
 
 async function scheduleBackups(of: Named) {
-  const { target, schedule } = await backupSettings(of);
+  const { target, statuses } = await backupSettings(of);
   openDialog({
-    title: `Schedule backups of ${of.name}`, about: "Each target has its own schedule. A scheduled backup is deleted when no rule keeps it.",
-    fields: [...scheduleFields(schedule), target], verb: "Save",
-    act: async ({ target, ...values }) => void (await callApi("PUT", backupSchedulePath(of, target), readSchedule(values))),
+    title: `Schedule backups of ${of.name}`, about: `The schedule is a policy for this ${noun(of.type)} and one target. A scheduled backup is deleted when no rule keeps it.`,
+    fields: [target], verb: "Save",
+    dependent: { on: "target", fields: (chosen) => scheduleFields(statuses.find((status) => status.target === chosen)?.schedule) },
+    ...backupChange(({ target, ...values }) => ["PUT", backupSchedulePath(of, target), readSchedule(values)], savedText),
   });
 }
 
-const unschedule = <T extends Named>(what: string, path: (of: T) => string): Action<T> => ({
+export const unscheduleSnapshots: Action<Named> = {
   label: "Remove schedule…", role: "admin", isDangerous: true,
   run: (of) =>
     openDialog({
-      title: `End the scheduled ${what} of ${of.name}?`, about: `Existing ${what} stay.`, verb: "Remove schedule", isDangerous: true,
-      act: async () => void (await callApi("DELETE", path(of))),
+      title: `End the scheduled snapshots of ${of.name}?`, about: "Existing snapshots stay.", verb: "Remove schedule", isDangerous: true,
+      act: async () => void (await callApi("DELETE", `${pathOf(of)}/snapshot-schedule`)),
     }),
-});
-export const unscheduleSnapshots = unschedule("snapshots", (of) => `${pathOf(of)}/snapshot-schedule`);
-export const unscheduleBackups = unschedule<BackupStatus>("backups", (of) => backupSchedulePath(of, of.target));
+};
+
+export const unscheduleBackups: Action<BackupStatus> = {
+  label: "Remove schedule…", role: "admin", isDangerous: true, run: ({ own_policy }) => removePolicy(own_policy!),
+};
 
 const setCopies = (of: Named, current?: number) =>
   openDialog({
@@ -173,6 +178,7 @@ function unlessNodesFailed(done: string, failed: NewBackupTarget["failed_nodes"]
 const targetOptions = (target?: BackupTarget): Field[] => [
   { name: "append_only", label: "Append-only", kind: "check", value: target?.append_only, hint: "the cluster deletes nothing; another computer prunes" },
   { name: "bytes_per_second", label: "Bandwidth", kind: "size", value: target?.bytes_per_second ? `${Math.round(target.bytes_per_second / 1024)}K` : "", hint: "per second for each job, like 20M; empty for no limit" },
+  { name: "check_bytes", label: "Limit of the check", kind: "size", value: target?.check_bytes ? `${Math.ceil(target.check_bytes / 1024)}K` : "", hint: "data that the daily check may download, like 50G; empty for no limit" },
 ];
 
 export const changeTarget: Action<BackupTarget> = {
@@ -186,19 +192,37 @@ export const changeTarget: Action<BackupTarget> = {
         { name: "password", label: "Password of the repository", kind: "secret", isRare: true }, ...targetOptions(target),
       ],
       verb: "Save",
-      act: async ({ location, password, append_only, bytes_per_second = 0, ...credentials }) => {
-        const changed = await callApi<ChangedBackupTarget>("PATCH", targetPath(target.name), { location, password, append_only, bytes_per_second, credentials });
-        return unlessNodesFailed(`Backup target ${target.name} is saved`, changed.failed_nodes);
-      },
+      ...backupChange<ChangedBackupTarget>(
+        ({ location, password, append_only, bytes_per_second = 0, check_bytes = 0, ...credentials }) =>
+          ["PATCH", targetPath(target.name), { location, password, append_only, bytes_per_second, check_bytes, credentials }],
+        (changed) => unlessNodesFailed(`Backup target ${target.name} is saved`, changed.failed_nodes),
+      ),
     }),
 };
 
-const showPassword = ({ name, password, failed_nodes }: NewBackupTarget) =>
+/** Shows the password of a target, and asks to confirm that it is stored. `warning` follows it. */
+const showPassword = (name: string, password: string, warning = "") =>
   openDialog({
-    title: `Save the password of backup target ${name} now`,
-    about: <><b>Keep the password outside this cluster.</b> It is not shown again, and nothing can be restored without it.<code class="secret">{password}</code>{failedNodes(failed_nodes)}</>,
-    verb: "Done", act: async () => `Backup target ${name} is added. Its repository was created`,
+    title: `Store the password of backup target ${name}`,
+    about: (
+      <>
+        <b>Keep the password outside this cluster.</b> Nothing can be restored without it. An alarm stays until you confirm this, and the password is never shown afterwards.
+        <code class="secret">{password}</code>
+        <a href={`data:text/plain,${encodeURIComponent(`${password}\n`)}`} download={`holdfast-${name}-password.txt`}>Download it as a file</a>. {warning}
+      </>
+    ),
+    fields: [{ name: "stored", label: "The password is stored outside this cluster", kind: "check", required: true }],
+    verb: "Confirm", dismiss: "Later",
+    act: async () => {
+      await callApi("POST", `${targetPath(name)}/confirm-password`);
+      return `The password of backup target ${name} counts as stored`;
+    },
   });
+
+export const storePassword: Action<BackupTarget> = {
+  label: "Store password…", role: "admin", fits: ({ password_unconfirmed }) => Boolean(password_unconfirmed),
+  run: ({ name }) => void callApi<BackupPassword>("POST", `${targetPath(name)}/show-password`).then(({ password }) => showPassword(name, password), showError),
+};
 
 /** Builds the action that adds a backup target. The names of `credentials` are the keys that the API expects. */
 const addTarget = (label: string, about: string, hint: string, credentials: Field[] = []): Action<void> & { type: string; scheme?: string; credentials: Field[] } => ({
@@ -214,10 +238,10 @@ const addTarget = (label: string, about: string, hint: string, credentials: Fiel
         ...targetOptions(), { name: "chunk_bytes", label: "Chunk size", kind: "size", isRare: true, hint: "64K to 4M for a new repository; 1M if empty" },
       ],
       verb: "Add",
-      act: async ({ name, location, password, create, append_only, bytes_per_second, chunk_bytes, ...credentials }) => {
-        const added = await callApi<NewBackupTarget>("POST", "/backup-targets", { name, location, password, create, append_only, bytes_per_second, chunk_bytes, credentials });
-        if (!added.password) return unlessNodesFailed(`Backup target ${added.name} is added. Its repository was ${added.created ? "created" : `found, with ${count(added.backups, "backup")}`}`, added.failed_nodes);
-        showPassword(added);
+      act: async ({ name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, ...credentials }) => {
+        const added = await callApi<NewBackupTarget>("POST", "/backup-targets", { name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, credentials });
+        if (!added.password_unconfirmed) return unlessNodesFailed(`Backup target ${added.name} is added. Its repository was found, with ${count(added.backups, "backup")}`, added.failed_nodes);
+        showPassword(added.name, added.password ?? String(password), failedNodes(added.failed_nodes));
       },
     }),
 });

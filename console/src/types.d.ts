@@ -4,7 +4,7 @@
 export type Acknowledged = { actor: string; at_ms: number; };
 
 /** A request to add a backup target. */
-export type AddBackupTarget = { append_only?: boolean; bytes_per_second?: number | null; chunk_bytes?: number | null; create?: boolean; credentials?: Record<string, string>; location: string; name: string; password?: string | null; };
+export type AddBackupTarget = { append_only?: boolean; bytes_per_second?: number | null; check_bytes?: number | null; chunk_bytes?: number | null; create?: boolean; credentials?: Record<string, string>; location: string; name: string; password?: string | null; };
 
 /** A request to add a disk. */
 export type AddDisk = { path: string; pool?: string | null; size?: number | null; wipe?: boolean; };
@@ -48,8 +48,14 @@ export type Backup = { created_ms: number; disks?: (string)[]; id: string; name:
 /** The outcome of a backup, a verification or a pruning. */
 export type BackupAttempt = { ended_ms: number; error?: string | null; };
 
+/** The result of a change to a backup policy, or of the removal of a target. */
+export type BackupChange = { losses: (string)[]; policy?: BackupPolicy | null; };
+
 /** A page of a list. */
 export type BackupList = { items: (Backup)[]; next?: string | null; revision: number; total: number; };
+
+/** The password of a backup target. */
+export type BackupPassword = { password: string; };
 
 /** A schedule of backups for many virtual machines and volumes. */
 export type BackupPolicy = { all?: boolean; except?: (string)[]; exclude_disks?: (string)[]; name: string; schedule: Schedule; target: string; vms?: (string)[]; volumes?: (string)[]; };
@@ -58,13 +64,13 @@ export type BackupPolicy = { all?: boolean; except?: (string)[]; exclude_disks?:
 export type BackupPolicyList = { items: (BackupPolicy)[]; next?: string | null; revision: number; total: number; };
 
 /** The state of the backups of a volume or a virtual machine in one target. */
-export type BackupStatus = { attempt?: BackupAttempt | null; damage?: string | null; excepted: boolean; last_ms?: number | null; name: string; next_ms?: number | null; policies: (string)[]; schedule?: Schedule | null; target?: string | null; target_check?: BackupAttempt | null; type: SubjectType; verified_age_seconds?: number | null; };
+export type BackupStatus = { attempt?: BackupAttempt | null; damage?: string | null; excepted: boolean; last_ms?: number | null; name: string; next_ms?: number | null; own_policy?: string | null; policies: (string)[]; schedule?: Schedule | null; target?: string | null; target_check?: BackupAttempt | null; type: SubjectType; verified_age_seconds?: number | null; };
 
 /** A page of a list. */
 export type BackupStatusList = { items: (BackupStatus)[]; next?: string | null; revision: number; total: number; };
 
 /** A repository in restic's format, outside the cluster. */
-export type BackupTarget = { append_only: boolean; bytes_per_second?: number | null; damage?: string | null; location: string; name: string; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
+export type BackupTarget = { append_only: boolean; bytes_per_second?: number | null; check_bytes?: number | null; damage?: string | null; location: string; name: string; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
 
 /** A page of a list. */
 export type BackupTargetList = { items: (BackupTarget)[]; next?: string | null; revision: number; total: number; };
@@ -88,7 +94,7 @@ export type Certificate = { chain_length: number; expires_ms: number; fingerprin
 export type CertificateStatus = { certificate?: Certificate | null; url: string; };
 
 /** A request to change a backup target. Omitted fields keep their values. */
-export type ChangeBackupTarget = { append_only?: boolean | null; bytes_per_second?: number | null; credentials?: Record<string, string>; location?: string | null; password?: string | null; };
+export type ChangeBackupTarget = { append_only?: boolean | null; bytes_per_second?: number | null; check_bytes?: number | null; credentials?: Record<string, string>; location?: string | null; password?: string | null; };
 
 /** A request to change the settings of high availability. */
 export type ChangeHa = { takeover_seconds: number; };
@@ -106,7 +112,7 @@ export type ChangeVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | nul
 export type ChangeVmDisk = { boot_first?: boolean; bus?: DiskBus | null; };
 
 /** A changed backup target. */
-export type ChangedBackupTarget = { append_only: boolean; bytes_per_second?: number | null; damage?: string | null; failed_nodes: Record<string, string>; location: string; name: string; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
+export type ChangedBackupTarget = { append_only: boolean; bytes_per_second?: number | null; check_bytes?: number | null; damage?: string | null; failed_nodes: Record<string, string>; location: string; losses: (string)[]; name: string; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
 
 /** The result of [`SetCopies`]. Copies are built and freed in the background. */
 export type ChangedCopies = { volumes: (string)[]; };
@@ -121,7 +127,7 @@ export type Claim = { at_ms: number; evidence: (Evidence)[]; text: string; };
 export type CloudInit = { password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
-export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-prune-failed" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-unusable" | "cpu-below-baseline" | "clock-unsynchronised" | "data-threads-missing" | "smart-unreadable" | "disk-hot" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "node-stuck" | "node-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "address-unusable" | "node-expelled" | "io-waiting" | "vm-frozen" | "vm-down" | "failover-unconfirmed" | "host-quarantined";
+export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-password-unconfirmed" | "backup-prune-failed" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-unusable" | "cpu-below-baseline" | "clock-unsynchronised" | "data-threads-missing" | "smart-unreadable" | "disk-hot" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "node-stuck" | "node-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "address-unusable" | "node-expelled" | "io-waiting" | "vm-frozen" | "vm-down" | "failover-unconfirmed" | "host-quarantined";
 
 /** The move of a segment's copy to an emptier disk. */
 export type CopyMove = { from: DiskFill; max_bytes: number; running: boolean; segment: number; to: DiskFill; volume: string; };
@@ -343,7 +349,7 @@ export type NetworkState = "ok" | "checking" | "untested" | "missing" | "faulty"
 export type NewApiToken = { created_ms: number; expires_ms?: number | null; last_used_ms?: number | null; name: string; role: Role; token: string; };
 
 /** A new backup target. */
-export type NewBackupTarget = { append_only: boolean; backups: number; bytes_per_second?: number | null; created: boolean; damage?: string | null; failed_nodes: Record<string, string>; location: string; name: string; password?: string | null; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
+export type NewBackupTarget = { append_only: boolean; backups: number; bytes_per_second?: number | null; check_bytes?: number | null; created: boolean; damage?: string | null; failed_nodes: Record<string, string>; location: string; name: string; password?: string | null; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
 
 /** A member of the cluster. */
 export type Node = { address: string; copies: number; disks: number; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; id: number; incarnation: number; leader: boolean; maintenance: boolean; name: string; owned_segments: number; quarantine_reason?: string | null; state: NodeState; voter: boolean; };
@@ -412,7 +418,7 @@ export type ResizeVolume = { size: number; };
 export type ResolveVolume = { keep: string; };
 
 /** A request to restore a backup. */
-export type RestoreBackup = { accept_loss?: boolean; copies?: number | null; disk?: string | null; force?: boolean; in_place?: boolean; name?: string | null; network?: string | null; new_identity?: boolean; pool?: string | null; };
+export type RestoreBackup = { accept_loss?: boolean; copies?: number | null; disk?: string | null; force?: boolean; in_place?: boolean; name?: string | null; network?: string | null; networks?: Record<string, string>; new_identity?: boolean; pool?: string | null; };
 
 /** A request to take an entry out of the bin. */
 export type RestoreFromBin = { name?: string | null; };

@@ -184,6 +184,7 @@ def blackout():
 def backup():
     """The kernel kills a backup worker for lack of memory. The next backup restores."""
     manual(ALPHA, "holdfast backup target add /mnt/backup/holdfast")
+    manual(ALPHA, "holdfast backup target password default --stored")
     before = last_block(ALPHA, "web")
     on_all(lambda server: manual(server, JOBS, {"set-property": "set-property --runtime", "16G": "16M"}))
     said = refusal(lambda: manual(ALPHA, "holdfast backup now web"))
@@ -194,6 +195,7 @@ def backup():
     manual(ALPHA, "holdfast vm shutdown web")
     manual(ALPHA, "holdfast backup restore web --as web-restored")
     require(before < last_block(ALPHA, "web-restored") < last_block(ALPHA, "web"), "the restored disk is of another time")
+    return {"backup-password-unconfirmed"}
 
 
 def multipath():

@@ -1,5 +1,6 @@
 //! `holdfast backup`.
 
+mod consent;
 mod files;
 mod listing;
 mod nbd;
@@ -53,12 +54,15 @@ Retention never deletes these backups; `holdfast backup rm` does.")]
   holdfast backup schedule db --every 1d --at 02:30 --keep-daily 7 --keep-weekly 8
   holdfast backup schedule web --off
 
-Each target has its own schedule. Without --target, --off ends all of them.")]
+The command changes the policy for the target that covers only this object, or adds one named NAME-TARGET.
+--off removes it; without --target, it does so for all targets.")]
     Schedule {
         /// Name of a virtual machine or volume; volume:NAME if both exist
         name: String,
         #[command(flatten)]
         options: ScheduleOptions,
+        #[command(flatten)]
+        consent: consent::Consent,
         #[command(flatten)]
         target: TargetOption,
     },
@@ -233,9 +237,9 @@ impl Backup {
         match self {
             Backup::Target(target) => target.run(context),
             Backup::Now { name, target } => context.block_on(now(client, &name, target, json)),
-            Backup::Policy(policy) => context.block_on(policy.run(client, json)),
-            Backup::Schedule { name, options, target } => {
-                context.block_on(policy::schedule(client, &name, options.schedule(), target, json))
+            Backup::Policy(policy) => policy.run(context),
+            Backup::Schedule { name, options, consent, target } => {
+                policy::schedule(context, &name, options.schedule(), &target, consent)
             }
             Backup::Status => context.block_on(status::show(client, json)),
             Backup::Ls { name, target } => context.block_on(list(client, name, target, json)),
@@ -281,19 +285,25 @@ async fn verify(
         }
         None => target.all(client).await?.into_iter().map(|target| (target, None)).collect(),
     };
-    let mut all: Vec<VerifyReport> = Vec::new();
+    let (mut all, mut lines) = (Vec::new(), Vec::new());
     for (target, backup) in chosen {
         let task = client.send(&VERIFY_BACKUP, &target, &VerifyBackup { backup }).await?;
-        all.push(
-            report(client, task.id, json, "do not rely on this target until a verification succeeds").await?,
-        );
+        let done: Option<VerifyReport> =
+            report(client, task.id, json, "do not rely on this target until a verification succeeds").await?;
+        lines.push(match &done {
+            Some(VerifyReport { backup, compared }) => {
+                let outcome =
+                    if *compared { "equals the cluster's snapshot" } else { "all its checksums are right" };
+                format!("{} was read back, and {outcome}.", describe(backup))
+            }
+            None => format!(
+                "Backup target {target} has passed its check. No whole backup was read back, because the target \
+                 has none or --check-limit leaves no room."
+            ),
+        });
+        all.extend(done);
     }
-    let line = |done: &VerifyReport| {
-        let outcome =
-            if done.compared { "equals the cluster's snapshot" } else { "all its checksums are right" };
-        format!("{} was read back, and {outcome}.", describe(&done.backup))
-    };
-    output::done(json, &all, &all.iter().map(line).collect::<Vec<_>>().join("\n"))
+    output::done(json, &all, &lines.join("\n"))
 }
 
 async fn check(client: &Client, target: TargetOption, accept_loss: bool, json: bool) -> Result<(), Failure> {

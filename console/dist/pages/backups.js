@@ -3,14 +3,14 @@ import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-ru
 import { useEffect, useState } from "preact/hooks";
 import { ActionButtons, Creations, copies, poolField, withNumbers } from "../actions.js";
 import { useList } from "../answer.js";
-import { allPages, callApi, pathSegment } from "../api.js";
+import { Refused, allPages, callApi, pathSegment } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { bytes, time } from "../format.js";
 import { Icon } from "../icons.js";
 import { Attempt, Paused, State, Tabs, Text } from "../parts.js";
 import { go, param } from "../place.js";
-import { coverage, planText, policyActions, verifiedText } from "../policies.js";
-import { changeTarget, noun, pathOf, targetPath, unscheduleBackups } from "../protection.js";
+import { backupChange, coverage, planText, policyActions, verifiedText } from "../policies.js";
+import { changeTarget, noun, pathOf, storePassword, targetPath, unscheduleBackups } from "../protection.js";
 import { scheduleText } from "../schedule.js";
 import { all, lastTaskEnd } from "../store.js";
 import { Table } from "../table.js";
@@ -26,8 +26,17 @@ const shortId = (backup) => backup.id.slice(0, 8);
 const backupPath = (backup) => `${targetPath(backup.target)}/backups/${pathSegment(backup.id)}`;
 const describe = (backup) => `Backup ${shortId(backup)} of ${noun(backup.type)} ${backup.name} from ${time(backup.created_ms)}`;
 const networkField = () => ({
-    name: "network", label: "Network", kind: "choice", options: [["", "as in the backup"], "user", ...all("network").map((network) => network.name)],
+    name: "network", label: "Network", kind: "choice", hint: "For a VM with one network.", options: [["", "as in the backup"], "user", ...all("network").map((network) => network.name)],
 });
+const networksField = { name: "networks", label: "Replace several networks", kind: "lines", hint: "One OLD=NEW on each line, such as dmz=outer." };
+/** Turns the lines of `networksField` into the API's object. */
+function replacements(lines = []) {
+    const pairs = lines.map((line) => line.split("=").map((name) => name.trim()));
+    const all = Object.fromEntries(pairs.filter((pair) => pair.length === 2 && pair.every(Boolean)));
+    if (Object.keys(all).length < lines.length)
+        throw new Refused(0, "write OLD=NEW on each line, and name each old network once", "", networksField.name);
+    return all;
+}
 const diskField = { name: "disk", label: "Only this disk", hint: "The name that its volume had.", isRare: true };
 const identityField = { name: "new_identity", label: "New MAC addresses and UUID", kind: "check" };
 const overwrittenField = { name: "name", label: "Volume to overwrite, if not the original", isRare: true };
@@ -41,11 +50,11 @@ const backupActions = [
             about: `${describe(backup)} becomes a new ${noun(backup.type)}.${backup.type === "vm" ? " It is stopped, and keeps its MAC addresses and UUID unless the original still exists." : ""}`,
             fields: [
                 { name: "name", label: "New name", value: `${backup.name}-restored`, required: true },
-                copies(), ...poolField("as in the backup"), ...(backup.type === "vm" ? [networkField(), diskField, identityField] : []), lossField,
+                copies(), ...poolField("as in the backup"), ...(backup.type === "vm" ? [networkField(), networksField, diskField, identityField] : []), lossField,
             ],
             verb: "Restore",
             act: async (values) => {
-                await callApi("POST", `${backupPath(backup)}/restore`, withNumbers(values, "copies"));
+                await callApi("POST", `${backupPath(backup)}/restore`, { ...withNumbers(values, "copies"), networks: replacements(values.networks) });
                 return `Restoring as ${values.name}`;
             },
         }),
@@ -139,6 +148,7 @@ function Statuses() {
         ] }));
 }
 const targetActions = [
+    storePassword,
     { label: "Verify", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/verify`, `Checking the backups in ${name}`, {}] },
     { label: "Verify all data", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/check`, `Reading all data in ${name}`] },
     changeTarget,
@@ -166,19 +176,16 @@ const targetActions = [
     {
         label: "Remove…", role: "admin", isDangerous: true,
         run: ({ name }) => openDialog({
-            title: `Remove backup target ${name}?`, about: "Its repository stays. The cluster forgets the password, without which nothing can be restored.",
+            title: `Remove backup target ${name}?`, about: "Its repository stays.",
             typed: name, verb: "Remove", isDangerous: true,
-            act: async () => {
-                await callApi("DELETE", targetPath(name));
-                return `Backup target ${name} is removed`;
-            },
+            ...backupChange(() => ["DELETE", targetPath(name)], () => `Backup target ${name} is removed`),
         }),
     },
 ];
 function Targets() {
     const targets = useList("/backup-targets", lastTaskEnd.value);
     return (_jsx(Table, { title: "Backup targets", rows: targets.is ?? [], id: (target) => target.name, sort: "target", tools: _jsx(Creations, { of: "backup-target" }), texts: true, empty: targets.is ? "No targets yet. A target is a place outside the cluster that stores backups." : _jsx(Text, { of: targets.wrong?.message ?? "Loading…" }), act: (target) => _jsx(ActionButtons, { of: targetActions, it: target, name: target.name }), columns: [
-            { title: "Target", by: (target) => target.name },
+            { title: "Target", by: (target) => target.name, show: ({ name, password_unconfirmed }) => _jsxs(_Fragment, { children: [name, password_unconfirmed && _jsx("div", { children: _jsx(State, { of: "warning", children: "password not stored yet" }) })] }) },
             { title: "Location", by: (target) => target.location },
             { title: "Used", by: (target) => target.used_bytes ?? 0, show: ({ used_bytes }) => used_bytes != null && bytes(used_bytes), right: true },
             { title: "Last verification", by: (target) => target.verified?.ended_ms ?? 0, show: (target) => _jsxs(_Fragment, { children: [_jsx(Attempt, { of: target.verified }), _jsx(Paused, { by: target.damage })] }) },

@@ -2,14 +2,14 @@
 import { useEffect, useState } from "preact/hooks";
 import { type Action, ActionButtons, Creations, copies, poolField, withNumbers } from "../actions.js";
 import { useList } from "../answer.js";
-import { type Refused, allPages, callApi, pathSegment } from "../api.js";
+import { Refused, allPages, callApi, pathSegment } from "../api.js";
 import { type Field, openDialog } from "../dialog.js";
 import { bytes, time } from "../format.js";
 import { Icon } from "../icons.js";
 import { Attempt, Paused, State, Tabs, Text } from "../parts.js";
 import { go, param } from "../place.js";
-import { coverage, planText, policyActions, verifiedText } from "../policies.js";
-import { changeTarget, noun, pathOf, targetPath, unscheduleBackups } from "../protection.js";
+import { backupChange, coverage, planText, policyActions, verifiedText } from "../policies.js";
+import { changeTarget, noun, pathOf, storePassword, targetPath, unscheduleBackups } from "../protection.js";
 import { scheduleText } from "../schedule.js";
 import { all, lastTaskEnd } from "../store.js";
 import { Table } from "../table.js";
@@ -33,8 +33,18 @@ const backupPath = (backup: Backup) => `${targetPath(backup.target)}/backups/${p
 const describe = (backup: Backup) => `Backup ${shortId(backup)} of ${noun(backup.type)} ${backup.name} from ${time(backup.created_ms)}`;
 
 const networkField = (): Field => ({
-  name: "network", label: "Network", kind: "choice", options: [["", "as in the backup"], "user", ...all("network").map((network) => network.name)],
+  name: "network", label: "Network", kind: "choice", hint: "For a VM with one network.", options: [["", "as in the backup"], "user", ...all("network").map((network) => network.name)],
 });
+
+const networksField: Field = { name: "networks", label: "Replace several networks", kind: "lines", hint: "One OLD=NEW on each line, such as dmz=outer." };
+
+/** Turns the lines of `networksField` into the API's object. */
+function replacements(lines: string[] = []) {
+  const pairs = lines.map((line) => line.split("=").map((name) => name.trim()));
+  const all = Object.fromEntries(pairs.filter((pair) => pair.length === 2 && pair.every(Boolean)));
+  if (Object.keys(all).length < lines.length) throw new Refused(0, "write OLD=NEW on each line, and name each old network once", "", networksField.name);
+  return all;
+}
 
 const diskField: Field = { name: "disk", label: "Only this disk", hint: "The name that its volume had.", isRare: true };
 const identityField: Field = { name: "new_identity", label: "New MAC addresses and UUID", kind: "check" };
@@ -51,11 +61,11 @@ const backupActions: Action<Backup>[] = [
         about: `${describe(backup)} becomes a new ${noun(backup.type)}.${backup.type === "vm" ? " It is stopped, and keeps its MAC addresses and UUID unless the original still exists." : ""}`,
         fields: [
           { name: "name", label: "New name", value: `${backup.name}-restored`, required: true },
-          copies(), ...poolField("as in the backup"), ...(backup.type === "vm" ? [networkField(), diskField, identityField] : []), lossField,
+          copies(), ...poolField("as in the backup"), ...(backup.type === "vm" ? [networkField(), networksField, diskField, identityField] : []), lossField,
         ],
         verb: "Restore",
         act: async (values) => {
-          await callApi("POST", `${backupPath(backup)}/restore`, withNumbers(values, "copies"));
+          await callApi("POST", `${backupPath(backup)}/restore`, { ...withNumbers(values, "copies"), networks: replacements(values.networks as string[] | undefined) });
           return `Restoring as ${values.name}`;
         },
       }),
@@ -173,6 +183,7 @@ function Statuses() {
 }
 
 const targetActions: Action<BackupTarget>[] = [
+  storePassword,
   { label: "Verify", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/verify`, `Checking the backups in ${name}`, {}] },
   { label: "Verify all data", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/check`, `Reading all data in ${name}`] },
   changeTarget,
@@ -203,12 +214,9 @@ const targetActions: Action<BackupTarget>[] = [
     label: "Remove…", role: "admin", isDangerous: true,
     run: ({ name }) =>
       openDialog({
-        title: `Remove backup target ${name}?`, about: "Its repository stays. The cluster forgets the password, without which nothing can be restored.",
+        title: `Remove backup target ${name}?`, about: "Its repository stays.",
         typed: name, verb: "Remove", isDangerous: true,
-        act: async () => {
-          await callApi("DELETE", targetPath(name));
-          return `Backup target ${name} is removed`;
-        },
+        ...backupChange(() => ["DELETE", targetPath(name)], () => `Backup target ${name} is removed`),
       }),
   },
 ];
@@ -220,7 +228,7 @@ function Targets() {
       empty={targets.is ? "No targets yet. A target is a place outside the cluster that stores backups." : <Text of={targets.wrong?.message ?? "Loading…"} />}
       act={(target) => <ActionButtons of={targetActions} it={target} name={target.name} />}
       columns={[
-        { title: "Target", by: (target) => target.name },
+        { title: "Target", by: (target) => target.name, show: ({ name, password_unconfirmed }) => <>{name}{password_unconfirmed && <div><State of="warning">password not stored yet</State></div>}</> },
         { title: "Location", by: (target) => target.location },
         { title: "Used", by: (target) => target.used_bytes ?? 0, show: ({ used_bytes }) => used_bytes != null && bytes(used_bytes), right: true },
         { title: "Last verification", by: (target) => target.verified?.ended_ms ?? 0, show: (target) => <><Attempt of={target.verified} /><Paused by={target.damage} /></> },

@@ -295,6 +295,12 @@ codes! {
         impact: "The backups of this target may be impossible to restore.",
         advice: "remove the cause, then run `holdfast backup verify`",
     }
+    BackupPasswordUnconfirmed = "backup-password-unconfirmed", Warning after 0 s, Healthy {
+        title: "The password of a backup target may exist only in this cluster",
+        impact: "If the cluster is lost, no backup in this target can be restored.",
+        advice: "`holdfast backup target password TARGET` shows it; store it outside the cluster, then repeat \
+            the command with --stored",
+    }
     BackupPruneFailed = "backup-prune-failed", Warning after 0 s, Healthy {
         title: "A backup target could not be pruned",
         impact: "Deleted backups keep their space, so the target fills up.",

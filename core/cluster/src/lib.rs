@@ -48,7 +48,7 @@ pub use apply::apply;
 pub use backups::command::BackupCommand;
 pub use backups::integrity::{CHECK_SLICES, CheckResult, Integrity, MAX_FINDINGS, PassedBackup};
 pub use backups::ledger::{BackupKey, BackupLedger};
-pub use backups::policy::{BackupPlan, BackupPolicy, OWN_SCHEDULE};
+pub use backups::policy::{BackupPlan, BackupPolicy};
 pub use backups::record::{
     Attempt, BackupDamage, BackupJob, BackupState, BackupTarget, BackupWork, MAX_VANISHED_BACKUPS, Restored,
     StoredBackup,

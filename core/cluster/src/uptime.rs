@@ -35,8 +35,7 @@ impl ClusterMap {
 
     /// Returns the seconds by which the leader raises the uptime at once. `None` if nothing depends on the uptime.
     pub fn uptime_step(&self) -> Option<u64> {
-        let of_backups = self.backups.values().filter_map(|state| state.schedule.as_ref());
-        let of_backups = of_backups.chain(self.backup_policies.values().map(|policy| &policy.schedule));
+        let of_backups = self.backup_policies.values().map(|policy| &policy.schedule);
         let steps = self.snapshot_schedules.values().chain(of_backups).map(|schedule| schedule.uptime_step());
         steps.chain((!self.bin.is_empty()).then_some(MAX_STEP_SECONDS)).min()
     }

@@ -11,6 +11,7 @@
 #![forbid(unsafe_code)]
 extern crate alloc;
 
+pub mod backup_losses;
 mod candidacy;
 mod decision;
 mod disks;

@@ -235,7 +235,8 @@ pub enum BackupAction {
     Opened { backup: String, target: String },
     LossAccepted { target: String },
     Policy { name: String, is_set: bool },
-    Scheduled { of: Object, is_set: bool },
+    PasswordShown { target: String },
+    PasswordConfirmed { target: String },
 }
 
 impl BackupAction {
@@ -270,10 +271,13 @@ impl BackupAction {
                 "backup-loss-accepted",
                 format!("the backups that have vanished from target {target} were given up"),
             ),
-            Self::Scheduled { of, is_set } => {
-                info("backups-scheduled", format!("backup schedule of {of} {}", set_or_removed(is_set)))
-                    .of(of)
+            Self::PasswordShown { target } => {
+                info("backup-password-shown", format!("the password of backup target {target} was shown"))
             }
+            Self::PasswordConfirmed { target } => info(
+                "backup-password-confirmed",
+                format!("the password of backup target {target} was confirmed as stored elsewhere"),
+            ),
         }
     }
 }

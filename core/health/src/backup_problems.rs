@@ -28,7 +28,19 @@ pub(crate) fn check_backups(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> 
     found.extend(crate::coverage_problems::check_coverage(map, now));
     found.extend(check_targets(map));
     found.extend(check_pruning(map));
+    found.extend(check_passwords(map));
     found
+}
+
+/// Returns one problem for all targets whose passwords may be lost with the cluster.
+fn check_passwords(map: &ClusterMap) -> Option<Problem> {
+    let unconfirmed = map.backup_targets.iter().filter(|(_, target)| target.is_password_unconfirmed);
+    let describe = |(name, _)| {
+        format!("nobody has confirmed that the password of backup target {name} is stored elsewhere")
+    };
+    let all: Vec<String> = unconfirmed.map(describe).collect();
+    (!all.is_empty())
+        .then(|| Problem::new(Code::BackupPasswordUnconfirmed, Subject::cluster(), all.join("; ")))
 }
 
 /// Returns one problem for all targets that have damage, or whose last verification failed.

@@ -34,6 +34,15 @@ pub struct BackupPolicy {
     pub exclude_disks: Vec<String>,
 }
 
+/// The result of a change to a backup policy, or of the removal of a target.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BackupChange {
+    /// The policy after the change; null after a removal.
+    pub policy: Option<BackupPolicy>,
+    /// Sentences that say what the change deletes or leaves out. Only a dry run computes them.
+    pub losses: Vec<String>,
+}
+
 /// The state of the backups of a volume or a virtual machine in one target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupStatus {
@@ -44,7 +53,9 @@ pub struct BackupStatus {
     pub name: String,
     /// Name of the target; null for a virtual machine that is not backed up.
     pub target: Option<String>,
-    /// The object's own schedule, if it has one.
+    /// Name of the policy that covers only this object; null unless the target has exactly one.
+    pub own_policy: Option<String>,
+    /// The schedule of `own_policy`.
     pub schedule: Option<Schedule>,
     /// Names of the policies that cover the object.
     pub policies: Vec<String>,
@@ -66,23 +77,26 @@ pub struct BackupStatus {
 
 pub const BACKUP_POLICIES: Endpoint<(), ListQuery, Empty, List<BackupPolicy>> =
     Endpoint::get("/v1/backup-policies", "List backup policies, sorted by name");
-pub const ADD_BACKUP_POLICY: Endpoint<(), Empty, BackupPolicy, BackupPolicy> =
-    Endpoint::post("/v1/backup-policies", Role::Admin, "Add a backup policy");
-pub const SET_BACKUP_POLICY: Endpoint<String, Empty, BackupPolicy, BackupPolicy> =
-    Endpoint::put("/v1/backup-policies/{name}", Role::Admin, "Replace a backup policy");
-pub const REMOVE_BACKUP_POLICY: Endpoint<String, Empty, Empty, Empty> =
-    Endpoint::delete("/v1/backup-policies/{name}", Role::Admin, "End a backup policy; its backups stay");
+pub const ADD_BACKUP_POLICY: Endpoint<(), Empty, BackupPolicy, BackupChange> =
+    Endpoint::post("/v1/backup-policies", Role::Admin, "Add a backup policy").dry_run();
+pub const SET_BACKUP_POLICY: Endpoint<String, Empty, BackupPolicy, BackupChange> =
+    Endpoint::put("/v1/backup-policies/{name}", Role::Admin, "Replace a backup policy").dry_run();
+pub const REMOVE_BACKUP_POLICY: Endpoint<String, Empty, Empty, BackupChange> =
+    Endpoint::delete("/v1/backup-policies/{name}", Role::Admin, "End a backup policy; its backups stay")
+        .dry_run();
 pub const BACKUP_STATUS: Endpoint<(), ListQuery, Empty, List<BackupStatus>> = Endpoint::get(
     "/v1/backups",
     "List all virtual machines, and the volumes that are backed up, once for each target",
 );
-pub const SCHEDULE_BACKUPS: Endpoint<(String, String), Empty, Schedule, Empty> = Endpoint::put(
+pub const SCHEDULE_BACKUPS: Endpoint<(String, String), Empty, Schedule, BackupChange> = Endpoint::put(
     "/v1/backups/{name}/schedules/{target}",
     Role::Admin,
-    "Back up a virtual machine or a volume regularly",
-);
-pub const UNSCHEDULE_BACKUPS: Endpoint<(String, String), Empty, Empty, Empty> = Endpoint::delete(
+    "Add or change the policy that covers only this virtual machine or volume",
+)
+.dry_run();
+pub const UNSCHEDULE_BACKUPS: Endpoint<(String, String), Empty, Empty, BackupChange> = Endpoint::delete(
     "/v1/backups/{name}/schedules/{target}",
     Role::Admin,
-    "End scheduled backups; existing ones stay",
-);
+    "End the policy that covers only this virtual machine or volume; its backups stay",
+)
+.dry_run();

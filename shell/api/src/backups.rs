@@ -1,5 +1,6 @@
 //! API types and endpoints for backups, their targets and their schedules.
 
+use crate::backup_policies::BackupChange;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
 use crate::snapshots::SubjectType;
@@ -19,8 +20,13 @@ pub struct BackupTarget {
     pub append_only: bool,
     /// Bandwidth limit for each job except a restore; null if there is none.
     pub bytes_per_second: Option<u64>,
+    /// Limit for the data that the daily check downloads; null if there is none.
+    pub check_bytes: Option<u64>,
     /// Size of the repository after the last backup or pruning; null if it was never measured.
     pub used_bytes: Option<u64>,
+    /// True until somebody confirms that the password of a new repository is stored outside the cluster.
+    #[serde(default)]
+    pub password_unconfirmed: bool,
     /// ID of the repository. Another repository at the location is refused.
     pub repository: String,
     /// The last attempt to check all backups; null if there was none.
@@ -65,6 +71,9 @@ pub struct AddBackupTarget {
     /// Bandwidth limit for each job except a restore. 0 means none.
     #[serde(default)]
     pub bytes_per_second: Option<u64>,
+    /// Limit for the data that the daily check downloads. 0 means none.
+    #[serde(default)]
+    pub check_bytes: Option<u64>,
     /// Unit of deduplication in a new repository: a power of two from 64 KiB to 4 MiB. Defaults to 1 MiB.
     #[serde(default)]
     pub chunk_bytes: Option<u64>,
@@ -84,6 +93,8 @@ pub struct ChangeBackupTarget {
     pub append_only: Option<bool>,
     /// Bandwidth limit for each job except a restore. 0 removes it.
     pub bytes_per_second: Option<u64>,
+    /// Limit for the data that the daily check downloads. 0 removes it.
+    pub check_bytes: Option<u64>,
 }
 
 /// A changed backup target.
@@ -94,6 +105,15 @@ pub struct ChangedBackupTarget {
     pub target: BackupTarget,
     /// The nodes that could not open the repository, by name, each with the reason.
     pub failed_nodes: BTreeMap<String, String>,
+    /// Sentences that say what the change deletes. Only a dry run computes them, and it opens nothing on other nodes.
+    pub losses: Vec<String>,
+}
+
+/// The password of a backup target.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BackupPassword {
+    /// The secret that encrypts the repository.
+    pub password: String,
 }
 
 /// A request to free the unused data of a backup target.
@@ -123,7 +143,7 @@ pub struct NewBackupTarget {
     pub backups: u64,
     /// The nodes that could not open the repository, by name, each with the reason.
     pub failed_nodes: BTreeMap<String, String>,
-    /// The generated password, which is never shown again. Nothing can be restored without it.
+    /// The generated password. Nothing can be restored without it.
     pub password: Option<String>,
 }
 
@@ -209,9 +229,12 @@ pub struct RestoreBackup {
     /// Number of copies. Defaults to 3, or the number of nodes if that is smaller.
     #[serde(default)]
     pub copies: Option<u8>,
-    /// The network for all interfaces. Defaults to the networks that they had.
+    /// The network for a virtual machine that had only one. It is refused for others, because it would join networks.
     #[serde(default)]
     pub network: Option<String>,
+    /// The network to use in place of each named network of the backup. The others keep their names.
+    #[serde(default)]
+    pub networks: BTreeMap<String, String>,
     /// True for a new UUID, new MAC addresses and a new cloud-init ID. This is implied if the original still exists.
     #[serde(default)]
     pub new_identity: bool,
@@ -236,14 +259,20 @@ pub struct RestoreReport {
     pub lost_bytes: u64,
     /// Ranges that include all lost bytes. If there are very many, the closest ones are joined.
     pub lost: Vec<LostRange>,
-    /// The disks that a policy had left out of the backup. They are not restored.
+    /// The disks that a policy had left out of the backup. Their content is not restored.
     #[serde(default)]
     pub excluded_disks: Vec<String>,
+    /// The new, empty volumes in the slots of the excluded disks.
+    #[serde(default)]
+    pub empty_disks: Vec<String>,
+    /// The CD-ROMs that are left out, because this cluster has no image with their name.
+    #[serde(default)]
+    pub missing_cdroms: Vec<String>,
     /// Name of the restored volume or virtual machine.
     pub name: Option<String>,
     /// The snapshot with the content from before a restore in place, and before its failed attempts.
     pub snapshot: Option<String>,
-    /// The policies and schedules that back the new object up, in words; null after a restore in place.
+    /// The policies that back the new object up, in words; null after a restore in place.
     pub plans: Option<Vec<String>>,
 }
 
@@ -280,18 +309,31 @@ pub const CHANGE_BACKUP_TARGET: Endpoint<String, Empty, ChangeBackupTarget, Chan
         "/v1/backup-targets/{target}",
         Role::Admin,
         "Change a backup target, and open it from every node",
-    );
+    )
+    .dry_run();
+pub const SHOW_BACKUP_PASSWORD: Endpoint<String, Empty, Empty, BackupPassword> = Endpoint::post(
+    "/v1/backup-targets/{target}/show-password",
+    Role::Admin,
+    "Show the password of a target, unless it was confirmed as stored elsewhere",
+)
+.returns_secret();
+pub const CONFIRM_BACKUP_PASSWORD: Endpoint<String, Empty, Empty, Empty> = Endpoint::post(
+    "/v1/backup-targets/{target}/confirm-password",
+    Role::Admin,
+    "Confirm that the password of a target is stored outside the cluster; it is never shown again",
+);
 pub const PRUNE_BACKUP_TARGET: Endpoint<String, Empty, PruneBackupTarget, Task> = Endpoint::post(
     "/v1/backup-targets/{target}/prune",
     Role::Admin,
     "Apply the retention and free unused data; the result of the task is a PruneReport",
 )
 .starts_task();
-pub const REMOVE_BACKUP_TARGET: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
+pub const REMOVE_BACKUP_TARGET: Endpoint<String, Empty, Empty, BackupChange> = Endpoint::delete(
     "/v1/backup-targets/{target}",
     Role::Admin,
     "Forget a backup target; its repository stays",
-);
+)
+.dry_run();
 pub const BACKUPS: Endpoint<String, ListQuery, Empty, List<Backup>> =
     Endpoint::get("/v1/backup-targets/{target}/backups", "List the backups in a target, oldest first");
 pub const CREATE_BACKUP: Endpoint<String, Empty, CreateBackup, Task> = Endpoint::post(

@@ -216,10 +216,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::RepositoryTaken { .. } => {
             (Conflict, "use that target, or remove it first with `holdfast backup target rm`")
         }
-        E::BackupTargetUsed { .. } => (
-            Conflict,
-            "wait for the task, or use `holdfast backup policy rm` or `holdfast backup schedule NAME --off`",
-        ),
+        E::BackupTargetUsed { .. } => (Conflict, "wait for the task, or use `holdfast backup policy rm`"),
         E::MapChanged => (ErrorKind::Changed, "check its current state before you retry"),
         // Give only a generic hint. These errors normally go to daemons that acted on stale information, not
         // to operators.

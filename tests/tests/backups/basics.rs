@@ -166,9 +166,7 @@ fn a_schedule_keeps_the_latest_backups_and_an_alarm_tells_of_a_missing_target() 
         seen.len() > 2 && all.len() == 2 && all[0]["scheduled"] == false
     });
     assert!(
-        cluster
-            .refused(1, &["backup", "target", "rm", "default", "--yes"])
-            .contains("schedule of volume demo")
+        cluster.refused(1, &["backup", "target", "rm", "default", "--yes"]).contains("policy demo-default")
     );
 
     let moved = folder.with_extension("away");
@@ -186,10 +184,10 @@ fn wait_idle(cluster: &Cluster) {
 fn run_schedule(cluster: &Cluster, volume: &str, keep: u16) -> String {
     let newest = || ids(cluster).pop();
     let before = newest();
-    cluster.run(1, &format!("backup schedule {volume} --every 300d --keep {keep}"));
+    cluster.run(1, &format!("backup schedule {volume} --every 300d --keep {keep} --yes"));
     until("a backup is stored", LIMIT, || newest() != before);
     wait_idle(cluster);
-    cluster.run(1, &format!("backup schedule {volume} --off"));
+    cluster.run(1, &format!("backup schedule {volume} --off --yes"));
     newest().expect("a backup")
 }
 
@@ -298,7 +296,7 @@ fn a_clock_that_was_ahead_ends_no_schedule_reorders_no_backup_and_leaves_the_bin
         seen.extend(Some(last()).filter(|last| *last < ahead));
         seen.len() >= 2 && backups(&cluster).len() == 2
     });
-    cluster.run(1, "backup schedule demo --off");
+    cluster.run(1, "backup schedule demo --off --yes");
     wait_idle(&cluster);
     cluster.run(1, "bin restore gone");
     cluster.kill_all();

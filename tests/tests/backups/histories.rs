@@ -41,16 +41,21 @@ struct History<'a> {
     restores: usize,
 }
 
+/// Adds a target with a copy of [`EMPTY_REPOSITORY`] in `folder`.
+pub fn add_cheap_target(cluster: &Cluster, name: &str, folder: &Path) {
+    succeed("cp", &["-r", EMPTY_REPOSITORY, &folder.to_string_lossy()]);
+    for name in ["data", "index", "snapshots", "locks"] {
+        fs::create_dir(folder.join(name)).expect("a folder");
+    }
+    let target = json!({ "name": name, "location": folder, "password": PASSWORD });
+    cluster.post(1, "/v1/backup-targets", &target).expect("the target is added");
+}
+
 impl<'a> History<'a> {
     fn new(cluster: &'a Cluster, seed: u64) -> Self {
         let share = SmallFs::mount(&cluster.folder().join(format!("share-{seed}")), 4);
         let folder = share.path().join("repository");
-        succeed("cp", &["-r", EMPTY_REPOSITORY, &folder.to_string_lossy()]);
-        for name in ["data", "index", "snapshots", "locks"] {
-            fs::create_dir(folder.join(name)).expect("a folder");
-        }
-        let target = json!({ "name": "default", "location": folder, "password": PASSWORD });
-        cluster.post(1, "/v1/backup-targets", &target).expect("the target is added");
+        add_cheap_target(cluster, "default", &folder);
         for name in VOLUMES {
             cluster.post(1, "/v1/volumes", &json!({ "name": name, "size": VOLUME_BYTES })).expect("a volume");
         }

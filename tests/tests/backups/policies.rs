@@ -9,8 +9,9 @@ fn each_target_has_its_own_policy_and_its_own_base() {
     let cluster = Cluster::start(1);
     cluster.wait_for_snapshots();
     cluster.fill(VOLUME, 0..2048, 1);
+    cluster.run(1, &format!("backup target add {} --name nas", cluster.folder().join("nas").display()));
+    crate::histories::add_cheap_target(&cluster, "far", &cluster.folder().join("far"));
     for name in ["nas", "far"] {
-        cluster.run(1, &format!("backup target add {} --name {name}", cluster.folder().join(name).display()));
         cluster.run(
             1,
             &format!("backup policy add {name} --all --volumes demo --target {name} --every 300d --keep 2"),
@@ -30,7 +31,47 @@ fn each_target_has_its_own_policy_and_its_own_base() {
     assert!(changed.contains("02:30 Europe/Berlin, keeping 2 latest and 12 monthly"), "{changed}");
     assert!(cluster.refused(1, &["backup", "policy", "set", "nas", "--zone", "Mars"]).contains("unknown"));
     assert!(cluster.refused(1, &["backup", "target", "rm", "far", "--yes"]).contains("policy far"));
-    cluster.run(1, "backup policy rm far");
+    assert!(cluster.refused(1, &["backup", "policy", "rm", "far"]).contains("no longer back up volume demo"));
+    cluster.run(1, "backup policy rm far --yes");
+    a_shorter_retention_says_what_it_deletes(&cluster);
+    the_alarm_stays_until_the_password_is_confirmed(&cluster);
+    assert!(cluster.refused(1, &["backup", "target", "rm", "far"]).contains("forget the password"));
     cluster.run(1, "backup target rm far --yes");
     assert_eq!(cluster.snapshots(VOLUME).len(), 1);
+}
+
+fn a_shorter_retention_says_what_it_deletes(cluster: &Cluster) {
+    let schedule = |options: &str| cluster.run(1, &format!("backup schedule demo --target far {options}"));
+    let stored = || cluster.json(1, &["backup", "ls", "--target", "far"]).as_array().map_or(0, Vec::len);
+    let run_once = || {
+        let next = || cluster.json(1, &["backup", "status"])[0]["next_ms"].as_u64();
+        assert!(schedule("--every 300d --keep 5").contains("policy demo-far"));
+        until("the next run is planned", LIMIT, || next().is_some_and(|due| due % 86_400_000 == 0));
+        until("no task runs", LIMIT, || !cluster.run(1, "--json task ls").contains("\"running\""));
+    };
+    run_once();
+    schedule("--off --yes");
+    run_once();
+    let said = cluster.refused(1, &["backup", "policy", "set", "demo-far", "--keep", "1"]);
+    assert!(said.contains("delete 1 existing backup in target far: 1 of volume demo"), "{said}");
+    assert!(schedule("--every 300d --keep 1 --dry-run").contains("1 instead of 5 latest"));
+    assert!(cluster.run(1, "backup policy ls").contains("keeping 5 latest"));
+    schedule("--every 300d --keep 1 --yes");
+    let before = stored();
+    cluster.run(1, "backup prune --target far");
+    assert_eq!(stored(), before - 1);
+    schedule("--off --yes");
+}
+
+fn the_alarm_stays_until_the_password_is_confirmed(cluster: &Cluster) {
+    until("the alarm is raised", LIMIT, || {
+        cluster.run(1, "alarm ls").contains("password of backup target nas")
+    });
+    let file = cluster.folder().join("password");
+    std::fs::write(&file, cluster.run(1, "backup target password nas")).expect("the folder can be written");
+    // This fails unless the password opens the repository.
+    cluster.run(1, &format!("backup target set nas --password-file {} --dry-run", file.display()));
+    cluster.run(1, "backup target password nas --stored");
+    assert!(cluster.refused(1, &["backup", "target", "password", "nas"]).contains("not shown"));
+    until("the alarm ends", LIMIT, || !cluster.run(1, "status").contains("password"));
 }

@@ -273,3 +273,52 @@ fn the_console_changes_the_hardware_of_a_vm_and_the_name_of_a_host() {
     browser.wait_text(&["kvm7"]);
     assert_same_origin(&browser, &cluster, 1);
 }
+
+#[test]
+#[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
+fn the_console_loses_neither_a_backup_password_nor_a_retention() {
+    let cluster = Cluster::start(1);
+    let mut password = String::new();
+    for (name, rule) in [("nas", "--keep 3"), ("offsite", "--keep-monthly 12")] {
+        let folder = cluster.folder().join(name);
+        let added = cluster.json(1, &["backup", "target", "add", &folder.to_string_lossy(), "--name", name]);
+        password = added["password"].as_str().expect("a password").into();
+        cluster.run(1, &format!("backup schedule {VOLUME} --target {name} --every 300d {rule}"));
+    }
+    cluster.run(1, "backup target password nas --stored");
+    let mut browser = Browser::start();
+    browser.open(&link(&cluster, 1, "admin"));
+    browser.wait_text(&["password of backup target offsite"]);
+    browser.open(&format!("https://{}:7402/backups?tab=targets", cluster.address(1)));
+    browser.wait_text(&["password not stored yet"]);
+    for button in ["Later", "Confirm"] {
+        click(&mut browser, "main", "Store password…");
+        browser.wait_text(&[&password]);
+        browser.evaluate("document.querySelector('dialog [name=stored]').click()");
+        click(&mut browser, "dialog[open]", button);
+        until("the dialog closes", LIMIT, || browser.evaluate("!document.querySelector('dialog')") == true);
+        let unconfirmed = &cluster.json(1, &["backup", "target", "ls"])[1]["password_unconfirmed"];
+        assert_eq!(*unconfirmed, button == "Later");
+    }
+
+    browser.open(&format!("https://{}:7402/volumes/{VOLUME}", cluster.address(1)));
+    click(&mut browser, "main", "Schedule backups…");
+    browser.wait_text(&["Keep monthly"]);
+    let field = |name: &str| format!("document.querySelector('dialog [name={name}]')");
+    let fill = |name: &str, value: &str| {
+        format!(
+            "{0}.value = '{value}'; {0}.dispatchEvent(new Event('change', {{bubbles: true}}))",
+            field(name)
+        )
+    };
+    browser.evaluate(&fill("target", "offsite"));
+    let values = format!("[{}.value, {}.value].join()", field("keep"), field("keep_monthly"));
+    until("the form has the values of offsite", LIMIT, || browser.evaluate(&values) == ",12");
+    browser.evaluate(&fill("keep_monthly", "6"));
+    click(&mut browser, "dialog[open]", "Save");
+    browser.wait_text(&["6 instead of 12 monthly"]);
+    assert!(cluster.run(1, "backup policy ls").contains("keeping 12 monthly"));
+    click(&mut browser, "dialog[open]", "Save anyway");
+    browser.wait_text(&["keeping 3 latest", "keeping 6 monthly"]);
+    assert_same_origin(&browser, &cluster, 1);
+}

@@ -241,6 +241,7 @@ fn the_commands_of_the_readme_work_as_printed() {
                 assert!(run("./holdfast guard check").starts_with("node-1: no findings"));
                 assert!(run("./holdfast --json guard check").contains(r#""findings": []"#));
                 run(&format!("./holdfast backup target add {}/backups", folder.path().display()));
+                run("./holdfast backup target password default --stored");
                 run("./holdfast backup now demo");
             }
             if line.starts_with("./x intrude") {

@@ -1,18 +1,19 @@
 //! `holdfast backup policy`, and its short form `holdfast backup schedule`.
 
 use super::TargetOption;
+use super::consent::Consent;
 use crate::failure::Failure;
+use crate::global::Context;
 use crate::schedule::{self, Rules};
 use crate::{output, value};
 use clap::{Args, Subcommand};
+use holdfast_api::ApiError;
 use holdfast_api::backup_policies::{
-    ADD_BACKUP_POLICY, BACKUP_POLICIES, BACKUP_STATUS, BackupPolicy, REMOVE_BACKUP_POLICY, SCHEDULE_BACKUPS,
-    SET_BACKUP_POLICY, UNSCHEDULE_BACKUPS,
+    ADD_BACKUP_POLICY, BACKUP_POLICIES, BACKUP_STATUS, BackupChange, BackupPolicy, REMOVE_BACKUP_POLICY,
+    SCHEDULE_BACKUPS, SET_BACKUP_POLICY, UNSCHEDULE_BACKUPS,
 };
 use holdfast_api::cluster::ObjectType;
-use holdfast_api::endpoint::Empty;
 use holdfast_api::snapshots::Schedule;
-use holdfast_api::{ApiError, Client};
 use std::time::Duration;
 
 const DEFAULT_INTERVAL_SECONDS: u64 = 24 * 3600;
@@ -33,9 +34,17 @@ pub enum Policy {
     #[command(after_help = "Examples:
   holdfast backup policy set nightly --keep-yearly 5 --exclude-disks db-2
   holdfast backup policy set nightly --except=
+  holdfast backup policy set offsite --add-vms mail
+  holdfast backup policy set offsite --keep 4 --dry-run
 
 A list replaces the old one, and an empty list clears it. The number 0 ends a rule of the retention.")]
-    Set(Settings),
+    Set {
+        #[command(flatten)]
+        settings: Settings,
+        /// Cover these virtual machines too
+        #[arg(long, value_name = "VM,...", value_delimiter = ',')]
+        add_vms: Vec<String>,
+    },
     /// End a policy; its backups stay
     #[command(after_help = "Examples:
   holdfast backup policy rm offsite")]
@@ -43,6 +52,8 @@ A list replaces the old one, and an empty list clears it. The number 0 ends a ru
         /// Policy name
         #[arg(value_parser = value::name)]
         name: String,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -74,6 +85,8 @@ pub struct Settings {
     every: Option<Duration>,
     #[command(flatten)]
     rules: Rules,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 impl Settings {
@@ -108,50 +121,55 @@ fn coverage(policy: &BackupPolicy) -> String {
     if parts.is_empty() { "nothing".into() } else { parts.join(" and ") + &without }
 }
 
+fn saved_text(change: &BackupChange) -> Result<String, Failure> {
+    let text = |policy: &BackupPolicy| {
+        let (what, when) = (coverage(policy), schedule::text(policy.schedule.clone()));
+        format!("Backup policy {} covers {what}. It stores to {} {when}.", policy.name, policy.target)
+    };
+    Ok(change.policy.iter().map(text).collect())
+}
+
+fn one_target(context: &Context, option: &TargetOption) -> Result<String, Failure> {
+    context.block_on(async { Ok(option.one(&context.client()?).await?) })
+}
+
 impl Policy {
-    pub async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
-        let policy = match self {
+    pub fn run(self, context: &Context) -> Result<(), Failure> {
+        match self {
             Policy::Add(settings) => {
                 let schedule = Schedule { every_seconds: DEFAULT_INTERVAL_SECONDS, ..Schedule::default() };
-                let new = BackupPolicy {
-                    target: settings.target.one(client).await?,
-                    schedule,
-                    ..BackupPolicy::default()
-                };
-                client.send(&ADD_BACKUP_POLICY, (), &settings.applied_to(new)).await?
+                let (consent, target) = (settings.consent, one_target(context, &settings.target)?);
+                let new = settings.applied_to(BackupPolicy { target, schedule, ..BackupPolicy::default() });
+                consent.change(context, &new.name, |to| to.send(&ADD_BACKUP_POLICY, (), &new), saved_text)
             }
-            Policy::Set(settings) => {
-                let old = client
-                    .all_pages(&BACKUP_POLICIES, ())
-                    .await?
-                    .into_iter()
-                    .find(|it| it.name == settings.name);
+            Policy::Set { settings, add_vms } => {
+                let old =
+                    context.all_pages(&BACKUP_POLICIES, ())?.into_iter().find(|it| it.name == settings.name);
                 let old = old.ok_or_else(|| ApiError::not_found(ObjectType::BackupPolicy, &settings.name))?;
-                let new = settings.applied_to(old);
-                client.send(&SET_BACKUP_POLICY, &new.name, &new).await?
+                let (consent, mut new) = (settings.consent, settings.applied_to(old));
+                match new.all {
+                    true => new.except.retain(|name| !add_vms.contains(name)),
+                    false => new.vms.extend(add_vms),
+                }
+                consent.change(
+                    context,
+                    &new.name,
+                    |to| to.send(&SET_BACKUP_POLICY, &new.name, &new),
+                    saved_text,
+                )
             }
-            Policy::Ls => return list(client, json).await,
-            Policy::Rm { name } => {
-                let done = client.ask(&REMOVE_BACKUP_POLICY, &name).await?;
-                return output::done(
-                    json,
-                    &done,
-                    &format!("Backup policy {name} is removed. Its backups stay."),
-                );
+            Policy::Ls => list(context),
+            Policy::Rm { name, consent } => {
+                let text = format!("Backup policy {name} is removed. Its backups stay.");
+                consent.change(context, &name, |to| to.ask(&REMOVE_BACKUP_POLICY, &name), |_| Ok(text))
             }
-        };
-        let (what, when) = (coverage(&policy), schedule::text(policy.schedule.clone()));
-        output::done(
-            json,
-            &policy,
-            &format!("Backup policy {} covers {what}. It stores to {} {when}.", policy.name, policy.target),
-        )
+        }
     }
 }
 
-async fn list(client: &Client, json: bool) -> Result<(), Failure> {
-    let all = client.all_pages(&BACKUP_POLICIES, ()).await?;
-    if json {
+fn list(context: &Context) -> Result<(), Failure> {
+    let all = context.all_pages(&BACKUP_POLICIES, ())?;
+    if context.json() {
         return output::json(&all);
     }
     let row = |it: BackupPolicy| [it.name.clone(), coverage(&it), it.target, schedule::text(it.schedule)];
@@ -162,25 +180,38 @@ async fn list(client: &Client, json: bool) -> Result<(), Failure> {
     )
 }
 
-/// Sets an object's own schedule for one target, or ends its own schedules.
-pub async fn schedule(
-    client: &Client,
+/// Writes the policy that covers only one object, or removes such policies.
+pub fn schedule(
+    context: &Context,
     name: &str,
     wanted: Option<Schedule>,
-    target: TargetOption,
-    json: bool,
+    target: &TargetOption,
+    consent: Consent,
 ) -> Result<(), Failure> {
     if let Some(schedule) = &wanted {
-        let done =
-            client.send(&SCHEDULE_BACKUPS, (name.to_owned(), target.one(client).await?), schedule).await?;
-        return output::done(json, &done, &schedule::outcome(&format!("Backups of {name}"), wanted));
+        let path = (name.to_owned(), one_target(context, target)?);
+        return consent.change(
+            context,
+            name,
+            |to| to.send(&SCHEDULE_BACKUPS, path.clone(), schedule),
+            saved_text,
+        );
     }
-    for target in target.all(client).await? {
-        client.ask(&UNSCHEDULE_BACKUPS, (name.to_owned(), target)).await?;
-    }
-    let to = target.target.map(|target| format!(" to {target}")).unwrap_or_default();
+    let targets = context.block_on(async { Ok(target.all(&context.client()?).await?) })?;
+    let remove = |to: &Context| {
+        let mut all = BackupChange::default();
+        for target in &targets {
+            all.losses.extend(to.ask(&UNSCHEDULE_BACKUPS, (name.to_owned(), target.clone()))?.losses);
+        }
+        Ok(all)
+    };
+    consent.change(context, name, remove, |_| ended_text(context, name, target))
+}
+
+fn ended_text(context: &Context, name: &str, target: &TargetOption) -> Result<String, Failure> {
+    let to = target.target.as_ref().map(|target| format!(" to {target}")).unwrap_or_default();
     let mut text = format!("The schedule of {name}{to} has ended. Existing backups stay.");
-    for status in client.all_pages(&BACKUP_STATUS, ()).await? {
+    for status in context.all_pages(&BACKUP_STATUS, ())? {
         if status.name == name || format!("{}:{}", status.subject_type.command(), status.name) == name {
             let covered = format!("{} {}", status.subject_type.object_type(), status.name);
             text.extend(
@@ -188,5 +219,5 @@ pub async fn schedule(
             );
         }
     }
-    output::done(json, &Empty {}, &text)
+    Ok(text)
 }

@@ -18,7 +18,9 @@ fn age_text(seconds: u64) -> String {
 fn row(status: &BackupStatus) -> [String; 8] {
     let BackupStatus { name, target, mut policies, schedule, attempt, .. } = status.clone();
     let [last, next] = [status.last_ms, status.next_ms].map(|time| output::or_dash(time.map(output::time)));
-    policies.extend(schedule.map(schedule::text));
+    if let Some(own) = policies.iter_mut().find(|name| Some(&**name) == status.own_policy.as_ref()) {
+        own.extend(schedule.map(|schedule| format!(" ({})", schedule::text(schedule))));
+    }
     if policies.is_empty() {
         policies.push(if status.excepted { "(excepted)" } else { "(none)" }.into());
     }

@@ -1,14 +1,15 @@
 //! `holdfast backup target`.
 
+use super::consent::Consent;
 use super::{TargetOption, attempt_text, count_text, report};
 use crate::failure::Failure;
 use crate::global::Context;
-use crate::volume::require_confirmation;
 use crate::{output, value};
 use clap::{Args, Subcommand};
 use holdfast_api::backups::{
     ADD_BACKUP_TARGET, AddBackupTarget, BACKUP_TARGETS, BackupTarget, CHANGE_BACKUP_TARGET,
-    ChangeBackupTarget, PRUNE_BACKUP_TARGET, PruneBackupTarget, PruneReport, REMOVE_BACKUP_TARGET,
+    CONFIRM_BACKUP_PASSWORD, ChangeBackupTarget, PRUNE_BACKUP_TARGET, PruneBackupTarget, PruneReport,
+    REMOVE_BACKUP_TARGET, SHOW_BACKUP_PASSWORD,
 };
 use holdfast_api::size;
 use std::collections::BTreeMap;
@@ -31,7 +32,7 @@ need rclone on every host.")]
     /// Change a target's credentials, location or limits, and open it from every node
     #[command(after_help = "Examples:
   holdfast backup target set offsite --access-key AKIA8 --secret-key-file secret.txt
-  holdfast backup target set offsite --bandwidth 20M
+  holdfast backup target set offsite --bandwidth 20M --check-limit 50G
   holdfast backup target set default
 
 Nothing is changed unless the new settings open the same repository. Running jobs keep the old ones.")]
@@ -40,6 +41,18 @@ Nothing is changed unless the new settings open the same repository. Running job
     #[command(after_help = "Examples:
   holdfast backup target ls")]
     Ls,
+    /// Show the password of a new target, or confirm that it is stored outside the cluster
+    #[command(after_help = "Examples:
+  holdfast backup target password default
+  holdfast backup target password default --stored")]
+    Password {
+        /// Target name
+        #[arg(value_parser = value::name)]
+        name: String,
+        /// Confirm that the password is stored elsewhere; its alarm ends, and it is never shown again
+        #[arg(long)]
+        stored: bool,
+    },
     /// Forget a target and its password; its repository stays
     #[command(after_help = "Examples:
   holdfast backup target rm old")]
@@ -47,9 +60,8 @@ Nothing is changed unless the new settings open the same repository. Running job
         /// Target name
         #[arg(value_parser = value::name)]
         name: String,
-        /// Skip the confirmation prompt; required without a terminal
-        #[arg(long, short)]
-        yes: bool,
+        #[command(flatten)]
+        consent: Consent,
     },
 }
 
@@ -93,6 +105,8 @@ pub struct Set {
     #[arg(long, value_name = "BOOL")]
     append_only: Option<bool>,
     #[command(flatten)]
+    consent: Consent,
+    #[command(flatten)]
     connection: Connection,
 }
 
@@ -115,6 +129,9 @@ struct Connection {
     /// Bytes per second for each job except a restore, like 20M; 0 means no limit
     #[arg(long, value_name = "SIZE", value_parser = bytes)]
     bandwidth: Option<u64>,
+    /// Data that the daily check may download, like 50G; 0 means no limit
+    #[arg(long, value_name = "SIZE", value_parser = bytes)]
+    check_limit: Option<u64>,
     /// REST: the user name
     #[arg(long, value_name = "NAME")]
     rest_user: Option<String>,
@@ -185,15 +202,14 @@ impl Set {
             password: read_secret(self.password_file.as_deref())?,
             append_only: self.append_only,
             bytes_per_second: self.connection.bandwidth,
+            check_bytes: self.connection.check_limit,
             credentials: self.connection.credentials()?,
         };
-        let changed = context.send(&CHANGE_BACKUP_TARGET, &self.name, &request)?;
-        let failures = failures_text(&self.name, &changed.failed_nodes);
-        output::done(
-            context.json(),
-            &changed,
-            &format!("Backup target {} is saved, and its repository opens.{failures}", self.name),
-        )
+        let send = |to: &Context| to.send(&CHANGE_BACKUP_TARGET, &self.name, &request);
+        self.consent.change(context, &self.name, send, |changed| {
+            let failures = failures_text(&self.name, &changed.failed_nodes);
+            Ok(format!("Backup target {} is saved, and its repository opens.{failures}", self.name))
+        })
     }
 }
 
@@ -226,18 +242,21 @@ impl Add {
             append_only: self.append_only,
             chunk_bytes: self.chunk_size,
             bytes_per_second: self.connection.bandwidth,
+            check_bytes: self.connection.check_limit,
             credentials: self.connection.credentials()?,
         };
         let new = context.send(&ADD_BACKUP_TARGET, (), &request)?;
         let how =
             if new.created { "created".into() } else { format!("found, with {}", count_text(new.backups)) };
         let mut text = format!("Backup target {} is added. Its repository was {how}.", new.target.name);
-        text.extend(new.password.iter().map(|password| {
-            format!(
-                " Its password is:\n\n    {password}\n\nKeep the password outside this cluster. It is not shown \
-                 again, and nothing can be restored without it."
-            )
-        }));
+        text.extend(new.password.iter().map(|password| format!(" Its password is:\n\n    {password}")));
+        if new.target.password_unconfirmed {
+            text += &format!(
+                "\n\nKeep the password outside this cluster, because nothing can be restored without it. An alarm \
+                 stays until you run `holdfast backup target password {} --stored`.",
+                new.target.name
+            );
+        }
         text += &failures_text(&new.target.name, &new.failed_nodes);
         output::done(context.json(), &new, &text)
     }
@@ -259,6 +278,7 @@ impl Target {
                         t.location.clone(),
                         output::or_dash(t.used_bytes.map(size::show)),
                         output::or_dash(t.bytes_per_second.map(|rate| format!("{}/s", size::show(rate)))),
+                        output::or_dash(t.check_bytes.map(|bytes| format!("{}/day", size::show(bytes)))),
                         attempt_text(t.verified.as_ref()),
                         match &t.damage {
                             Some(damage) => format!("paused, like retention: {damage}"),
@@ -269,23 +289,24 @@ impl Target {
                 };
                 let empty = "No backup targets; `holdfast backup target add LOCATION` adds one.";
                 output::table(
-                    ["TARGET", "LOCATION", "USED", "LIMIT", "VERIFIED", "PRUNED"],
+                    ["TARGET", "LOCATION", "USED", "LIMIT", "CHECK LIMIT", "VERIFIED", "PRUNED"],
                     all.iter().map(row).collect(),
                     empty,
                 )
             }
-            Target::Rm { name, yes } => {
-                let name = &name;
-                let what = format!(
-                    "The cluster forgets the password of target {name}, without which nothing can be restored."
-                );
-                require_confirmation(yes, name, &what)?;
-                let done = context.ask(&REMOVE_BACKUP_TARGET, name)?;
-                output::done(
-                    context.json(),
-                    &done,
-                    &format!("Backup target {name} is removed. Its repository stays."),
-                )
+            Target::Password { name, stored: false } => {
+                let shown = context.ask(&SHOW_BACKUP_PASSWORD, &name)?;
+                output::done(context.json(), &shown, &output::printable(&shown.password))
+            }
+            Target::Password { name, stored: true } => {
+                let done = context.ask(&CONFIRM_BACKUP_PASSWORD, &name)?;
+                let text =
+                    format!("The password of backup target {name} counts as stored. It is not shown again.");
+                output::done(context.json(), &done, &text)
+            }
+            Target::Rm { name, consent } => {
+                let text = format!("Backup target {name} is removed. Its repository stays.");
+                consent.change(context, &name, |to| to.ask(&REMOVE_BACKUP_TARGET, &name), |_| Ok(text))
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use super::integrity;
 use super::ledger::{self, BackupKey};
-use super::planning::{remove_policy, set_policy, set_schedule};
+use super::planning::{remove_policy, set_policy};
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
 use crate::{
     Attempt, BackupCommand, BackupDamage, BackupJob, BackupTarget, BackupWork, ClusterMap, CommandError,
@@ -31,9 +31,7 @@ pub(crate) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
             Ok((SingleResult::Done, Changed::Yes))
         }
         BackupCommand::RemoveTarget { name } => remove_target(map, name),
-        BackupCommand::SetSchedule { subject, target, schedule } => {
-            set_schedule(map, subject, target, schedule)
-        }
+        BackupCommand::ConfirmPassword { target } => confirm_password(map, target),
         BackupCommand::SetPolicy { name, policy, is_new } => set_policy(map, name, policy, is_new),
         BackupCommand::RemovePolicy { name } => remove_policy(map, name),
         BackupCommand::Prepare { subject, target, snapshot } => prepare(map, subject, target, snapshot),
@@ -129,18 +127,22 @@ fn set_target(map: &mut ClusterMap, name: String, new: &BackupTarget) -> Outcome
     }
     (target.location, target.password, target.credentials) = (new.location, new.password, new.credentials);
     (target.is_append_only, target.bytes_per_second) = (new.is_append_only, new.bytes_per_second);
+    target.check_bytes = new.check_bytes;
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+fn confirm_password(map: &mut ClusterMap, name: String) -> Outcome {
+    check_target(map, &name)?;
+    map.backup_targets.entry(name).and_modify(|target| target.make_mut().is_password_unconfirmed = false);
     Ok((SingleResult::Done, Changed::Yes))
 }
 
 fn remove_target(map: &mut ClusterMap, name: String) -> Outcome {
     check_target(map, &name)?;
-    let scheduled =
-        map.backups.iter().find(|((_, target), state)| *target == name && state.schedule.is_some());
-    let schedule = scheduled.map(|((subject, _), _)| format!("the schedule of {}", map.describe(*subject)));
     let policy = map.backup_policies.iter().find(|(_, policy)| policy.target == name);
-    let schedule = schedule.or(policy.map(|(policy, _)| format!("policy {policy}")));
+    let policy = policy.map(|(policy, _)| format!("policy {policy}"));
     let job = map.backup_jobs().find(|(_, job)| job.target == name).map(|(id, _)| format!("task {}", id.0));
-    if let Some(used_by) = schedule.or(job) {
+    if let Some(used_by) = policy.or(job) {
         return Err(CommandError::BackupTargetUsed { name, used_by });
     }
     map.backup_targets.remove(&name);
@@ -224,8 +226,7 @@ fn create(
     let (SingleResult::Vm(vm), Changed::Yes) = vms::create(map, &new)? else { return Err(taken()) };
     let volumes = map.volumes_of(Subject::Vm(vm)).into_iter().zip(positions);
     let volumes: Vec<_> = volumes.filter_map(|(volume, position)| Some((volume, position?))).collect();
-    let kept =
-        volumes.iter().filter_map(|&(volume, at)| Some((volume, identities.get(usize::from(at))?.clone())));
+    let kept = map.volumes_of(Subject::Vm(vm)).into_iter().zip(identities);
     vms::change(map, vm, |vm| (vm.hardware, vm.restored_disks) = (hardware, kept.collect()));
     map.resume_backup_plans(vm);
     let work = work(volumes);
@@ -263,9 +264,7 @@ fn stored(
     let is_finished = map.unfinished_backup(subject, &backup.target) == backup.snapshots;
     let state = map.backups.entry(key).or_default().make_mut();
     state.unfinished.take_if(|_| is_finished);
-    let plans = plans
-        .into_iter()
-        .filter(|plan| plan == crate::OWN_SCHEDULE || map.backup_policies.contains_key(plan));
+    let plans = plans.into_iter().filter(|plan| map.backup_policies.contains_key(plan));
     state.last_runs.extend(plans.map(|plan| (plan, backup.created)));
     map.backup_targets.entry(backup.target.clone()).and_modify(|target| {
         target.make_mut().is_used = true;

@@ -1,6 +1,6 @@
 //! The commands for backups.
 
-use crate::{BackupJob, BackupTarget, NewTask, Restored, Schedule, StoredBackup, Subject};
+use crate::{BackupJob, BackupTarget, NewTask, Restored, StoredBackup, Subject};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use holdfast_types::{Growing, UnixSeconds};
@@ -15,14 +15,13 @@ pub enum BackupCommand {
         /// The highest sequence number of the backups that the repository has.
         last_sequence: u64,
     },
-    /// Forgets a target that no schedule or job uses. Its repository stays.
+    /// Forgets a target that no policy or job uses. Its repository stays.
     RemoveTarget {
         name: String,
     },
-    SetSchedule {
-        subject: Subject,
+    /// Records that a target's password is stored outside the cluster.
+    ConfirmPassword {
         target: String,
-        schedule: Option<Growing<Schedule>>,
     },
     /// Adds a policy, or replaces an existing one.
     SetPolicy {
@@ -125,7 +124,7 @@ impl BackupCommand {
     pub(crate) fn is_idempotent(&self) -> bool {
         matches!(
             self,
-            Self::SetSchedule { .. }
+            Self::ConfirmPassword { .. }
                 | Self::Prepare { .. }
                 | Self::Stored { .. }
                 | Self::Restoring(crate::RestoreCommand::Advance { .. } | crate::RestoreCommand::Move { .. })

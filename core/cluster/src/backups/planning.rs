@@ -1,15 +1,12 @@
-//! Command handlers for backup policies and schedules.
+//! Command handlers for backup policies.
 
 use super::apply::check_target;
 use crate::apply::{Changed, Outcome, check_limit, check_name};
-use crate::{
-    BackupPolicy, BackupState, ClusterMap, CommandError, OWN_SCHEDULE, ObjectType, Schedule, SingleResult,
-    Subject, snapshots,
-};
+use crate::{BackupPolicy, ClusterMap, CommandError, ObjectType, SingleResult, snapshots};
 use alloc::string::String;
 use holdfast_types::Growing;
 
-const MAX_POLICIES: usize = 64;
+const MAX_POLICIES: usize = 256;
 
 pub(super) fn set_policy(
     map: &mut ClusterMap,
@@ -28,6 +25,12 @@ pub(super) fn set_policy(
     snapshots::check_schedule(&policy.schedule)?;
     policy.subjects.iter().try_for_each(|subject| snapshots::check_exists(map, *subject))?;
     policy.make_mut().schedule = policy.schedule.starting(map.uptime, None).into();
+    for ((subject, target), state) in &mut map.backups {
+        if is_new && *target == policy.target && policy.covers(*subject) {
+            // The pause after a failure must not delay the policy's first backup.
+            state.make_mut().attempt.take_if(|attempt| attempt.error.is_some());
+        }
+    }
     map.backup_policies.insert(name, policy);
     Ok((SingleResult::Done, Changed::Yes))
 }
@@ -38,29 +41,6 @@ pub(super) fn remove_policy(map: &mut ClusterMap, name: String) -> Outcome {
     }
     for state in map.backups.values_mut().filter(|state| state.last_runs.contains_key(&name)) {
         state.make_mut().last_runs.remove(&name);
-    }
-    Ok((SingleResult::Done, Changed::Yes))
-}
-
-pub(super) fn set_schedule(
-    map: &mut ClusterMap,
-    subject: Subject,
-    target: String,
-    schedule: Option<Growing<Schedule>>,
-) -> Outcome {
-    snapshots::check_exists(map, subject)?;
-    check_target(map, &target)?;
-    schedule.as_deref().map_or(Ok(()), snapshots::check_schedule)?;
-    let key = (subject, target);
-    let state = map.backups.entry(key.clone()).or_default().make_mut();
-    if state.schedule.is_none() && schedule.is_some() {
-        // The first run is at once, whatever happened before.
-        state.attempt = None;
-        state.last_runs.remove(OWN_SCHEDULE);
-    }
-    state.schedule = schedule.map(|new| new.starting(map.uptime, None).into());
-    if *state == BackupState::default() {
-        map.backups.remove(&key);
     }
     Ok((SingleResult::Done, Changed::Yes))
 }

@@ -1,13 +1,11 @@
 //! Backup policies, and the plans that follow from them for each subject (docs/decisions/0088).
 
-use crate::{BackupState, ClusterMap, MAX_TASKS, Moment, Schedule, Subject, UnixSeconds};
+use crate::{BackupState, ClusterMap, MAX_NAME_CHARS, MAX_TASKS, Moment, Schedule, Subject, UnixSeconds};
 use alloc::collections::BTreeSet;
-use alloc::{string::String, vec, vec::Vec};
+use alloc::{format, string::String, vec::Vec};
 use holdfast_types::{Growing, SnapshotId, SnapshotKind, VmId, VolumeId};
 use serde::{Deserialize, Serialize};
 
-/// The name of the plan that a subject's own schedule gives. No policy can have it.
-pub const OWN_SCHEDULE: &str = "_";
 /// Number of jobs in one target from which scheduled backups wait.
 const MAX_JOBS_PER_TARGET: usize = 32;
 
@@ -31,10 +29,10 @@ impl BackupPolicy {
     }
 }
 
-/// A schedule as it applies to one subject and target.
+/// A policy as it applies to one subject.
 #[derive(Clone, Copy)]
 pub struct BackupPlan<'a> {
-    /// The name of the policy, or [`OWN_SCHEDULE`].
+    /// The name of the policy.
     pub name: &'a str,
     pub target: &'a str,
     pub schedule: &'a Schedule,
@@ -99,18 +97,14 @@ impl ClusterMap {
         }
     }
 
-    /// Returns the subject's own schedules, and the policies that cover it.
+    /// Returns the policies that cover a subject.
     pub fn backup_plans(&self, subject: Subject) -> impl Iterator<Item = BackupPlan<'_>> {
-        let own = self
-            .backup_states(subject)
-            .filter_map(|(target, state)| Some((OWN_SCHEDULE, target, state.schedule.as_deref()?)));
         let is_temporary =
             matches!(subject, Subject::Vm(id) if self.vms.get(&id).is_some_and(|vm| vm.is_temporary));
         let policies =
             self.backup_policies.iter().filter(move |(_, policy)| !is_temporary && policy.covers(subject));
-        let policies =
-            policies.map(|(name, policy)| (name.as_str(), policy.target.as_str(), &*policy.schedule));
-        own.chain(policies).map(move |(name, target, schedule)| {
+        policies.map(move |(name, policy)| {
+            let (target, schedule) = (policy.target.as_str(), &*policy.schedule);
             let vm = if let Subject::Vm(id) = subject { self.vms.get(&id) } else { None };
             BackupPlan {
                 name,
@@ -124,6 +118,32 @@ impl ClusterMap {
 
     pub fn backup_plans_to(&self, subject: Subject, target: &str) -> Vec<BackupPlan<'_>> {
         self.backup_plans(subject).filter(|plan| plan.target == target).collect()
+    }
+
+    /// Returns the policies for a target that cover this subject and no other one that exists.
+    pub fn own_backup_policies(&self, subject: Subject, target: &str) -> Vec<(&String, &BackupPolicy)> {
+        let is_own = |policy: &BackupPolicy| {
+            policy.target == target
+                && policy.all_vms_except.is_none()
+                && policy.covers(subject)
+                && policy.subjects.iter().all(|other| *other == subject || self.name_of(*other).is_none())
+        };
+        self.backup_policies
+            .iter()
+            .map(|(name, policy)| (name, &**policy))
+            .filter(|(_, it)| is_own(it))
+            .collect()
+    }
+
+    /// Returns an unused name for a policy of one subject, such as `web-nas`.
+    pub fn free_backup_policy_name(&self, subject: Subject, target: &str) -> String {
+        let wanted = format!("{}-{target}", self.name_of(subject).unwrap_or_default());
+        let numbered = |number: usize| {
+            let suffix = if number == 1 { String::new() } else { format!("-{number}") };
+            let start: String = wanted.chars().take(MAX_NAME_CHARS - suffix.len()).collect();
+            format!("{}{suffix}", start.trim_end_matches('-'))
+        };
+        (1..).map(numbered).find(|name| !self.backup_policies.contains_key(name)).unwrap_or_default()
     }
 
     /// Returns true if the operator wants no backups of a VM: a policy excepts it, and it has no plan.
@@ -143,7 +163,7 @@ impl ClusterMap {
             .map(|plan| plan.name.into())
             .collect();
         let frequent = plans.iter().min_by_key(|plan| plan.schedule.every_seconds);
-        if due.is_empty() { vec![frequent.map_or(OWN_SCHEDULE, |plan| plan.name).into()] } else { due }
+        if due.is_empty() { Vec::from_iter(frequent.map(|plan| plan.name.into())) } else { due }
     }
 
     /// Returns the volumes that a backup stores. It leaves a disk out only if all plans for the target do.

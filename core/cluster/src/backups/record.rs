@@ -1,8 +1,8 @@
-//! The control plane's records of backups: targets, schedules, running jobs, and the last result of each.
+//! The control plane's records of backups: targets, running jobs, and the last result of each.
 //!
 //! The list of backups is not here. It is in the repository, so that it outlives the cluster.
 
-use crate::{ClusterMap, Moment, NewDisk, NewVm, Schedule, Subject, Task, TaskId, TaskWork};
+use crate::{ClusterMap, Moment, NewDisk, NewVm, Subject, Task, TaskId, TaskWork};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, vec::Vec};
 use core::fmt;
@@ -18,12 +18,16 @@ pub struct BackupTarget {
     pub location: String,
     /// The secret that encrypts the repository.
     pub password: String,
+    /// True from the creation of the repository until somebody confirms that the password is stored elsewhere.
+    pub is_password_unconfirmed: bool,
     /// The secrets that open the location, by name.
     pub credentials: BTreeMap<String, String>,
     /// True if the cluster deletes nothing there. Another computer then applies the retention and prunes.
     pub is_append_only: bool,
     /// Limit for each job except a restore.
     pub bytes_per_second: Option<u64>,
+    /// Limit for the data that the daily check downloads.
+    pub check_bytes: Option<u64>,
     /// Size of the repository when it was last measured.
     pub used_bytes: Option<u64>,
     pub created: UnixSeconds,
@@ -83,8 +87,6 @@ pub struct Attempt {
 /// The backups of a volume or a VM in one target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupState {
-    /// The subject's own schedule. Policies may cover the subject too.
-    pub schedule: Option<Growing<Schedule>>,
     /// The time of the last backup of each [`crate::BackupPlan`], by its name.
     pub last_runs: BTreeMap<String, Moment>,
     /// The name of the snapshot of a backup that was begun and is not stored yet.
@@ -155,7 +157,7 @@ pub enum Restored {
     /// A volume, and the position of its disk in the backup.
     Volume(Growing<NewDisk>, u16),
     /// A VM, and for each of its volumes the position of the disk in the backup, if it has one. Then follow
-    /// [`crate::Vm::hardware`], and the identities that the disks keep, by position.
+    /// [`crate::Vm::hardware`], and the identities that the volumes keep, in their order.
     Vm(Growing<NewVm>, Vec<Option<u16>>, Option<String>, Vec<String>),
 }
 

@@ -1,8 +1,8 @@
 //! The identity of disks and the backup plans, which pass from a deleted VM to the restored one with its UUID.
 
-use crate::{ClusterMap, Schedule, Subject, Vm};
+use crate::{ClusterMap, Subject, Vm};
 use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
-use holdfast_types::{Growing, VmId, VolumeId};
+use holdfast_types::{VmId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// Number of deleted VMs whose plans a target remembers.
@@ -12,7 +12,6 @@ const MAX_DELETED_VMS: usize = 1000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerPlans {
     uuid: u128,
-    schedule: Option<Growing<Schedule>>,
     policies: BTreeMap<String, Membership>,
 }
 
@@ -41,9 +40,6 @@ impl ClusterMap {
     pub(crate) fn remember_backup_plans(&mut self, id: VmId) {
         let Some(vm) = self.vms.get(&id).cloned() else { return };
         let mut all = BTreeMap::<String, FormerPlans>::new();
-        for (target, state) in self.backup_states(Subject::Vm(id)).filter(|(_, it)| it.schedule.is_some()) {
-            all.entry(target.into()).or_default().schedule.clone_from(&state.schedule);
-        }
         for (name, policy) in &self.backup_policies {
             let excluded = vm.spec.volumes().filter(|volume| policy.excluded_disks.contains(volume));
             let membership = Membership {
@@ -67,16 +63,12 @@ impl ClusterMap {
     pub(crate) fn resume_backup_plans(&mut self, id: VmId) {
         let Some(vm) = self.vms.get(&id).cloned() else { return };
         let mut all = Vec::new();
-        for (name, target) in &mut self.backup_targets {
+        for target in self.backup_targets.values_mut() {
             if let Some(at) = target.deleted_vms.iter().position(|plans| plans.uuid == vm.uuid) {
-                all.push((name.clone(), target.make_mut().deleted_vms.remove(at)));
+                all.push(target.make_mut().deleted_vms.remove(at));
             }
         }
-        for (target, plans) in all {
-            if let Some(schedule) = &plans.schedule {
-                let state = self.backups.entry((Subject::Vm(id), target)).or_default().make_mut();
-                state.schedule = Some(schedule.starting(self.uptime, None).into());
-            }
+        for plans in all {
             for (name, was) in &plans.policies {
                 let excluded: Vec<_> =
                     was.excluded.iter().filter_map(|it| self.identified_disk(&vm, it)).collect();

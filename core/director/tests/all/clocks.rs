@@ -127,11 +127,14 @@ fn attempts_that_are_dated_in_the_future_delay_no_job() {
     let target = BackupTarget { created: ahead, is_used: true, verified, pruned, ..BackupTarget::default() };
     map.backup_targets.insert("nas".into(), target.into());
     let schedule = Schedule { every_seconds: DAY, since: map.moment(ahead), ..Schedule::default() };
-    let state = BackupState {
-        schedule: Some(schedule.into()),
-        attempt: attempt(Some("failed")),
-        ..BackupState::default()
+    let policy = BackupPolicy {
+        target: "nas".into(),
+        schedule: schedule.into(),
+        subjects: [DEMO].into(),
+        ..BackupPolicy::default()
     };
+    map.backup_policies.insert("nightly".into(), policy.into());
+    let state = BackupState { attempt: attempt(Some("failed")), ..BackupState::default() };
     map.backups.insert((DEMO, "nas".into()), state.into());
     for _ in 0..3 {
         let job = (1..=3).find_map(|node| due_backup_job(&map, NodeId(node), UnixSeconds(MONDAY)));

@@ -1,7 +1,7 @@
 //! Tests that damage in a backup target pauses its retention and its pruning until a check has passed.
 
 use crate::common::*;
-use crate::protection::{DAY, DEMO, names, start, take};
+use crate::protection::{DAY, DEMO, NIGHTLY, add_nightly, names, start, take};
 use holdfast_cluster::*;
 use holdfast_director::schedules::due_backup_job;
 use holdfast_types::{NodeId, SnapshotKind, VolumeId};
@@ -15,14 +15,16 @@ fn change(map: &mut ClusterMap, command: BackupCommand) {
 fn set_schedule(map: &mut ClusterMap, is_on: bool) {
     let retention = Retention { last: 1, ..Retention::default() };
     let schedule = Schedule { every_seconds: DAY, retention, ..Schedule::default() };
-    let schedule = is_on.then(|| schedule.into());
-    change(map, BackupCommand::SetSchedule { subject: DEMO, target: "nas".into(), schedule });
+    change(
+        map,
+        if is_on { add_nightly(schedule) } else { BackupCommand::RemovePolicy { name: NIGHTLY.into() } },
+    );
 }
 
 fn store(map: &mut ClusterMap, id: &str) {
     let (snapshots, created) = (take(map, id, SnapshotKind::Backup, NOW.0), map.moment(NOW));
     let backup = StoredBackup { target: "nas".into(), id: id.into(), snapshots, created, sequence: 0 }.into();
-    change(map, BackupCommand::Stored { subject: DEMO, backup, plans: vec![OWN_SCHEDULE.into()] });
+    change(map, BackupCommand::Stored { subject: DEMO, backup, plans: vec![NIGHTLY.into()] });
 }
 
 fn with_backup() -> ClusterMap {
@@ -69,7 +71,7 @@ fn expired(map: &ClusterMap) -> Vec<&'static str> {
     map.expired_backups(
         DEMO,
         "nas",
-        ["old", "new"].map(|id| (id, map.moment(NOW), vec![OWN_SCHEDULE.into()])).into(),
+        ["old", "new"].map(|id| (id, map.moment(NOW), vec![NIGHTLY.into()])).into(),
     )
 }
 
@@ -128,6 +130,11 @@ fn a_repeated_result_skips_no_slice() {
         check(&mut map, CheckResult { slice, ..CheckResult::default() });
     }
     assert_eq!(map.backup_targets["nas"].integrity.slices_read, 2);
+    for (unread_from, place) in [(Some(7), (2, 7)), (None, (3, 0))] {
+        check(&mut map, CheckResult { slice: Some(2), unread_from, ..CheckResult::default() });
+        let integrity = &map.backup_targets["nas"].integrity;
+        assert_eq!((integrity.slices_read, integrity.unread_from), place);
+    }
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use crate::common::*;
 use crate::protection::{DAY, DEMO, HOUR, start};
 use holdfast_cluster::*;
+use holdfast_director::backup_losses::describe;
 use holdfast_director::schedules::due_backup_job;
 use holdfast_types::{NodeId, VmId};
 
@@ -89,4 +90,34 @@ fn months_and_years_end_at_local_midnight() {
     };
     assert_eq!(keeps(3, 0), [false, true, false, true, true]);
     assert_eq!(keeps(0, 2), [true, false, false, false, true]);
+}
+
+#[test]
+fn a_change_names_what_it_leaves_out_and_a_harmless_one_names_nothing() {
+    let mut map = start();
+    vms(&mut map, &["erp", "db"], 128);
+    add_policy(&mut map, "nightly", "nas", DAY, 7);
+    map.backup_targets.entry("nas".into()).and_modify(|target| target.make_mut().is_used = true);
+    let losses = |change: &dyn Fn(&mut BackupPolicy)| {
+        let mut after = map.clone();
+        change(after.backup_policies.get_mut("nightly").expect("the policy").make_mut());
+        describe(&map, &after, &[("nas", Err("it is away".into()))].into()).join(" ")
+    };
+    let said = losses(&|it| (it.all_vms_except, it.subjects) = (None, [DEMO, Subject::Vm(VmId(1))].into()));
+    assert!(said.contains("No other policy covers virtual machine db.") && said.contains("future"), "{said}");
+    let said = losses(&|it| it.excluded_disks.extend(map.volumes_of(Subject::Vm(VmId(2)))));
+    assert!(said.contains("will leave out disk") && said.ends_with("of virtual machine db."), "{said}");
+    let said = losses(&|it| it.schedule.make_mut().every_seconds = HOUR);
+    assert!(said.contains("a shorter history") && said.contains("could not be counted"), "{said}");
+    assert_eq!(losses(&|it| it.schedule.make_mut().retention.last = 8), "");
+    assert_eq!(losses(&|it| it.all_vms_except = Some([].into())), "");
+}
+
+#[test]
+fn the_short_form_takes_neither_a_shared_policy_nor_its_name() {
+    let mut map = start();
+    add_policy(&mut map, "demo-nas", "nas", DAY, 7);
+    assert!(map.own_backup_policies(DEMO, "nas").is_empty());
+    assert_eq!(map.free_backup_policy_name(DEMO, "nas"), "demo-nas-2");
+    assert_eq!(map.free_backup_policy_name(DEMO, &"n".repeat(MAX_NAME_CHARS)).len(), MAX_NAME_CHARS);
 }

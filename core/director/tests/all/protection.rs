@@ -205,6 +205,19 @@ fn the_bin_keeps_a_volume_for_a_week_and_a_clone_keeps_its_origin_longer() {
     assert!(map.volumes.is_empty() && map.lineages.is_empty() && map.segments.is_empty());
 }
 
+pub const NIGHTLY: &str = "nightly";
+
+/// Returns the command that adds a policy for the volume and the target `nas`.
+pub fn add_nightly(schedule: Schedule) -> BackupCommand {
+    let policy = BackupPolicy {
+        target: "nas".into(),
+        schedule: schedule.into(),
+        subjects: [DEMO].into(),
+        ..BackupPolicy::default()
+    };
+    BackupCommand::SetPolicy { name: NIGHTLY.into(), policy: policy.into(), is_new: true }
+}
+
 #[test]
 fn in_two_weeks_backups_and_prunings_run_daily_and_verifications_weekly() {
     const BEGIN: u64 = 100 * DAY;
@@ -222,11 +235,7 @@ fn in_two_weeks_backups_and_prunings_run_daily_and_verifications_weekly() {
         since: map.moment(UnixSeconds(BEGIN)),
         ..Schedule::default()
     };
-    let schedule = Some(schedule.into());
-    must_apply(
-        &mut map,
-        Command::Backup(BackupCommand::SetSchedule { subject: DEMO, target: "nas".into(), schedule }),
-    );
+    must_apply(&mut map, Command::Backup(add_nightly(schedule)));
     let (mut attempts, mut prunings, mut verifications) = (Vec::new(), 0, 0);
     for (seconds, node) in
         (BEGIN..BEGIN + 14 * DAY).step_by(300).flat_map(|s| (1..=3).map(move |n| (s, NodeId(n))))
@@ -254,11 +263,7 @@ fn in_two_weeks_backups_and_prunings_run_daily_and_verifications_weekly() {
                 .into();
                 must_apply(
                     &mut map,
-                    Command::Backup(BackupCommand::Stored {
-                        subject,
-                        backup,
-                        plans: vec![OWN_SCHEDULE.into()],
-                    }),
+                    Command::Backup(BackupCommand::Stored { subject, backup, plans: vec![NIGHTLY.into()] }),
                 );
             }
             BackupWork::Prune => prunings += 1,

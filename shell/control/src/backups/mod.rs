@@ -1,6 +1,9 @@
 //! Executes the tasks that use a backup target (docs/decisions/0059). A worker process moves the data.
 
 mod damage;
+pub mod disks;
+pub mod losses;
+pub mod networks;
 pub mod reading;
 pub(crate) mod restore;
 mod store;
@@ -106,6 +109,14 @@ pub struct Description {
     /// The [`ClusterMap::disk_identity`] of each disk.
     #[serde(default)]
     pub identities: Vec<String>,
+    /// The excluded disks, in the VM's order. A disk that was detached during the backup is absent.
+    #[serde(default)]
+    pub gaps: Vec<disks::Gap>,
+    /// The definitions of the VM's networks.
+    #[serde(default)]
+    pub networks: Vec<holdfast_api::networks::AddNetwork>,
+    #[serde(flatten)]
+    pub guest: holdfast_worker::GuestDevices,
 }
 
 /// A backup target, as seen from one task or request.
@@ -136,7 +147,11 @@ impl<'a> Repository<'a> {
             bytes_per_second: target.bytes_per_second,
             chunk_bytes: None,
         };
-        let target = holdfast_backup_core::Target { location, password, credentials, repository, options };
+        // Another host may have found a file damaged of which this host has a good copy.
+        let cache = std::path::absolute(services.dir.backup_cache()).ok().filter(|_| target.damage.is_none());
+        let cache = cache.and_then(|path| path.to_str().map(String::from));
+        let target =
+            holdfast_backup_core::Target { location, password, credentials, repository, options, cache };
         Self { services, name, target, task: None }
     }
 
@@ -208,21 +223,28 @@ pub(super) async fn execute(
         BackupWork::Prune | BackupWork::PruneNow => {
             Ok(json!(repository.prune(job.work == BackupWork::PruneNow).await?).to_string())
         }
-        BackupWork::Check => Ok(json!(repository.check(Reading::Everything).await?).to_string()),
+        BackupWork::Check => Ok(json!(repository.check(Reading::Everything).await?.0).to_string()),
     }
 }
 
 impl Repository<'_> {
     /// Reads a backup back. Without `id`, checks all backups first, and takes the last backup of another subject
-    /// each time. Returns `None` if the repository is rightly empty.
+    /// each time. Returns `None` if the repository is rightly empty, or if the target's limit leaves no room for that backup.
     async fn verify(&self, map: &ClusterMap, id: Option<&str>) -> Result<Option<VerifyReport>, ApiError> {
-        let turn = map.backup_targets.get(self.name).map_or(0, |target| target.integrity.slices_read);
+        let target = map.backup_targets.get(self.name).ok_or_else(deleted)?;
+        let (turn, mut room) = (target.integrity.slices_read, None);
         if id.is_none() {
-            self.check(match map.backup_damage(self.name) {
+            let reading = match &target.damage {
                 Some(damage) if damage.needs_full_read => Reading::Everything,
-                _ => Reading::Slice { number: turn, count: holdfast_cluster::CHECK_SLICES },
-            })
-            .await?;
+                _ => Reading::Slice {
+                    number: turn,
+                    count: holdfast_cluster::CHECK_SLICES,
+                    from: target.integrity.unread_from,
+                    bytes_max: target.check_bytes,
+                },
+            };
+            let (_, read_bytes) = self.check(reading).await?;
+            room = target.check_bytes.map(|limit| limit.saturating_sub(read_bytes));
         }
         let map = &*self.services.wait_for_newest_map().await;
         let recorded: Vec<&StoredBackup> = map.last_backups(self.name).map(|(_, last)| last).collect();
@@ -237,6 +259,9 @@ impl Repository<'_> {
             };
             return id.map_or(Ok(None), |id| Err(missing(id)));
         };
+        if room.is_some_and(|room| backup.size > room) {
+            return Ok(None);
+        }
         let last = recorded.iter().find(|last| last.id == backup.id);
         let compared = self.read_back(map, &backup.id, last.map_or(&[], |last| &last.snapshots)).await?;
         Ok(Some(VerifyReport { compared, backup: self.show(backup) }))

@@ -43,12 +43,68 @@ fn plans(backup: &Backup) -> Vec<String> {
     names.into_iter().flat_map(|names| names.split('+')).map(String::from).collect()
 }
 
+/// Returns, for each of `subjects`, the IDs of the listed backups that its policies no longer keep.
+pub(super) fn expired_ids(
+    map: &ClusterMap,
+    target: &str,
+    subjects: &[Subject],
+    listed: &[Backup],
+) -> Vec<Vec<String>> {
+    let mut by_owner = std::collections::BTreeMap::<&String, Vec<_>>::new();
+    for backup in listed {
+        by_owner.entry(&backup.owner).or_default().push((backup.id.clone(), moment(backup), plans(backup)));
+    }
+    let expired = |&subject: &Subject| {
+        map.expired_backups(subject, target, by_owner.get(&owner(map, subject)).cloned().unwrap_or_default())
+    };
+    subjects.iter().map(expired).collect()
+}
+
 /// Returns the snapshots of a backup that was begun and never recorded, if they can still be stored.
 fn interrupted(map: &ClusterMap, subject: Subject, target: &str) -> Option<Vec<SnapshotId>> {
     let ids = map.unfinished_backup(subject, target);
     let is_usable = ids.iter().map(|id| id.volume).eq(map.volumes_to_back_up(subject, target))
         && ids.iter().all(|id| map.snapshot(*id).is_some_and(|snapshot| !snapshot.is_doubtful));
     (is_usable && !ids.is_empty()).then_some(ids)
+}
+
+/// Describes the subject of a backup, whose `disks` come from the snapshots `ids`.
+fn describe(
+    map: &ClusterMap,
+    subject: Subject,
+    ids: &[SnapshotId],
+    disks: &[SourceDisk],
+) -> Result<Description, ApiError> {
+    let pools = ids.iter().map(|id| map.volumes.get(&id.volume).map(|v| (v.pool.clone(), v.copies)));
+    let pools = pools.collect::<Option<Vec<_>>>().ok_or_else(deleted)?;
+    let vm = match subject {
+        Subject::Vm(id) => {
+            Some(map.vms.get(&id).and_then(|vm| Blueprint::of(map, vm, ids)).ok_or_else(deleted)?)
+        }
+        Subject::Volume(_) => None,
+    };
+    let snapshot = ids.first().and_then(|id| map.snapshot(*id)).ok_or_else(deleted)?;
+    let excluded = snapshot.group.iter().filter(|volume| ids.iter().all(|id| id.volume != **volume));
+    let excluded: Vec<_> = excluded.copied().collect();
+    let machine = if let Subject::Vm(id) = subject { map.vms.get(&id).map(|vm| &**vm) } else { None };
+    let identities = ids.iter().map(|id| map.disk_identity(machine, id.volume)).collect();
+    let name = String::from(map.name_of(subject).unwrap_or_default());
+    let gaps = machine.zip(vm.as_ref()).map(|(vm, stored)| super::disks::gaps(map, vm, stored, &excluded));
+    let mut description = Description {
+        name,
+        excluded: excluded
+            .iter()
+            .map(|id| map.export_name(*id).unwrap_or_else(|| id.0.to_string()))
+            .collect(),
+        gaps: gaps.unwrap_or_default(),
+        networks: vm.iter().flat_map(|vm| super::networks::definitions(map, vm)).collect(),
+        vm,
+        pools,
+        identities,
+        ..Description::default()
+    };
+    description.guest = description.guest_devices(&Vec::from_iter(disks.iter().map(|disk| &*disk.name)));
+    Ok(description)
 }
 
 impl Repository<'_> {
@@ -164,14 +220,6 @@ impl Repository<'_> {
             let name = map.export_name(id.volume).ok_or_else(deleted)?;
             disks.push(SourceDisk { name, export: snapshot_export(map, id)?, changed });
         }
-        let pools = ids.iter().map(|id| map.volumes.get(&id.volume).map(|v| (v.pool.clone(), v.copies)));
-        let pools = pools.collect::<Option<Vec<_>>>().ok_or_else(deleted)?;
-        let vm = match subject {
-            Subject::Vm(id) => {
-                Some(map.vms.get(&id).and_then(|vm| Blueprint::of(map, vm, ids)).ok_or_else(deleted)?)
-            }
-            Subject::Volume(_) => None,
-        };
         let snapshot = ids.first().and_then(|id| map.snapshot(*id)).ok_or_else(deleted)?;
         let kind = if snapshot.name.starts_with(SCHEDULED_SNAPSHOT) {
             format!(
@@ -181,14 +229,10 @@ impl Repository<'_> {
         } else {
             String::new()
         };
-        let excluded = snapshot.group.iter().filter(|volume| ids.iter().all(|id| id.volume != **volume));
-        let excluded = excluded.filter_map(|volume| map.export_name(*volume)).collect();
         let owner = owner(map, subject);
-        let machine = if let Subject::Vm(id) = subject { map.vms.get(&id).map(|vm| &**vm) } else { None };
-        let identities = ids.iter().map(|id| map.disk_identity(machine, id.volume)).collect();
-        let name = String::from(map.name_of(subject).unwrap_or_default());
+        let description = describe(map, subject, ids, &disks)?;
         Ok(Source {
-            name: name.clone(),
+            name: description.name.clone(),
             source: format!(
                 "{kind}{owner}.{}.{}.{}",
                 snapshot.generation.version(),
@@ -199,7 +243,7 @@ impl Repository<'_> {
             created: snapshot.created.0,
             sequence: map
                 .next_backup_sequence(snapshot.created, existing.iter().map(|backup| backup.sequence)),
-            description: json!(Description { vm, pools, excluded, name, identities }).to_string(),
+            description: json!(description).to_string(),
             parent: last.map(|last| last.id.clone()),
             disks,
         })
@@ -207,22 +251,10 @@ impl Repository<'_> {
 
     /// Forgets the scheduled backups that the subjects' schedules no longer keep. The daily pruning frees their data.
     pub(super) async fn apply_retention(&self, subjects: &[Subject]) -> Result<(), ApiError> {
-        let mut by_owner = std::collections::BTreeMap::<String, Vec<_>>::new();
         let listed = self.list().await?;
-        for backup in listed.iter().filter(|backup| backup.source.starts_with(SCHEDULED_SOURCE)) {
-            by_owner.entry(backup.owner.clone()).or_default().push((
-                backup.id.clone(),
-                moment(backup),
-                plans(backup),
-            ));
-        }
         // Read the map last, so that it has the damage that the listing has found.
         let map = self.services.wait_for_newest_map().await;
-        let mut backups = Vec::new();
-        for &subject in subjects {
-            let all = by_owner.remove(&owner(&map, subject)).unwrap_or_default();
-            backups.extend(map.expired_backups(subject, self.name, all));
-        }
+        let mut backups = expired_ids(&map, self.name, subjects, &listed).concat();
         // A backup that still runs may be listed already. Its predecessor would then count as vanished.
         let recorded: std::collections::BTreeSet<&String> =
             map.last_backups(self.name).map(|(_, last)| &last.id).collect();

@@ -6,16 +6,15 @@ use super::snapshots::subject_type;
 use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::backup_policies::{
-    ADD_BACKUP_POLICY, BACKUP_POLICIES, BACKUP_STATUS, BackupPolicy, BackupStatus, REMOVE_BACKUP_POLICY,
-    SCHEDULE_BACKUPS, SET_BACKUP_POLICY, UNSCHEDULE_BACKUPS,
+    ADD_BACKUP_POLICY, BACKUP_POLICIES, BACKUP_STATUS, BackupChange, BackupPolicy, BackupStatus,
+    REMOVE_BACKUP_POLICY, SCHEDULE_BACKUPS, SET_BACKUP_POLICY, UNSCHEDULE_BACKUPS,
 };
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::snapshots::Schedule;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{
-    self as cluster, BackupCommand, ClusterMap, Command, Moment, OWN_SCHEDULE, ObjectType, Subject,
-};
-use holdfast_control::events::object_of;
+use holdfast_cluster::{self as cluster, BackupCommand, ClusterMap, Command, Moment, ObjectType, Subject};
+use holdfast_control::backups::losses;
+use holdfast_control::rejection::rejected;
 use holdfast_control::unix_seconds;
 use holdfast_events::BackupAction;
 use holdfast_types::{DiskRole, VmId, VolumeId};
@@ -101,6 +100,21 @@ fn cluster_policy(map: &ClusterMap, given: BackupPolicy) -> Result<cluster::Back
     })
 }
 
+/// Returns the policy for a target that covers only this subject. Fails if there are several.
+fn own_policy<'a>(
+    map: &'a ClusterMap,
+    subject: Subject,
+    target: &str,
+) -> Result<Option<(&'a String, &'a cluster::BackupPolicy)>, ApiError> {
+    let all = map.own_backup_policies(subject, target);
+    if let [(first, _), (second, _), ..] = all[..] {
+        let what = format!("the policies {first} and {second} both cover only {}", map.describe(subject));
+        return Err(ApiError::new(ErrorKind::Conflict, what)
+            .hint("change or remove one of these policies by its name"));
+    }
+    Ok(all.first().copied())
+}
+
 /// Returns an entry for each target of the subject, or one without a target.
 fn statuses(map: &ClusterMap, subject: Subject, now: Moment) -> Vec<BackupStatus> {
     let bare = BackupStatus {
@@ -119,14 +133,12 @@ fn statuses(map: &ClusterMap, subject: Subject, now: Moment) -> Vec<BackupStatus
     let age = |then: Moment| now.date.0.checked_sub(then.date.0).unwrap_or(now.uptime.since(then.uptime));
     let status = |target: &str| {
         let (state, plans) = (map.backup_state(subject, target), map.backup_plans_to(subject, target));
+        let own = own_policy(map, subject, target).ok().flatten();
         BackupStatus {
             target: Some(target.into()),
-            schedule: state.and_then(|state| state.schedule.as_deref()).map(api_schedule),
-            policies: plans
-                .iter()
-                .filter(|plan| plan.name != OWN_SCHEDULE)
-                .map(|plan| plan.name.into())
-                .collect(),
+            own_policy: own.map(|(name, _)| name.clone()),
+            schedule: own.map(|(_, policy)| api_schedule(&policy.schedule)),
+            policies: plans.iter().map(|plan| plan.name.into()).collect(),
             last_ms: state.and_then(|state| state.last.as_ref()).map(|last| last.created.date.as_millis()),
             verified_age_seconds: map.last_verified_backup(subject, target).map(age),
             next_ms: plans.iter().map(|plan| plan.due(now).as_millis()).min(),
@@ -140,6 +152,17 @@ fn statuses(map: &ClusterMap, subject: Subject, now: Moment) -> Vec<BackupStatus
 }
 
 impl Context {
+    /// Proposes a change to policies or targets. A dry run returns what the change would delete or leave out.
+    pub(super) async fn change_backups(&self, command: BackupCommand) -> Result<Vec<String>, ApiError> {
+        if !self.caller().dry_run {
+            return self.propose(Command::Backup(command)).await.map(|_| Vec::new());
+        }
+        let before = self.confirmed_map().await?;
+        let mut after = ClusterMap::clone(&before);
+        cluster::apply(&mut after, Command::Backup(command)).map_err(rejected)?;
+        Ok(losses::between(&self.services, &before, &after).await)
+    }
+
     async fn backup_policies(self, query: ListQuery) -> Result<List<BackupPolicy>, ApiError> {
         let map = self.newest_map().await;
         let all = map.backup_policies.iter().map(|(name, policy)| api_policy(&map, name, policy)).collect();
@@ -151,29 +174,34 @@ impl Context {
         self,
         existing: Option<String>,
         given: BackupPolicy,
-    ) -> Result<BackupPolicy, ApiError> {
+    ) -> Result<BackupChange, ApiError> {
         let (map, name, is_new) = (self.newest_map().await, given.name.clone(), existing.is_none());
         if let Some(existing) = existing.filter(|existing| *existing != name) {
             let what =
                 format!("backup policy {existing:?} cannot be renamed, because its backups carry its name");
             return Err(ApiError::new(ErrorKind::Invalid, what).hint("add another policy"));
         }
-        let policy = cluster_policy(&map, given)?;
-        let shown = api_policy(&map, &name, &policy);
-        self.propose(Command::Backup(BackupCommand::SetPolicy {
-            name: name.clone(),
-            policy: policy.into(),
-            is_new,
-        }))
-        .await?;
-        self.audit(BackupAction::Policy { name, is_set: true });
-        Ok(shown)
+        self.save_backup_policy(&map, name, cluster_policy(&map, given)?, is_new).await
     }
 
-    async fn remove_backup_policy(self, name: String) -> Result<(), ApiError> {
-        self.propose(Command::Backup(BackupCommand::RemovePolicy { name: name.clone() })).await?;
+    async fn save_backup_policy(
+        &self,
+        map: &ClusterMap,
+        name: String,
+        policy: cluster::BackupPolicy,
+        is_new: bool,
+    ) -> Result<BackupChange, ApiError> {
+        let shown = api_policy(map, &name, &policy);
+        let command = BackupCommand::SetPolicy { name: name.clone(), policy: policy.into(), is_new };
+        let losses = self.change_backups(command).await?;
+        self.audit(BackupAction::Policy { name, is_set: true });
+        Ok(BackupChange { policy: Some(shown), losses })
+    }
+
+    async fn remove_backup_policy(self, name: String) -> Result<BackupChange, ApiError> {
+        let losses = self.change_backups(BackupCommand::RemovePolicy { name: name.clone() }).await?;
         self.audit(BackupAction::Policy { name, is_set: false });
-        Ok(())
+        Ok(BackupChange { policy: None, losses })
     }
 
     async fn backup_status(self, query: ListQuery) -> Result<List<BackupStatus>, ApiError> {
@@ -185,18 +213,33 @@ impl Context {
         })
     }
 
-    /// Sets or removes the own schedule of a VM, or else of a volume.
+    /// Adds, changes or removes the policy that covers only one VM, or else one volume.
     async fn schedule_backups(
         self,
         name: String,
         target: String,
         schedule: Option<Schedule>,
-    ) -> Result<(), ApiError> {
+    ) -> Result<BackupChange, ApiError> {
         let map = self.newest_map().await;
-        let (subject, is_set) = (find_subject(&map, &name)?, schedule.is_some());
-        let schedule = schedule.map(cluster_schedule).transpose()?;
-        self.propose(Command::Backup(BackupCommand::SetSchedule { subject, target, schedule })).await?;
-        self.audit(BackupAction::Scheduled { of: object_of(&map, subject), is_set });
-        Ok(())
+        let subject = find_subject(&map, &name)?;
+        match (own_policy(&map, subject, &target)?, schedule.map(cluster_schedule).transpose()?) {
+            (Some((name, old)), Some(schedule)) => {
+                let policy = cluster::BackupPolicy { schedule, ..old.clone() };
+                self.save_backup_policy(&map, name.clone(), policy, false).await
+            }
+            (None, Some(schedule)) => {
+                let name = map.free_backup_policy_name(subject, &target);
+                let policy = cluster::BackupPolicy {
+                    target,
+                    schedule,
+                    subjects: [subject].into(),
+                    ..Default::default()
+                };
+                self.save_backup_policy(&map, name, policy, true).await
+            }
+            (Some((name, _)), None) => self.remove_backup_policy(name.clone()).await,
+            (None, None) if map.backup_targets.contains_key(&target) => Ok(BackupChange::default()),
+            (None, None) => Err(ApiError::not_found(ObjectType::BackupTarget, &target)),
+        }
     }
 }

@@ -5,6 +5,7 @@ mod targets;
 use super::vm_devices::pool_and_copies;
 use crate::context::Context;
 use crate::routes::Routes;
+use holdfast_api::backup_policies::BackupChange;
 use holdfast_api::backups::{
     ACCEPT_BACKUP_LOSS, ADD_BACKUP_TARGET, AddBackupTarget, BACKUP_TARGETS, BACKUPS, Backup, BackupAttempt,
     BackupTarget, CHECK_BACKUP_TARGET, CREATE_BACKUP, CreateBackup, DELETE_BACKUP, NewBackupTarget,
@@ -16,8 +17,9 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::Manifest;
 use holdfast_cluster::{
     self as cluster, Attempt, BackupCommand, BackupJob, BackupWork, ClusterMap, Command, CommandResult,
-    DEFAULT_POOL, NewDisk, ObjectType, Restored, Subject, USER_NETWORK,
+    DEFAULT_POOL, NewDisk, ObjectType, Restored, Subject,
 };
+use holdfast_control::backups::networks::{self, MissingNetworks};
 use holdfast_control::backups::{Description, Repository, begin_command};
 use holdfast_control::events::object_of;
 use holdfast_control::rejection::{rejected, unexpected_result};
@@ -65,7 +67,9 @@ fn target(name: &str, target: &cluster::BackupTarget) -> BackupTarget {
         location,
         append_only: target.is_append_only,
         bytes_per_second: target.bytes_per_second,
+        check_bytes: target.check_bytes,
         used_bytes: target.used_bytes,
+        password_unconfirmed: target.is_password_unconfirmed,
         repository,
         verified,
         pruned,
@@ -92,10 +96,11 @@ fn restored(
             .hint("use the version that stored the backup, or restore the disks with restic")
     };
     let description: Description = serde_json::from_str(&manifest.description).map_err(|_| unknown())?;
+    let (blueprint, mut originals) = description.whole(manifest);
+    originals.retain(|disk| only.is_none() || disk.position == only);
     let mut sources = Vec::new();
-    for (position, disk) in (0..).zip(&manifest.disks).filter(|(at, _)| only.is_none_or(|only| only == *at)) {
-        let original = description.pools.get(usize::from(position)).cloned();
-        let (pool, copies) = pool_and_copies(map, request.pool.clone(), request.copies, original);
+    for disk in &originals {
+        let (pool, copies) = pool_and_copies(map, request.pool.clone(), request.copies, disk.pool.clone());
         if pool != DEFAULT_POOL && !map.pools.contains_key(&pool) {
             return Err(
                 ApiError::not_found(ObjectType::Pool, &pool).hint("create it, or choose another with --pool")
@@ -103,32 +108,31 @@ fn restored(
         }
         sources.push(DiskSource { size: disk.size, pool, copies, origin: None });
     }
-    let Some(mut blueprint) = description.vm.filter(|_| only.is_none()) else {
+    let Some(mut blueprint) = blueprint.filter(|_| only.is_none()) else {
         let DiskSource { size, pool, copies, .. } = sources.into_iter().next().ok_or_else(unknown)?;
         return Ok(Restored::Volume(
             NewDisk { name, size, copies, pool, ..NewDisk::default() }.into(),
             only.unwrap_or(0),
         ));
     };
-    for interface in &mut blueprint.interfaces {
-        if let Some(network) = &request.network {
-            interface.network.clone_from(network);
-        } else if interface.network != USER_NETWORK && !map.networks.contains_key(&interface.network) {
-            return Err(ApiError::not_found(ObjectType::Network, &interface.network)
-                .hint("create it, or add --network"));
-        }
-    }
+    let replacements =
+        networks::replacements(&networks::names(&blueprint), request.network.as_deref(), &request.networks)?;
+    let mut missing = MissingNetworks::default();
+    missing.connect(map, &mut blueprint, &description.networks, &replacements);
+    missing.check()?;
     let is_copy = request.new_identity || map.vms.values().any(|vm| blueprint.is_of(vm));
     let identity = if is_copy { Identity::New } else { Identity::Original };
-    let (mut new, positions) = blueprint.new_vm(map, &name, &sources, identity)?;
-    for (disk, position) in new.disks.iter_mut().zip(&positions) {
-        let Some(old) = position.and_then(|at| manifest.disks.get(usize::from(at))) else { continue };
+    let (mut new, order) = blueprint.new_vm(map, &name, &sources, identity)?;
+    let originals: Vec<_> = order.into_iter().map(|at| originals.get(usize::from(at?))).collect();
+    for (disk, old) in new.disks.iter_mut().zip(&originals) {
+        let Some(old) = old else { continue };
         // A disk that was named after its VM follows the VM's name.
         let suffix =
             old.name.strip_prefix(&description.name).filter(|it| it.is_empty() || it.starts_with('-'));
         disk.make_mut().name = suffix.map_or_else(|| old.name.clone(), |suffix| format!("{name}{suffix}"));
     }
-    let identities = if is_copy { Vec::new() } else { description.identities };
+    let positions = originals.iter().map(|&old| old?.position).collect();
+    let identities = originals.iter().map_while(|&old| old?.identity.clone().filter(|_| !is_copy)).collect();
     Ok(Restored::Vm(new.into(), positions, blueprint.hardware, identities))
 }
 
@@ -170,6 +174,7 @@ impl Context {
             created,
             is_append_only: request.append_only,
             bytes_per_second: request.bytes_per_second.filter(|rate| *rate > 0),
+            check_bytes: request.check_bytes.filter(|bytes| *bytes > 0),
             ..Default::default()
         };
         let add = |new: &cluster::BackupTarget, last_sequence| {
@@ -188,7 +193,7 @@ impl Context {
             .with_chunk_bytes(request.chunk_bytes)
             .connect(is_new)
             .await?;
-        new.repository = id;
+        (new.repository, new.is_password_unconfirmed) = (id, is_new);
         self.propose(add(&new, backups.last().map_or(0, |backup| backup.sequence))).await?;
         self.audit(BackupAction::TargetAdded { name: name.clone(), location: new.location.clone() });
         let failed_nodes = self.survey_backup_target(&name, &new, is_new, began).await;
@@ -240,10 +245,10 @@ impl Context {
         query.page(all, map.version, |target: &BackupTarget| target.name.clone())
     }
 
-    async fn remove_backup_target(self, name: String) -> Result<(), ApiError> {
-        self.propose(Command::Backup(BackupCommand::RemoveTarget { name: name.clone() })).await?;
+    async fn remove_backup_target(self, name: String) -> Result<BackupChange, ApiError> {
+        let losses = self.change_backups(BackupCommand::RemoveTarget { name: name.clone() }).await?;
         self.audit(BackupAction::TargetRemoved { name });
-        Ok(())
+        Ok(BackupChange { policy: None, losses })
     }
 
     /// Reads the list from the repository. It includes the backups of other clusters.

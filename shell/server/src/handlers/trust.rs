@@ -149,12 +149,6 @@ fn added_since(map: &ClusterMap, since_ms: u64) -> Vec<ReviewItem> {
     for (name, policy) in &map.backup_policies {
         all.push(item("backup-policy", name, Some(policy.schedule.since.date)));
     }
-    for ((subject, target), state) in &map.backups {
-        if let Some(schedule) = &state.schedule {
-            let name = format!("{} to {target}", map.describe(*subject));
-            all.push(item("backup-schedule", &name, Some(schedule.since.date)));
-        }
-    }
     all.extend(map.images.values().map(|it| item("image", &it.name, Some(it.created))));
     all.extend(map.networks.values().map(|it| item("network", &it.name, Some(it.created))));
     all.extend(map.vms.values().map(|it| item("vm", &it.name, Some(it.created))));

@@ -1,12 +1,13 @@
-//! API handlers that change and prune backup targets.
+//! API handlers that change and prune backup targets, and hand over their passwords.
 
 use crate::context::Context;
 use crate::routes::Routes;
-use holdfast_api::ApiError;
 use holdfast_api::backups::{
-    CHANGE_BACKUP_TARGET, ChangeBackupTarget, ChangedBackupTarget, PRUNE_BACKUP_TARGET, PruneBackupTarget,
+    BackupPassword, CHANGE_BACKUP_TARGET, CONFIRM_BACKUP_PASSWORD, ChangeBackupTarget, ChangedBackupTarget,
+    PRUNE_BACKUP_TARGET, PruneBackupTarget, SHOW_BACKUP_PASSWORD,
 };
 use holdfast_api::tasks::Task;
+use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{BackupCommand, BackupJob, BackupTarget, BackupWork, Command, ObjectType};
 use holdfast_control::backups::Repository;
 use holdfast_control::backups::targets::open_elsewhere;
@@ -20,6 +21,8 @@ const SURVEY_DEADLINE: Duration = Duration::from_secs(40);
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
         .on(&CHANGE_BACKUP_TARGET, |ask| ask.node.change_backup_target(ask.path, ask.body))
+        .on(&SHOW_BACKUP_PASSWORD, |ask| ask.node.show_backup_password(ask.path))
+        .on(&CONFIRM_BACKUP_PASSWORD, |ask| ask.node.confirm_backup_password(ask.path))
         .on(&PRUNE_BACKUP_TARGET, |ask| ask.node.prune_backup_target(ask.path, ask.body))
 }
 
@@ -56,6 +59,7 @@ impl Context {
             password: request.password.unwrap_or_else(|| old.password.clone()),
             is_append_only: request.append_only.unwrap_or(old.is_append_only),
             bytes_per_second: request.bytes_per_second.or(old.bytes_per_second).filter(|rate| *rate > 0),
+            check_bytes: request.check_bytes.or(old.check_bytes).filter(|bytes| *bytes > 0),
             repository: old.repository.clone(),
             ..BackupTarget::default()
         };
@@ -68,15 +72,36 @@ impl Context {
         new.credentials.extend(request.credentials);
         new.credentials.retain(|_, value| !value.is_empty());
         Repository::new(&self.services, &name, &new).check_opens().await?;
-        self.propose(Command::Backup(BackupCommand::SetTarget {
-            name: name.clone(),
-            new: new.clone().into(),
-        }))
-        .await?;
+        let command = BackupCommand::SetTarget { name: name.clone(), new: new.clone().into() };
+        let losses = self.change_backups(command).await?;
         self.audit(BackupAction::TargetChanged { name: name.clone(), location: new.location.clone() });
-        let failed_nodes = self.survey_backup_target(&name, &new, false, began).await;
+        let failed_nodes = match self.caller().dry_run {
+            true => BTreeMap::new(),
+            false => self.survey_backup_target(&name, &new, false, began).await,
+        };
         let target = super::target(&name, self.services.map().backup_targets.get(&name).unwrap_or(old));
-        Ok(ChangedBackupTarget { target, failed_nodes })
+        Ok(ChangedBackupTarget { target, failed_nodes, losses })
+    }
+
+    async fn show_backup_password(self, name: String) -> Result<BackupPassword, ApiError> {
+        let map = self.confirmed_map().await?;
+        let target = map
+            .backup_targets
+            .get(&name)
+            .ok_or_else(|| ApiError::not_found(ObjectType::BackupTarget, &name))?;
+        if !target.is_password_unconfirmed {
+            let what = format!("the password of backup target {name} is stored elsewhere, and is not shown");
+            return Err(ApiError::new(ErrorKind::Refused, what)
+                .hint("if it is lost, add a new target and move the policies there"));
+        }
+        self.audit(BackupAction::PasswordShown { target: name });
+        Ok(BackupPassword { password: target.password.clone() })
+    }
+
+    async fn confirm_backup_password(self, target: String) -> Result<(), ApiError> {
+        self.propose(Command::Backup(BackupCommand::ConfirmPassword { target: target.clone() })).await?;
+        self.audit(BackupAction::PasswordConfirmed { target });
+        Ok(())
     }
 
     async fn prune_backup_target(self, target: String, request: PruneBackupTarget) -> Result<Task, ApiError> {
