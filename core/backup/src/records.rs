@@ -62,18 +62,34 @@ pub enum Reading {
     Slice {
         number: u64,
         count: u64,
+        /// The first four bytes of the lowest ID to read. Earlier checks have read the packs before it.
+        from: u32,
+        /// Limit for the packs. The first one is read even if it is larger, so that every check advances.
+        bytes_max: Option<u64>,
     },
     Everything,
 }
 
 impl Reading {
-    /// Returns true if the check reads the pack whose ID begins with these four bytes.
-    pub fn includes(self, pack: u32) -> bool {
-        match self {
-            Self::Nothing => false,
-            Self::Slice { number, count } => u64::from(pack).checked_rem(count) == number.checked_rem(count),
-            Self::Everything => true,
+    /// Chooses among packs, which come in ascending order with the first four bytes of their IDs and their sizes.
+    /// Returns the chosen ones, and [`Findings::unread_from`].
+    pub fn choose<T>(self, packs: impl Iterator<Item = (u32, u64, T)>) -> (Vec<T>, Option<u32>) {
+        let (number, count, from, bytes_max) = match self {
+            Self::Nothing => return (Vec::new(), None),
+            Self::Slice { number, count, from, bytes_max } => (number, count, from, bytes_max),
+            Self::Everything => (0, 1, 0, None),
+        };
+        let is_due =
+            |start: u32| start >= from && u64::from(start).checked_rem(count) == number.checked_rem(count);
+        let (mut chosen, mut bytes) = (Vec::new(), 0);
+        for (start, size, pack) in packs.filter(|(start, ..)| is_due(*start)) {
+            bytes += size;
+            if bytes_max.is_some_and(|max| bytes > max) && !chosen.is_empty() && start > from {
+                return (chosen, Some(start));
+            }
+            chosen.push(pack);
         }
+        (chosen, None)
     }
 }
 
@@ -88,4 +104,8 @@ pub struct Findings {
     pub backups: Vec<String>,
     /// The IDs of all packs that are known to have wrong content.
     pub bad_packs: BTreeSet<String>,
+    /// The place at which the limit has ended the reading of a slice. `None` if the slice is finished.
+    pub unread_from: Option<u32>,
+    /// The size of the packs that the reading has chosen.
+    pub read_bytes: u64,
 }

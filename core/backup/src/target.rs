@@ -30,6 +30,8 @@ pub struct Target {
     /// The ID that the repository must have. `None` accepts any repository that the password opens.
     pub repository: Option<String>,
     pub options: Options,
+    /// A folder of this host for copies of a server's snapshot and index files. `None` downloads them each time.
+    pub cache: Option<String>,
 }
 
 /// The operator's choices for a target.

@@ -3,11 +3,10 @@
 //! A pack is read even if no backup uses it, because the next backup may reuse its chunks. A check deletes nothing.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
 
 use holdfast_backup_core::{Error, Findings, Reading, Result};
+use rustic_core::FileType;
 use rustic_core::repofile::SnapshotFile;
-use rustic_core::{FileType, Id};
 
 use crate::storage::file_name;
 use crate::survey::{State, Survey};
@@ -23,13 +22,18 @@ impl Repository {
         progress: impl Fn(u64, u64),
     ) -> std::result::Result<Findings, Error> {
         self.operation(|| {
+            self.clear_cache()?;
             let (done, total) = (Cell::new(0), Cell::new(0));
             let tick = || progress(done.get(), total.get());
             let mut survey = Survey::new(self, &tick)?.for_reading();
             survey.review_bad_packs()?;
             let mut packs = survey.present_packs();
-            packs.retain(|id, _| reading.includes(id.as_u32()) && !self.bad_packs.contains(id));
-            total.set(packs.values().copied().map(u64::from).sum());
+            packs.retain(|id, _| !self.bad_packs.contains(id));
+            let mut packs: Vec<_> =
+                packs.into_iter().map(|(id, size)| (id.as_u32(), u64::from(size), (id, size))).collect();
+            packs.sort_unstable();
+            let (packs, unread_from) = reading.choose(packs.into_iter());
+            total.set(packs.iter().map(|(_, size)| u64::from(*size)).sum());
             for (id, size) in packs {
                 done.set(done.get() + u64::from(size));
                 survey.read_pack(&id)?;
@@ -51,6 +55,8 @@ impl Repository {
                 snapshots,
                 backups,
                 bad_packs: self.bad_packs.ids(),
+                unread_from,
+                read_bytes: total.get(),
             })
         })
     }
@@ -71,16 +77,6 @@ impl Repository {
         }
         checkpoints.iter().try_for_each(|old| self.storage.files.remove(FileType::Snapshot, &old.id))?;
         survey.discard_damaged_files()
-    }
-
-    fn snapshots_and_wrong_files(&self) -> Result<(Vec<SnapshotFile>, Vec<Id>)> {
-        let list = || self.storage.files.list(FileType::Snapshot);
-        let mut unread: BTreeSet<(Id, u32)> = list()?.into_iter().collect();
-        let snapshots = self.snapshots()?;
-        let read: BTreeSet<Id> = snapshots.iter().map(|snapshot| *snapshot.id).collect();
-        unread.retain(|(id, _)| !read.contains(id));
-        // A backup that ends removes its checkpoints.
-        Ok((snapshots, list()?.into_iter().filter(|file| unread.contains(file)).map(|(id, _)| id).collect()))
     }
 }
 

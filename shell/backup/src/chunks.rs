@@ -13,12 +13,13 @@ use holdfast_backup_core::{Error, ErrorKind, Result};
 use rustic_core::repofile::IndexBlob;
 use rustic_core::{FileType, Id};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::storage::file_name;
 use crate::{Repository, layout};
 
-/// Number of index files or pack headers that are fetched at the same time.
-const PARALLEL_FILES: usize = 8;
+/// Number of small files or pack headers that are fetched at the same time, to hide the latency of a server.
+pub(crate) const PARALLEL_FILES: usize = 8;
 /// Number of requests in flight for one call of [`Chunks::read`].
 const PARALLEL_REQUESTS: usize = 4;
 /// Largest gap between two chunks that is read to save a request.
@@ -28,7 +29,7 @@ const REQUEST_BYTES_MAX: u32 = 5 << 20;
 /// Limit for a chunk or a pack's header, so that a wrong length cannot exhaust the memory.
 const PIECE_BYTES_MAX: u32 = 32 << 20;
 const NONCE_BYTES: usize = 16;
-/// First byte of an index file that is compressed.
+/// First byte of an index or snapshot file that is compressed.
 const COMPRESSED_FILE: u8 = 2;
 /// Lowest type in a pack's header that means a compressed chunk.
 const COMPRESSED_TYPE: u8 = 2;
@@ -172,9 +173,9 @@ impl<'a> Chunks<'a> {
     /// Loads the index files that can be read. `progress` receives the finished and the total bytes.
     pub(crate) fn load(repository: &'a Repository, progress: &dyn Fn(u64, u64)) -> Result<Self> {
         let (chunks, mut index) = (Self::without_index(repository)?, Index::default());
-        let files = chunks.unless_away(repository.storage.files.list(FileType::Index))?.unwrap_or_default();
+        let files = chunks.unless_away(repository.list_files(FileType::Index))?.unwrap_or_default();
         let (total, mut done) = (files.iter().map(|(_, size)| u64::from(*size)).sum(), 0);
-        let fetch = |(id, size)| Ok((chunks.index_file(&id)?, size));
+        let fetch = |(id, size)| Ok((chunks.index_file((id, size))?, size));
         in_order(files, PARALLEL_FILES, fetch, |(file, size)| {
             if let Some(IndexFile { packs, packs_to_delete }) = file {
                 index.offered.extend(packs.iter().flatten().map(|pack| pack.id));
@@ -261,15 +262,19 @@ impl<'a> Chunks<'a> {
         searched.map(|()| _ = index.searched_for.insert(failed))
     }
 
-    fn index_file(&self, id: &Id) -> Result<Option<IndexFile>> {
-        // Another host may have replaced the file meanwhile.
-        let read = self.unless_away(self.repository.storage.files.read(FileType::Index, id, None))?;
-        let Some(stored) = read else { return Ok(None) };
+    fn index_file(&self, file: (Id, u32)) -> Result<Option<IndexFile>> {
+        let stored = self.unless_away(self.repository.read_listed(FileType::Index, file))?.flatten();
         // A wrong file is left to the check. An append-only target keeps it, and must not count as damaged for ever.
-        Ok(self.decrypt(&stored).and_then(|plain| match plain.split_first()? {
+        Ok(stored.and_then(|stored| self.decode_file(&stored)))
+    }
+
+    /// Returns the content of an index or snapshot file, or `None` if the file is wrong.
+    pub(crate) fn decode_file<T: DeserializeOwned>(&self, stored: &[u8]) -> Option<T> {
+        let plain = self.decrypt(stored)?;
+        match plain.split_first()? {
             (&COMPRESSED_FILE, rest) => serde_json::from_slice(&zstd::decode_all(rest).ok()?).ok(),
             _ => serde_json::from_slice(&plain).ok(),
-        }))
+        }
     }
 
     /// Returns the chunks that a pack lists at its end.

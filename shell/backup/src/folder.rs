@@ -20,7 +20,7 @@ use rustix::io::Errno;
 
 use crate::transport::{Kind, Transport};
 
-const FOLDER_MODE: u32 = 0o700;
+pub(crate) const FOLDER_MODE: u32 = 0o700;
 
 pub(crate) struct Folder(pub(crate) PathBuf);
 
@@ -86,10 +86,14 @@ impl Transport for Folder {
         };
         self.pinned(&path, read).map(Bytes::from).map_err(|cause| {
             let error = failure("read", &path, &cause);
-            // File systems report a wrong checksum of their own with the last two.
-            let is_bad =
-                matches!(Errno::from_io_error(&cause), Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN));
-            if is_bad && kind == Kind::PACK { Error { kind: ErrorKind::Damaged, ..error } } else { error }
+            let is_bad = match Errno::from_io_error(&cause) {
+                // File systems report a wrong checksum of their own with the last two.
+                Some(Errno::IO | Errno::BADMSG | Errno::UCLEAN) => true,
+                // A folder or a link has the file's name. A pack may only lie behind a linked subfolder.
+                Some(Errno::ISDIR | Errno::LOOP) => kind != Kind::PACK,
+                _ => false,
+            };
+            if is_bad && kind != Kind::Lock { Error { kind: ErrorKind::Damaged, ..error } } else { error }
         })
     }
 
@@ -174,7 +178,7 @@ fn sync_parent(path: &Path) -> io::Result<()> {
     }
 }
 
-fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
+pub(crate) fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
     result.or_else(|cause| if cause.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(cause) })
 }
 

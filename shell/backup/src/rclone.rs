@@ -17,7 +17,7 @@ use http::{Method, StatusCode};
 use rustic_core::Id;
 use tokio::runtime::Runtime;
 
-use crate::rest::{MEDIA_TYPE, RETRY_PAUSES, parse_list};
+use crate::rest::{MEDIA_TYPE, RETRY_PAUSES, advice, list_config, parse_list};
 use crate::transport::{Kind, Transport};
 
 /// Limit for one request. It lets a slow line upload a whole pack; rclone notices a dead line much earlier.
@@ -26,6 +26,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const LOG_DELAY: Duration = Duration::from_millis(200);
 const WINDOW_BYTES: u32 = 8 << 20;
 const LOG_CHARACTERS_MAX: usize = 400;
+/// The folder in which files on an SFTP server stay until they are complete.
+const UNFINISHED: &str = "unfinished";
 
 /// A credential of a [`Target`]: its key, the option of rclone, and whether it is required.
 type Credential = (&'static str, &'static str, bool);
@@ -40,9 +42,11 @@ const SFTP_CREDENTIALS: &[Credential] =
 
 pub(crate) struct Rclone {
     remote: Remote,
+    /// True if an interrupted upload leaves a part of its file.
+    writes_in_place: bool,
     sender: SendRequest<Bytes>,
     runtime: Runtime,
-    /// Latest message on rclone's standard error, without secrets.
+    /// Latest complaint on rclone's standard error, without secrets.
     log: Arc<Mutex<String>>,
     _process: Process,
 }
@@ -100,7 +104,10 @@ impl Rclone {
             ("DISABLE_HASHCHECK", "true"),
             ("SET_MODTIME", "false"),
         ];
-        Self::start(Remote::new(target, path, &options, SFTP_CREDENTIALS)?)
+        Ok(Self {
+            writes_in_place: true,
+            ..Self::start(Remote::new(target, path, &options, SFTP_CREDENTIALS)?)?
+        })
     }
 
     fn start(remote: Remote) -> Result<Self> {
@@ -117,7 +124,8 @@ impl Rclone {
     }
 
     fn spawn(remote: Remote) -> io::Result<Self> {
-        let mut command = remote.command(&["serve", "restic", "--stdio"], "");
+        // Only the most detailed log has the server's reason for a failed download.
+        let mut command = remote.command(&["serve", "restic", "--stdio", "-vv"], &[""]);
         let (ours, theirs) = UnixStream::pair()?;
         command
             .stdin(OwnedFd::from(theirs.try_clone()?))
@@ -131,11 +139,9 @@ impl Rclone {
         let stderr = process.0.stderr.take().expect("the standard error is piped");
         let (latest, cleaner) = (log.clone(), remote.clone());
         std::thread::Builder::new().name("rclone-log".into()).spawn(move || {
-            let lines = BufReader::new(stderr).split(b'\n').map_while(io::Result::ok);
-            // A message begins with its date. Other lines continue a message.
-            for line in lines.filter(|line| line.first().is_some_and(u8::is_ascii_digit)) {
-                *latest.lock().unwrap_or_else(PoisonError::into_inner) = cleaner.message(&line);
-            }
+            cleaner.each_complaint(BufReader::new(stderr), |complaint| {
+                *latest.lock().unwrap_or_else(PoisonError::into_inner) = complaint;
+            });
         })?;
 
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -148,7 +154,7 @@ impl Rclone {
             tokio::spawn(connection);
             io::Result::Ok(sender)
         })?;
-        Ok(Self { remote, sender, runtime, log, _process: process })
+        Ok(Self { remote, writes_in_place: false, sender, runtime, log, _process: process })
     }
 
     /// Sends a request, and repeats it after a failure. Returns `None` for a file that may be missing and is.
@@ -169,13 +175,17 @@ impl Rclone {
         std::thread::sleep(LOG_DELAY);
         let log = self.log.lock().unwrap_or_else(PoisonError::into_inner).clone();
         // The server's log has only a dump of pointers for a failed list.
-        let log = if log.contains("list failed") { self.remote.probe().unwrap_or(log) } else { log };
-        let cause = if log.is_empty() { cause } else { log };
-        let message = format!(
-            "{} {} failed at {}: {cause}; check the address, the credentials and the free space",
-            request.method, request.path, self.remote.location
-        );
-        Err(Error::new(ErrorKind::Storage, message))
+        let log = if log.contains("list failed") {
+            self.remote.run(&["lsf"], &["/keys"]).err().unwrap_or(log)
+        } else {
+            log
+        };
+        Err(self.failure(&request.method, &request.path, if log.is_empty() { &cause } else { &log }))
+    }
+
+    fn failure(&self, method: &Method, path: &str, cause: &str) -> Error {
+        let (location, advice) = (&self.remote.location, advice(method));
+        Error::new(ErrorKind::Storage, format!("{method} {path} failed at {location}: {cause}; {advice}"))
     }
 
     async fn exchange(
@@ -222,7 +232,7 @@ impl Transport for Rclone {
         if kind == Kind::CONFIG {
             let request =
                 Request { may_be_missing: true, ..Request::new(Method::GET, kind.dirname().into()) };
-            return Ok(self.call(&request)?.iter().map(|file| (Id::default(), file.len() as u32)).collect());
+            return list_config(self, self.call(&request)?);
         }
         let body = self.call(&Request::new(Method::GET, format!("{}/", kind.dirname())))?.unwrap_or_default();
         parse_list(&self.remote.location, &body)
@@ -234,7 +244,28 @@ impl Transport for Rclone {
     }
 
     fn write(&self, kind: Kind, id: &Id, body: &[Bytes]) -> Result<()> {
-        self.call(&Request { body, ..Request::new(Method::POST, kind.file_name(id)) }).map(drop)
+        let upload = |path: &str| self.call(&Request { body, ..Request::new(Method::POST, path.into()) });
+        let name = kind.file_name(id);
+        // A renaming costs a login. No index names a partial pack, and jobs skip a partial lock.
+        if !self.writes_in_place || matches!(kind, Kind::PACK | Kind::Lock | Kind::Reserve) {
+            return upload(&name).map(drop);
+        }
+        let temporary = format!("{UNFINISHED}/{}", Id::random().to_hex().as_str());
+        upload(&temporary)?;
+        let rename = || self.remote.run(&["moveto"], &[&format!("/{temporary}"), &format!("/{name}")]);
+        let renamed = RETRY_PAUSES.into_iter().fold(rename(), |result, pause| {
+            result.inspect_err(|_| std::thread::sleep(pause)).or_else(|_| rename())
+        });
+        renamed.map_err(|cause| self.failure(&Method::POST, &name, &cause))
+    }
+
+    fn remove_unfinished(&self, age: Duration) {
+        if self.writes_in_place {
+            // The folder may be missing, and the next pruning tries again.
+            _ = self
+                .remote
+                .run(&["delete", &format!("--min-age={}s", age.as_secs())], &[&format!("/{UNFINISHED}")]);
+        }
     }
 
     fn remove(&self, kind: Kind, id: &Id) -> Result<()> {
@@ -275,9 +306,9 @@ impl Remote {
         })
     }
 
-    fn command(&self, action: &[&str], suffix: &str) -> Command {
+    fn command(&self, action: &[&str], suffixes: &[&str]) -> Command {
         let mut command = Command::new("rclone");
-        command.args(action).arg(format!("target:{}{suffix}", self.path));
+        command.args(action).args(suffixes.iter().map(|suffix| format!("target:{}{suffix}", self.path)));
         command.args(["--config=/dev/null", "--contimeout=15s", "--timeout=2m", "--low-level-retries=3"]);
         // Only the target configures rclone. `AWS_CA_BUNDLE` would even stop it from starting.
         for (name, _) in std::env::vars_os() {
@@ -289,21 +320,35 @@ impl Remote {
         command
     }
 
-    /// Lists the repository's keys with a separate process, and returns its complaint if that fails.
-    fn probe(&self) -> Option<String> {
-        let output = self.command(&["lsf", "--retries=1"], "/keys").output().ok()?;
-        let line = output
-            .stderr
-            .split(|byte| *byte == b'\n')
-            .rfind(|line| line.first().is_some_and(u8::is_ascii_digit));
-        line.filter(|_| !output.status.success()).map(|line| self.message(line))
+    /// Runs a separate process, and returns its last complaint if it fails.
+    fn run(&self, action: &[&str], suffixes: &[&str]) -> std::result::Result<(), String> {
+        let output = self.command(action, suffixes).arg("--retries=1").output();
+        let output = output.map_err(|cause| format!("cannot start rclone: {cause}"))?;
+        let mut last = format!("rclone ended with {}", output.status);
+        self.each_complaint(&output.stderr[..], |complaint| last = complaint);
+        if output.status.success() { Ok(()) } else { Err(last) }
     }
 
-    /// Returns a line of rclone's log without its date, its time and any secret.
-    fn message(&self, line: &[u8]) -> String {
-        let line = String::from_utf8_lossy(line);
-        let text = line.splitn(3, ' ').last().unwrap_or_default().to_owned();
-        let text = self.secrets.iter().fold(text, |text, secret| text.replace(secret, "(hidden)"));
-        text.trim_end_matches('.').chars().take(LOG_CHARACTERS_MAX).collect()
+    /// Passes on the complaints in rclone's log, without their dates and any secret. A complaint of several lines is
+    /// passed on again with each line.
+    fn each_complaint(&self, log: impl BufRead, mut receive: impl FnMut(String)) {
+        let mut complaint: Option<String> = None;
+        for line in log.split(b'\n').map_while(io::Result::ok) {
+            let line = String::from_utf8_lossy(&line).into_owned();
+            // A message begins with its date. Other lines continue a message.
+            let text = if line.starts_with(|first: char| first.is_ascii_digit()) {
+                let text = line.splitn(3, ' ').last().unwrap_or_default();
+                let is_detail = text.starts_with("DEBUG") || text.starts_with("INFO");
+                let reason = text.split_once(" request ").and_then(|(_, rest)| rest.split_once("error: "));
+                if is_detail { reason.map(|(_, reason)| reason.to_owned()) } else { Some(text.to_owned()) }
+            } else {
+                complaint.map(|start| format!("{start} {}", line.trim()))
+            };
+            complaint = text.map(|text| {
+                let text = self.secrets.iter().fold(text, |text, secret| text.replace(secret, "(hidden)"));
+                text.trim_end_matches(['.', ' ']).chars().take(LOG_CHARACTERS_MAX).collect()
+            });
+            complaint.iter().cloned().for_each(&mut receive);
+        }
     }
 }

@@ -1,19 +1,21 @@
 //! Opening a repository, and listing and forgetting its backups.
 //!
-//! Nothing is cached between calls, so each call sees the work of other hosts.
+//! Each call lists the files again, and so sees the work of other hosts.
 
-use std::collections::btree_map::{BTreeMap, Entry};
+use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use holdfast_backup_core::{Error, ErrorKind, Result, Target};
+use holdfast_backup_core::{Error, ErrorKind, Location, Result, Target};
 use rustic_core::repofile::{Chunker, SnapshotFile, SnapshotId};
 use rustic_core::{
     ConfigOptions, Credentials, FileType, Id, IndexedFullStatus, KeyOptions, OpenStatus, RepositoryBackends,
     RepositoryOptions, RusticResult,
 };
 
+use crate::cache::Cache;
+use crate::chunks::{Chunks, PARALLEL_FILES, in_order};
 use crate::gate::Gate;
 use crate::storage::{Files, Storage, file_name};
 use crate::{Backup, layout};
@@ -58,6 +60,7 @@ pub struct Repository {
     pub bad_packs: crate::BadPacks,
     pub(crate) storage: Arc<Storage>,
     pub(crate) gate: Arc<Gate>,
+    pub(crate) cache: Option<Cache>,
     /// The master key. Deriving it from the password is slow on purpose, so that happens once.
     pub(crate) key: Credentials,
     bypassed_damage: OnceLock<Error>,
@@ -88,7 +91,6 @@ impl Repository {
         let gate = Gate::connect(target)?;
         let files: Box<dyn Files> = Box::new(gate.clone());
         let location = &target.location;
-        // The keys are listed first, because rclone reports every failure to read a file as "not found".
         let has_keys = !files.list(FileType::Key)?.is_empty();
         let has_config = !files.list(FileType::Config)?.is_empty();
         if has_keys != has_config {
@@ -130,7 +132,11 @@ impl Repository {
             return Err(Error::new(ErrorKind::WrongRepository, message));
         }
         let key = Credentials::Masterkey(opened.key());
+        // The kernel caches the files of a folder. A job also works if this host has no room for a cache.
+        let is_server = !matches!(Location::parse(location)?, Location::Folder(_));
+        let root = target.cache.as_ref().filter(|_| is_server);
         Ok(Self {
+            cache: root.and_then(|root| Cache::open(root.as_ref(), &id).ok()),
             settings: Settings::default(),
             id,
             storage,
@@ -185,29 +191,35 @@ impl Repository {
 
     /// Returns all snapshots that can be decoded, including checkpoints and foreign ones.
     pub(crate) fn snapshots(&self) -> Result<Vec<SnapshotFile>> {
-        let repository = self.opened()?;
-        let results: Vec<_> = self.explain(repository.stream_files::<SnapshotFile>())?.collect();
-        let count = results.len();
-        let mut loaded: BTreeMap<SnapshotId, SnapshotFile> = results.into_iter().flatten().collect();
-        if self.storage.take_failure().is_some() || loaded.len() < count {
-            // Another host may have removed a snapshot meanwhile. Only the remaining ones must be readable.
-            for (id, _) in self.storage.files.list(FileType::Snapshot)? {
-                if let Entry::Vacant(entry) = loaded.entry(id.into()) {
-                    let file = repository.get_file::<SnapshotFile>(&id.into());
-                    self.storage
-                        .take_failure()
-                        .filter(|error| error.kind != ErrorKind::Damaged)
-                        .map_or(Ok(()), Err)?;
-                    let name = file_name(FileType::Snapshot, &id);
-                    let wrong = || Error::damaged(format!("the file {name} is wrong or unreadable"));
-                    match file {
-                        Ok(file) => _ = entry.insert(file),
-                        Err(_) => _ = self.wrong_snapshot.get_or_init(wrong),
-                    }
-                }
+        Ok(self.snapshots_and_wrong_files()?.0)
+    }
+
+    /// Returns the snapshots, and the IDs of the files that cannot be decoded. Fails if the storage withholds any.
+    pub(crate) fn snapshots_and_wrong_files(&self) -> Result<(Vec<SnapshotFile>, Vec<Id>)> {
+        let (chunks, mut snapshots, mut wrong) = (Chunks::without_index(self)?, Vec::new(), BTreeSet::new());
+        let fetch = |file| {
+            let stored = self.read_listed(FileType::Snapshot, file)?;
+            Ok(stored.map(|stored| (file, chunks.decode_file(&stored))))
+        };
+        let listed = BTreeSet::from_iter(self.list_files(FileType::Snapshot)?);
+        in_order(listed, PARALLEL_FILES, fetch, |fetched| {
+            match fetched {
+                Some(((id, _), Some(snapshot))) => snapshots.push(SnapshotFile { id: id.into(), ..snapshot }),
+                Some((file, None)) => _ = wrong.insert(file),
+                None => {}
             }
+            Ok(())
+        })?;
+        if !wrong.is_empty() {
+            // A file whose size has changed was still being written.
+            wrong = &wrong & &BTreeSet::from_iter(self.list_files(FileType::Snapshot)?);
         }
-        Ok(loaded.into_iter().map(|(id, snapshot)| SnapshotFile { id, ..snapshot }).collect())
+        if let Some((id, _)) = wrong.first() {
+            let name = file_name(FileType::Snapshot, id);
+            self.wrong_snapshot
+                .get_or_init(|| Error::damaged(format!("the file {name} is wrong or unreadable")));
+        }
+        Ok((snapshots, wrong.into_iter().map(|(id, _)| id).collect()))
     }
 
     /// Returns a complete backup and its snapshot.
@@ -236,7 +248,8 @@ impl Repository {
     /// Runs a public operation, so that no failure of an earlier one is blamed for its errors.
     pub(crate) fn operation<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
         self.storage.take_failure();
-        contain_panics(work)
+        // A failure of the storage can make rustic panic, which must not count as damage.
+        contain_panics(|| Ok(work())).map_err(|panic| self.storage.take_failure().unwrap_or(panic))?
     }
 }
 

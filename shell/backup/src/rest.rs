@@ -133,7 +133,7 @@ impl Rest {
             Method::DELETE => {
                 "if the server is append-only, run `holdfast backup target set NAME --append-only true`"
             }
-            _ => "check the address, the credentials and the free space",
+            _ => advice(method),
         };
         Error::new(
             ErrorKind::Storage,
@@ -149,8 +149,7 @@ impl Transport for Rest {
 
     fn list(&self, kind: Kind) -> Result<Vec<(Id, u32)>> {
         if kind == Kind::CONFIG {
-            let file = self.call(&Method::GET, kind.dirname(), None, &[])?;
-            return Ok(file.iter().map(|file| (Id::default(), file.len() as u32)).collect());
+            return list_config(self, self.call(&Method::GET, kind.dirname(), None, &[])?);
         }
         let path = format!("{}/", kind.dirname());
         match self.call(&Method::GET, &path, None, &[])? {
@@ -182,6 +181,27 @@ impl Transport for Rest {
             return self.demand(&Method::DELETE, &path, None, &[]).map(drop);
         }
         Ok(())
+    }
+}
+
+/// Returns the listing of the configuration, given the answer to a request for that file.
+///
+/// The protocol cannot list it, and rclone answers "not found" whenever its own storage fails. That answer therefore
+/// counts only in a location without keys.
+pub(crate) fn list_config(server: &dyn Transport, answer: Option<Bytes>) -> Result<Vec<(Id, u32)>> {
+    let file = match answer {
+        Some(file) => file,
+        None if server.list(Kind::KEY)?.is_empty() => return Ok(Vec::new()),
+        None => server.read(Kind::CONFIG, &Id::default(), None)?,
+    };
+    Ok(vec![(Id::default(), file.len() as u32)])
+}
+
+/// Returns the advice after a failed request.
+pub(crate) fn advice(method: &Method) -> &'static str {
+    match *method {
+        Method::GET => "if this lasts, check the server, the address and the credentials",
+        _ => "check the address, the credentials and the free space",
     }
 }
 

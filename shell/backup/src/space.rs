@@ -81,6 +81,7 @@ impl Repository {
     fn prune_once(&self, access: Access, keep_checkpoints: Duration, options: &PruneOptions) -> Result<()> {
         self.gate.check_may_delete()?;
         let prune = || {
+            self.clear_cache()?;
             self.gate.transport().remove_unfinished(keep_checkpoints.min(self.settings.keep_unused));
             let now = Timestamp::now();
             self.remove_snapshots(|snapshot| {
@@ -92,9 +93,7 @@ impl Repository {
             let plan = self.explain(repository.prune_plan(options))?;
             self.explain(repository.prune(options, plan))
         };
-        // A failed write can make rustic panic, which must not count as damage.
         self.operation(|| self.locked(access, prune))
-            .map_err(|error| self.storage.take_failure().unwrap_or(error))
     }
 
     fn fill_reserve(&self, wanted: u64) -> Result<()> {

@@ -59,13 +59,14 @@ impl Storage {
         Error::damaged(text.trim_end_matches('.'))
     }
 
-    /// Reads like [`Files::read`]. A pack is damaged if it is missing, too short or on a bad sector: only the index
-    /// leads to packs, and pruning removes a pack from the index long before it deletes it. Other failures may pass.
-    /// A snapshot or a key is damaged if it fails twice and is still listed.
+    /// Reads like [`Files::read`]. A file is damaged if a folder reports a bad sector twice. A pack is also damaged if
+    /// the listing lacks it or shows it too short: only the index leads to packs, and pruning removes a pack from the
+    /// index long before it deletes it. Every other failure may pass, and proves nothing about the file.
     pub(crate) fn read(&self, kind: FileType, id: &Id, range: Option<(u32, u32)>) -> Result<Bytes> {
         let read = || self.files.read(kind, id, range);
+        let is_unreadable = |error: &Error| error.kind == ErrorKind::Damaged;
         let error = match read() {
-            Err(error) if matches!(kind, FileType::Pack | FileType::Snapshot | FileType::Key) => error,
+            Err(error) if kind == FileType::Pack || is_unreadable(&error) => error,
             result => return result,
         };
         // An unmounted share has no keys, and an unreachable server gives no list.
@@ -73,7 +74,6 @@ impl Storage {
             FileType::Pack => self.files.list(FileType::Key).is_ok_and(|keys| !keys.is_empty()),
             _ => self.files.list(kind).is_ok_and(|all| all.iter().any(|(other, _)| other == id)),
         };
-        let is_unreadable = |error: &Error| kind != FileType::Pack || error.kind == ErrorKind::Damaged;
         let error = if is_unreadable(&error) && is_present() {
             match read() {
                 Ok(data) => return Ok(data),

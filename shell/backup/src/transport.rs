@@ -51,6 +51,6 @@ pub(crate) trait Transport: Send + Sync {
     fn read(&self, kind: Kind, id: &Id, range: Option<(u32, u32)>) -> Result<Bytes>;
     fn write(&self, kind: Kind, id: &Id, content: &[Bytes]) -> Result<()>;
     fn remove(&self, kind: Kind, id: &Id) -> Result<()>;
-    /// Tries to delete the files of writes that were interrupted at least `_age` ago. A server lists none.
+    /// Tries to delete the files of writes that were interrupted at least `_age` ago.
     fn remove_unfinished(&self, _age: Duration) {}
 }

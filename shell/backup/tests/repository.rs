@@ -28,6 +28,8 @@ const PASSWORD: &str = "correct horse";
 
 #[path = "repository/healing.rs"]
 mod healing;
+#[path = "repository/servers.rs"]
+mod servers;
 
 type Hook = Arc<dyn Fn(u64) -> io::Result<()> + Send + Sync>;
 
@@ -119,6 +121,7 @@ fn target(location: impl Into<String>, credentials: &[(&str, &str)]) -> Target {
         credentials,
         repository: None,
         options: Default::default(),
+        cache: None,
     }
 }
 
@@ -393,7 +396,7 @@ fn a_check_names_damaged_packs_even_if_no_backup_uses_them() {
     let (folder, repository) = new_repository();
     let bad = back_up(&repository, request(1, &[&Image::full(PART, 1)]));
     back_up(&repository, request(2, &[&Image::full(BLOCK, 2)]));
-    let check = || repository.check(Reading::Everything, |_, _| {}).unwrap();
+    let check = || Findings { read_bytes: 0, ..repository.check(Reading::Everything, |_, _| {}).unwrap() };
     assert_eq!(check(), Findings::default());
     let pack = files_in(&folder.path().join("data")).into_iter().max_by_key(|path| size_of(path)).unwrap();
     let files = vec![pack.strip_prefix(folder.path()).unwrap().to_str().unwrap().to_owned()];
@@ -594,8 +597,18 @@ fn exercise(target: &Target) {
 }
 
 #[test]
-fn backups_work_over_sftp() {
-    let (folder, port) = (TempDir::new().unwrap(), free_port());
+fn backups_work_over_sftp_and_an_interrupted_upload_is_no_damage() {
+    let (folder, far_port) = (TempDir::new().unwrap(), free_port());
+    // The line may die before any packet. It would leave the files that the server has opened and not yet filled.
+    let (root, (begun, debris)) = (folder.path().join("repository"), std::sync::mpsc::channel());
+    let watched = ["snapshots", "index", "unfinished"].map(|name| root.join(name));
+    let port = servers::relay(far_port, move |_| {
+        let files = watched.iter().flat_map(fs::read_dir).flatten().flatten();
+        files
+            .filter(|file| file.metadata().is_ok_and(|it| it.len() == 0))
+            .for_each(|file| _ = begun.send(file.path()));
+        None
+    });
     let path = |name: &str| folder.path().join(name).to_str().unwrap().to_owned();
     for key in ["host", "user", "stranger"] {
         run(Command::new("ssh-keygen").args(["-q", "-t", "ed25519", "-N", "", "-f", &path(key)]));
@@ -603,7 +616,7 @@ fn backups_work_over_sftp() {
         fs::write(path(&format!("{key}.known")), format!("[127.0.0.1]:{port} {public}")).unwrap();
     }
     let config = format!(
-        "ListenAddress 127.0.0.1:{port}\nHostKey {}\nAuthorizedKeysFile {}\nStrictModes no\nPidFile none\n\
+        "ListenAddress 127.0.0.1:{far_port}\nHostKey {}\nAuthorizedKeysFile {}\nStrictModes no\nPidFile none\n\
          UsePAM yes\nLogLevel FATAL\nSubsystem sftp internal-sftp\nForceCommand internal-sftp\n",
         path("host"),
         path("user.pub")
@@ -611,13 +624,23 @@ fn backups_work_over_sftp() {
     fs::write(path("config"), config).unwrap();
     // The server needs this folder only when it runs as root, who may create it.
     _ = fs::create_dir_all("/run/sshd");
-    let _server = Server::start(Command::new("/usr/sbin/sshd").args(["-De", "-f", &path("config")]), port);
+    let _server =
+        Server::start(Command::new("/usr/sbin/sshd").args(["-De", "-f", &path("config")]), far_port);
 
     let user = run(Command::new("id").arg("-un"));
     let location = format!("sftp:{}@127.0.0.1:{port}:{}", user.trim(), path("repository"));
     let login =
         |key, known| target(&location, &[("key-file", &path(key)), ("known-hosts-file", &path(known))]);
     exercise(&login("user", "host.known"));
+    let mut debris: Vec<PathBuf> = debris.try_iter().collect();
+    assert!(!debris.is_empty());
+    fs::create_dir_all(root.join("data/00")).unwrap();
+    debris.push(root.join("data/00").join("0".repeat(64)));
+    debris.iter().for_each(|path| fs::write(path, "").unwrap());
+    let repository = Repository::open(&login("user", "host.known")).unwrap();
+    assert_eq!(repository.check(Reading::Nothing, |_, _| {}).unwrap(), Findings::default());
+    repository.prune_now().unwrap();
+    assert!(debris.iter().all(|path| !path.exists()));
     run(restic(path("repository")).args(["check", "--read-data"]));
     for (key, known, cause) in
         [("stranger", "host.known", "authenticate"), ("user", "stranger.known", "key mismatch")]

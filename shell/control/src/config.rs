@@ -76,6 +76,10 @@ impl DataDir {
     pub fn vms(&self) -> PathBuf {
         self.0.join("vms")
     }
+    /// Returns the directory with copies of the small files of backup targets.
+    pub fn backup_cache(&self) -> PathBuf {
+        self.0.join("backup-cache")
+    }
     /// Returns the path of the flight recorder's ring file.
     pub fn recorder(&self) -> PathBuf {
         self.0.join("recorder.ring")

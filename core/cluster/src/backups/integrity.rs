@@ -19,6 +19,8 @@ pub const MAX_FINDINGS: usize = 1000;
 pub struct Integrity {
     /// The number of slices that checks have read. It chooses the next one, so that no clock can skip any.
     pub slices_read: u64,
+    /// The place in the next slice at which a check has reached the target's limit.
+    pub unread_from: u32,
     /// The packs that have wrong content. No job trusts them. An append-only target keeps them after the damage has ended.
     pub bad_packs: BTreeSet<String>,
     /// The last task that had begun when a bad pack was found.
@@ -52,6 +54,8 @@ pub struct CheckResult {
     pub begun: u64,
     /// The slice that it has read.
     pub slice: Option<u64>,
+    /// The place at which the next check continues that slice. `None` if the slice is finished.
+    pub unread_from: Option<u32>,
     pub has_read_all: bool,
     /// The description of the damage that remains.
     pub reason: Option<String>,
@@ -148,7 +152,10 @@ pub(super) fn checked(map: &mut ClusterMap, name: &str, result: &Growing<CheckRe
     let integrity = target.integrity.make_mut();
     let has_overflowed = integrity.bad_packs.len() >= MAX_FINDINGS;
     integrity.bad_packs.retain(|pack| !result.cleared_packs.contains(pack));
-    integrity.slices_read += u64::from(result.slice == Some(integrity.slices_read));
+    if result.slice == Some(integrity.slices_read) {
+        integrity.slices_read += u64::from(result.unread_from.is_none());
+        integrity.unread_from = result.unread_from.unwrap_or(0);
+    }
     integrity.damaged_files =
         result.damaged_files.as_ref().map(|text| text.chars().take(super::MAX_REASON_CHARS).collect());
     integrity.passed = result.passed.iter().cloned().collect();

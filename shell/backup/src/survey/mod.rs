@@ -16,6 +16,7 @@ use holdfast_backup_core::{ErrorKind, Result};
 use rustic_core::repofile::{IndexFile, IndexPack};
 use rustic_core::{FileType, Id, TreeId};
 
+use crate::chunks::{PARALLEL_FILES, in_order};
 use crate::repository::Indexed;
 use crate::storage::file_name;
 use crate::{Repository, layout};
@@ -101,14 +102,14 @@ impl<'a> Survey<'a> {
         // A pruning may replace a file meanwhile. The next list then has its successor.
         let mut has_failed = true;
         while has_failed {
-            let listed: Sizes = files.list(FileType::Index)?.into_iter().collect();
+            let listed: Sizes = self.repository.list_files(FileType::Index)?.into_iter().collect();
             self.listings.retain(|id, old| listed.get(id) == Some(&(old.content.len() as u32)));
             self.bad_listings.retain(|id| listed.contains_key(id));
             let is_new = |id: &Id| !self.listings.contains_key(id) && !self.bad_listings.contains(id);
-            let new: Vec<Id> = listed.into_keys().filter(is_new).collect();
+            let new: Sizes = listed.into_iter().filter(|(id, _)| is_new(id)).collect();
             self.load(&new)?;
             let before = self.bad_listings.len();
-            self.bad_listings.extend(new.into_iter().filter(|id| !self.listings.contains_key(id)));
+            self.bad_listings.extend(new.into_keys().filter(|id| !self.listings.contains_key(id)));
             has_failed = self.bad_listings.len() > before;
         }
         // A pack is written before its index file, so the packs are listed last.
@@ -116,26 +117,18 @@ impl<'a> Survey<'a> {
         Ok(())
     }
 
-    /// Adds those of the index files that are intact.
-    fn load(&mut self, ids: &[Id]) -> Result<()> {
-        /// Number of files that are fetched at the same time, to hide the latency of a remote repository.
-        const PARALLEL_FILES: usize = 16;
-        let (files, mut fetched) = (&self.repository.storage.files, IndexFiles::new());
-        for batch in ids.chunks(PARALLEL_FILES) {
-            let read = |id| files.read(FileType::Index, id, None);
-            let results: Vec<_> = std::thread::scope(|scope| {
-                let reads: Vec<_> = batch.iter().map(|id| scope.spawn(move || read(id))).collect();
-                reads.into_iter().map(|read| read.join().ok()?.ok()).collect()
-            });
-            for (id, mut content) in batch.iter().zip(results) {
-                // The file is at fault only if the storage answers otherwise.
-                if content.is_none() && files.list(FileType::Index)?.iter().any(|(other, _)| other == id) {
-                    content = read(id).ok();
-                }
-                fetched.extend(content.filter(|content| layout::hash(content) == *id).map(|c| (*id, c)));
-            }
+    /// Adds those of the index files that are intact. Fails if the storage withholds any.
+    fn load(&mut self, files: &Sizes) -> Result<()> {
+        let (repository, mut fetched) = (self.repository, IndexFiles::new());
+        let fetch = |(&id, &size)| {
+            let content = repository.read_listed(FileType::Index, (id, size))?;
+            Ok(content.filter(|content| layout::hash(content) == id).map(|content| (id, content)))
+        };
+        in_order(files, PARALLEL_FILES, fetch, |file| {
+            fetched.extend(file);
             (self.tick)();
-        }
+            Ok(())
+        })?;
         let opened = view::open(self.repository, fetched.clone())?;
         // Pruning records an unknown pack without its chunks, and perhaps while it is still growing.
         let sizes = |packs: &[IndexPack]| {

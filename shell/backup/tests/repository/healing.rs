@@ -13,7 +13,9 @@ fn the_slices_find_a_changed_pack_and_the_next_backup_heals_it_without_deleting_
     flip_a_byte(&largest_pack(&folder));
     let affected = |reading| repository.check(reading, |_, _| {}).unwrap().backups;
     assert!(affected(Reading::Nothing).is_empty());
-    assert!((7..10).any(|number| affected(Reading::Slice { number, count: 3 }) == [&*first.id]));
+    assert!((7..10).any(
+        |number| affected(Reading::Slice { number, count: 3, from: 0, bytes_max: None }) == [&*first.id]
+    ));
 
     let before = ["data", "index"].map(|name| files_in(&folder.path().join(name))).concat();
     let second = back_up(&repository, incremental(&first, &image, &[]));

@@ -102,6 +102,17 @@ fn backups_work_over_s3_and_object_lock_keeps_them_from_an_intruder() {
     exercise(&login("plain", "backup-secret"));
     let error = Repository::open(&login("plain", "hunter2-hunter2")).unwrap_err();
     assert!(error.kind == ErrorKind::Storage && !error.message.contains("hunter2"), "{error}");
+    for files in ["config", "snapshots/"] {
+        let port = servers::relay(endpoint.rsplit(':').next().unwrap().parse().unwrap(), move |line| {
+            line.starts_with(&format!("GET /plain/a/{files}")).then_some("503 Slow Down")
+        });
+        let throttled = Target {
+            location: format!("s3:http://127.0.0.1:{port}/plain/a"),
+            ..login("plain", "backup-secret")
+        };
+        let error = Repository::open(&throttled).and_then(|repository| repository.list()).unwrap_err();
+        assert!(error.kind == ErrorKind::Storage && error.message.contains("status code: 503"), "{error}");
+    }
 
     let rule = "<ObjectLockConfiguration><ObjectLockEnabled>Enabled</ObjectLockEnabled><Rule><DefaultRetention>\
         <Mode>COMPLIANCE</Mode><Days>1</Days></DefaultRetention></Rule></ObjectLockConfiguration>";

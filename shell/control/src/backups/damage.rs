@@ -173,10 +173,12 @@ impl Repository<'_> {
     }
 
     /// Checks the structure of all backups, reads some packs, and records the result. Fails if damage remains.
-    pub(super) async fn check(&self, reading: Reading) -> Result<TargetReport, ApiError> {
+    /// Also returns the size of those packs.
+    pub(super) async fn check(&self, reading: Reading) -> Result<(TargetReport, u64), ApiError> {
         let (all, vanished) = self.list_with_vanished().await?;
         let map = self.services.wait_for_newest_map().await;
-        let Findings { files, snapshots, backups, bad_packs } = self.run(Operation::Check(reading)).await?;
+        let Findings { files, snapshots, backups, bad_packs, unread_from, read_bytes } =
+            self.run(Operation::Check(reading)).await?;
         for some in files.chunks(MAX_NAMED) {
             tracing::warn!("backup target {} has damaged files: {}", self.name, some.join(", "));
         }
@@ -188,6 +190,11 @@ impl Repository<'_> {
         let describe = |id: &String| {
             names.get(id).map_or_else(|| format!("{id:.8}"), |name| format!("{id:.8} of {name}"))
         };
+        // The list may have come from this host's copy of a snapshot file that is wrong in the target.
+        let has_passed = |backup: &&Backup| {
+            !affected.contains(&backup.id) && !snapshots.iter().any(|path| path.ends_with(&backup.id))
+        };
+        let passed = newest(&map, all.iter().filter(has_passed));
         let found = [
             name_some("damaged files", files.clone()).filter(|_| !affected.is_empty()),
             name_some("affected backups", affected.iter().map(describe)),
@@ -198,9 +205,10 @@ impl Repository<'_> {
             begun: map.version,
             damaged_files: name_some("damaged files", files.clone()),
             slice: if let Reading::Slice { number, .. } = reading { Some(number) } else { None },
+            unread_from,
             has_read_all: reading == Reading::Everything,
             reason: found.into_iter().flatten().reduce(|all, next| format!("{all}; {next}")),
-            passed: newest(&map, all.iter().filter(|backup| !affected.contains(&backup.id))),
+            passed,
             affected: affected.into_iter().take(MAX_FINDINGS).collect(),
             cleared_packs: &self.bad_packs(&map) - &bad_packs,
             bad_packs: bad_packs.into_iter().take(MAX_FINDINGS).collect(),
@@ -209,12 +217,15 @@ impl Repository<'_> {
         // This command is never refused.
         let _ = self.services.propose_until_done(Command::Backup(command)).await;
         match self.services.wait_for_newest_map().await.backup_damage(self.name) {
-            None => Ok(TargetReport {
-                target: self.name.into(),
-                backups: all.len() as u64,
-                unneeded_damaged_files: files.len() as u64,
-                damaged_files: files.into_iter().take(MAX_NAMED).collect(),
-            }),
+            None => Ok((
+                TargetReport {
+                    target: self.name.into(),
+                    backups: all.len() as u64,
+                    unneeded_damaged_files: files.len() as u64,
+                    damaged_files: files.into_iter().take(MAX_NAMED).collect(),
+                },
+                read_bytes,
+            )),
             Some(damage) => {
                 Err(worker::api_error(Error { kind: ErrorKind::Damaged, message: damage.reason.clone() }))
             }

@@ -1,0 +1,153 @@
+//! Servers that list their files and refuse to send them, and the number of downloads that jobs cause.
+
+use super::*;
+use holdfast_backup::Error;
+use std::io::{Read, Write};
+use std::net::Shutdown;
+use std::sync::Mutex;
+
+/// Relays connections to a local port, and returns its own. `inspect` sees the first line of each packet from a client,
+/// and may answer it with an HTTP status.
+pub(super) fn relay(
+    port: u16,
+    inspect: impl Fn(&str) -> Option<&'static str> + Send + Sync + 'static,
+) -> u16 {
+    let serve = Arc::new(move |mut near: TcpStream| {
+        let (mut far, mut packet) = (TcpStream::connect(("127.0.0.1", port))?, vec![0; 1 << 16]);
+        near.set_nodelay(true).and(far.set_nodelay(true))?;
+        let (mut from, mut to) = (far.try_clone()?, near.try_clone()?);
+        std::thread::spawn(move || io::copy(&mut from, &mut to).and(to.shutdown(Shutdown::Both)));
+        while let Ok(length @ 1..) = near.read(&mut packet) {
+            match inspect(String::from_utf8_lossy(&packet[..length.min(200)]).lines().next().unwrap()) {
+                Some(status) => write!(near, "HTTP/1.1 {status}\r\nContent-Length: 0\r\n\r\n")?,
+                None => far.write_all(&packet[..length])?,
+            }
+        }
+        far.shutdown(Shutdown::Both)
+    });
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let own = listener.local_addr().unwrap().port();
+    std::thread::spawn(move || {
+        for (near, serve) in listener.incoming().flatten().zip(std::iter::repeat(serve)) {
+            std::thread::spawn(move || serve(near));
+        }
+    });
+    own
+}
+
+#[derive(Default)]
+struct Traffic {
+    downloads: Vec<String>,
+    /// The start of the paths whose download fails, and the status.
+    refusal: Option<(&'static str, &'static str)>,
+}
+
+/// Serves a folder over REST.
+fn serve(folder: &TempDir) -> (Server, Target, Arc<Mutex<Traffic>>) {
+    let (mut rclone, port, traffic) = (Command::new("rclone"), free_port(), Arc::<Mutex<Traffic>>::default());
+    rclone.args(["serve", "restic", "-q", "--cache-objects=false", &format!("--addr=127.0.0.1:{port}")]);
+    let (server, shared) = (Server::start(rclone.arg(folder.path()), port), traffic.clone());
+    let port = relay(port, move |line| {
+        let path = line.strip_prefix("GET /")?.split(' ').next().filter(|path| !path.ends_with('/'))?;
+        let mut traffic = shared.lock().unwrap();
+        traffic.downloads.push(path.into());
+        traffic.refusal.filter(|(start, _)| path.starts_with(start)).map(|(_, status)| status)
+    });
+    (server, target(format!("rest:http://127.0.0.1:{port}"), &[]), traffic)
+}
+
+#[test]
+fn no_operation_takes_a_refused_download_for_damage() {
+    let ((folder, local), image) = (new_repository(), Image::full(BLOCK, 1));
+    let backup = back_up(&local, request(1, &[&image]));
+    let (_server, target, traffic) = serve(&folder);
+    let (repository, id, before) = (Repository::open(&target).unwrap(), &backup.id, files_in(folder.path()));
+    let (all, content) = ("config snapshots index data", "config snapshots data");
+    type Operation<'a> = &'a dyn Fn() -> Result<(), Error>;
+    let operations: [(&str, &str, Operation<'_>); 11] = [
+        ("open", "config keys", &|| Repository::open(&target).map(drop)),
+        ("create", "config", &|| Repository::create(&target).map(drop)),
+        ("list", "config snapshots", &|| repository.list().map(drop)),
+        ("manifest", "config snapshots", &|| repository.manifest(id).map(drop)),
+        ("forget", "config snapshots", &|| repository.forget(&[id])),
+        ("restore", content, &|| repository.restore(id, 0, &mut Image::empty(BLOCK), |_, _| {})),
+        ("verify", content, &|| repository.verify(id, None, |_, _| {})),
+        ("back up", all, &|| repository.backup(incremental(&backup, &image, &[]), |_, _| {}).map(drop)),
+        ("check", all, &|| repository.check(Reading::Everything, |_, _| {}).map(drop)),
+        ("prune", all, &|| repository.prune()),
+        ("prune now", all, &|| repository.prune_now()),
+    ];
+    for (name, needed, operation) in operations {
+        for files in needed.split(' ') {
+            // Rclone gives this answer whenever its own storage fails.
+            traffic.lock().unwrap().refusal = Some((files, "404 Not Found"));
+            let error = operation().expect_err(&format!("{name} without {files}"));
+            let names_file = error.message.starts_with(&format!("GET {files}"));
+            assert!(error.kind == ErrorKind::Storage && names_file, "{name} without {files}: {error}");
+        }
+    }
+    traffic.lock().unwrap().refusal = Some(("index", "404 Not Found"));
+    assert_restores(&repository, &backup, 0, &image);
+    traffic.lock().unwrap().refusal = Some(("", "503 Slow Down"));
+    assert!(repository.list().unwrap_err().message.contains("503 Service Unavailable"));
+    repository.measure().unwrap();
+    assert_eq!((repository.bypassed_damage(), repository.bad_packs.ids().len()), (None, 0));
+    assert_eq!(files_in(folder.path()), before);
+}
+
+#[test]
+fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
+    let ((folder, other_host), cache, image) =
+        (new_repository(), TempDir::new().unwrap(), Image::full(BLOCK, 1));
+    let (_server, mut target, traffic) = serve(&folder);
+    target.cache = cache.path().to_str().map(String::from);
+    let repository = Repository::open(&target).unwrap();
+    let [rotten, short, gone] = [1, 2, 3].map(|created| back_up(&other_host, request(created, &[&image])));
+    let history = ["index", "snapshots"].map(|name| files_in(&folder.path().join(name))).concat();
+    let old_downloads = || {
+        let all = std::mem::take(&mut traffic.lock().unwrap().downloads);
+        all.iter().filter(|path| history.contains(&folder.path().join(path))).count()
+    };
+    let parent = back_up(&repository, request(4, &[&image]));
+    assert_eq!(old_downloads(), history.len());
+    let last = back_up(&repository, incremental(&parent, &image, &[]));
+    repository.forget(&[&parent.id]).unwrap();
+    assert_restores(&repository, &last, 0, &image);
+    assert_eq!(old_downloads(), 0);
+
+    files_in(cache.path()).iter().for_each(|copy| flip_a_byte(copy));
+    assert_eq!((repository.list().unwrap().len(), repository.bypassed_damage()), (4, None));
+
+    let name = |backup: &Backup| format!("snapshots/{}", backup.id);
+    let path = |backup| folder.path().join(name(backup));
+    fs::write(path(&short), "short").unwrap();
+    fs::remove_file(path(&gone)).unwrap();
+    assert_eq!(repository.list().unwrap(), [rotten.clone(), last.clone()]);
+    assert!(files_in(cache.path()).iter().all(|copy| !copy.ends_with(&gone.id)));
+    fs::remove_file(path(&short)).unwrap();
+
+    // The restore has all index files copied again.
+    assert_restores(&repository, &last, 0, &image);
+    [&path(&rotten), &history[0]].into_iter().for_each(|file| flip_a_byte(file));
+    let found = repository.check(Reading::Nothing, |_, _| {}).unwrap();
+    assert!(found.snapshots == [name(&rotten)] && history[0].ends_with(&found.files[0]), "{found:?}");
+}
+
+#[test]
+fn limited_checks_together_read_every_pack_once() {
+    let (folder, repository) = new_repository();
+    (1..4).for_each(|seed| _ = back_up(&repository, request(seed, &[&Image::full(16 * BLOCK, seed)])));
+    let packs = files_in(&folder.path().join("data"));
+    for (limit, most) in
+        [(24 * BLOCK, 24 * BLOCK), (1, packs.iter().map(|pack| size_of(pack)).max().unwrap())]
+    {
+        let (mut next, mut total) = (Some(0), 0);
+        while let Some(from) = next {
+            let reading = Reading::Slice { number: 0, count: 1, from, bytes_max: Some(limit) };
+            let found = repository.check(reading, |_, _| {}).unwrap();
+            assert!((1..=most).contains(&found.read_bytes), "{found:?}");
+            (next, total) = (found.unread_from, total + found.read_bytes);
+        }
+        assert_eq!(total, packs.iter().map(|pack| size_of(pack)).sum::<u64>());
+    }
+}
