@@ -138,8 +138,11 @@ impl<'a> Programs<'a> {
             let id = proc::stat(program.pid).map(|stat| stat.id);
             is_vendors && program.is_roots && id.is_some_and(|id| id.start < self.upgraded && !is_known(id))
         };
+        // `guard expect` is the parent of an operator's command.
+        let is_guard =
+            |pid| proc::stat(pid).is_some_and(|stat| stat.name == holdfast_grammar::guard::PROGRAM);
         // Any user can run Holdfast's program as the parent of their own.
-        let is_daemon = |pid| self.is_holdfast(pid) && proc::user(pid) == Some(0);
+        let is_daemon = |pid| self.is_holdfast(pid) && proc::user(pid) == Some(0) && !is_guard(pid);
         let is_started_by_holdfast = || proc::ancestry(program.pid).any(|it| is_daemon(it.id.pid));
         match () {
             () if program.path.as_str() == proc::UNNAMED => Some(Origin::Unnamed),
