@@ -14,6 +14,10 @@ pub(super) const MOUNTS_MAX: usize = 1000;
 pub(super) const NAME_BYTES_MAX: usize = 4096;
 /// The start of the appliance's name for a subvolume of Btrfs.
 const SUBVOLUME: &str = "btrfsvol:";
+/// The formats in fstab that have no lasting files of the guest.
+const TRANSIENT_FORMATS: &str = "swap ignore iso9660 udf tmpfs ramfs devtmpfs devpts proc sysfs debugfs tracefs \
+    securityfs selinuxfs configfs efivarfs cgroup cgroup2 hugetlbfs mqueue bpf pstore binfmt_misc usbfs fusectl \
+    nfsd rpc_pipefs";
 
 /// The appliance's device for each mount point, or the reason why it has none. Outer mount points come first.
 pub(super) type Mounts = BTreeMap<String, Result<String, String>>;
@@ -61,7 +65,7 @@ impl Layout {
         let mut mounts = Mounts::new();
         for line in lines {
             let device = self.device(&line, &devices, guessed);
-            if device.is_ok() || line.options.split(',').all(|option| option != "noauto") {
+            if device.is_ok() || !line.has_option("noauto") {
                 let explain = |why| format!("the guest mounts {} at {}, and {why}", line.source, line.path);
                 mounts.insert(line.path.clone(), device.map_err(explain));
             }
@@ -78,6 +82,15 @@ impl Layout {
         guessed: &[(String, String)],
     ) -> Result<String, String> {
         const UNCERTAIN: &str = "the backup does not tell which disk had that name";
+        if line.is_bind() {
+            return Err(format!("bind mounts are not followed; read {} instead", line.source));
+        }
+        if !["/dev/", "UUID=", "LABEL=", "PARTUUID=", "PARTLABEL="]
+            .iter()
+            .any(|it| line.source.starts_with(it))
+        {
+            return Err("that is not a disk or a partition of the backup".into());
+        }
         let Some((name, partition)) = kernel_name(&line.source) else {
             let found = guessed.iter().rfind(|(path, _)| mount_point(path) == line.path);
             let (_, device) = found.ok_or("the backup has no such file system")?;
@@ -108,21 +121,30 @@ impl Layout {
 }
 
 impl Line {
-    /// Returns `None` unless the line mounts a file system from a disk.
+    /// Returns `None` unless the line mounts lasting files.
     fn parse(line: &[u8]) -> Option<Self> {
         let line = Some(line).filter(|line| line.len() <= NAME_BYTES_MAX)?;
         let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).map(escape);
         let (source, path, format) = (words.next()?, words.next()?, words.next()?);
-        let is_disk =
-            ["/dev/", "UUID=", "LABEL=", "PARTUUID=", "PARTLABEL="].iter().any(|it| source.starts_with(it))
-                && !format
-                    .split(',')
-                    .any(|it| ["swap", "iso9660", "udf", "none", "tmpfs", "devpts"].contains(&it));
-        (is_disk && path.starts_with('/')).then(|| Self {
-            source,
-            path: mount_point(&path),
-            options: words.next().unwrap_or_default(),
-        })
+        if source.starts_with('#')
+            || !path.starts_with('/')
+            || format.split(',').any(|it| TRANSIENT_FORMATS.split(' ').any(|transient| it == transient))
+        {
+            return None;
+        }
+        let line = Self { source, path: mount_point(&path), options: words.next().unwrap_or_default() };
+        let from = mount_point(&line.source);
+        let adds_nothing =
+            from == line.path || matches!(from.split('/').nth(1), Some("dev" | "proc" | "sys"));
+        (!(line.is_bind() && adds_nothing)).then_some(line)
+    }
+
+    fn has_option(&self, name: &str) -> bool {
+        self.options.split(',').any(|option| option == name)
+    }
+
+    fn is_bind(&self) -> bool {
+        self.has_option("bind") || self.has_option("rbind")
     }
 }
 
@@ -142,6 +164,17 @@ fn kernel_name(device: &str) -> Option<(&str, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn files_from_elsewhere_do_not_pass_for_an_empty_folder() {
+        let layout = Layout { stored: vec!["system".into()], guest: GuestDevices::default() };
+        let fstab =
+            b"/srv/www /bound none bind\nnas:/a /nfs nfs4\ntank/a /zfs zfs\nnas:/b /idle nfs noauto\n\
+            proc /proc proc\n/dev /jail/dev none rbind\n/home /home none bind,nodev\n# /old was here";
+        let mut mounts = layout.mounts("/dev/sda1", fstab, &[]);
+        mounts.retain(|_, device| device.is_err());
+        assert_eq!(Vec::from_iter(mounts.keys()), ["/bound", "/nfs", "/zfs"]);
+    }
 
     #[test]
     fn a_mount_point_gets_its_own_disk_or_none() {

@@ -17,7 +17,7 @@ use rustix::io::Errno;
 use rustix::process::geteuid;
 use serde::Serialize;
 use std::fs::{DirBuilder, File};
-use std::hash::{DefaultHasher, Hasher};
+use std::hash::{BuildHasher, DefaultHasher, Hasher, RandomState};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -253,7 +253,7 @@ impl Copier<'_> {
     }
 
     async fn file(&mut self, folder: &File, entry: &FileEntry, path: &str) -> Result<(), Failure> {
-        let (partial, local) = (format!(".holdfast-partial-{}", std::process::id()), self.local_path(path));
+        let (partial, local) = (partial_name(), self.local_path(path));
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
         let file =
             fs::openat(folder, &partial, flags, Mode::from_raw_mode(entry.mode & KEPT_MODE) | Mode::RUSR);
@@ -271,7 +271,11 @@ impl Copier<'_> {
             self.progress.inc(length);
             Ok(())
         };
-        let response = self.session.exchange(FileRequest::Read { path: path.into() }, &mut write).await;
+        let response = match make_room(&file, entry.size) {
+            Ok(None) => self.session.exchange(FileRequest::Read { path: path.into() }, &mut write).await,
+            Ok(failure) => Ok(Response { failure, ..Response::default() }),
+            Err(error) => Err(unwritable(&local, error)),
+        };
         let result = response.and_then(|response| {
             if let Some(reason) = response.failure {
                 self.report.unreadable.push(Omission { path: path.into(), reason });
@@ -297,6 +301,22 @@ impl Copier<'_> {
     /// Returns the place of a guest's path in the copy, for messages.
     fn local_path(&self, path: &str) -> PathBuf {
         Path::new(&self.report.to).join(path.strip_prefix(self.top).unwrap_or(path).trim_start_matches('/'))
+    }
+}
+
+/// Returns a name for an incomplete file. It is random, so that no entry of the guest has it.
+fn partial_name() -> String {
+    format!(".holdfast-partial-{:016x}", RandomState::new().hash_one(()))
+}
+
+/// Sets a file's size, or returns why no file here can have it. This comes first, because a transfer cannot be stopped.
+fn make_room(file: &File, size: u64) -> io::Result<Option<String>> {
+    match fs::ftruncate(file, size) {
+        Ok(()) => Ok(None),
+        Err(Errno::FBIG | Errno::INVAL) => {
+            Ok(Some(format!("the file system of --to cannot hold a file of {size} bytes")))
+        }
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -348,6 +368,14 @@ fn inner_link(top: &str, depth: usize, link: &str) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn neither_the_size_nor_the_name_of_a_file_can_end_a_copy() {
+        let file = File::from(fs::memfd_create("copy", fs::MemfdFlags::CLOEXEC).expect("a file"));
+        assert!(matches!(make_room(&file, u64::MAX), Ok(Some(_))));
+        assert!(matches!(make_room(&file, 1 << 30), Ok(None)));
+        assert_ne!(partial_name(), partial_name());
+    }
 
     #[test]
     fn no_link_leads_out_of_a_copy() {
