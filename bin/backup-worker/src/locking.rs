@@ -47,7 +47,7 @@ pub(super) fn run(
         Operation::Connect { .. }
         | Operation::Open
         | Operation::Measure
-        | Operation::List
+        | Operation::ListReadable
         | Operation::Prune { .. } => return execute(repository, operation),
         Operation::Store(_) => (Access::Add, SHORT_PATIENCE),
         Operation::Verify { .. } | Operation::Check(_) => (Access::Read, LONG_PATIENCE),

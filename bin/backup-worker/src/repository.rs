@@ -62,10 +62,10 @@ pub(super) fn run(
 
 fn execute(repository: &Repository, operation: Operation) -> Result<Value, Error> {
     match operation {
-        Operation::Connect { .. } => return Ok(json!((&repository.id, repository.list()?))),
+        Operation::Connect { .. } => return Ok(json!((&repository.id, repository.list_readable()?.0))),
         Operation::Open => return Ok(json!(repository.id)),
         Operation::Measure => return Ok(json!(repository.measure()?)),
-        Operation::List => return Ok(json!(repository.list()?)),
+        Operation::ListReadable => return Ok(json!(repository.list_readable()?)),
         Operation::Manifest { backup } => return Ok(json!(repository.manifest(&backup)?)),
         Operation::DataRanges { backup } => {
             let reader = repository.reader(&backup, report_progress)?;

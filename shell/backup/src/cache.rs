@@ -24,6 +24,16 @@ const FREE_BYTES_MIN: u64 = 1 << 30;
 /// Time after which the copies of a repository that no job opens are deleted.
 const KEEP_UNUSED: Duration = Duration::from_secs(35 * 24 * 3600);
 
+/// The outcome of reading a file that a listing has named.
+pub(crate) enum Fetched {
+    /// A file on a bad sector is empty, so that no caller can decode it.
+    Content(Bytes),
+    /// Another job has removed the file since.
+    Gone,
+    /// The storage works and lists the file, but does not send it. The file may be intact.
+    Withheld(Error),
+}
+
 pub(crate) struct Cache(PathBuf);
 
 impl Cache {
@@ -44,7 +54,7 @@ impl Cache {
         Ok(Self(own))
     }
 
-    fn get(&self, kind: FileType, (id, size): (Id, u32)) -> Option<Bytes> {
+    pub(crate) fn get(&self, kind: FileType, (id, size): (Id, u32)) -> Option<Bytes> {
         let copy = fs::read(self.0.join(file_name(kind, &id))).ok()?;
         (copy.len() == size as usize && layout::hash(&copy) == id).then(|| copy.into())
     }
@@ -75,20 +85,24 @@ impl Repository {
         Ok(listed)
     }
 
-    /// Returns a file that [`Self::list_files`] has named, or `None` if another job has removed it since.
-    /// A file on a bad sector is returned as an empty one, which no caller can decode.
-    pub(crate) fn read_listed(&self, kind: FileType, file @ (id, _): (Id, u32)) -> Result<Option<Bytes>> {
+    /// Reads a file that [`Self::list_files`] has named. Fails only if the storage fails as a whole.
+    pub(crate) fn read_listed(&self, kind: FileType, file @ (id, _): (Id, u32)) -> Result<Fetched> {
         if let Some(copy) = self.cache.as_ref().and_then(|cache| cache.get(kind, file)) {
-            return Ok(Some(copy));
+            return Ok(Fetched::Content(copy));
         }
         match self.storage.read(kind, &id, None) {
             Ok(content) => {
                 self.cache.iter().for_each(|cache| cache.put(kind, &id, &content));
-                Ok(Some(content))
+                Ok(Fetched::Content(content))
             }
-            Err(error) if error.kind == ErrorKind::Damaged => Ok(Some(Bytes::new())),
-            Err(_) if self.storage.files.list(kind)?.iter().all(|(other, _)| *other != id) => Ok(None),
-            Err(error) => Err(error),
+            Err(error) if error.kind == ErrorKind::Damaged => Ok(Fetched::Content(Bytes::new())),
+            Err(_) if self.storage.files.list(kind)?.iter().all(|(other, _)| *other != id) => {
+                Ok(Fetched::Gone)
+            }
+            Err(error) if self.storage.files.read(FileType::Config, &Id::default(), None).is_err() => {
+                Err(error)
+            }
+            Err(error) => Ok(Fetched::Withheld(error)),
         }
     }
 

@@ -8,6 +8,7 @@ use holdfast_backup_core::{Error, Findings, Reading, Result};
 use rustic_core::FileType;
 use rustic_core::repofile::SnapshotFile;
 
+use crate::repository::Snapshots;
 use crate::storage::file_name;
 use crate::survey::{State, Survey};
 use crate::{Repository, layout};
@@ -39,10 +40,10 @@ impl Repository {
                 survey.read_pack(&id)?;
             }
             // The reading may have taken hours. The backups of that time must be examined too.
-            let (snapshots, wrong) = self.snapshots_and_wrong_files()?;
+            let Snapshots { readable, wrong, .. } = self.snapshots()?.complete()?;
             survey.refresh()?;
             let (mut backups, mut others) = (Vec::new(), wrong);
-            for snapshot in incomplete(&mut survey, snapshots)? {
+            for snapshot in incomplete(&mut survey, readable)? {
                 match layout::backup_of(&snapshot) {
                     Some(backup) => backups.push(backup.id),
                     None if is_checkpoint(&snapshot) => {}
@@ -64,10 +65,10 @@ impl Repository {
     /// Deletes damaged files before a pruning, which might otherwise keep the bad copy of a chunk and delete the good
     /// one. Fails, and deletes nothing, while a backup needs what is left in them.
     pub(crate) fn discard_damage(&self) -> Result<()> {
-        let (snapshots, wrong) = self.snapshots_and_wrong_files()?;
+        let Snapshots { readable, wrong, .. } = self.snapshots()?.complete()?;
         let mut survey = Survey::new(self, &|| {})?;
         let (checkpoints, others): (Vec<_>, Vec<_>) =
-            incomplete(&mut survey, snapshots)?.into_iter().partition(is_checkpoint);
+            incomplete(&mut survey, readable)?.into_iter().partition(is_checkpoint);
         if let Some(id) = wrong.into_iter().chain(others.iter().map(|snapshot| *snapshot.id)).next() {
             return Err(Error::damaged(format!("backup {id} is not complete")));
         }

@@ -15,6 +15,7 @@ use rustic_core::{FileType, Id};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use crate::cache::Fetched;
 use crate::storage::file_name;
 use crate::{Repository, layout};
 
@@ -263,9 +264,10 @@ impl<'a> Chunks<'a> {
     }
 
     fn index_file(&self, file: (Id, u32)) -> Result<Option<IndexFile>> {
-        let stored = self.unless_away(self.repository.read_listed(FileType::Index, file))?.flatten();
+        let fetched = self.unless_away(self.repository.read_listed(FileType::Index, file))?;
+        let Some(Fetched::Content(stored)) = fetched else { return Ok(None) };
         // A wrong file is left to the check. An append-only target keeps it, and must not count as damaged for ever.
-        Ok(stored.and_then(|stored| self.decode_file(&stored)))
+        Ok(self.decode_file(&stored))
     }
 
     /// Returns the content of an index or snapshot file, or `None` if the file is wrong.

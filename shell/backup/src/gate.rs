@@ -2,6 +2,7 @@
 //!
 //! A job that has lost its lock cannot publish or delete anything, whichever code asks for it.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -20,7 +21,7 @@ use crate::transport::{Kind, Transport};
 const DELETION_PERMIT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Gate {
-    transport: Arc<dyn Transport>,
+    transport: Arc<Watched>,
     options: Options,
     keeps_reserve: bool,
     lock: Mutex<Option<Lock>>,
@@ -34,20 +35,26 @@ impl Gate {
         options.check()?;
         // Restic's REST server stores only the kinds of files that it knows.
         let keeps_reserve = !options.is_append_only && !matches!(location, Location::Rest { .. });
-        let transport: Arc<dyn Transport> = match location {
-            Location::Folder(path) => Arc::new(Folder(path.into())),
-            Location::Rest { url } => Arc::new(Rest::new(target, url)?),
-            Location::S3 { endpoint, path } => Arc::new(Rclone::s3(target, &endpoint, &path)?),
+        let inner: Box<dyn Transport> = match location {
+            Location::Folder(path) => Box::new(Folder(path.into())),
+            Location::Rest { url } => Box::new(Rest::new(target, url)?),
+            Location::S3 { endpoint, path } => Box::new(Rclone::s3(target, &endpoint, &path)?),
             Location::Sftp { user, host, port, path } => {
-                Arc::new(Rclone::sftp(target, &user, &host, port, &path)?)
+                Box::new(Rclone::sftp(target, &user, &host, port, &path)?)
             }
         };
+        let transport = Arc::new(Watched { inner, has_failed_change: AtomicBool::new(false) });
         let busy_until = Mutex::new(Instant::now());
         Ok(Arc::new(Self { transport, options, keeps_reserve, lock: Mutex::new(None), busy_until }))
     }
 
-    pub(crate) fn transport(&self) -> &Arc<dyn Transport> {
-        &self.transport
+    pub(crate) fn transport(&self) -> Arc<dyn Transport> {
+        self.transport.clone()
+    }
+
+    /// Returns true if a write or a deletion has failed since the last call.
+    pub(crate) fn take_failed_change(&self) -> bool {
+        self.transport.has_failed_change.swap(false, Ordering::Relaxed)
     }
 
     pub(crate) fn keeps_reserve(&self) -> bool {
@@ -120,5 +127,43 @@ impl Files for Arc<Gate> {
             self.confirm_lock(DELETION_PERMIT)?;
         }
         self.transport.remove(Kind::Content(kind), id)
+    }
+}
+
+/// A transport that remembers a failed change of any file, including locks.
+struct Watched {
+    inner: Box<dyn Transport>,
+    has_failed_change: AtomicBool,
+}
+
+impl Watched {
+    fn watch(&self, change: Result<()>) -> Result<()> {
+        change.inspect_err(|_| self.has_failed_change.store(true, Ordering::Relaxed))
+    }
+}
+
+impl Transport for Watched {
+    fn create(&self) -> Result<()> {
+        self.watch(self.inner.create())
+    }
+
+    fn list(&self, kind: Kind) -> Result<Vec<(Id, u32)>> {
+        self.inner.list(kind)
+    }
+
+    fn read(&self, kind: Kind, id: &Id, range: Option<(u32, u32)>) -> Result<Bytes> {
+        self.inner.read(kind, id, range)
+    }
+
+    fn write(&self, kind: Kind, id: &Id, content: &[Bytes]) -> Result<()> {
+        self.watch(self.inner.write(kind, id, content))
+    }
+
+    fn remove(&self, kind: Kind, id: &Id) -> Result<()> {
+        self.watch(self.inner.remove(kind, id))
+    }
+
+    fn remove_unfinished(&self, age: Duration) {
+        self.inner.remove_unfinished(age);
     }
 }

@@ -66,7 +66,7 @@ impl Repository {
         if self.gate.lock().is_some() {
             return work();
         }
-        *self.gate.lock() = Some(Lock::take(self.gate.transport().clone(), self.opened()?.key(), access)?);
+        *self.gate.lock() = Some(Lock::take(self.gate.transport(), self.opened()?.key(), access)?);
         let (gate, interval) = (&self.gate, self.settings.refresh_locks);
         std::thread::scope(|scope| {
             let (_working, ended) = mpsc::channel::<()>();

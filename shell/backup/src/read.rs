@@ -73,6 +73,7 @@ impl Repository {
         expected: Option<Vec<Arc<dyn DiskReader>>>,
         progress: impl Fn(u64, u64),
     ) -> std::result::Result<(), Error> {
+        self.operation(|| self.find_with(id, None))?;
         self.operation(|| {
             let backup = self.reader(id, |_, _| {})?;
             let disks = &backup.manifest().disks;

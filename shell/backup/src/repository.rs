@@ -2,7 +2,7 @@
 //!
 //! Each call lists the files again, and so sees the work of other hosts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use rustic_core::{
     RepositoryOptions, RusticResult,
 };
 
-use crate::cache::Cache;
+use crate::cache::{Cache, Fetched};
 use crate::chunks::{Chunks, PARALLEL_FILES, in_order};
 use crate::gate::Gate;
 use crate::storage::{Files, Storage, file_name};
@@ -26,6 +26,29 @@ const CHUNK_BYTES: u64 = 1 << 20;
 const PACK_SIZE_MAX: &str = "64MiB";
 
 pub(crate) type Indexed = rustic_core::Repository<IndexedFullStatus>;
+
+/// The snapshot files of a repository.
+#[derive(Default)]
+pub(crate) struct Snapshots {
+    /// The snapshots that can be decoded, including checkpoints and foreign ones.
+    pub(crate) readable: Vec<SnapshotFile>,
+    pub(crate) wrong: Vec<Id>,
+    /// The files that the storage does not send, each with its answer.
+    pub(crate) withheld: BTreeMap<Id, Error>,
+}
+
+impl Snapshots {
+    /// Fails if the storage withholds any file.
+    pub(crate) fn complete(mut self) -> Result<Self> {
+        self.withheld.pop_first().map_or(Ok(self), |(_, error)| Err(error))
+    }
+
+    fn backups(&self) -> Vec<Backup> {
+        let mut backups: Vec<Backup> = self.readable.iter().filter_map(layout::backup_of).collect();
+        layout::put_in_order(&mut backups);
+        backups
+    }
+}
 
 /// Settings that only tests usually change.
 #[derive(Clone, Copy, Debug)]
@@ -170,43 +193,49 @@ impl Repository {
     }
 
     /// Returns the backups by sequence number. It reads one small file for each snapshot, and bypasses damaged ones.
+    /// Fails if the storage withholds any.
     pub fn list(&self) -> std::result::Result<Vec<Backup>, Error> {
+        self.operation(|| Ok(self.snapshots()?.complete()?.backups()))
+    }
+
+    /// Works like [`Self::list`], but returns the ID and the error of each withheld snapshot file instead of failing.
+    pub fn list_readable(&self) -> std::result::Result<(Vec<Backup>, BTreeMap<String, Error>), Error> {
+        let all = self.operation(|| self.snapshots())?;
+        Ok((
+            all.backups(),
+            all.withheld.into_iter().map(|(id, error)| (id.to_hex().to_string(), error)).collect(),
+        ))
+    }
+
+    /// Removes backups or withheld snapshot files; [`Self::prune`] frees their space. Other IDs are ignored.
+    pub fn forget(&self, ids: &[impl AsRef<str>]) -> std::result::Result<(), Error> {
         self.operation(|| {
-            let mut backups: Vec<Backup> = self.snapshots()?.iter().filter_map(layout::backup_of).collect();
-            layout::put_in_order(&mut backups);
-            Ok(backups)
+            let Snapshots { readable, withheld, .. } = self.snapshots()?;
+            let backups = readable.iter().filter(|snapshot| layout::backup_of(snapshot).is_some());
+            let all = backups.map(|snapshot| snapshot.id).chain(withheld.into_keys().map(SnapshotId::from));
+            let named: BTreeSet<&str> = ids.iter().map(AsRef::as_ref).collect();
+            self.remove_snapshots(all.filter(|id| named.contains(id.to_hex().as_str())))
         })
     }
 
-    /// Removes backups; [`Self::prune`] frees their space. IDs that name no backup are ignored.
-    pub fn forget(&self, ids: &[impl AsRef<str>]) -> std::result::Result<(), Error> {
-        let is_named = |backup: Backup| ids.iter().any(|id| id.as_ref() == backup.id);
-        self.operation(|| self.remove_snapshots(|snapshot| layout::backup_of(snapshot).is_some_and(is_named)))
+    pub(crate) fn remove_snapshots(&self, ids: impl Iterator<Item = SnapshotId>) -> Result<()> {
+        self.explain(self.opened()?.delete_snapshots(&Vec::from_iter(ids)))
     }
 
-    pub(crate) fn remove_snapshots(&self, is_unwanted: impl Fn(&SnapshotFile) -> bool) -> Result<()> {
-        let ids: Vec<SnapshotId> = self.snapshots()?.into_iter().filter(is_unwanted).map(|s| s.id).collect();
-        self.explain(self.opened()?.delete_snapshots(&ids))
-    }
-
-    /// Returns all snapshots that can be decoded, including checkpoints and foreign ones.
-    pub(crate) fn snapshots(&self) -> Result<Vec<SnapshotFile>> {
-        Ok(self.snapshots_and_wrong_files()?.0)
-    }
-
-    /// Returns the snapshots, and the IDs of the files that cannot be decoded. Fails if the storage withholds any.
-    pub(crate) fn snapshots_and_wrong_files(&self) -> Result<(Vec<SnapshotFile>, Vec<Id>)> {
-        let (chunks, mut snapshots, mut wrong) = (Chunks::without_index(self)?, Vec::new(), BTreeSet::new());
-        let fetch = |file| {
-            let stored = self.read_listed(FileType::Snapshot, file)?;
-            Ok(stored.map(|stored| (file, chunks.decode_file(&stored))))
-        };
+    /// Reads all snapshot files.
+    pub(crate) fn snapshots(&self) -> Result<Snapshots> {
+        let (chunks, mut all, mut wrong) =
+            (Chunks::without_index(self)?, Snapshots::default(), BTreeSet::new());
+        let fetch = |file| Ok((file, self.read_listed(FileType::Snapshot, file)?));
         let listed = BTreeSet::from_iter(self.list_files(FileType::Snapshot)?);
-        in_order(listed, PARALLEL_FILES, fetch, |fetched| {
+        in_order(listed, PARALLEL_FILES, fetch, |(file @ (id, _), fetched)| {
             match fetched {
-                Some(((id, _), Some(snapshot))) => snapshots.push(SnapshotFile { id: id.into(), ..snapshot }),
-                Some((file, None)) => _ = wrong.insert(file),
-                None => {}
+                Fetched::Content(stored) => match chunks.decode_file(&stored) {
+                    Some(snapshot) => all.readable.push(SnapshotFile { id: id.into(), ..snapshot }),
+                    None => _ = wrong.insert(file),
+                },
+                Fetched::Withheld(error) => _ = all.withheld.insert(id, error),
+                Fetched::Gone => {}
             }
             Ok(())
         })?;
@@ -215,24 +244,31 @@ impl Repository {
             wrong = &wrong & &BTreeSet::from_iter(self.list_files(FileType::Snapshot)?);
         }
         if let Some((id, _)) = wrong.first() {
-            let name = file_name(FileType::Snapshot, id);
-            self.wrong_snapshot
-                .get_or_init(|| Error::damaged(format!("the file {name} is wrong or unreadable")));
+            self.wrong_snapshot.get_or_init(|| wrong_snapshot(id));
         }
-        Ok((snapshots, wrong.into_iter().map(|(id, _)| id).collect()))
+        Ok(Snapshots { wrong: wrong.into_iter().map(|(id, _)| id).collect(), ..all })
     }
 
     /// Returns a complete backup and its snapshot.
     pub(crate) fn find(&self, id: &str) -> Result<(Backup, SnapshotFile)> {
+        self.find_with(id, self.cache.as_ref())
+    }
+
+    /// Works like [`Self::find`]. Without a cache, it proves that the target's own file is intact.
+    pub(crate) fn find_with(&self, id: &str, cache: Option<&Cache>) -> Result<(Backup, SnapshotFile)> {
         let missing = || {
             let message = format!("the repository at {} has no backup {id}", self.storage.location);
             Error::new(ErrorKind::NoBackup, message)
         };
         let id: Id = id.parse().map_err(|_| missing())?;
-        if self.storage.files.list(FileType::Snapshot)?.iter().all(|(other, _)| *other != id) {
-            return Err(missing());
-        }
-        let mut snapshot: SnapshotFile = self.explain(self.opened()?.get_file(&SnapshotId::from(id)))?;
+        let listed = self.storage.files.list(FileType::Snapshot)?;
+        let file = listed.into_iter().find(|(other, _)| *other == id).ok_or_else(missing)?;
+        let mut snapshot: SnapshotFile = match cache.and_then(|cache| cache.get(FileType::Snapshot, file)) {
+            Some(copy) => {
+                Chunks::without_index(self)?.decode_file(&copy).ok_or_else(|| wrong_snapshot(&id))?
+            }
+            None => self.explain(self.opened()?.get_file(&SnapshotId::from(id)))?,
+        };
         snapshot.id = id.into();
         Ok((layout::backup_of(&snapshot).ok_or_else(missing)?, snapshot))
     }
@@ -251,6 +287,10 @@ impl Repository {
         // A failure of the storage can make rustic panic, which must not count as damage.
         contain_panics(|| Ok(work())).map_err(|panic| self.storage.take_failure().unwrap_or(panic))?
     }
+}
+
+fn wrong_snapshot(id: &Id) -> Error {
+    Error::damaged(format!("the file {} is wrong or unreadable", file_name(FileType::Snapshot, id)))
 }
 
 pub(crate) fn closed(storage: &Arc<Storage>) -> RusticResult<rustic_core::Repository<()>> {

@@ -45,8 +45,7 @@ impl Repository {
         let options = || PruneOptions::default().keep_pack(keep).keep_delete(keep);
         let prune = |options| self.prune_once(Access::Prune, self.settings.keep_checkpoints, &options);
         match prune(options()) {
-            // Servers have no common way to say that they are full.
-            Err(error) if error.kind == ErrorKind::Storage => {
+            Err(error) if self.may_be_full(&error) => {
                 self.shrink_reserve(0).map_err(|_| error)?;
                 prune(options().max_repack(LimitOption::Percentage(0)))
             }
@@ -61,7 +60,7 @@ impl Repository {
             self.prune_once(Access::Alone, Duration::ZERO, &options)
         };
         let error = match prune(LimitOption::Unlimited) {
-            Err(error) if error.kind == ErrorKind::Storage => error,
+            Err(error) if self.may_be_full(&error) => error,
             result => return result,
         };
         // The target may be full. Each round rewrites only what fits into the space that the earlier ones have freed.
@@ -78,16 +77,22 @@ impl Repository {
         }
     }
 
+    /// Servers have no common way to say that they are full, so every refused change counts.
+    fn may_be_full(&self, error: &Error) -> bool {
+        self.gate.take_failed_change() && error.kind == ErrorKind::Storage
+    }
+
     fn prune_once(&self, access: Access, keep_checkpoints: Duration, options: &PruneOptions) -> Result<()> {
         self.gate.check_may_delete()?;
         let prune = || {
             self.clear_cache()?;
             self.gate.transport().remove_unfinished(keep_checkpoints.min(self.settings.keep_unused));
             let now = Timestamp::now();
-            self.remove_snapshots(|snapshot| {
+            let old = self.snapshots()?.complete()?.readable.into_iter().filter(|snapshot| {
                 let age = Duration::try_from(now.duration_since(snapshot.time.timestamp()));
                 snapshot.tags.contains(layout::INCOMPLETE) && age.unwrap_or_default() >= keep_checkpoints
-            })?;
+            });
+            self.remove_snapshots(old.map(|snapshot| snapshot.id))?;
             self.discard_damage()?;
             let repository = self.opened()?;
             let plan = self.explain(repository.prune_plan(options))?;

@@ -72,7 +72,7 @@ impl Repository {
         let (created, manifest) = check(&request)?;
         let checkpoint_tags = checkpoint_tags(&request);
         let (mut checkpoints, others): (Vec<_>, Vec<_>) =
-            self.snapshots()?.into_iter().partition(|snapshot| snapshot.tags == checkpoint_tags);
+            self.snapshots()?.readable.into_iter().partition(|snapshot| snapshot.tags == checkpoint_tags);
         let is_parent = |old: Backup| {
             Some(&old.id) == request.parent.as_ref() && old.name == request.name && old.owner == request.owner
         };
@@ -83,7 +83,7 @@ impl Repository {
             reported.set((done, total));
             tick();
         };
-        let mut survey = Survey::new(self, &tick)?;
+        let mut survey = Survey::for_backup(self, &tick)?;
         let ((mut trees, unusable), mut loaded) =
             (self.examine_bases(&mut survey, parent, &checkpoints)?, Instant::now());
         let parent = parent.filter(|parent| !unusable.contains(&parent.id));
@@ -164,8 +164,11 @@ impl Repository {
         let tree = snapshot.tree;
         self.explain(self.opened()?.save_snapshots(vec![snapshot]))?;
         // Rustic does not return the new ID. The tree is unique, because the manifest has the run's stamp.
-        let saved = self.snapshots()?.iter().filter(|saved| saved.tree == tree).find_map(layout::backup_of);
-        saved.ok_or_else(|| Error::damaged("the new backup cannot be read back"))
+        let all = self.snapshots()?;
+        match all.readable.iter().filter(|saved| saved.tree == tree).find_map(layout::backup_of) {
+            Some(backup) => Ok(backup),
+            None => all.complete().and(Err(Error::damaged("the new backup cannot be read back"))),
+        }
     }
 }
 

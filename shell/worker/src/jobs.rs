@@ -75,8 +75,8 @@ pub enum Operation {
     Open,
     /// Restores the reserve, and returns the bytes that the repository uses: `u64`.
     Measure,
-    /// `Vec<Backup>`.
-    List,
+    /// The backups, and the error of each withheld snapshot file by its ID: `(Vec<Backup>, BTreeMap<String, Error>)`.
+    ListReadable,
     /// `Manifest`.
     Manifest { backup: String },
     /// The byte ranges of each disk that a restore may write: `Vec<Vec<Range<u64>>>`.

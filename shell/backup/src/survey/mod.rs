@@ -12,10 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use holdfast_backup_core::{ErrorKind, Result};
+use holdfast_backup_core::{Error, ErrorKind, Result};
 use rustic_core::repofile::{IndexFile, IndexPack};
 use rustic_core::{FileType, Id, TreeId};
 
+use crate::cache::Fetched;
 use crate::chunks::{PARALLEL_FILES, in_order};
 use crate::repository::Indexed;
 use crate::storage::file_name;
@@ -80,13 +81,28 @@ pub(crate) struct Survey<'a> {
     tested: BTreeSet<Id>,
     /// The rebuilt index files that the target did not take. With `None`, that is an error.
     unsaved: Option<IndexFiles>,
+    /// The index files that the storage does not send, each with its answer. With `None`, that is an error.
+    withheld: Option<BTreeMap<Id, Error>>,
 }
 
 impl<'a> Survey<'a> {
     /// Takes a survey. It covers the snapshots that were listed before.
     pub(crate) fn new(repository: &'a Repository, tick: &'a dyn Fn()) -> Result<Self> {
+        Self::take(repository, tick, None)
+    }
+
+    /// Takes a survey that does without withheld index files. Nothing may be deleted on its word.
+    pub(crate) fn for_backup(repository: &'a Repository, tick: &'a dyn Fn()) -> Result<Self> {
+        Self::take(repository, tick, Some(BTreeMap::new()))
+    }
+
+    fn take(
+        repository: &'a Repository,
+        tick: &'a dyn Fn(),
+        withheld: Option<BTreeMap<Id, Error>>,
+    ) -> Result<Self> {
         let (listings, bad_listings, packs, tested, unsaved) = Default::default();
-        let mut survey = Self { repository, tick, listings, bad_listings, packs, tested, unsaved };
+        let mut survey = Self { repository, tick, listings, bad_listings, packs, tested, unsaved, withheld };
         survey.refresh().map(|()| survey)
     }
 
@@ -99,6 +115,7 @@ impl<'a> Survey<'a> {
     pub(crate) fn refresh(&mut self) -> Result<()> {
         let files = &self.repository.storage.files;
         self.bad_listings.clear();
+        self.withheld.iter_mut().for_each(BTreeMap::clear);
         // A pruning may replace a file meanwhile. The next list then has its successor.
         let mut has_failed = true;
         while has_failed {
@@ -117,15 +134,19 @@ impl<'a> Survey<'a> {
         Ok(())
     }
 
-    /// Adds those of the index files that are intact. Fails if the storage withholds any.
+    /// Adds those of the index files that are intact.
     fn load(&mut self, files: &Sizes) -> Result<()> {
         let (repository, mut fetched) = (self.repository, IndexFiles::new());
-        let fetch = |(&id, &size)| {
-            let content = repository.read_listed(FileType::Index, (id, size))?;
-            Ok(content.filter(|content| layout::hash(content) == id).map(|content| (id, content)))
-        };
-        in_order(files, PARALLEL_FILES, fetch, |file| {
-            fetched.extend(file);
+        let fetch = |(&id, &size)| Ok((id, repository.read_listed(FileType::Index, (id, size))?));
+        in_order(files, PARALLEL_FILES, fetch, |(id, file)| {
+            match (file, &mut self.withheld) {
+                (Fetched::Content(content), _) if layout::hash(&content) == id => {
+                    _ = fetched.insert(id, content)
+                }
+                (Fetched::Content(_) | Fetched::Gone, _) => {}
+                (Fetched::Withheld(error), Some(withheld)) => _ = withheld.insert(id, error),
+                (Fetched::Withheld(error), None) => return Err(error),
+            }
             (self.tick)();
             Ok(())
         })?;
@@ -169,7 +190,9 @@ impl<'a> Survey<'a> {
             let lacking: Vec<TreeId> = lacking.map(|(root, _)| *root).collect();
             let has_recovered = !lacking.is_empty() && self.recover(&index, &lacking, &mut tried)?;
             if !has_recovered && self.repository.bad_packs.lock().len() == known {
-                return Ok((states, index));
+                // A withheld index file may name what seems to be lost.
+                let doubt = self.withheld.iter().flatten().next().filter(|_| !lacking.is_empty());
+                return doubt.map_or(Ok((states, index)), |(_, error)| Err(error.clone()));
             }
         }
     }

@@ -69,10 +69,12 @@ fn no_operation_takes_a_refused_download_for_damage() {
         ("create", "config", &|| Repository::create(&target).map(drop)),
         ("list", "config snapshots", &|| repository.list().map(drop)),
         ("manifest", "config snapshots", &|| repository.manifest(id).map(drop)),
-        ("forget", "config snapshots", &|| repository.forget(&[id])),
+        ("forget", "config", &|| repository.forget(&[id])),
         ("restore", content, &|| repository.restore(id, 0, &mut Image::empty(BLOCK), |_, _| {})),
         ("verify", content, &|| repository.verify(id, None, |_, _| {})),
-        ("back up", all, &|| repository.backup(incremental(&backup, &image, &[]), |_, _| {}).map(drop)),
+        ("back up", "config data", &|| {
+            repository.backup(incremental(&backup, &image, &[]), |_, _| {}).map(drop)
+        }),
         ("check", all, &|| repository.check(Reading::Everything, |_, _| {}).map(drop)),
         ("prune", all, &|| repository.prune()),
         ("prune now", all, &|| repository.prune_now()),
@@ -129,6 +131,8 @@ fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
     // The restore has all index files copied again.
     assert_restores(&repository, &last, 0, &image);
     [&path(&rotten), &history[0]].into_iter().for_each(|file| flip_a_byte(file));
+    assert_restores(&repository, &rotten, 0, &image);
+    assert_eq!(repository.verify(&rotten.id, None, |_, _| {}).unwrap_err().kind, ErrorKind::Damaged);
     let found = repository.check(Reading::Nothing, |_, _| {}).unwrap();
     assert!(found.snapshots == [name(&rotten)] && history[0].ends_with(&found.files[0]), "{found:?}");
 }
@@ -150,4 +154,47 @@ fn limited_checks_together_read_every_pack_once() {
         }
         assert_eq!(total, packs.iter().map(|pack| size_of(pack)).sum::<u64>());
     }
+}
+
+#[test]
+fn one_withheld_file_stops_only_checks_and_pruning() {
+    let ((folder, local), image, cache) = (new_repository(), Image::full(BLOCK, 1), TempDir::new().unwrap());
+    let first = back_up(&local, request(1, &[&image]));
+    let (_server, mut target, traffic) = serve(&folder);
+    target.cache = cache.path().to_str().map(String::from);
+    let repository = Repository::open(&target).unwrap();
+    let refuse = |start| traffic.lock().unwrap().refusal = Some((start, "403 Forbidden"));
+    let files = ["index", "snapshots"].map(|kind| files_in(&folder.path().join(kind)).remove(0));
+    // The second round has a copy of the parent's snapshot file, and the third has none.
+    for file in [&files[0], &files[1], &files[1]] {
+        refuse(&*file.strip_prefix(folder.path()).unwrap().display().to_string().leak());
+        let next = back_up(&repository, incremental(&first, &image, &[]));
+        assert_restores(&repository, &next, 0, &image);
+        assert_eq!(repository.check(Reading::Nothing, |_, _| {}).unwrap_err().kind, ErrorKind::Storage);
+        assert_eq!(repository.prune_now().unwrap_err().kind, ErrorKind::Storage);
+    }
+    let (readable, withheld) = repository.list_readable().unwrap();
+    assert!(readable.len() == 3 && withheld.keys().eq([&first.id]));
+    repository.forget(&[&first.id]).unwrap();
+    assert_eq!(repository.check(Reading::Nothing, |_, _| {}).unwrap(), Findings::default());
+
+    // A backup that cannot read its own files back has found no damage either.
+    for kind in ["index", "snapshots"] {
+        refuse(kind);
+        assert_eq!(repository.backup(request(9, &[&image]), |_, _| {}).unwrap_err().kind, ErrorKind::Storage);
+    }
+    assert_eq!(repository.bypassed_damage(), None);
+}
+
+#[test]
+fn a_pruning_that_cannot_read_keeps_the_reserve() {
+    let (folder, repository) = new_repository();
+    assert!(repository.measure().unwrap() > 0);
+    let snapshots = folder.path().join("snapshots");
+    fs::remove_dir(&snapshots).and_then(|()| fs::write(&snapshots, "")).unwrap();
+    let before = files_in(folder.path());
+    for result in [repository.prune(), repository.prune_now()] {
+        assert_eq!(result.unwrap_err().kind, ErrorKind::Storage);
+    }
+    assert_eq!(files_in(folder.path()), before);
 }

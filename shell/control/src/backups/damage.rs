@@ -1,6 +1,7 @@
 //! Records damage in a backup target, and runs the check that locates or clears it (docs/decisions/0085).
 
 use super::Repository;
+use super::listing::Listing;
 use super::store::{moment, owner};
 use crate::unix_seconds;
 use crate::worker;
@@ -102,11 +103,17 @@ impl Repository<'_> {
     }
 
     /// Returns the backups, oldest first, and a description of those that have vanished. Records these as damage.
-    pub(super) async fn list_with_vanished(&self) -> Result<(Vec<Backup>, Option<String>), ApiError> {
+    pub(super) async fn list_with_vanished(&self) -> Result<(Listing, Option<String>), ApiError> {
         // A backup is recorded after it is stored, and its record is dropped before it is deleted. The repository
         // must therefore have those that are recorded both before and after the listing.
         let before = self.services.wait_for_newest_map().await;
-        let all: Vec<Backup> = self.run(Operation::List).await?;
+        let listing: Listing = self.run(Operation::ListReadable).await?;
+        if let Some(error) = listing.withheld.values().next() {
+            tracing::warn!("backup target {} withholds a file, so nothing in it expires: {error}", self.name);
+            // That file may hold any missing backup, because `restic tag` changes IDs.
+            return Ok((listing, None));
+        }
+        let all = &listing.readable;
         let after = self.services.wait_for_newest_map().await;
         let recorded = before.last_backups(self.name).filter(|(subject, last)| {
             after
@@ -145,7 +152,7 @@ impl Repository<'_> {
         if let Some(reason) = reason.clone().filter(|_| vanished.keys().any(|id| !known.contains_key(id))) {
             self.propose_damage(reason, None, vanished, BTreeSet::new(), false).await;
         }
-        Ok((all, reason))
+        Ok((listing, reason))
     }
 
     async fn update_ledger(&self, begun: u64, new: Vec<BackupKey>, gone: Vec<BackupKey>) {
@@ -157,8 +164,8 @@ impl Repository<'_> {
     }
 
     /// Records that backups are about to be deleted, so that nobody misses them.
-    pub async fn release(&self, backups: &[Backup]) {
-        let all: Vec<BackupKey> = backups.iter().flat_map(keys).collect();
+    pub async fn release(&self, ids: &[String]) {
+        let all: Vec<BackupKey> = ids.iter().filter_map(|id| BackupKey::of(id)).collect();
         for some in all.chunks(BackupKey::PER_COMMAND) {
             let command =
                 BackupCommand::Release { target: self.name.into(), backups: some.iter().copied().collect() };
@@ -175,7 +182,8 @@ impl Repository<'_> {
     /// Checks the structure of all backups, reads some packs, and records the result. Fails if damage remains.
     /// Also returns the size of those packs.
     pub(super) async fn check(&self, reading: Reading) -> Result<(TargetReport, u64), ApiError> {
-        let (all, vanished) = self.list_with_vanished().await?;
+        let (listing, vanished) = self.list_with_vanished().await?;
+        let all = listing.complete()?;
         let map = self.services.wait_for_newest_map().await;
         let Findings { files, snapshots, backups, bad_packs, unread_from, read_bytes } =
             self.run(Operation::Check(reading)).await?;

@@ -2,6 +2,7 @@
 
 mod damage;
 pub mod disks;
+mod listing;
 pub mod losses;
 pub mod networks;
 pub mod reading;
@@ -147,8 +148,7 @@ impl<'a> Repository<'a> {
             bytes_per_second: target.bytes_per_second,
             chunk_bytes: None,
         };
-        // Another host may have found a file damaged of which this host has a good copy.
-        let cache = std::path::absolute(services.dir.backup_cache()).ok().filter(|_| target.damage.is_none());
+        let cache = std::path::absolute(services.dir.backup_cache()).ok();
         let cache = cache.and_then(|path| path.to_str().map(String::from));
         let target =
             holdfast_backup_core::Target { location, password, credentials, repository, options, cache };
@@ -178,7 +178,7 @@ impl<'a> Repository<'a> {
     }
 
     /// Returns the backups, oldest first. Records it as damage if a backup has vanished.
-    async fn list(&self) -> Result<Vec<holdfast_backup_core::Backup>, ApiError> {
+    async fn list(&self) -> Result<listing::Listing, ApiError> {
         Ok(self.list_with_vanished().await?.0)
     }
 
@@ -249,7 +249,9 @@ impl Repository<'_> {
         let map = &*self.services.wait_for_newest_map().await;
         let recorded: Vec<&StoredBackup> = map.last_backups(self.name).map(|(_, last)| last).collect();
         let in_turn = recorded.get(turn as usize % recorded.len().max(1));
-        let (id, mut all) = (id.or(in_turn.map(|last| last.id.as_str())), self.list().await?);
+        let (id, mut listing) = (id.or(in_turn.map(|last| last.id.as_str())), self.list().await?);
+        listing.withheld.retain(|its, _| id.is_none_or(|id| its == id));
+        let mut all = listing.complete()?;
         all.retain(|backup| id.is_none_or(|id| backup.ids().any(|its| its == id)));
         // Any snapshot can claim a former ID, so the real holder wins.
         all.sort_by_key(|backup| id == Some(&backup.id));

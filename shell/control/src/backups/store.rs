@@ -38,18 +38,13 @@ pub(super) fn moment(backup: &Backup) -> Moment {
 }
 
 /// Returns the names of the plans that a backup belongs to. A manual one has none.
-fn plans(backup: &Backup) -> Vec<String> {
+pub(super) fn plans(backup: &Backup) -> Vec<String> {
     let names = backup.source.strip_prefix(SCHEDULED_SOURCE).and_then(|rest| rest.split('.').next());
     names.into_iter().flat_map(|names| names.split('+')).map(String::from).collect()
 }
 
 /// Returns, for each of `subjects`, the IDs of the listed backups that its policies no longer keep.
-pub(super) fn expired_ids(
-    map: &ClusterMap,
-    target: &str,
-    subjects: &[Subject],
-    listed: &[Backup],
-) -> Vec<Vec<String>> {
+fn expired_ids(map: &ClusterMap, target: &str, subjects: &[Subject], listed: &[Backup]) -> Vec<Vec<String>> {
     let mut by_owner = std::collections::BTreeMap::<&String, Vec<_>>::new();
     for backup in listed {
         by_owner.entry(&backup.owner).or_default().push((backup.id.clone(), moment(backup), plans(backup)));
@@ -111,7 +106,7 @@ impl Repository<'_> {
     /// Backs up the subject's current state. An interrupted backup is finished first, from its last checkpoint.
     pub async fn store(&self, subject: Subject, is_scheduled: bool) -> Result<BackupReport, ApiError> {
         // Take no snapshot while the target is unreachable.
-        let existing = self.list().await?;
+        let existing = self.list().await?.readable;
         let map = self.services.wait_for_newest_map().await;
         let resumed = match interrupted(&map, subject, self.name) {
             Some(ids) => match self.store_snapshots(subject, ids, &existing).await? {
@@ -251,7 +246,8 @@ impl Repository<'_> {
 
     /// Forgets the scheduled backups that the subjects' schedules no longer keep. The daily pruning frees their data.
     pub(super) async fn apply_retention(&self, subjects: &[Subject]) -> Result<(), ApiError> {
-        let listed = self.list().await?;
+        // A withheld file only postpones the retention. The daily check and the pruning report it.
+        let Ok(listed) = self.list().await?.complete() else { return Ok(()) };
         // Read the map last, so that it has the damage that the listing has found.
         let map = self.services.wait_for_newest_map().await;
         let mut backups = expired_ids(&map, self.name, subjects, &listed).concat();
@@ -263,7 +259,7 @@ impl Repository<'_> {
             backups.binary_search(&backup.id).is_ok()
                 && backup.ids().all(|id| !recorded.contains(id) && map.restore_from(id).is_none())
         });
-        self.release(&expired).await;
+        self.release(&Vec::from_iter(expired.iter().flat_map(Backup::ids).cloned())).await;
         let backups: Vec<String> = expired.into_iter().map(|backup| backup.id).collect();
         let left: std::collections::BTreeSet<&String> = left.iter().flat_map(Backup::ids).collect();
         let verified = subjects.iter().filter(|it| map.last_verified_backup(**it, self.name).is_some());

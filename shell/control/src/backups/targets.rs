@@ -82,7 +82,9 @@ impl Repository<'_> {
 
     pub(super) async fn prune(&self, is_now: bool) -> Result<PruneReport, ApiError> {
         // The data of a vanished backup looks unused, but a copy of its snapshot file would bring the backup back.
-        if let (_, Some(reason)) = self.list_with_vanished().await? {
+        let (listing, vanished) = self.list_with_vanished().await?;
+        listing.complete()?;
+        if let Some(reason) = vanished {
             return Err(self.fail_with_damage(reason).await);
         }
         // No backup succeeds in a full target, so nothing else would apply a shorter retention.

@@ -20,7 +20,7 @@ use holdfast_cluster::{
     DEFAULT_POOL, NewDisk, ObjectType, Restored, Subject,
 };
 use holdfast_control::backups::networks::{self, MissingNetworks};
-use holdfast_control::backups::{Description, Repository, begin_command};
+use holdfast_control::backups::{Description, Repository, begin_command, losses};
 use holdfast_control::events::object_of;
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::unix_seconds;
@@ -99,9 +99,14 @@ fn restored(
     let (blueprint, mut originals) = description.whole(manifest);
     originals.retain(|disk| only.is_none() || disk.position == only);
     let mut sources = Vec::new();
+    let exists = |pool: &str| pool == DEFAULT_POOL || map.pools.contains_key(pool);
+    let first_stored = originals.iter().find(|disk| disk.position.is_some());
     for disk in &originals {
-        let (pool, copies) = pool_and_copies(map, request.pool.clone(), request.copies, disk.pool.clone());
-        if pool != DEFAULT_POOL && !map.pools.contains_key(&pool) {
+        // An excluded disk returns empty, so its pool is no reason to refuse the restore.
+        let must_move = disk.position.is_none() && disk.pool.as_ref().is_some_and(|(pool, _)| !exists(pool));
+        let model = first_stored.filter(|_| must_move).unwrap_or(disk);
+        let (pool, copies) = pool_and_copies(map, request.pool.clone(), request.copies, model.pool.clone());
+        if !exists(&pool) {
             return Err(
                 ApiError::not_found(ObjectType::Pool, &pool).hint("create it, or choose another with --pool")
             );
@@ -232,9 +237,15 @@ impl Context {
             Restored::Vm(vm, ..) => Object::Vm(vm.name.clone()),
             Restored::Volume(volume, _) => Object::Volume(volume.name.clone()),
         };
-        let task = self
-            .begin_backup_task(BackupCommand::Restore { target, backup, new, accept_loss, task, now })
-            .await?;
+        let command = BackupCommand::Restore { target: target.clone(), backup, new, accept_loss, task, now };
+        if !request.force {
+            let mut after = ClusterMap::clone(&map);
+            // The proposal explains a rejection.
+            if cluster::apply(&mut after, Command::Backup(command.clone())).is_ok() {
+                losses::check_restore(&self.services, &map, &after, &target).await?;
+            }
+        }
+        let task = self.begin_backup_task(command).await?;
         self.audit(BackupAction::Restoring { to, task: task.id, work: what });
         Ok(task)
     }
@@ -255,8 +266,7 @@ impl Context {
     async fn backups(self, target: String, query: ListQuery) -> Result<List<Backup>, ApiError> {
         let map = self.newest_map().await;
         let repository = Repository::find(&self.services, &map, &target)?;
-        let all: Vec<holdfast_backup_core::Backup> = repository.ask(Operation::List).await?;
-        let all = all.into_iter().map(|backup| repository.show(backup)).collect();
+        let all = repository.show_all().await?;
         query.page(all, map.version, |backup: &Backup| format!("{:020}{}", backup.sequence, backup.id))
     }
 
@@ -276,16 +286,15 @@ impl Context {
         let map = self.newest_map().await;
         let repository = Repository::find(&self.services, &map, &target)?;
         repository.check_may_delete()?;
-        let all: Vec<holdfast_backup_core::Backup> = repository.ask(Operation::List).await?;
-        let Some(found) = all.into_iter().find(|other| other.id == backup) else {
+        let Some(ids) = repository.ids_of(&backup).await? else {
             return Err(ApiError::not_found(ObjectType::Backup, &backup)
                 .see(format!("/v1/backup-targets/{target}/backups")));
         };
         // The daily check must not miss a backup that was deleted on purpose.
-        for id in found.ids() {
+        for id in &ids {
             self.propose(Command::Backup(BackupCommand::Forget { backup: id.clone() })).await?;
         }
-        repository.release(&[found]).await;
+        repository.release(&ids).await;
         repository.ask::<()>(Operation::Forget { backups: vec![backup.clone()] }).await?;
         self.audit(BackupAction::Deleted { backup, target });
         Ok(())
@@ -303,9 +312,7 @@ impl Context {
     async fn verify_backup(self, target: String, request: VerifyBackup) -> Result<Task, ApiError> {
         // Refuse a wrong request here. As a failed task, it would raise an alarm.
         let map = self.newest_map().await;
-        let listed = Repository::find(&self.services, &map, &target)?
-            .ask::<Vec<holdfast_backup_core::Backup>>(Operation::List)
-            .await;
+        let listed = Repository::find(&self.services, &map, &target)?.show_all().await;
         let is_recorded = map.last_backups(&target).next().is_some()
             || map
                 .backup_targets

@@ -1,0 +1,63 @@
+//! The list of a target that may withhold some snapshot files (docs/decisions/0111).
+
+use super::Repository;
+use crate::worker;
+use holdfast_api::snapshots::SubjectType;
+use holdfast_api::{ApiError, backups as api};
+use holdfast_backup_core::{Backup, Error};
+use holdfast_cluster::Subject;
+use holdfast_worker::Operation;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+
+/// The result of [`Operation::ListReadable`].
+#[derive(Deserialize)]
+pub(super) struct Listing {
+    /// The backups, oldest first.
+    pub(super) readable: Vec<Backup>,
+    /// The IDs of the snapshot files that the target lists but does not send, each with its answer.
+    pub(super) withheld: BTreeMap<String, Error>,
+}
+
+impl Listing {
+    /// Returns the backups. Fails if the target withholds any.
+    pub(super) fn complete(mut self) -> Result<Vec<Backup>, ApiError> {
+        self.withheld.pop_first().map_or(Ok(self.readable), |(_, error)| Err(worker::api_error(error)))
+    }
+}
+
+impl Repository<'_> {
+    /// Returns all backups for an API client, including the withheld ones.
+    pub async fn show_all(&self) -> Result<Vec<api::Backup>, ApiError> {
+        let Listing { readable, withheld } = self.ask(Operation::ListReadable).await?;
+        let withheld = withheld.into_iter().map(|(id, error)| self.show_withheld(id, &error));
+        Ok(withheld.chain(readable.into_iter().map(|backup| self.show(backup))).collect())
+    }
+
+    /// Returns the IDs under which a backup may be recorded, or `None` if the target lacks it.
+    pub async fn ids_of(&self, id: &str) -> Result<Option<Vec<String>>, ApiError> {
+        let Listing { readable, withheld } = self.ask(Operation::ListReadable).await?;
+        let ids =
+            readable.iter().find(|backup| backup.id == id).map(|backup| backup.ids().cloned().collect());
+        Ok(ids.or_else(|| withheld.contains_key(id).then(|| vec![id.into()])))
+    }
+
+    /// The last backup of a subject keeps its name and place, so that the name does not lead to an older one.
+    fn show_withheld(&self, id: String, error: &Error) -> api::Backup {
+        let map = self.services.map();
+        let known = map.last_backups(self.name).find(|(_, last)| last.id == id);
+        api::Backup {
+            id,
+            target: self.name.into(),
+            subject_type: match known {
+                Some((Subject::Vm(_), _)) => SubjectType::Vm,
+                _ => SubjectType::Volume,
+            },
+            name: known.and_then(|(subject, _)| map.name_of(subject)).unwrap_or("(unknown)").into(),
+            created_ms: known.map_or(0, |(_, last)| last.created.date.as_millis()),
+            sequence: known.map_or(0, |(_, last)| last.sequence),
+            warning: Some(format!("cannot be read: {error}")),
+            ..api::Backup::default()
+        }
+    }
+}
