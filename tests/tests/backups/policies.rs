@@ -38,6 +38,8 @@ fn each_target_has_its_own_policy_and_its_own_base() {
     assert!(cluster.refused(1, &["backup", "target", "rm", "far"]).contains("forget the password"));
     cluster.run(1, "backup target rm far --yes");
     assert_eq!(cluster.snapshots(VOLUME).len(), 1);
+    a_deleted_vm_loses_nothing_in_silence(&cluster);
+    an_excluded_disk_returns_without_its_pool(&cluster);
 }
 
 fn a_shorter_retention_says_what_it_deletes(cluster: &Cluster) {
@@ -61,6 +63,67 @@ fn a_shorter_retention_says_what_it_deletes(cluster: &Cluster) {
     cluster.run(1, "backup prune --target far");
     assert_eq!(stored(), before - 1);
     schedule("--off --yes");
+
+    // The first backup of a new policy displaces the one that is left.
+    let preview = || schedule("--every 300d --keep 1 --dry-run");
+    assert!(preview().contains("delete 1 existing backup"));
+    let [far, away] = ["far", "away"].map(|name| cluster.folder().join(name));
+    std::fs::rename(&far, &away).expect("the target can be moved");
+    assert!(preview().contains("could not be counted"));
+    std::fs::rename(&away, &far).expect("the target can be moved");
+}
+
+fn a_deleted_vm_loses_nothing_in_silence(cluster: &Cluster) {
+    let run = |command: &str| cluster.run(1, command);
+    let refused = |command: &str| cluster.refused(1, &Vec::from_iter(command.split(' ')));
+    run("backup policy rm nas --yes");
+    run("backup target rm nas --yes");
+    crate::histories::add_cheap_target(cluster, "vms", &cluster.folder().join("vms"));
+    cluster.add_image();
+    for name in ["db", "web"] {
+        run(&format!("vm run tiny {name} --memory 128M --stopped"));
+    }
+    run("backup policy add gold --vms db --every 300d --keep 5");
+    wait_for_backups(cluster, "db", 1);
+    run("backup policy rm gold --yes");
+    run("backup policy add gold --vms db,web --every 300d --keep 5");
+    wait_for_backups(cluster, "db", 2);
+    run("vm rm db --yes");
+    run("backup schedule web --off --yes");
+    assert!(run("backup policy ls").contains("gold"), "the policy is also that of the deleted VM");
+    assert!(refused("backup policy set gold --keep 1").contains("2 of db"));
+    run("backup policy set gold --keep 1 --yes");
+    assert!(refused("backup restore db").contains("delete 2 of the 2 backups"));
+    run("backup restore db --force");
+    wait_for_backups(cluster, "db", 1);
+
+    run("backup policy set gold --vms db --yes");
+    run("vm rm db --now --yes");
+    run("backup restore db");
+    assert!(run("backup schedule db --every 300d --keep 9").contains("policy gold"));
+}
+
+fn an_excluded_disk_returns_without_its_pool(cluster: &Cluster) {
+    let run = |command: &str| cluster.run(1, command);
+    let disk = cluster.folder().join("fast").display().to_string();
+    run("pool create fast");
+    run(&format!("disk add {disk}:1G --pool fast"));
+    run("vm disk add web --size 8M --volume cache --pool fast");
+    run("backup policy add lean --vms web --exclude-disks cache --every 300d --keep 1 --yes");
+    wait_for_backups(cluster, "web", 2);
+    run("vm rm web --now --yes");
+    until("the disk can be evacuated", LIMIT, || cluster.try_cli(1, &["disk", "evacuate", &disk]).is_ok());
+    until("the disk is removed", LIMIT, || cluster.try_cli(1, &["disk", "rm", &disk]).is_ok());
+    run("pool rm fast");
+    assert!(run("backup restore web").contains("file systems: cache."));
+}
+
+fn wait_for_backups(cluster: &Cluster, name: &str, count: usize) {
+    until("the policy has run", LIMIT, || {
+        let all = cluster.json(1, &["backup", "ls"]);
+        all.as_array().into_iter().flatten().filter(|it| it["name"] == name).count() == count
+            && !cluster.run(1, "--json task ls").contains("\"running\"")
+    });
 }
 
 fn the_alarm_stays_until_the_password_is_confirmed(cluster: &Cluster) {

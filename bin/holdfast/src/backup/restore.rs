@@ -49,8 +49,8 @@ pub struct Restore {
     /// Write zeros for data that cannot be read, and list those ranges
     #[arg(long)]
     accept_loss: bool,
-    /// Overwrite even if initiators are connected or a host does not answer
-    #[arg(long, requires = "in_place")]
+    /// Restore even if retention then deletes backups; in place, even if initiators are connected or a host does not answer
+    #[arg(long)]
     force: bool,
 }
 
