@@ -42,6 +42,7 @@ const identityField = { name: "new_identity", label: "New MAC addresses and UUID
 const overwrittenField = { name: "name", label: "Volume to overwrite, if not the original", isRare: true };
 const forceField = { name: "force", label: "Even if initiators are connected or a host does not answer; their caches are then wrong", kind: "check" };
 const lossField = { name: "accept_loss", label: "Write zeros for data that cannot be read", kind: "check", isRare: true };
+const retentionField = { name: "force", label: "Even if its policies then delete some of its backups", kind: "check", isRare: true };
 const backupActions = [
     {
         label: "Restore…", role: "admin",
@@ -50,7 +51,7 @@ const backupActions = [
             about: `${describe(backup)} becomes a new ${noun(backup.type)}.${backup.type === "vm" ? " It is stopped, and keeps its MAC addresses and UUID unless the original still exists." : ""}`,
             fields: [
                 { name: "name", label: "New name", value: `${backup.name}-restored`, required: true },
-                copies(), ...poolField("as in the backup"), ...(backup.type === "vm" ? [networkField(), networksField, diskField, identityField] : []), lossField,
+                copies(), ...poolField("as in the backup"), ...(backup.type === "vm" ? [networkField(), networksField, diskField, identityField, retentionField] : []), lossField,
             ],
             verb: "Restore",
             act: async (values) => {

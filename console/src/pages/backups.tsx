@@ -51,6 +51,7 @@ const identityField: Field = { name: "new_identity", label: "New MAC addresses a
 const overwrittenField: Field = { name: "name", label: "Volume to overwrite, if not the original", isRare: true };
 const forceField: Field = { name: "force", label: "Even if initiators are connected or a host does not answer; their caches are then wrong", kind: "check" };
 const lossField: Field = { name: "accept_loss", label: "Write zeros for data that cannot be read", kind: "check", isRare: true };
+const retentionField: Field = { name: "force", label: "Even if its policies then delete some of its backups", kind: "check", isRare: true };
 
 const backupActions: Action<Backup>[] = [
   {
@@ -61,7 +62,7 @@ const backupActions: Action<Backup>[] = [
         about: `${describe(backup)} becomes a new ${noun(backup.type)}.${backup.type === "vm" ? " It is stopped, and keeps its MAC addresses and UUID unless the original still exists." : ""}`,
         fields: [
           { name: "name", label: "New name", value: `${backup.name}-restored`, required: true },
-          copies(), ...poolField("as in the backup"), ...(backup.type === "vm" ? [networkField(), networksField, diskField, identityField] : []), lossField,
+          copies(), ...poolField("as in the backup"), ...(backup.type === "vm" ? [networkField(), networksField, diskField, identityField, retentionField] : []), lossField,
         ],
         verb: "Restore",
         act: async (values) => {

@@ -247,7 +247,7 @@ pub struct RestoreBackup {
     /// True to overwrite the existing object, after taking a snapshot of it. It must not be in use.
     #[serde(default)]
     pub in_place: bool,
-    /// True to overwrite even if initiators are connected or a host does not answer.
+    /// True to restore even if retention then deletes backups, initiators are connected or a host does not answer.
     #[serde(default)]
     pub force: bool,
 }

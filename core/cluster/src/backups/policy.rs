@@ -120,7 +120,7 @@ impl ClusterMap {
         self.backup_plans(subject).filter(|plan| plan.target == target).collect()
     }
 
-    /// Returns the policies for a target that cover this subject and no other one that exists.
+    /// Returns the policies for a target that cover this subject and no other one that exists or may be restored.
     pub fn own_backup_policies(&self, subject: Subject, target: &str) -> Vec<(&String, &BackupPolicy)> {
         let is_own = |policy: &BackupPolicy| {
             policy.target == target
@@ -131,7 +131,7 @@ impl ClusterMap {
         self.backup_policies
             .iter()
             .map(|(name, policy)| (name, &**policy))
-            .filter(|(_, it)| is_own(it))
+            .filter(|(name, it)| is_own(it) && !self.awaits_deleted_vm(name, target))
             .collect()
     }
 

@@ -100,29 +100,13 @@ fn cluster_policy(map: &ClusterMap, given: BackupPolicy) -> Result<cluster::Back
     })
 }
 
-/// Returns true if `other` is a deleted VM that may return beside `subject`, and is not its original.
-fn may_return(map: &ClusterMap, other: Subject, subject: Subject, target: &str) -> bool {
-    let own = if let Subject::Vm(id) = subject { map.vms.get(&id) } else { None };
-    match map.bin.values().filter_map(|entry| entry.vm.as_ref()).find(|vm| Subject::Vm(vm.id) == other) {
-        Some(binned) => own.is_none_or(|vm| vm.uuid != binned.uuid),
-        // Only a restored VM has an original.
-        None => {
-            is_vm(&other)
-                && other != subject
-                && own.is_none_or(|vm| vm.restored_disks.is_empty())
-                && map.backup_targets.get(target).is_some_and(|it| !it.deleted_vms.is_empty())
-        }
-    }
-}
-
 /// Returns the policy for a target that covers only this subject. Fails if there are several.
 fn own_policy<'a>(
     map: &'a ClusterMap,
     subject: Subject,
     target: &str,
 ) -> Result<Option<(&'a String, &'a cluster::BackupPolicy)>, ApiError> {
-    let mut all = map.own_backup_policies(subject, target);
-    all.retain(|(_, policy)| !policy.subjects.iter().any(|other| may_return(map, *other, subject, target)));
+    let all = map.own_backup_policies(subject, target);
     if let [(first, _), (second, _), ..] = all[..] {
         let what = format!("the policies {first} and {second} both cover only {}", map.describe(subject));
         return Err(ApiError::new(ErrorKind::Conflict, what)
