@@ -110,7 +110,7 @@ impl Repository<'_> {
         let listing: Listing = self.run(Operation::ListReadable).await?;
         if let Some(error) = listing.withheld.values().next() {
             tracing::warn!("backup target {} withholds a file, so nothing in it expires: {error}", self.name);
-            // That file may hold any missing backup, because `restic tag` changes IDs.
+            // The withheld file may hold any missing backup, because `restic tag` changes IDs.
             return Ok((listing, None));
         }
         let all = &listing.readable;
