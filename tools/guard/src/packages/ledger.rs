@@ -43,6 +43,10 @@ pub struct Seal {
 }
 
 impl Seal {
+    fn has_unrecorded_parts(&self) -> bool {
+        self.is_new || !self.unread_before.is_empty()
+    }
+
     fn is_unrecorded(&self, part: &str) -> bool {
         self.is_new || self.unread_before.contains(part)
     }
@@ -83,7 +87,9 @@ impl Ledger {
             actions.entry("purged").or_default().push(name);
         }
         // The checksums of configuration files change once more when the package is configured.
-        for (name, seal) in seals.into_iter().filter(|(_, seal)| seal.is_installed) {
+        for (name, seal) in
+            seals.into_iter().filter(|(_, seal)| seal.is_installed && seal.has_unrecorded_parts())
+        {
             let text = format!("{name} {}", seal.version);
             let hashes = hex::encode(Vec::from_iter(seal.hashes.into_iter().flatten()));
             let before =
