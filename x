@@ -40,6 +40,7 @@ disasters    |                            |disasters        |high availability o
 soak         |--nodes 20 --minutes 60     |soak             |heartbeats or the control thread    |that no running node is declared dead; each node needs 1 GiB of disk
 snapshots    |                            |snapshot_figures |snapshots, clones or the store      |snapshots under faults, a random history, and their cost (over 10 minutes)
 backups      |--histories 200 --seed 1    |                 |the backup repository               |that every backup without a warning restores, after random damage
+site         |--vms 80                    |                 |the restore of a whole site         |that a new cluster restores all VMs through a power cut, and how long it takes
 alarms       |                            |alarm_faults     |alarms or notifications             |which notifications real faults cause, and when
 networks     |--minutes 60                |network_faults   |the network checks                  |the alarm of each network fault, then the silence of a healthy network
 guard        |                            |                 |the sensors of the guard            |200 replays of the incident with real cron, and the time to notify (15 minutes)
@@ -1108,6 +1109,11 @@ suite_snapshots() {
 suite_backups() {
     build_tests
     HOLDFAST_BACKUP_HISTORIES=${option[--histories]} HOLDFAST_BACKUP_SEED=${option[--seed]} run_unlimited backups histories::
+}
+
+suite_site() {
+    build_tests
+    HOLDFAST_SITE_VMS=${option[--vms]} run_unlimited backups site::
 }
 
 suite_alarms() {

@@ -49,7 +49,9 @@ pub(super) fn run(
         | Operation::Measure
         | Operation::ListReadable
         | Operation::Prune { .. } => return execute(repository, operation),
-        Operation::Store(_) => (Access::Add, SHORT_PATIENCE),
+        // The plan of a restore must succeed under another program's lock too. It seldom reads packs.
+        Operation::Inventory { .. } => return execute(repository, operation),
+        Operation::Store(_) | Operation::StoreSite(_) => (Access::Add, SHORT_PATIENCE),
         Operation::Verify { .. } | Operation::Check(_) => (Access::Read, LONG_PATIENCE),
         _ => (Access::Read, SHORT_PATIENCE),
     };

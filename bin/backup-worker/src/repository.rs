@@ -83,6 +83,10 @@ fn execute(repository: &Repository, operation: Operation) -> Result<Value, Error
             let expected = expected.map(|exports| exports.iter().map(connect).collect::<Result<_, Error>>());
             repository.verify(&backup, expected.transpose()?, report_progress)?;
         }
+        Operation::StoreSite(site) => repository.store_site(&site)?,
+        Operation::Inventory { before, avoided } => {
+            return Ok(json!(repository.inventory(before, &avoided)?));
+        }
         Operation::Forget { backups } => repository.forget(&backups)?,
         Operation::Prune { is_now } => return Ok(json!(super::locking::prune(repository, is_now)?)),
         Operation::Check(reading) => return Ok(json!(repository.check(reading, report_progress)?)),

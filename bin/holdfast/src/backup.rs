@@ -6,6 +6,7 @@ mod listing;
 mod nbd;
 mod policy;
 mod restore;
+mod site;
 mod status;
 mod target;
 
@@ -81,6 +82,14 @@ The command changes the policy for the target that covers only this object, or a
         target: TargetOption,
     },
     Restore(restore::Restore),
+    Adopt(site::Adopt),
+    /// Store the cluster's description in a target now; this also happens with each backup, and soon after a change
+    #[command(after_help = "Examples:
+  holdfast backup describe --target offsite")]
+    Describe {
+        #[command(flatten)]
+        target: TargetOption,
+    },
     /// Check that all backups are complete, and compare one with the cluster's data; this also happens daily
     #[command(after_help = "Examples:
   holdfast backup verify
@@ -248,6 +257,8 @@ impl Backup {
                 context.block_on(check(client, target, accept_loss, json))
             }
             Backup::Verify { backup, target, .. } => context.block_on(verify(client, backup, target, json)),
+            Backup::Adopt(adopt) => adopt.run(context, client),
+            Backup::Describe { target } => context.block_on(site::describe(client, target, json)),
             Backup::Prune(prune) => prune.run(context),
             Backup::Files(files) => context.block_on(files.run(client, json)),
             Backup::Nbd(nbd) => context.block_on(nbd.run(client, json)),

@@ -2,7 +2,7 @@
 import { useEffect, useState } from "preact/hooks";
 import { type Action, ActionButtons, Creations, copies, poolField, withNumbers } from "../actions.js";
 import { useList } from "../answer.js";
-import { Refused, allPages, callApi, pathSegment } from "../api.js";
+import { type Refused, allPages, callApi, pathSegment } from "../api.js";
 import { type Field, openDialog } from "../dialog.js";
 import { bytes, time } from "../format.js";
 import { Icon } from "../icons.js";
@@ -11,6 +11,7 @@ import { go, param } from "../place.js";
 import { backupChange, coverage, planText, policyActions, verifiedText } from "../policies.js";
 import { changeTarget, noun, pathOf, storePassword, targetPath, unscheduleBackups } from "../protection.js";
 import { scheduleText } from "../schedule.js";
+import { networksField, replacements, siteActions } from "../site-restore.js";
 import { all, lastTaskEnd } from "../store.js";
 import { Table } from "../table.js";
 import type { Backup, BackupPolicy, BackupStatus, BackupTarget } from "../types.js";
@@ -35,16 +36,6 @@ const describe = (backup: Backup) => `Backup ${shortId(backup)} of ${noun(backup
 const networkField = (): Field => ({
   name: "network", label: "Network", kind: "choice", hint: "For a VM with one network.", options: [["", "as in the backup"], "user", ...all("network").map((network) => network.name)],
 });
-
-const networksField: Field = { name: "networks", label: "Replace several networks", kind: "lines", hint: "One OLD=NEW on each line, such as dmz=outer." };
-
-/** Turns the lines of `networksField` into the API's object. */
-function replacements(lines: string[] = []) {
-  const pairs = lines.map((line) => line.split("=").map((name) => name.trim()));
-  const all = Object.fromEntries(pairs.filter((pair) => pair.length === 2 && pair.every(Boolean)));
-  if (Object.keys(all).length < lines.length) throw new Refused(0, "write OLD=NEW on each line, and name each old network once", "", networksField.name);
-  return all;
-}
 
 const diskField: Field = { name: "disk", label: "Only this disk", hint: "The name that its volume had.", isRare: true };
 const identityField: Field = { name: "new_identity", label: "New MAC addresses and UUID", kind: "check" };
@@ -188,6 +179,7 @@ const targetActions: Action<BackupTarget>[] = [
   { label: "Verify", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/verify`, `Checking the backups in ${name}`, {}] },
   { label: "Verify all data", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/check`, `Reading all data in ${name}`] },
   changeTarget,
+  ...siteActions,
   {
     label: "Prune…", role: "admin", fits: ({ append_only, damage }) => !append_only && !damage,
     run: ({ name }) =>
@@ -233,6 +225,7 @@ function Targets() {
         { title: "Location", by: (target) => target.location },
         { title: "Used", by: (target) => target.used_bytes ?? 0, show: ({ used_bytes }) => used_bytes != null && bytes(used_bytes), right: true },
         { title: "Last verification", by: (target) => target.verified?.ended_ms ?? 0, show: (target) => <><Attempt of={target.verified} /><Paused by={target.damage} /></> },
+        { title: "Cluster described", by: (target) => target.described?.ended_ms ?? 0, show: (target) => <Attempt of={target.described} />, wide: true },
         { title: "Last pruning", by: (target) => target.pruned?.ended_ms ?? 0, show: (target) => (target.append_only ? "append-only" : <Attempt of={target.pruned} />), wide: true },
       ]} />
   );

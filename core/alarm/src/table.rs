@@ -301,6 +301,11 @@ codes! {
         advice: "`holdfast backup target password TARGET` shows it; store it outside the cluster, then repeat \
             the command with --stored",
     }
+    BackupDescriptionFailed = "backup-description-failed", Warning after 900 s, Healthy {
+        title: "A backup target lacks the current description of the cluster",
+        impact: "A restore of the whole site would miss the latest changes, and may bring back deleted VMs.",
+        advice: "remove the cause, then run `holdfast backup describe`",
+    }
     BackupPruneFailed = "backup-prune-failed", Warning after 0 s, Healthy {
         title: "A backup target could not be pruned",
         impact: "Deleted backups keep their space, so the target fills up.",

@@ -7,6 +7,7 @@ extern crate alloc;
 
 mod error;
 mod records;
+pub mod site;
 mod target;
 
 pub use error::{Error, ErrorKind, Result};

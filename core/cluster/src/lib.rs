@@ -54,6 +54,7 @@ pub use backups::record::{
     StoredBackup,
 };
 pub use backups::restore::{RestoreCommand, RestorePoint, RestoreState};
+pub use backups::site::{Heir, SiteCommand};
 pub use backups::succession::FormerPlans;
 pub use bin::command::*;
 pub use bin::record::BinEntry;

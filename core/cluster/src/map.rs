@@ -104,6 +104,8 @@ pub struct ClusterMap {
     pub backups: BTreeMap<(Subject, String), Growing<BackupState>>,
     /// Backup policies by name.
     pub backup_policies: BTreeMap<String, Growing<crate::BackupPolicy>>,
+    /// The objects that the restores of sites have created, by the owners of their originals' backups.
+    pub heirs: alloc::sync::Arc<BTreeMap<String, crate::Heir>>,
     /// The highest sequence number of the backups that this cluster has stored, or has found in a new target.
     pub last_backup_sequence: u64,
     pub uptime: Uptime,

@@ -1,12 +1,16 @@
 //! Decides when scheduled snapshots, backups, verifications and prunings are due, and which node starts them.
 
 use alloc::{string::String, vec::Vec};
-use holdfast_cluster::{Attempt, BackupJob, BackupWork, ClusterMap, NodeState, Subject, UnixSeconds};
+use holdfast_cluster::{
+    Attempt, BackupJob, BackupTarget, BackupWork, ClusterMap, NodeState, Subject, UnixSeconds,
+};
 use holdfast_types::NodeId;
 
 const HOUR_SECONDS: u64 = 3600;
 const PRUNE_SECONDS: u64 = 24 * HOUR_SECONDS;
 const VERIFY_SECONDS: u64 = 24 * HOUR_SECONDS;
+/// Shortest pause before a changed description of the cluster is stored, unless a backup stores it.
+const DESCRIBE_SECONDS: u64 = 5 * 60;
 /// Longest pause before a failed backup is tried again.
 const RETRY_SECONDS: u64 = 15 * 60;
 /// Number of a node's jobs in one target from which it starts no further ones there by itself.
@@ -59,6 +63,27 @@ pub fn due_backup_job(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Optio
     all.retain(|(due, job)| *due <= now.0 && open.contains(&job.target.as_str()));
     all.sort_by_key(|(due, _)| *due);
     all.into_iter().map(|(_, job)| job).find(|job| map.conflicting_task(job).is_none())
+}
+
+/// Returns the targets in which `node` must store the cluster's description now. `digest` computes the current one.
+///
+/// A target gets none before this cluster has stored a backup there, because it may belong to another cluster.
+pub fn due_descriptions(
+    map: &ClusterMap,
+    node: NodeId,
+    now: UnixSeconds,
+    digest: impl Fn(&str) -> u64,
+) -> Vec<&str> {
+    let is_due = |name: &str, target: &BackupTarget| {
+        let has_waited = |pause| next(target.described.as_deref(), now, pause, DESCRIBE_SECONDS) <= now.0;
+        target.is_used
+            && after(target.created, DESCRIBE_SECONDS, now) <= now.0
+            && has_waited(DESCRIBE_SECONDS)
+            // An unchanged description is looked for daily, because the target may have lost it.
+            && (has_waited(VERIFY_SECONDS) || target.description_digest != digest(name))
+    };
+    let all = map.backup_targets.iter().filter(|_| nodes_up(map).first() == Some(&node));
+    all.filter(|(name, target)| is_due(name, target)).map(|(name, _)| name.as_str()).collect()
 }
 
 /// Returns the targets in which `node` may start a job. Each has its own slots, so a hung one delays no other.

@@ -229,6 +229,8 @@ pub enum BackupAction {
     TargetChanged { name: String, location: String },
     Pruning { task: u64, work: String },
     TargetRemoved { name: String },
+    Site { task: u64, work: String },
+    Adopted { cluster: String, target: String },
     Requested { of: Object, task: u64, work: String },
     Restoring { to: Object, task: u64, work: String },
     Deleted { backup: String, target: String },
@@ -248,6 +250,11 @@ impl BackupAction {
             Self::TargetChanged { name, location } => {
                 info("backup-target-changed", format!("backup target {name} at {location} changed"))
             }
+            Self::Site { task, work } => info("backup-site", format!("task {task} was requested to {work}")),
+            Self::Adopted { cluster, target } => info(
+                "backups-adopted",
+                format!("the backups of cluster {cluster} in target {target} were adopted"),
+            ),
             Self::Pruning { task, work } => info("backup-pruning", format!("task {task} requested: {work}")),
             Self::TargetRemoved { name } => {
                 info("backup-target-removed", format!("backup target {name} removed"))

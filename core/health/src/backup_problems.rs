@@ -27,6 +27,7 @@ pub(crate) fn check_backups(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> 
     }
     found.extend(crate::coverage_problems::check_coverage(map, now));
     found.extend(check_targets(map));
+    found.extend(check_descriptions(map));
     found.extend(check_pruning(map));
     found.extend(check_passwords(map));
     found
@@ -63,6 +64,16 @@ fn check_targets(map: &ClusterMap) -> Option<Problem> {
         ));
     }
     (!all.is_empty()).then_some(problem)
+}
+
+/// Returns one problem for all targets that did not take the cluster's description.
+fn check_descriptions(map: &ClusterMap) -> Option<Problem> {
+    let describe = |(name, target): (&String, &Growing<BackupTarget>)| {
+        let error = target.described.as_ref()?.error.as_ref()?;
+        Some(format!("the description of the cluster could not be stored in backup target {name}: {error}"))
+    };
+    let all: Vec<String> = map.backup_targets.iter().filter_map(describe).collect();
+    (!all.is_empty()).then(|| Problem::new(Code::BackupDescriptionFailed, Subject::cluster(), all.join("; ")))
 }
 
 /// Returns one problem for all targets whose last pruning failed, or must be done by hand. Damage has its own alarm.

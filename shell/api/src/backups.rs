@@ -31,6 +31,8 @@ pub struct BackupTarget {
     pub repository: String,
     /// The last attempt to check all backups; null if there was none.
     pub verified: Option<BackupAttempt>,
+    /// The last attempt to store the cluster's description, or to find it unchanged; null if there was none.
+    pub described: Option<BackupAttempt>,
     /// The last attempt to free unused data; null if there was none.
     pub pruned: Option<BackupAttempt>,
     /// The known damage; null if there is none. Retention and pruning are paused until a check has passed.

@@ -46,7 +46,7 @@ impl Repository {
             for snapshot in incomplete(&mut survey, readable)? {
                 match layout::backup_of(&snapshot) {
                     Some(backup) => backups.push(backup.id),
-                    None if is_checkpoint(&snapshot) => {}
+                    None if is_replaceable(&snapshot) => {}
                     None => others.push(*snapshot.id),
                 }
             }
@@ -68,7 +68,7 @@ impl Repository {
         let Snapshots { readable, wrong, .. } = self.snapshots()?.complete()?;
         let mut survey = Survey::new(self, &|| {})?;
         let (checkpoints, others): (Vec<_>, Vec<_>) =
-            incomplete(&mut survey, readable)?.into_iter().partition(is_checkpoint);
+            incomplete(&mut survey, readable)?.into_iter().partition(is_replaceable);
         if let Some(id) = wrong.into_iter().chain(others.iter().map(|snapshot| *snapshot.id)).next() {
             return Err(Error::damaged(format!("backup {id} is not complete")));
         }
@@ -81,8 +81,9 @@ impl Repository {
     }
 }
 
-fn is_checkpoint(snapshot: &SnapshotFile) -> bool {
-    snapshot.tags.contains(layout::INCOMPLETE)
+/// Returns true for a checkpoint and for a cluster's description. The cluster stores these again if they lack data.
+fn is_replaceable(snapshot: &SnapshotFile) -> bool {
+    snapshot.tags.contains(layout::INCOMPLETE) || snapshot.tags.contains(layout::SITE)
 }
 
 fn incomplete(survey: &mut Survey<'_>, snapshots: Vec<SnapshotFile>) -> Result<Vec<SnapshotFile>> {

@@ -22,6 +22,8 @@ pub(crate) const ZEROS: &str = "zeros";
 pub(crate) const LINK_TO_ZEROS: &str = "../../zeros";
 pub(crate) const COMPLETE: &str = "holdfast";
 pub(crate) const INCOMPLETE: &str = "holdfast-incomplete";
+/// The tag, the host name and the top folder of a cluster's description.
+pub(crate) const SITE: &str = "holdfast-cluster";
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ManifestFile {
@@ -74,12 +76,17 @@ pub(crate) fn tags(kind: &str, values: &[(&str, &str)]) -> StringList {
     tags
 }
 
+/// Returns the value of the tag `key=value`.
+pub(crate) fn tag<'a>(snapshot: &'a SnapshotFile, key: &str) -> Option<&'a str> {
+    snapshot.tags.iter().find_map(|tag| tag.strip_prefix(key)?.strip_prefix('='))
+}
+
 /// Returns the backup that a snapshot holds, or `None` for a checkpoint or a foreign snapshot.
 pub(crate) fn backup_of(snapshot: &SnapshotFile) -> Option<Backup> {
     if !snapshot.tags.contains(COMPLETE) || snapshot.tags.contains(INCOMPLETE) {
         return None;
     }
-    let value = |key: &str| snapshot.tags.iter().find_map(|tag| tag.strip_prefix(key)?.strip_prefix('='));
+    let value = |key| tag(snapshot, key);
     let created = snapshot.time.timestamp().as_second().try_into().ok()?;
     let manifest =
         snapshot.description.as_ref().and_then(|copy| crate::read::parse_manifest(copy.as_bytes()).ok());

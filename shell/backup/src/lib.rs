@@ -23,6 +23,7 @@ mod read;
 mod reader;
 mod repository;
 mod rest;
+mod site;
 mod space;
 mod storage;
 mod survey;

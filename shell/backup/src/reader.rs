@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use holdfast_backup_core::{Error, ErrorKind, PART_BYTES, Result};
 use rustic_core::Id;
-use rustic_core::repofile::{Node, Tree};
+use rustic_core::repofile::{Node, SnapshotFile, Tree};
 
 use crate::chunks::{Chunks, in_order};
 use crate::layout::{self, GROUP_PARTS};
@@ -66,13 +66,8 @@ impl Repository {
     pub fn reader(&self, id: &str, progress: impl Fn(u64, u64)) -> std::result::Result<Reader<'_>, Error> {
         self.operation(|| {
             let (backup, snapshot) = self.find(id)?;
-            let mut reader = Reader {
-                chunk_bytes: self.opened()?.config().chunk_size,
-                chunks: Chunks::load(self, &progress)?,
-                top: Entries::new(),
-                manifest: Manifest { description: String::new(), disks: Vec::new() },
-            };
-            reader.top = reader.folder(&reader.entries(*snapshot.tree)?, &backup.name)?;
+            let mut reader = Reader::new(self, &progress)?;
+            reader.enter(&snapshot, &backup.name)?;
             if reader.top.is_empty() {
                 return Err(Error::damaged(format!(
                     "backup {id:.8} has lost its top folder, and thus all its data"
@@ -87,7 +82,23 @@ impl Repository {
     }
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
+    /// Loads the index. The reader has no files until it enters a snapshot.
+    pub(crate) fn new(repository: &'a Repository, progress: &dyn Fn(u64, u64)) -> Result<Self> {
+        Ok(Self {
+            chunk_bytes: repository.opened()?.config().chunk_size,
+            chunks: Chunks::load(repository, progress)?,
+            top: Entries::new(),
+            manifest: Manifest { description: String::new(), disks: Vec::new() },
+        })
+    }
+
+    /// Opens the top folder of a snapshot.
+    pub(crate) fn enter(&mut self, snapshot: &SnapshotFile, top: &str) -> Result<()> {
+        self.top = self.folder(&self.entries(*snapshot.tree)?, top)?;
+        Ok(())
+    }
+
     pub fn manifest(&self) -> &Manifest {
         &self.manifest
     }

@@ -43,7 +43,7 @@ impl Snapshots {
         self.withheld.pop_first().map_or(Ok(self), |(_, error)| Err(error))
     }
 
-    fn backups(&self) -> Vec<Backup> {
+    pub(crate) fn backups(&self) -> Vec<Backup> {
         let mut backups: Vec<Backup> = self.readable.iter().filter_map(layout::backup_of).collect();
         layout::put_in_order(&mut backups);
         backups
@@ -230,8 +230,12 @@ impl Repository {
         let listed = BTreeSet::from_iter(self.list_files(FileType::Snapshot)?);
         in_order(listed, PARALLEL_FILES, fetch, |(file @ (id, _), fetched)| {
             match fetched {
-                Fetched::Content(stored) => match chunks.decode_file(&stored) {
-                    Some(snapshot) => all.readable.push(SnapshotFile { id: id.into(), ..snapshot }),
+                Fetched::Content(stored) => match chunks.decode_file::<SnapshotFile>(&stored) {
+                    Some(mut snapshot) => {
+                        // The descriptions of a large cluster would fill the memory.
+                        snapshot.description.take_if(|_| snapshot.tags.contains(layout::SITE));
+                        all.readable.push(SnapshotFile { id: id.into(), ..snapshot })
+                    }
                     None => _ = wrong.insert(file),
                 },
                 Fetched::Withheld(error) => _ = all.withheld.insert(id, error),

@@ -125,8 +125,7 @@ impl Repository {
         }
 
         let time = created.to_zoned(TimeZone::UTC);
-        let backup =
-            self.publish(&run.job.request, SnapshotFile { time, parent, parents: Vec::new(), ..last })?;
+        let backup = self.publish(&run.job, SnapshotFile { time, parent, parents: Vec::new(), ..last })?;
         // The backup exists. Pruning removes any checkpoints that remain.
         _ = index.delete_snapshots(&checkpoints);
         Ok((backup, run.statistics))
@@ -149,7 +148,9 @@ impl Repository {
         Ok((Trees { repository: self, index }, unusable.map(|(base, _)| base.id).collect()))
     }
 
-    fn publish(&self, request: &NewBackup, mut snapshot: SnapshotFile) -> Result<Backup> {
+    fn publish(&self, job: &Job, mut snapshot: SnapshotFile) -> Result<Backup> {
+        let request = &job.request;
+        let data = Vec::from_iter((0..job.plan.len()).map(|disk| job.data_bytes(disk).to_string())).join("+");
         let size = request.disks.iter().map(|disk| disk.size).sum::<u64>().to_string();
         let sequence = request.sequence.to_string();
         let values = [
@@ -157,6 +158,7 @@ impl Repository {
             ("source", &request.source),
             ("sequence", &sequence),
             ("size", &size),
+            ("data", &data),
         ];
         snapshot.tags = layout::tags(layout::COMPLETE, &values);
         snapshot.hostname = layout::COMPLETE.to_owned();
@@ -228,6 +230,12 @@ impl Job {
         layout::part_length(self.request.disks[disk].size, part)
     }
 
+    /// Returns the size of a disk without the parts that a restore skips.
+    fn data_bytes(&self, disk: usize) -> u64 {
+        let places = (0..self.plan[disk].len() as u64).map(|part| (disk, part));
+        places.filter(|place| !self.is_link(*place)).map(|place| self.length(place)).sum()
+    }
+
     /// Returns true for a hole of full length. A shorter hole at the end of a disk is an ordinary file.
     fn is_link(&self, place: Place) -> bool {
         self.part(place) == Part::Hole && self.length(place) == PART_BYTES
@@ -261,7 +269,7 @@ enum Content {
     Part(Arc<Job>, Place, mpsc::Sender<u64>),
 }
 
-type Entry = ReadSourceEntry<Content>;
+type Entry<C = Content> = ReadSourceEntry<C>;
 
 impl ReadSource for Source {
     type Open = Content;
@@ -339,18 +347,18 @@ fn part_entry(job: &Arc<Job>, place: Place, path: PathBuf, reads: &mpsc::Sender<
 }
 
 /// Returns an entry with a constant time, so that equal folders are stored once.
-fn entry(path: PathBuf, kind: NodeType, mode: u32) -> Entry {
+fn entry<C>(path: PathBuf, kind: NodeType, mode: u32) -> Entry<C> {
     let time = Some(Timestamp::UNIX_EPOCH);
     let meta = Metadata { mode: Some(mode), mtime: time, atime: time, ..Metadata::default() };
     let node = Node::new_node(path.file_name().unwrap_or(OsStr::new("")), kind, meta);
     Entry { path, node, open: None }
 }
 
-fn folder(path: PathBuf) -> Entry {
+pub(crate) fn folder<C>(path: PathBuf) -> Entry<C> {
     entry(path, NodeType::Dir, FOLDER_MODE)
 }
 
-fn file(path: PathBuf, size: u64, stamp: Timestamp, content: Content) -> Entry {
+pub(crate) fn file<C>(path: PathBuf, size: u64, stamp: Timestamp, content: C) -> Entry<C> {
     let mut file = entry(path, NodeType::File, FILE_MODE);
     (file.node.meta.size, file.node.meta.mtime, file.open) = (size, Some(stamp), Some(content));
     file

@@ -9,15 +9,16 @@
 pub mod send;
 mod text;
 
+use crate::curl::without_secrets;
 use crate::node_requests::{NodeAnswer, NodeRequest};
 use crate::services::Services;
 use crate::{Shared, health, unix_ms, unix_seconds, view};
 use futures::future::join_all;
 use holdfast_alarm::{
-    Alarm, AlarmChange, AlarmRegistry, Causes, Debouncer, Message, MessageKind, NotificationTarget,
-    PartitionAlarms, Problem, due_messages,
+    Alarm, AlarmChange, AlarmRegistry, Causes, Debouncer, DeliveryMethod, Message, MessageKind,
+    NotificationTarget, PartitionAlarms, Problem, due_messages,
 };
-use holdfast_api::alarms::Acknowledged;
+use holdfast_api::alarms::{Acknowledged, AlarmTarget};
 use holdfast_cluster::{ClusterMap, Command, NodeFault};
 use holdfast_events::AlarmEvent;
 use holdfast_health::{HostFacts, SegmentHealth, SpaceHistory};
@@ -40,6 +41,19 @@ const HOST_POLL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Initial retry delay for an undelivered message. The delay doubles after each failure.
 const RETRY_DELAY: Duration = Duration::from_secs(15);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(3600);
+
+/// Returns a notification target without its secrets.
+pub fn shown_target(target: &NotificationTarget) -> AlarmTarget {
+    // Show only the host, because the path of a webhook often contains a secret.
+    let host = |url: &str| without_secrets(url).splitn(4, '/').take(3).collect::<Vec<_>>().join("/");
+    let (kind, to) = match &target.kind {
+        DeliveryMethod::Mail { to, .. } => ("mail", to.join(", ")),
+        DeliveryMethod::Webhook { url, .. } => ("webhook", host(url)),
+        DeliveryMethod::Chat { url } => ("chat", host(url)),
+        DeliveryMethod::Alertmanager { url } => ("alertmanager", without_secrets(url)),
+    };
+    AlarmTarget { name: target.name.clone(), kind: kind.into(), to, min_severity: target.min_severity }
+}
 
 /// Alarm state of this node that is not in the cluster map.
 #[derive(Default)]

@@ -98,6 +98,7 @@ pub async fn run(
     tasks.spawn(services.events.clone().log_continuations());
     tasks.spawn(scrub::run(services.clone()));
     tasks.spawn(snapshots::schedules::take_snapshots(services.shared()));
+    tasks.spawn(holdfast_control::backups::site::keep_described(services.clone()));
     tasks.spawn(snapshots::schedules::start_backup_jobs(services.shared()));
     tasks.spawn(snapshots::shortage::report(services.shared()));
     tasks.spawn(listen::serve(services.clone()));

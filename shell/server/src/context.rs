@@ -145,8 +145,3 @@ impl Context {
         .hint("try again in a moment"))
     }
 }
-
-/// Returns the default number of copies for a volume: 3, or the number of nodes if that is lower.
-pub(super) fn default_copies(map: &ClusterMap) -> u8 {
-    map.nodes.len().clamp(1, 3) as u8
-}

@@ -2,6 +2,7 @@
 //! trusted socket.
 
 use holdfast_api::tasks::Progress;
+use holdfast_backup_core::site::StoredSite;
 use holdfast_backup_core::{Error, Reading, Target};
 use holdfast_cluster::{RestorePoint, RestoreState};
 use holdfast_types::ExtentIndex;
@@ -93,6 +94,10 @@ pub enum Operation {
     Prune { is_now: bool },
     /// `Findings`.
     Check(Reading),
+    /// Stores the cluster's description, unless the repository has it: `()`.
+    StoreSite(StoredSite),
+    /// `Inventory`. `Repository::inventory` in `shell/backup` explains the fields.
+    Inventory { before: u64, avoided: BTreeSet<String> },
 }
 
 /// The content of a new backup. See `NewBackup` in `shell/backup`.

@@ -17,7 +17,7 @@ use std::process::{Command, Stdio};
 
 /// An empty repository with chunks of 64 KiB, and a key that costs almost nothing to derive (scrypt with N = 16).
 const EMPTY_REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/backups/testdata/cheap-key");
-const PASSWORD: &str = "histories";
+pub const PASSWORD: &str = "histories";
 const TARGET: &str = "/v1/backup-targets/default";
 const STEPS: usize = 10;
 const VOLUMES: [&str; 2] = ["a", "b"];

@@ -5,4 +5,5 @@ mod files;
 mod histories;
 mod policies;
 mod restores;
+mod site;
 mod targets;

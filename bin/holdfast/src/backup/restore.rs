@@ -5,12 +5,13 @@ use crate::failure::Failure;
 use crate::{output, task, value};
 use clap::Args;
 use holdfast_api::backups::{LostRange, RESTORE_BACKUP, RestoreBackup, RestoreReport};
+use holdfast_api::site_restore::RestoreSite;
 use holdfast_api::size::show;
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::{ApiError, Client, ErrorKind};
 use std::collections::BTreeMap;
 
-/// Restore a backup as a new volume, as a new, stopped virtual machine, or in place
+/// Restore a backup as a new volume, as a new, stopped virtual machine, or in place; or restore a whole site
 #[derive(Args)]
 #[command(after_help = "Examples:
   holdfast backup restore web
@@ -18,11 +19,13 @@ use std::collections::BTreeMap;
   holdfast backup restore firewall --network office=lan --network dmz=outer
   holdfast backup restore web --disk web-2 --as old-data
   holdfast backup restore web --in-place
+  holdfast backup restore --all --dry-run
 
 A virtual machine keeps its MAC addresses, UUID and cloud-init ID, unless the original still exists in this cluster.")]
 pub struct Restore {
     /// ID from `holdfast backup ls`, or a name for its latest backup
-    backup: String,
+    #[arg(required_unless_present = "all")]
+    backup: Option<String>,
     /// Name of the object to create or overwrite [default: that of the original]
     #[arg(long = "as", value_name = "NAME", value_parser = value::name)]
     name: Option<String>,
@@ -49,9 +52,12 @@ pub struct Restore {
     /// Write zeros for data that cannot be read, and list those ranges
     #[arg(long)]
     accept_loss: bool,
-    /// Restore even if retention then deletes backups; in place, even if initiators are connected or a host does not answer
+    /// Restore even if retention then deletes backups; in place, even if initiators are connected or a host does not answer;
+    /// with --all, as much as possible despite obstacles
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    site: super::site::SiteOptions,
 }
 
 fn replacement(text: &str) -> Result<(Option<String>, String), String> {
@@ -106,7 +112,15 @@ impl Restore {
     pub(super) async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
         let Self { name, pool, copies, disk, in_place, new_identity, accept_loss, force, .. } = self;
         let (network, networks) = replacements(self.network)?;
-        let backup = self.target.find_to_read(client, &self.backup, disk.as_ref()).await?;
+        let Some(backup) = self.backup else {
+            if let Some(new) = network {
+                let what = format!("network {new} would join all networks of the site");
+                return Err(ApiError::new(ErrorKind::Invalid, what).hint("give --network OLD=NEW").into());
+            }
+            let shared = RestoreSite { networks, pool, copies, accept_loss, force, ..RestoreSite::default() };
+            return self.site.run(client, &self.target.one(client).await?, shared, json).await;
+        };
+        let backup = self.target.find_to_read(client, &backup, disk.as_ref()).await?;
         let (what, is_vm) = (describe(&backup), backup.subject_type == SubjectType::Vm && disk.is_none());
         if !json {
             let disks = if is_vm && !backup.disks.is_empty() {

@@ -279,6 +279,7 @@ impl Target {
                         output::or_dash(t.used_bytes.map(size::show)),
                         output::or_dash(t.bytes_per_second.map(|rate| format!("{}/s", size::show(rate)))),
                         output::or_dash(t.check_bytes.map(|bytes| format!("{}/day", size::show(bytes)))),
+                        attempt_text(t.described.as_ref()),
                         attempt_text(t.verified.as_ref()),
                         match &t.damage {
                             Some(damage) => format!("paused, like retention: {damage}"),
@@ -289,7 +290,7 @@ impl Target {
                 };
                 let empty = "No backup targets; `holdfast backup target add LOCATION` adds one.";
                 output::table(
-                    ["TARGET", "LOCATION", "USED", "LIMIT", "CHECK LIMIT", "VERIFIED", "PRUNED"],
+                    ["TARGET", "LOCATION", "USED", "LIMIT", "CHECK LIMIT", "DESCRIBED", "VERIFIED", "PRUNED"],
                     all.iter().map(row).collect(),
                     empty,
                 )

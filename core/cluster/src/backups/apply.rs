@@ -9,7 +9,7 @@ use crate::{
     MAX_VANISHED_BACKUPS, NewTask, NewVm, NodeState, ObjectType, Restored, SingleResult, StoredBackup,
     Subject, TaskId, TaskWork, UnixSeconds, snapshots, tasks, vms, volumes,
 };
-use alloc::{collections::BTreeMap, format, string::String, vec, vec::Vec};
+use alloc::{collections::BTreeMap, format, string::String, sync::Arc, vec, vec::Vec};
 use core::mem::take;
 use holdfast_types::{Growing, SnapshotId, SnapshotKind, VolumeId};
 
@@ -38,6 +38,7 @@ pub(crate) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
         BackupCommand::Begin { job, task, now } => begin(map, job, &task, now),
         BackupCommand::Expired { target, backup } => integrity::expired(map, &target, backup),
         BackupCommand::Restoring(command) => command.apply(map),
+        BackupCommand::Site(command) => command.apply(map),
         BackupCommand::Restore { target, backup, new, accept_loss, task, now } => {
             let state = crate::RestoreState::new(accept_loss, None);
             check_target(map, &target)?;
@@ -118,7 +119,7 @@ fn set_target(map: &mut ClusterMap, name: String, new: &BackupTarget) -> Outcome
     if target.location != new.location {
         // The new place may have an incomplete copy, so no check of the old place counts.
         checking.map_or(Ok(()), |task| Err(CommandError::TaskRuns(task)))?;
-        target.verified = None;
+        (target.verified, target.described) = (None, None);
         target.integrity.make_mut().withdraw_all();
         target.damage.iter_mut().for_each(|damage| damage.make_mut().is_located = false);
     }
@@ -354,7 +355,13 @@ pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) {
         }
         // The volumes are held as by a rollback, which has dealt with them.
         BackupWork::Restore { state, .. } if state.in_place.is_some() => {}
+        BackupWork::RestoreSite { .. } => super::site::end_parts(map, now),
+        // The job has recorded its attempt itself.
+        BackupWork::Describe => {}
         BackupWork::Restore { volumes, .. } => {
+            if task.error.is_some() {
+                Arc::make_mut(&mut map.heirs).retain(|_, heir| heir.task != task.id);
+            }
             for (volume, _) in volumes {
                 if task.error.is_none() {
                     vms::set_writer(map, volume, None);

@@ -99,6 +99,7 @@ pub enum BackupCommand {
         used_bytes: u64,
     },
     Restoring(crate::RestoreCommand),
+    Site(crate::SiteCommand),
     /// Updates a target's ledger from a listing.
     Listed {
         target: String,
@@ -128,6 +129,7 @@ impl BackupCommand {
                 | Self::Prepare { .. }
                 | Self::Stored { .. }
                 | Self::Restoring(crate::RestoreCommand::Advance { .. } | crate::RestoreCommand::Move { .. })
+                | Self::Site(_)
                 | Self::Damaged { .. }
                 | Self::Checked { .. }
                 | Self::Forget { .. }

@@ -8,6 +8,7 @@ mod planning;
 pub(crate) mod policy;
 pub(crate) mod record;
 pub(crate) mod restore;
+pub(crate) mod site;
 pub(crate) mod succession;
 
 pub(crate) use apply::*;

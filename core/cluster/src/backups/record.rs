@@ -49,6 +49,12 @@ pub struct BackupTarget {
     pub ledger: Growing<crate::BackupLedger>,
     /// The plans of deleted VMs, oldest first.
     pub deleted_vms: Vec<Growing<crate::FormerPlans>>,
+    /// The last attempt to store the cluster's description.
+    pub described: Option<Growing<Attempt>>,
+    /// The digest of the description in that attempt.
+    pub description_digest: u64,
+    /// The IDs of the clusters whose backups this cluster has adopted.
+    pub predecessors: BTreeSet<String>,
 }
 
 /// Damage in a repository. It may concern any backup there, because they share their chunks.
@@ -129,6 +135,13 @@ pub enum BackupWork {
         volumes: Vec<(VolumeId, u16)>,
         state: Growing<crate::RestoreState>,
     },
+    /// Restores a whole site, with one further task for each object. `request` is the API's request as JSON.
+    RestoreSite {
+        request: String,
+        state: Growing<crate::RestoreState>,
+    },
+    /// Stores the cluster's description.
+    Describe,
     /// Reads a backup back. `None` is the daily check of all backups, which then reads one back in turn.
     Verify {
         backup: Option<String>,
@@ -213,6 +226,7 @@ impl ClusterMap {
                 BackupWork::Prune | BackupWork::Check | BackupWork::Verify { .. },
                 BackupWork::Prune | BackupWork::Check | BackupWork::Verify { .. },
             ) => job.target == other.target,
+            (BackupWork::RestoreSite { .. }, BackupWork::RestoreSite { .. }) => true,
             // Pruning deletes marked data by its date, and a running backup's data looks unused. No clock may decide that.
             (BackupWork::Prune, BackupWork::Store { .. }) => {
                 job.target == other.target && self.may_have_marked_data(&job.target, task)

@@ -92,7 +92,7 @@ impl ClusterMap {
     /// Returns the state of a running restore.
     pub fn restore_state(&self, task: TaskId) -> Option<&RestoreState> {
         match &self.backup_job(task)?.work {
-            BackupWork::Restore { state, .. } => Some(state),
+            BackupWork::Restore { state, .. } | BackupWork::RestoreSite { state, .. } => Some(state),
             _ => None,
         }
     }
@@ -125,9 +125,11 @@ impl RestoreCommand {
 fn update(map: &mut ClusterMap, task: TaskId, node: NodeId, point: Option<RestorePoint>) -> Option<()> {
     let run = map.nodes.get(&node)?.incarnation;
     let task = map.tasks.get_mut(&task).filter(|task| task.ended.is_none())?.make_mut();
-    let TaskWork::Backup(BackupJob { work: BackupWork::Restore { volumes, state, .. }, .. }) = &mut task.work
-    else {
-        return None;
+    let TaskWork::Backup(job) = &mut task.work else { return None };
+    let (volumes, state) = match &mut job.work {
+        BackupWork::Restore { volumes, state, .. } => (volumes.clone(), state),
+        BackupWork::RestoreSite { state, .. } => (Vec::new(), state),
+        _ => return None,
     };
     let (state, is_there) = (state.make_mut(), (task.node, task.run) == (node, run));
     match point {
@@ -136,7 +138,7 @@ fn update(map: &mut ClusterMap, task: TaskId, node: NodeId, point: Option<Restor
         }
         None if !is_there => {
             (task.node, task.run, state.moves) = (node, run, state.moves.saturating_add(1));
-            for (volume, _) in volumes.clone() {
+            for (volume, _) in volumes {
                 if map.volumes.contains_key(&volume) {
                     vms::reserve_for_task(map, volume);
                 }

@@ -106,6 +106,7 @@ impl Schedule {
     /// Returns for each result whether it is kept. `results` are in the order of their creation, whatever their dates
     /// are. The newest is always kept.
     pub fn keeps(&self, results: &[Moment]) -> Vec<bool> {
+        let results = &with_rising_uptime(results);
         let mut kept = self.keeps_by_date(results);
         // The difference between date and uptime is constant, unless a clock jumps or the cluster is off.
         let (mut lowest, mut highest) = (i128::MAX, i128::MIN);
@@ -196,6 +197,16 @@ impl Schedule {
     }
 }
 
+/// Shifts uptimes so that they never fall. They do where a cluster continues the backups of its predecessor.
+fn with_rising_uptime(results: &[Moment]) -> Vec<Moment> {
+    let mut all = results.to_vec();
+    for at in 1..all.len() {
+        all[at].uptime.0 =
+            all[at - 1].uptime.0.saturating_add(results[at].uptime.since(results[at - 1].uptime));
+    }
+    all
+}
+
 impl Retention {
     /// Returns the maximum number of results that the rules keep while the clocks are right.
     pub fn most(&self) -> usize {
@@ -235,6 +246,16 @@ mod tests {
         assert_eq!(kept(2, 0, 0), [51, 52]);
         assert_eq!(kept(0, 3, 0), [9, 26, 52]);
         assert_eq!(kept(2, 2, 5), [-2, 26, 51, 52]);
+    }
+
+    #[test]
+    fn the_results_of_a_predecessor_expire_although_its_uptime_was_higher() {
+        let day = |number: u64| right(MONDAY + number * DAY_SECONDS);
+        let here = (0..5).map(|number| Moment { uptime: Uptime(number * DAY_SECONDS), ..day(3 + number) });
+        let retention = Retention { daily: 3, ..Retention::default() };
+        let schedule = Schedule { every_seconds: DAY_SECONDS, retention, ..Schedule::default() };
+        let kept = schedule.keeps(&Vec::from_iter([day(0), day(1)].into_iter().chain(here)));
+        assert_eq!(kept, [false, false, false, false, true, true, true]);
     }
 
     #[test]

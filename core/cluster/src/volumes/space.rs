@@ -8,7 +8,7 @@ use crate::{ClusterMap, Disk, DiskState, FULL_FRACTION, SingleCommand, TaskId, V
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, sync::Arc, vec::Vec};
 use core::{fmt, ops::Range};
-use holdfast_types::{DiskId, EXTENT_BYTES, SEGMENT_BYTES, SegmentId, SegmentInfo, Size, VolumeId};
+use holdfast_types::{DiskId, EXTENT_BYTES, NodeId, SEGMENT_BYTES, SegmentId, SegmentInfo, Size, VolumeId};
 use serde::{Deserialize, Serialize};
 
 const EXTENT: u64 = EXTENT_BYTES as u64;
@@ -195,6 +195,17 @@ impl ClusterMap {
         let changed = measured.filter(differs).take(MAX_REPORTED_SEGMENTS);
         let sizes: Vec<_> = changed.map(|(segment, bytes)| (segment, extents(bytes))).collect();
         (!sizes.is_empty()).then_some(SingleCommand::Volume(VolumeCommand::ReportSizes(sizes)))
+    }
+
+    /// Returns the bytes that new jobs may write in a pool, for each node that has a working disk there.
+    pub fn room_by_node(&self, pool: &str) -> BTreeMap<NodeId, u64> {
+        let (room, mut sums) = (Room::new(self), BTreeMap::new());
+        for (id, disk) in
+            self.disks.iter().filter(|(_, disk)| disk.pool == pool && disk.state == DiskState::Ok)
+        {
+            *sums.entry(disk.node).or_default() += room.on(*id);
+        }
+        sums
     }
 
     /// Checks that a task's need fits on the disks of all copies. The error is about the disk that lacks most.

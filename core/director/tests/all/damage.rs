@@ -3,7 +3,7 @@
 use crate::common::*;
 use crate::protection::{DAY, DEMO, NIGHTLY, add_nightly, names, start, take};
 use holdfast_cluster::*;
-use holdfast_director::schedules::due_backup_job;
+use holdfast_director::schedules::{due_backup_job, due_descriptions};
 use holdfast_types::{NodeId, SnapshotKind, VolumeId};
 
 const NOW: UnixSeconds = UnixSeconds(100 * DAY);
@@ -229,4 +229,19 @@ fn a_late_listing_brings_no_deleted_backup_back_into_the_ledger() {
     for (new, gone) in [(vec![key], vec![]), (vec![], vec![key]), (vec![key], vec![])] {
         assert!(!list(&mut map, begun, new, gone));
     }
+}
+
+#[test]
+fn a_description_is_stored_soon_after_a_change_or_a_failure_and_looked_for_daily() {
+    let mut map = with_backup();
+    let mut is_due = |error: Option<&str>, seconds, digest| {
+        let attempt = Attempt { ended: NOW, error: error.map(String::from) }.into();
+        change(
+            &mut map,
+            BackupCommand::Site(SiteCommand::Described { target: "nas".into(), digest: 1, attempt }),
+        );
+        due_descriptions(&map, NodeId(1), UnixSeconds(NOW.0 + seconds), |_| digest) == ["nas"]
+    };
+    assert!(!is_due(None, 60, 2) && !is_due(None, DAY - 1, 1));
+    assert!(is_due(None, 300, 2) && is_due(Some("away"), 300, 1) && is_due(None, DAY, 1));
 }

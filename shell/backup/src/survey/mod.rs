@@ -5,7 +5,7 @@
 //! to delete nothing for that.
 
 mod claims;
-mod view;
+pub(crate) mod view;
 mod walk;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -26,7 +26,7 @@ struct View {
 }
 
 /// Opens the repository with the given index. Writes reach the target.
-pub(super) fn open(
+pub(crate) fn open(
     repository: &Repository,
     index: IndexFiles,
 ) -> Result<rustic_core::Repository<OpenStatus>> {

@@ -107,7 +107,8 @@ impl Repository<'_> {
         // A backup is recorded after it is stored, and its record is dropped before it is deleted. The repository
         // must therefore have those that are recorded both before and after the listing.
         let before = self.services.wait_for_newest_map().await;
-        let listing: Listing = self.run(Operation::ListReadable).await?;
+        let mut listing: Listing = self.run(Operation::ListReadable).await?;
+        super::site::adoption::claim(&before, self.name, &mut listing.readable);
         if let Some(error) = listing.withheld.values().next() {
             tracing::warn!("backup target {} withholds a file, so nothing in it expires: {error}", self.name);
             // The withheld file may hold any missing backup, because `restic tag` changes IDs.

@@ -85,7 +85,9 @@ pub async fn check_restore(
 }
 
 async fn list(services: &Arc<Services>, map: &ClusterMap, target: &str) -> Result<Listing, ApiError> {
-    Repository::find(services, map, target)?.ask(Operation::ListReadable).await
+    let mut listing: Listing = Repository::find(services, map, target)?.ask(Operation::ListReadable).await?;
+    super::site::adoption::claim(map, target, &mut listing.readable);
+    Ok(listing)
 }
 
 fn histories(listed: Vec<Backup>) -> Histories {

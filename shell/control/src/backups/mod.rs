@@ -4,9 +4,12 @@ mod damage;
 pub mod disks;
 mod listing;
 pub mod losses;
-pub mod networks;
+mod networks;
+pub mod new_object;
+pub mod policies;
 pub mod reading;
 pub(crate) mod restore;
+pub mod site;
 mod store;
 pub mod targets;
 mod turns;
@@ -70,6 +73,10 @@ impl Repository<'_> {
     }
 }
 
+fn subject_type_of(owner: &str) -> SubjectType {
+    if owner.starts_with(VM_OWNER) { SubjectType::Vm } else { SubjectType::Volume }
+}
+
 /// Returns the command that starts `job` as a task of this node.
 pub fn begin_command(
     shared: &Shared,
@@ -84,6 +91,8 @@ pub fn begin_command(
         BackupWork::Prune | BackupWork::PruneNow => {
             format!("free unused data in backup target {}", job.target)
         }
+        BackupWork::RestoreSite { .. } => format!("restore a whole site from target {}", job.target),
+        BackupWork::Describe => format!("store the description of the cluster in target {}", job.target),
         BackupWork::Check => format!("verify all data in backup target {}", job.target),
         BackupWork::Verify { backup: None } => format!("check the backups in target {}", job.target),
         _ => format!("verify a backup in target {}", job.target),
@@ -187,11 +196,7 @@ impl<'a> Repository<'a> {
             warning: self.services.map().backup_warning(self.name, &backup.id).map(String::from),
             id: backup.id,
             target: self.name.into(),
-            subject_type: if backup.owner.starts_with(VM_OWNER) {
-                SubjectType::Vm
-            } else {
-                SubjectType::Volume
-            },
+            subject_type: subject_type_of(&backup.owner),
             name: backup.name,
             created_ms: backup.created.saturating_mul(1000),
             sequence: backup.sequence,
@@ -217,6 +222,10 @@ pub(super) async fn execute(
         BackupWork::Verify { backup } => {
             Ok(json!(repository.verify(map, backup.as_deref()).await?).to_string())
         }
+        BackupWork::RestoreSite { request, .. } => {
+            Ok(json!(repository.restore_site(task, request).await?).to_string())
+        }
+        BackupWork::Describe => repository.describe_site().await.map(|()| String::new()),
         BackupWork::Restore { backup, volumes, .. } => {
             Ok(json!(repository.restore(task, backup, volumes).await?).to_string())
         }

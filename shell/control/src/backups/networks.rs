@@ -1,12 +1,12 @@
 //! Records the networks of a VM in its backups, and finds those that a restore lacks.
 //!
-//! A restore creates no network, because the new hosts may have other devices and VLANs.
+//! The restore of one VM creates no network, because the new hosts may have other devices and VLANs.
 
 use crate::vms::blueprint::Blueprint;
+use crate::vms::network_definitions::definition;
 use holdfast_api::networks::AddNetwork;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, USER_NETWORK};
-use holdfast_network::Vlans;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The networks that a cluster lacks for some VMs, each with its definition if a backup has it.
@@ -20,17 +20,7 @@ pub fn names(vm: &Blueprint) -> BTreeSet<&str> {
 
 /// Returns the requests that would add the networks of a VM again.
 pub(super) fn definitions(map: &ClusterMap, vm: &Blueprint) -> Vec<AddNetwork> {
-    let all = names(vm).into_iter().filter_map(|name| map.networks.get(name));
-    all.map(|network| {
-        let (vlan, trunk) = match &network.vlans {
-            Vlans::Untagged => (None, None),
-            Vlans::Access(id) => (Some(*id), None),
-            Vlans::Trunk(set) => (None, Some(set.to_string())),
-        };
-        let bridge = network.uplink.is_none().then(|| network.bridge.clone());
-        AddNetwork { name: network.name.clone(), bridge, uplink: network.uplink.clone(), vlan, trunk }
-    })
-    .collect()
+    names(vm).into_iter().filter_map(|name| map.networks.get(name)).map(|it| definition(it)).collect()
 }
 
 /// Returns the replacement for each of the networks in `used` that gets one. `only` replaces a single network.

@@ -61,7 +61,7 @@ fn omissions(
         missing_cdroms: original
             .vm
             .zip(new_vm)
-            .map(|(old, new)| old.cdroms_missing_from(new))
+            .map(|(old, new)| old.cdroms_missing_from(&new.spec))
             .unwrap_or_default(),
         ..RestoreReport::default()
     }
@@ -134,7 +134,10 @@ impl Repository<'_> {
     }
 
     /// Returns the newest map and the restore's state. Fails if the task has ended or moved.
-    async fn own_restore(&self, task: TaskId) -> Result<(Arc<ClusterMap>, RestoreState), ApiError> {
+    pub(super) async fn own_restore(
+        &self,
+        task: TaskId,
+    ) -> Result<(Arc<ClusterMap>, RestoreState), ApiError> {
         let map = self.services.wait_for_newest_map().await;
         let is_here = map.tasks.get(&task).is_some_and(|task| task.node == self.services.node);
         let state = map.restore_state(task).filter(|_| is_here).ok_or_else(deleted)?.clone();
@@ -142,7 +145,7 @@ impl Repository<'_> {
     }
 
     /// Repeats an operation while its failure may pass.
-    async fn persist<T: DeserializeOwned>(
+    pub(super) async fn persist<T: DeserializeOwned>(
         &self,
         task: TaskId,
         operation: impl Fn(&ClusterMap, RestoreState) -> Result<Operation, ApiError>,

@@ -37,6 +37,11 @@ pub(super) fn moment(backup: &Backup) -> Moment {
     Moment { date: UnixSeconds(backup.created), uptime: Uptime(uptime.unwrap_or_default()) }
 }
 
+/// Returns the version that the cluster's map had when the backup's snapshots were taken.
+pub(super) fn map_version(backup: &Backup) -> u64 {
+    backup.source.rsplit('.').nth(2).and_then(|text| text.parse().ok()).unwrap_or_default()
+}
+
 /// Returns the names of the plans that a backup belongs to. A manual one has none.
 pub(super) fn plans(backup: &Backup) -> Vec<String> {
     let names = backup.source.strip_prefix(SCHEDULED_SOURCE).and_then(|rest| rest.split('.').next());
@@ -120,6 +125,7 @@ impl Repository<'_> {
         let mut report = self.store_snapshots(subject, ids, &existing).await?.map_err(worker::api_error)?;
         report.read_bytes += resumed.read_bytes;
         report.added_bytes += resumed.added_bytes;
+        self.describe_changed_site().await;
         self.measure().await;
         if is_scheduled && !self.target.options.is_append_only {
             self.apply_retention(&[subject]).await?;

@@ -99,6 +99,10 @@ impl Repository<'_> {
         self.apply_retention(&subjects).await?;
         let used_bytes = self.run(Operation::Prune { is_now }).await?;
         self.record_size(used_bytes).await;
+        if map.backup_targets.get(self.name).is_some_and(|target| target.is_used) {
+            // The pruning deletes a description that has lost data. A failure has its own alarm.
+            let _ = self.describe_site().await;
+        }
         Ok(PruneReport { used_bytes })
     }
 }

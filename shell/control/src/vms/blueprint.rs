@@ -151,13 +151,8 @@ impl Blueprint {
     }
 
     /// Returns the CD-ROMs that the original had and `vm` lacks.
-    pub(crate) fn cdroms_missing_from(&self, vm: &Vm) -> Vec<String> {
-        self.settings
-            .cdroms
-            .iter()
-            .filter(|image| !vm.spec.settings.cdroms.contains(image))
-            .cloned()
-            .collect()
+    pub(crate) fn cdroms_missing_from(&self, vm: &VmSpec) -> Vec<String> {
+        self.settings.cdroms.iter().filter(|image| !vm.settings.cdroms.contains(image)).cloned().collect()
     }
 
     /// Returns a stopped VM. `sources` has one entry for each of the blueprint's disks.

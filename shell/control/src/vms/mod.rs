@@ -15,6 +15,7 @@ pub mod images;
 mod isolation;
 pub mod leases;
 pub mod migration;
+pub mod network_definitions;
 pub mod networks;
 mod qemu_img;
 mod remote;

@@ -11,8 +11,7 @@ use holdfast_api::cluster::Severity;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Command, ObjectType};
-use holdfast_control::alarms::{alarm, send};
-use holdfast_control::curl::without_secrets;
+use holdfast_control::alarms::{alarm, send, shown_target};
 use holdfast_control::{unix_seconds, view};
 use holdfast_events::AlarmEvent;
 use holdfast_types::{Growing, UnixSeconds};
@@ -32,18 +31,6 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&SET_ALARM_TARGET, |ask| ask.node.set_alarm_target(ask.path, ask.body))
         .on(&DELETE_ALARM_TARGET, |ask| ask.node.delete_alarm_target(ask.path))
         .on(&TEST_ALARM_TARGET, |ask| ask.node.test_alarm_target(ask.path))
-}
-
-fn target(target: &holdfast_alarm::NotificationTarget) -> AlarmTarget {
-    // Show only the host, because the path of a webhook often contains a secret.
-    let host = |url: &str| without_secrets(url).splitn(4, '/').take(3).collect::<Vec<_>>().join("/");
-    let (kind, to) = match &target.kind {
-        DeliveryMethod::Mail { to, .. } => ("mail", to.join(", ")),
-        DeliveryMethod::Webhook { url, .. } => ("webhook", host(url)),
-        DeliveryMethod::Chat { url } => ("chat", host(url)),
-        DeliveryMethod::Alertmanager { url } => ("alertmanager", without_secrets(url)),
-    };
-    AlarmTarget { name: target.name.clone(), kind: kind.into(), to, min_severity: target.min_severity }
 }
 
 /// Checks the syntax of a target's delivery settings and converts them.
@@ -175,7 +162,7 @@ impl Context {
 
     async fn alarm_targets(self, query: ListQuery) -> Result<List<AlarmTarget>, ApiError> {
         let (book, revision) = self.alarm_registry();
-        let all = book.targets.values().map(|one| target(one)).collect();
+        let all = book.targets.values().map(|one| shown_target(one)).collect();
         query.page(all, revision, |target: &AlarmTarget| target.name.clone())
     }
 

@@ -1,7 +1,6 @@
 //! API handlers for backup policies, schedules, and the state of each object's backups.
 
 use super::backups::{attempt, find_subject};
-use super::schedules::{api_schedule, cluster_schedule};
 use super::snapshots::subject_type;
 use crate::context::Context;
 use crate::routes::Routes;
@@ -14,10 +13,11 @@ use holdfast_api::snapshots::Schedule;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{self as cluster, BackupCommand, ClusterMap, Command, Moment, ObjectType, Subject};
 use holdfast_control::backups::losses;
+use holdfast_control::backups::policies::{api_policy, cluster_policy};
 use holdfast_control::rejection::rejected;
+use holdfast_control::schedules::{api_schedule, cluster_schedule};
 use holdfast_control::unix_seconds;
 use holdfast_events::BackupAction;
-use holdfast_types::{DiskRole, VmId, VolumeId};
 use std::collections::BTreeSet;
 
 pub(super) fn routes(routes: Routes) -> Routes {
@@ -29,75 +29,6 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&BACKUP_STATUS, |ask| ask.node.backup_status(ask.query))
         .on(&SCHEDULE_BACKUPS, |ask| ask.node.schedule_backups(ask.path.0, ask.path.1, Some(ask.body)))
         .on(&UNSCHEDULE_BACKUPS, |ask| ask.node.schedule_backups(ask.path.0, ask.path.1, None))
-}
-
-fn is_vm(subject: &Subject) -> bool {
-    matches!(subject, Subject::Vm(_))
-}
-
-/// Returns the names of the subjects that still exist.
-fn names(map: &ClusterMap, all: impl Iterator<Item = Subject>) -> Vec<String> {
-    let all = all.filter(|subject| is_vm(subject) || map.has_data_to_back_up(*subject));
-    all.filter_map(|subject| map.name_of(subject)).map(String::from).collect()
-}
-
-fn api_policy(map: &ClusterMap, name: &str, policy: &cluster::BackupPolicy) -> BackupPolicy {
-    BackupPolicy {
-        name: name.into(),
-        target: policy.target.clone(),
-        schedule: api_schedule(&policy.schedule),
-        all: policy.all_vms_except.is_some(),
-        except: names(map, policy.all_vms_except.iter().flatten().copied().map(Subject::Vm)),
-        vms: names(map, policy.subjects.iter().copied().filter(is_vm)),
-        volumes: names(map, policy.subjects.iter().copied().filter(|subject| !is_vm(subject))),
-        exclude_disks: names(map, policy.excluded_disks.iter().copied().map(Subject::Volume)),
-    }
-}
-
-fn cluster_policy(map: &ClusterMap, given: BackupPolicy) -> Result<cluster::BackupPolicy, ApiError> {
-    let invalid = |what: &str, hint: &str| Err(ApiError::new(ErrorKind::Invalid, what).hint(hint));
-    if !given.all && given.vms.is_empty() && given.volumes.is_empty() {
-        return invalid("the policy covers nothing", "give --all, --vms or --volumes");
-    }
-    if given.all && !given.vms.is_empty() {
-        return invalid("a policy for all virtual machines cannot name some", "give either --all or --vms");
-    }
-    if !given.all && !given.except.is_empty() {
-        return invalid(
-            "only a policy for all virtual machines has exceptions",
-            "add --all, or omit --except",
-        );
-    }
-    let vms = |names: &[String]| -> Result<BTreeSet<VmId>, ApiError> {
-        let find = |name: &String| {
-            map.vm_named(name).map(|vm| vm.id).ok_or_else(|| ApiError::not_found(ObjectType::Vm, name))
-        };
-        names.iter().map(find).collect()
-    };
-    let volumes = |names: &[String]| -> Result<BTreeSet<VolumeId>, ApiError> {
-        let find = |name: &String| {
-            map.volume_named(name)
-                .map(|it| it.id)
-                .ok_or_else(|| ApiError::not_found(ObjectType::Volume, name))
-        };
-        names.iter().map(find).collect()
-    };
-    let excluded_disks = volumes(&given.exclude_disks)?;
-    let mut attached = map.vms.values().flat_map(|vm| vm.attachments());
-    if let Some((volume, _)) =
-        attached.find(|(volume, it)| it.role != DiskRole::Disk && excluded_disks.contains(volume))
-    {
-        let what = format!("{} holds firmware or cloud-init data", map.describe(Subject::Volume(volume)));
-        return invalid(&what, "exclude only ordinary disks");
-    }
-    let named = vms(&given.vms)?.into_iter().map(Subject::Vm);
-    Ok(cluster::BackupPolicy {
-        subjects: named.chain(volumes(&given.volumes)?.into_iter().map(Subject::Volume)).collect(),
-        all_vms_except: given.all.then_some(vms(&given.except)?),
-        excluded_disks,
-        target: given.target,
-        schedule: cluster_schedule(given.schedule)?,
-    })
 }
 
 /// Returns the policy for a target that covers only this subject. Fails if there are several.

@@ -2,7 +2,6 @@
 
 mod targets;
 
-use super::vm_devices::pool_and_copies;
 use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::backup_policies::BackupChange;
@@ -14,17 +13,15 @@ use holdfast_api::backups::{
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_backup_core::Manifest;
 use holdfast_cluster::{
     self as cluster, Attempt, BackupCommand, BackupJob, BackupWork, ClusterMap, Command, CommandResult,
-    DEFAULT_POOL, NewDisk, ObjectType, Restored, Subject,
+    ObjectType, Restored, Subject,
 };
-use holdfast_control::backups::networks::{self, MissingNetworks};
-use holdfast_control::backups::{Description, Repository, begin_command, losses};
+use holdfast_control::backups::new_object::restored;
+use holdfast_control::backups::{Repository, begin_command, losses};
 use holdfast_control::events::object_of;
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::unix_seconds;
-use holdfast_control::vms::blueprint::{DiskSource, Identity};
 use holdfast_events::{BackupAction, Object};
 use holdfast_worker::Operation;
 
@@ -72,6 +69,7 @@ fn target(name: &str, target: &cluster::BackupTarget) -> BackupTarget {
         password_unconfirmed: target.is_password_unconfirmed,
         repository,
         verified,
+        described: target.described.as_deref().map(attempt),
         pruned,
         damage,
     }
@@ -81,64 +79,6 @@ fn new_password() -> String {
     let mut random = [0; 16];
     holdfast_net::pin::random(&mut random);
     format!("{:032x}", u128::from_be_bytes(random))
-}
-
-/// Returns the object that a backup becomes.
-fn restored(
-    map: &ClusterMap,
-    manifest: &Manifest,
-    name: String,
-    request: &RestoreBackup,
-) -> Result<Restored, ApiError> {
-    let only = super::restores::chosen_disk(manifest, request)?;
-    let unknown = || {
-        ApiError::new(ErrorKind::Refused, "this version cannot read the backup's description")
-            .hint("use the version that stored the backup, or restore the disks with restic")
-    };
-    let description: Description = serde_json::from_str(&manifest.description).map_err(|_| unknown())?;
-    let (blueprint, mut originals) = description.whole(manifest);
-    originals.retain(|disk| only.is_none() || disk.position == only);
-    let mut sources = Vec::new();
-    let exists = |pool: &str| pool == DEFAULT_POOL || map.pools.contains_key(pool);
-    let first_stored = originals.iter().find(|disk| disk.position.is_some());
-    for disk in &originals {
-        // An excluded disk returns empty, so its pool is no reason to refuse the restore.
-        let must_move = disk.position.is_none() && disk.pool.as_ref().is_some_and(|(pool, _)| !exists(pool));
-        let model = first_stored.filter(|_| must_move).unwrap_or(disk);
-        let (pool, copies) = pool_and_copies(map, request.pool.clone(), request.copies, model.pool.clone());
-        if !exists(&pool) {
-            return Err(
-                ApiError::not_found(ObjectType::Pool, &pool).hint("create it, or choose another with --pool")
-            );
-        }
-        sources.push(DiskSource { size: disk.size, pool, copies, origin: None });
-    }
-    let Some(mut blueprint) = blueprint.filter(|_| only.is_none()) else {
-        let DiskSource { size, pool, copies, .. } = sources.into_iter().next().ok_or_else(unknown)?;
-        return Ok(Restored::Volume(
-            NewDisk { name, size, copies, pool, ..NewDisk::default() }.into(),
-            only.unwrap_or(0),
-        ));
-    };
-    let replacements =
-        networks::replacements(&networks::names(&blueprint), request.network.as_deref(), &request.networks)?;
-    let mut missing = MissingNetworks::default();
-    missing.connect(map, &mut blueprint, &description.networks, &replacements);
-    missing.check()?;
-    let is_copy = request.new_identity || map.vms.values().any(|vm| blueprint.is_of(vm));
-    let identity = if is_copy { Identity::New } else { Identity::Original };
-    let (mut new, order) = blueprint.new_vm(map, &name, &sources, identity)?;
-    let originals: Vec<_> = order.into_iter().map(|at| originals.get(usize::from(at?))).collect();
-    for (disk, old) in new.disks.iter_mut().zip(&originals) {
-        let Some(old) = old else { continue };
-        // A disk that was named after its VM follows the VM's name.
-        let suffix =
-            old.name.strip_prefix(&description.name).filter(|it| it.is_empty() || it.starts_with('-'));
-        disk.make_mut().name = suffix.map_or_else(|| old.name.clone(), |suffix| format!("{name}{suffix}"));
-    }
-    let positions = originals.iter().map(|&old| old?.position).collect();
-    let identities = originals.iter().map_while(|&old| old?.identity.clone().filter(|_| !is_copy)).collect();
-    Ok(Restored::Vm(new.into(), positions, blueprint.hardware, identities))
 }
 
 impl Context {

@@ -1,6 +1,6 @@
 //! API handlers for images.
 
-use crate::context::{Context, default_copies};
+use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::bin::Deleted;
 use holdfast_api::images::{ADD_IMAGE, AddImage, DELETE_IMAGE, IMAGES, Image, is_url};
@@ -12,6 +12,7 @@ use holdfast_control::curl::without_secrets;
 use holdfast_control::rejection::unexpected_result;
 use holdfast_control::vms::sources::RequestSources;
 use holdfast_control::vms::{catalogue, fetch, view};
+use holdfast_control::volume_defaults::default_copies;
 use holdfast_control::{unix_seconds, view as cluster_view};
 use holdfast_events::VolumeAction;
 use holdfast_types::BLOCK_BYTES;

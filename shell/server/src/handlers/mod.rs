@@ -29,7 +29,7 @@ mod pools;
 mod preparing;
 mod rebalancing;
 mod restores;
-mod schedules;
+mod site_restore;
 mod snapshots;
 mod stats;
 mod tasks;
@@ -61,6 +61,7 @@ pub(crate) fn routes() -> Routes {
         backup_files::routes,
         backups::routes,
         backup_policies::routes,
+        site_restore::routes,
         images::routes,
         networks::routes,
         network_check::routes,

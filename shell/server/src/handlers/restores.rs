@@ -1,4 +1,4 @@
-//! Selects the disks of a restore, and starts a restore in place.
+//! Starts a restore in place.
 
 use crate::context::Context;
 use holdfast_api::backups::RestoreBackup;
@@ -7,20 +7,11 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::{Disk, Manifest};
 use holdfast_cluster::{BackupCommand, ClusterMap, ObjectType, RestoreCommand, Subject};
 use holdfast_control::backups::Description;
+use holdfast_control::backups::new_object::chosen_disk;
 use holdfast_control::events::object_of;
 use holdfast_control::unix_seconds;
 use holdfast_events::BackupAction;
 use holdfast_types::VolumeId;
-
-/// Returns the position of the only disk that the request wants, if it names one.
-pub(super) fn chosen_disk(manifest: &Manifest, request: &RestoreBackup) -> Result<Option<u16>, ApiError> {
-    let Some(name) = &request.disk else { return Ok(None) };
-    let names: Vec<&str> = manifest.disks.iter().map(|disk| disk.name.as_str()).collect();
-    names.iter().position(|its| its == name).map(|at| Some(at as u16)).ok_or_else(|| {
-        ApiError::new(ErrorKind::NotFound, format!("the backup has no disk {name:?}"))
-            .hint(format!("choose one of these: {}", names.join(", ")))
-    })
-}
 
 fn conflict(what: String, hint: &str) -> ApiError {
     ApiError::new(ErrorKind::Conflict, what).hint(hint)

@@ -1,7 +1,6 @@
 //! API handlers for snapshots and their schedules.
 
 use super::bin::api_holders;
-use super::schedules::{api_schedule, cluster_schedule};
 use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::bin::Deleted;
@@ -17,6 +16,7 @@ use holdfast_cluster::{
 };
 use holdfast_control::events::object_of;
 use holdfast_control::rejection::{rejected, unexpected_result};
+use holdfast_control::schedules::{api_schedule, cluster_schedule};
 use holdfast_control::snapshots::rollback::check_before_stop;
 use holdfast_control::snapshots::{queries, take_new, timed_name};
 use holdfast_control::unix_seconds;

@@ -1,7 +1,7 @@
 //! API handlers that change a VM's hardware.
 
 use super::vms::{fits_a_host, uefi_variables};
-use crate::context::{Context, default_copies};
+use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::vm_devices::{
     ADD_VM_DISK, ADD_VM_INTERFACE, AddVmDisk, CHANGE_VM, CHANGE_VM_DISK, CHANGE_VM_INTERFACE,
@@ -11,13 +11,14 @@ use holdfast_api::vm_devices::{
 use holdfast_api::vms::{CreateInterface, Vm, VmState};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AddedDisk, ClusterMap, Command, DEFAULT_POOL, DiskBus, Interface, InterfaceChange, NewDisk, ObjectType,
-    SingleCommand, VmChange, VmCommand, VmDevice, VmDiskChange,
+    AddedDisk, ClusterMap, Command, DiskBus, Interface, InterfaceChange, NewDisk, ObjectType, SingleCommand,
+    VmChange, VmCommand, VmDevice, VmDiskChange,
 };
 use holdfast_control::rejection::unexpected_result;
 use holdfast_control::unix_seconds;
 use holdfast_control::vms::blueprint::new_mac;
 use holdfast_control::vms::view;
+use holdfast_control::volume_defaults::pool_and_copies;
 use holdfast_events::{VmEvent, VolumeAction};
 use holdfast_network::{PortSettings, Rate, mac_text};
 use holdfast_types::VmId;
@@ -53,25 +54,6 @@ pub(super) fn interface(request: &CreateInterface) -> Result<Interface, ApiError
         settings,
         ..Interface::default()
     })
-}
-
-/// Returns the pool and the copies of a new disk. What the request leaves open follows a `related` disk.
-///
-/// In the default pool the copies follow the size of the cluster, which may have changed.
-pub(super) fn pool_and_copies(
-    map: &ClusterMap,
-    pool: Option<String>,
-    copies: Option<u8>,
-    related: Option<(String, u8)>,
-) -> (String, u8) {
-    match related {
-        Some((its_pool, its_copies))
-            if its_pool != DEFAULT_POOL && pool.as_ref().is_none_or(|pool| *pool == its_pool) =>
-        {
-            (its_pool, copies.unwrap_or(its_copies))
-        }
-        _ => (pool.unwrap_or_else(|| DEFAULT_POOL.into()), copies.unwrap_or_else(|| default_copies(map))),
-    }
 }
 
 fn interface_change(mac: &str, request: ChangeInterface) -> Result<InterfaceChange, ApiError> {

@@ -1,7 +1,7 @@
 //! API handlers for VMs.
 
 use super::vm_devices;
-use crate::context::{Context, default_copies};
+use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::bin::Deleted;
 use holdfast_api::console::Console;
@@ -26,6 +26,7 @@ use holdfast_control::vms::blueprint::{new_uuid, seed};
 use holdfast_control::vms::guest_agent::MAX_FREEZE;
 use holdfast_control::vms::sources::RequestSources;
 use holdfast_control::vms::view::{self, Reports};
+use holdfast_control::volume_defaults::default_copies;
 use holdfast_control::{unix_seconds, view as cluster_view};
 use holdfast_director::ha::has_failover_capacity_for;
 use holdfast_director::{HostIndex, migration, needed_mib, usable_mib};

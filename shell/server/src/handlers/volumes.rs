@@ -1,7 +1,7 @@
 //! API handlers for volumes.
 
 use super::snapshots::find_subject;
-use crate::context::{Context, default_copies};
+use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::bin::Deleted;
 use holdfast_api::checks::CheckReport;
@@ -21,6 +21,7 @@ use holdfast_cluster::{
 use holdfast_control::node_requests::NodeReport;
 use holdfast_control::peers::Answers;
 use holdfast_control::rejection::{rejected, unexpected_result};
+use holdfast_control::volume_defaults::default_copies;
 use holdfast_control::{snapshots, unix_seconds, view};
 use holdfast_events::VolumeAction;
 use holdfast_health::SegmentHealth;

@@ -193,7 +193,7 @@ fn disks_for_new_data<'a>(map: &'a ClusterMap, pool: &str) -> impl Iterator<Item
 /// Returns the usual number of copies, or as many as the pool can take now.
 pub(super) fn copies_in(map: &ClusterMap, pool: &str) -> u8 {
     let hosts = BTreeSet::from_iter(disks_for_new_data(map, pool).map(|disk| disk.node)).len();
-    hosts.clamp(1, crate::context::default_copies(map).into()) as u8
+    hosts.clamp(1, holdfast_control::volume_defaults::default_copies(map).into()) as u8
 }
 
 fn judge_kvm(node: &Node, problem: Option<&Problem>) -> Finding {

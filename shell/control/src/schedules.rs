@@ -1,8 +1,8 @@
 //! Converts schedules of snapshots and backups between the API and the map.
 
+use crate::unix_seconds;
 use holdfast_api::{ApiError, ErrorKind, snapshots as api};
 use holdfast_cluster::{Moment, Retention, Schedule, UnixSeconds, Zone};
-use holdfast_control::unix_seconds;
 use holdfast_types::Growing;
 use jiff::{Timestamp, tz::TimeZone};
 
@@ -11,7 +11,7 @@ const ZONE_START: Timestamp = Timestamp::constant(1_735_689_600, 0);
 /// Number of changes that the map holds. Daylight saving time takes two a year.
 const ZONE_CHANGES: usize = 100;
 
-pub(super) fn api_schedule(schedule: &Schedule) -> api::Schedule {
+pub fn api_schedule(schedule: &Schedule) -> api::Schedule {
     let Schedule { every_seconds, offset_seconds, retention, .. } = *schedule;
     api::Schedule {
         every_seconds,
@@ -25,7 +25,7 @@ pub(super) fn api_schedule(schedule: &Schedule) -> api::Schedule {
     }
 }
 
-pub(super) fn cluster_schedule(given: api::Schedule) -> Result<Growing<Schedule>, ApiError> {
+pub fn cluster_schedule(given: api::Schedule) -> Result<Growing<Schedule>, ApiError> {
     let api::Schedule { every_seconds, offset_seconds, .. } = given;
     let retention = Retention {
         last: given.keep,

@@ -1,0 +1,67 @@
+//! The descriptions of whole clusters in a repository, and the choice of those that stay (docs/decisions/0116).
+
+use crate::{Backup, Error, Manifest};
+use alloc::{string::String, vec, vec::Vec};
+use serde::{Deserialize, Serialize};
+
+const HOUR_SECONDS: u64 = 3600;
+/// For each length of a period, the number of periods whose last description stays.
+const KEPT_PERIODS: [(u64, usize); 3] =
+    [(HOUR_SECONDS, 24), (24 * HOUR_SECONDS, 60), (30 * 24 * HOUR_SECONDS, 36)];
+const KEPT_LATEST: usize = 10;
+
+/// A description of a cluster. The repository does not interpret its text.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredSite {
+    /// The ID of the cluster.
+    pub cluster: String,
+    /// The version of the cluster's map. It orders the descriptions of one cluster, whatever the clocks said.
+    pub version: u64,
+    /// The time of the content, in seconds since 1970.
+    pub created: u64,
+    pub text: String,
+}
+
+/// The latest backup of one owner.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LatestBackup {
+    pub backup: Backup,
+    pub manifest: Result<Manifest, Error>,
+    /// An upper bound of each disk's data. The list is empty if the backup does not state it.
+    pub data_bytes: Vec<u64>,
+}
+
+/// The facts from a repository with which the restore of a site is planned.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Inventory {
+    /// The latest readable description of each cluster.
+    pub sites: Vec<StoredSite>,
+    pub backups: Vec<LatestBackup>,
+    /// The paths of the snapshot files that are withheld, wrong or without content. Each may be newer than the rest.
+    pub unreadable: Vec<String>,
+}
+
+/// Returns, for the times of one cluster's descriptions from the newest to the oldest, whether each stays. The older
+/// ones serve a restore to the time before a break-in. Only counts decide, so a wrong clock displaces few.
+pub fn kept_sites(times: &[u64]) -> Vec<bool> {
+    let mut kept = vec![false; times.len()];
+    kept.iter_mut().take(KEPT_LATEST).for_each(|kept| *kept = true);
+    for (seconds, count) in KEPT_PERIODS {
+        let ends_period = |at: &usize| *at == 0 || times[*at] / seconds != times[*at - 1] / seconds;
+        (0..times.len()).filter(ends_period).take(count).for_each(|at| kept[at] = true);
+    }
+    kept
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_flood_of_changes_does_not_displace_the_description_of_yesterday() {
+        let times: Vec<u64> = (90_000..170_000).rev().step_by(10).chain([5000]).collect();
+        let kept = kept_sites(&times);
+        assert_eq!((kept[0], kept.last()), (true, Some(&true)));
+        assert!(kept.iter().filter(|kept| **kept).count() < 40);
+    }
+}

@@ -1,0 +1,98 @@
+//! The records for the restore of a whole site: the state of a target's description, and the objects that have
+//! inherited another cluster's backups (docs/decisions/0116).
+
+use crate::apply::{Changed, Outcome};
+use crate::{
+    Attempt, BackupCommand, BackupJob, BackupWork, ClusterMap, CommandError, NewTask, Restored, SingleResult,
+    Subject, TaskId, TaskWork, UnixSeconds, tasks,
+};
+use alloc::{collections::BTreeSet, string::String, sync::Arc, vec::Vec};
+use holdfast_types::Growing;
+use serde::{Deserialize, Serialize};
+
+/// A VM or volume that the restore of a site has created. The record outlives the object, so that a repeated
+/// restore does not bring back what an operator has deleted since.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Heir {
+    pub subject: Subject,
+    /// The task that fills the object. Its failure removes the record.
+    pub task: TaskId,
+}
+
+/// A change to these records. The order of variants is part of the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SiteCommand {
+    /// Records an attempt to store the description with this digest.
+    Described { target: String, digest: u64, attempt: Growing<Attempt> },
+    /// Works like [`BackupCommand::Restore`] for the running task `site`. The new object becomes the heir of `owners`.
+    Restore {
+        site: TaskId,
+        owners: Vec<String>,
+        backup: String,
+        new: Restored,
+        accept_loss: bool,
+        task: Growing<NewTask>,
+        now: UnixSeconds,
+    },
+    /// Lets retention treat the backups of these clusters as this cluster's own.
+    Adopt { target: String, clusters: BTreeSet<String> },
+}
+
+impl ClusterMap {
+    /// Returns the running restore of a site. A cluster has at most one.
+    pub fn site_restore(&self) -> Option<(&TaskId, &BackupJob)> {
+        self.backup_jobs().find(|(_, job)| matches!(job.work, BackupWork::RestoreSite { .. }))
+    }
+}
+
+impl SiteCommand {
+    pub(super) fn apply(self, map: &mut ClusterMap) -> Outcome {
+        match self {
+            Self::Described { target, digest, attempt } => {
+                if let Some(target) = map.backup_targets.get_mut(&target).map(Growing::make_mut) {
+                    (target.description_digest, target.described) = (digest, Some(attempt));
+                }
+            }
+            Self::Restore { site, owners, backup, new, accept_loss, task, now } => {
+                let target = map.backup_job(site).ok_or(CommandError::NoSuchTask(site))?.target.clone();
+                // The answer to an earlier attempt may have been lost.
+                let heir = owners.first().and_then(|owner| map.heirs.get(owner));
+                if let Some(heir) = heir.filter(|heir| heir.task > site) {
+                    return Ok((SingleResult::Task(heir.task), Changed::No));
+                }
+                let restore = BackupCommand::Restore { target, backup, new, accept_loss, task, now };
+                let outcome = super::apply(map, restore)?;
+                record_heir(map, site, owners);
+                return Ok(outcome);
+            }
+            Self::Adopt { target, clusters } => {
+                super::check_target(map, &target)?;
+                map.backup_targets.entry(target).and_modify(|it| it.make_mut().predecessors.extend(clusters));
+            }
+        }
+        Ok((SingleResult::Done, Changed::Yes))
+    }
+}
+
+/// Records the object of the restore that has just begun.
+fn record_heir(map: &mut ClusterMap, site: TaskId, owners: Vec<String>) {
+    let task = TaskId(map.last_task);
+    let vm = map.vms.values().rfind(|vm| vm.creation_task == Some(task)).map(|vm| Subject::Vm(vm.id));
+    if let Some(subject) = vm.or_else(|| map.tasks.get(&task)?.work.subject()) {
+        Arc::make_mut(&mut map.heirs).extend(owners.into_iter().map(|owner| (owner, Heir { subject, task })));
+    }
+    let work = map.tasks.get_mut(&site).map(|site| &mut site.make_mut().work);
+    if let Some(TaskWork::Backup(BackupJob { work: BackupWork::RestoreSite { state, .. }, .. })) = work {
+        // This is progress, so the moves count anew.
+        *state = Growing::default();
+    }
+}
+
+/// Ends the restores that the restore of a site has left running, because it was cancelled.
+pub(super) fn end_parts(map: &mut ClusterMap, now: UnixSeconds) {
+    let parts = map.heirs.values().map(|heir| heir.task).filter(|task| map.backup_job(*task).is_some());
+    for task in Vec::from_iter(parts) {
+        // This fails only for a task that is gone.
+        let _ = tasks::end(map, task, Some("cancelled".into()), now);
+    }
+}

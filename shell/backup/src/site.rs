@@ -1,0 +1,156 @@
+//! Stores and finds the descriptions of clusters (docs/formats.md, "Backups").
+//!
+//! A description is a snapshot with one file. It shares no data with the backups, so storing it needs no index.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Cursor;
+use std::path::Path;
+
+use holdfast_backup_core::site::{Inventory, LatestBackup, StoredSite, kept_sites};
+use holdfast_backup_core::{Error, ErrorKind, Result};
+use rustic_core::jiff::{Timestamp, tz::TimeZone};
+use rustic_core::repofile::SnapshotFile;
+use rustic_core::{BackupOptions, FileType, ReadSource, ReadSourceEntry, RusticResult};
+
+use crate::read::parse_manifest;
+use crate::reader::Reader;
+use crate::storage::file_name;
+use crate::write::{file, folder};
+use crate::{Repository, layout, survey};
+
+const FILE: &str = "cluster.json";
+
+/// The files of a description's snapshot.
+struct Source(String, Timestamp);
+
+impl ReadSource for Source {
+    type Open = Cursor<String>;
+    type Iter = std::array::IntoIter<RusticResult<ReadSourceEntry<Self::Open>>, 2>;
+
+    fn size(&self) -> RusticResult<Option<u64>> {
+        Ok(None)
+    }
+
+    fn entries(&self) -> Self::Iter {
+        let (Self(text, time), top) = (self, Path::new(layout::SITE));
+        let only = file(top.join(FILE), text.len() as u64, *time, Cursor::new(text.clone()));
+        [Ok(folder(top.into())), Ok(only)].into_iter()
+    }
+}
+
+/// Returns the descriptions, without their texts, from the newest to the oldest.
+fn sites(snapshots: &[SnapshotFile]) -> Vec<(StoredSite, &SnapshotFile)> {
+    let site = |snapshot: &SnapshotFile| {
+        Some(StoredSite {
+            cluster: layout::tag(snapshot, "cluster")?.into(),
+            version: layout::tag(snapshot, "version")?.parse().ok()?,
+            created: snapshot.time.timestamp().as_second().try_into().ok()?,
+            text: String::new(),
+        })
+    };
+    let tagged = snapshots.iter().filter(|snapshot| snapshot.tags.contains(layout::SITE));
+    let mut all: Vec<_> = tagged.filter_map(|snapshot| Some((site(snapshot)?, snapshot))).collect();
+    all.sort_by_key(|(site, snapshot)| Reverse((site.version, snapshot.id)));
+    all
+}
+
+impl Repository {
+    /// Stores a description, unless its cluster's latest one has the same text. Deletes those that have expired.
+    pub fn store_site(&self, site: &StoredSite) -> std::result::Result<(), Error> {
+        self.operation(|| {
+            let (snapshots, hash) = (self.snapshots()?.readable, layout::hash(site.text.as_bytes()).to_hex());
+            let mut own = sites(&snapshots);
+            own.retain(|(old, _)| old.cluster == site.cluster);
+            if own.first().is_some_and(|(_, latest)| layout::tag(latest, "text") == Some(&hash)) {
+                return Ok(());
+            }
+            let time = Timestamp::from_second(site.created as i64).unwrap_or_default();
+            let values =
+                [("cluster", &*site.cluster), ("version", &site.version.to_string()), ("text", &hash)];
+            let snapshot = SnapshotFile {
+                time: time.to_zoned(TimeZone::UTC),
+                hostname: layout::SITE.into(),
+                tags: layout::tags(layout::SITE, &values),
+                description: Some(site.text.clone()),
+                ..SnapshotFile::default()
+            };
+            let mut options = BackupOptions::default();
+            (options.no_scan, options.parent_opts.force) = (true, true);
+            let (source, paths) = (Source(site.text.clone(), time), [Path::new("/").join(layout::SITE)]);
+            let empty = self.explain(survey::view::open(self, BTreeMap::new())?.to_indexed())?;
+            self.explain(empty.archive(&options, &source, snapshot, &paths))?;
+            if self.gate.check_may_delete().is_err() {
+                return Ok(());
+            }
+            let kept = kept_sites(&Vec::from_iter(own.iter().map(|(old, _)| old.created)));
+            self.remove_snapshots(own.iter().zip(kept).filter(|(_, kept)| !kept).map(|((_, old), _)| old.id))
+        })
+    }
+
+    /// Returns the latest descriptions and backups from before a time, in seconds since 1970. A backup in `avoided` is
+    /// taken only if its owner has no other.
+    pub fn inventory(
+        &self,
+        before: u64,
+        avoided: &BTreeSet<String>,
+    ) -> std::result::Result<Inventory, Error> {
+        self.operation(|| {
+            let (all, mut reader) = (self.snapshots()?, None);
+            let mut unreadable: Vec<_> = all.wrong.iter().chain(all.withheld.keys()).copied().collect();
+            let mut found = BTreeMap::new();
+            for (site, snapshot) in sites(&all.readable) {
+                if site.created >= before || found.contains_key(&site.cluster) {
+                    continue;
+                }
+                // The listing has dropped the copy of the text.
+                let whole = self.explain(self.opened()?.get_file(&snapshot.id));
+                match whole.and_then(|whole| self.text_of(&whole, layout::SITE, FILE, &mut reader)) {
+                    Ok(text) => _ = found.insert(site.cluster.clone(), StoredSite { text, ..site }),
+                    Err(error) if error.kind == ErrorKind::Damaged => unreadable.push(*snapshot.id),
+                    Err(error) => return Err(error),
+                }
+            }
+            let mut backups = all.backups();
+            backups.retain(|backup| backup.created < before);
+            backups.sort_by_key(|backup| !avoided.contains(&backup.id));
+            let latest: BTreeMap<_, _> = backups.into_iter().map(|it| (it.owner.clone(), it)).collect();
+            let by_id: BTreeMap<_, _> =
+                all.readable.iter().map(|it| (it.id.to_hex().to_string(), it)).collect();
+            let backups = latest.into_values().map(|backup| {
+                let snapshot = by_id[&backup.id];
+                let text = self.text_of(snapshot, &backup.name, layout::MANIFEST, &mut reader);
+                let sizes = layout::tag(snapshot, "data").unwrap_or_default().split('+');
+                LatestBackup {
+                    manifest: text.and_then(|text| parse_manifest(text.as_bytes())),
+                    data_bytes: sizes.map_while(|bytes| bytes.parse().ok()).collect(),
+                    backup,
+                }
+            });
+            Ok(Inventory {
+                sites: found.into_values().collect(),
+                backups: backups.collect(),
+                unreadable: unreadable.iter().map(|id| file_name(FileType::Snapshot, id)).collect(),
+            })
+        })
+    }
+
+    /// Returns the file of which a snapshot has a copy. `restic copy` drops that copy; `reader` then loads the index once.
+    fn text_of<'a>(
+        &'a self,
+        snapshot: &SnapshotFile,
+        top: &str,
+        name: &str,
+        reader: &mut Option<Reader<'a>>,
+    ) -> Result<String> {
+        if let Some(copy) = &snapshot.description {
+            return Ok(copy.clone());
+        }
+        let reader = match reader {
+            Some(reader) => reader,
+            None => reader.insert(Reader::new(self, &|_, _| {})?),
+        };
+        reader.enter(snapshot, top)?;
+        Ok(String::from_utf8_lossy(&reader.file(name)?).into_owned())
+    }
+}

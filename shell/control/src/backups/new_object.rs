@@ -1,0 +1,78 @@
+//! Decides which VM or volume a restore creates from a backup.
+
+use super::Description;
+use super::networks::{self, MissingNetworks};
+use crate::vms::blueprint::{DiskSource, Identity};
+use crate::volume_defaults::pool_and_copies;
+use holdfast_api::backups::RestoreBackup;
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_backup_core::Manifest;
+use holdfast_cluster::{ClusterMap, DEFAULT_POOL, NewDisk, ObjectType, Restored};
+
+/// Returns the position of the only disk that the request wants, if it names one.
+pub fn chosen_disk(manifest: &Manifest, request: &RestoreBackup) -> Result<Option<u16>, ApiError> {
+    let Some(name) = &request.disk else { return Ok(None) };
+    let names: Vec<&str> = manifest.disks.iter().map(|disk| disk.name.as_str()).collect();
+    names.iter().position(|its| its == name).map(|at| Some(at as u16)).ok_or_else(|| {
+        ApiError::new(ErrorKind::NotFound, format!("the backup has no disk {name:?}"))
+            .hint(format!("choose one of these: {}", names.join(", ")))
+    })
+}
+
+/// Returns the object that a backup becomes.
+pub fn restored(
+    map: &ClusterMap,
+    manifest: &Manifest,
+    name: String,
+    request: &RestoreBackup,
+) -> Result<Restored, ApiError> {
+    let only = chosen_disk(manifest, request)?;
+    let unknown = || {
+        ApiError::new(ErrorKind::Refused, "this version cannot read the backup's description")
+            .hint("use the version that stored the backup, or restore the disks with restic")
+    };
+    let description: Description = serde_json::from_str(&manifest.description).map_err(|_| unknown())?;
+    let (blueprint, mut originals) = description.whole(manifest);
+    originals.retain(|disk| only.is_none() || disk.position == only);
+    let mut sources = Vec::new();
+    let exists = |pool: &str| pool == DEFAULT_POOL || map.pools.contains_key(pool);
+    let first_stored = originals.iter().find(|disk| disk.position.is_some());
+    for disk in &originals {
+        // An excluded disk returns empty, so its pool is no reason to refuse the restore.
+        let must_move = disk.position.is_none() && disk.pool.as_ref().is_some_and(|(pool, _)| !exists(pool));
+        let model = first_stored.filter(|_| must_move).unwrap_or(disk);
+        let (pool, copies) = pool_and_copies(map, request.pool.clone(), request.copies, model.pool.clone());
+        if !exists(&pool) {
+            return Err(
+                ApiError::not_found(ObjectType::Pool, &pool).hint("create it, or choose another with --pool")
+            );
+        }
+        sources.push(DiskSource { size: disk.size, pool, copies, origin: None });
+    }
+    let Some(mut blueprint) = blueprint.filter(|_| only.is_none()) else {
+        let DiskSource { size, pool, copies, .. } = sources.into_iter().next().ok_or_else(unknown)?;
+        return Ok(Restored::Volume(
+            NewDisk { name, size, copies, pool, ..NewDisk::default() }.into(),
+            only.unwrap_or(0),
+        ));
+    };
+    let replacements =
+        networks::replacements(&networks::names(&blueprint), request.network.as_deref(), &request.networks)?;
+    let mut missing = MissingNetworks::default();
+    missing.connect(map, &mut blueprint, &description.networks, &replacements);
+    missing.check()?;
+    let is_copy = request.new_identity || map.vms.values().any(|vm| blueprint.is_of(vm));
+    let identity = if is_copy { Identity::New } else { Identity::Original };
+    let (mut new, order) = blueprint.new_vm(map, &name, &sources, identity)?;
+    let originals: Vec<_> = order.into_iter().map(|at| originals.get(usize::from(at?))).collect();
+    for (disk, old) in new.disks.iter_mut().zip(&originals) {
+        let Some(old) = old else { continue };
+        // A disk that was named after its VM follows the VM's name.
+        let suffix =
+            old.name.strip_prefix(&description.name).filter(|it| it.is_empty() || it.starts_with('-'));
+        disk.make_mut().name = suffix.map_or_else(|| old.name.clone(), |suffix| format!("{name}{suffix}"));
+    }
+    let positions = originals.iter().map(|&old| old?.position).collect();
+    let identities = originals.iter().map_while(|&old| old?.identity.clone().filter(|_| !is_copy)).collect();
+    Ok(Restored::Vm(new.into(), positions, blueprint.hardware, identities))
+}

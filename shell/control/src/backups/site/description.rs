@@ -1,0 +1,148 @@
+//! The description of a cluster that each backup target holds (docs/formats.md, "Backups").
+//!
+//! Targets store it as JSON, and any later version must read it. Fields are never renamed, and a new field gets a
+//! default. The description has no secret.
+
+use super::settings::Settings;
+use crate::backups::policies::api_policy;
+use crate::backups::store::owner;
+use crate::schedules::api_schedule;
+use holdfast_api::backup_policies::BackupPolicy;
+use holdfast_api::snapshots::{Schedule, SubjectType};
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_backup_core::site::StoredSite;
+use holdfast_cluster::{ClusterMap, DesiredState, Subject};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A cluster, as one of its targets describes it.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Site {
+    pub name: String,
+    /// The IDs of the clusters whose backups in this target it has adopted.
+    pub predecessors: BTreeSet<String>,
+    #[serde(flatten)]
+    pub settings: Settings,
+    /// The policies for this target.
+    pub policies: Vec<BackupPolicy>,
+    pub objects: Vec<Object>,
+}
+
+/// A VM, or a volume that no VM uses.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Object {
+    #[serde(rename = "type")]
+    pub subject_type: SubjectType,
+    pub name: String,
+    /// The owner of its backups, followed by those of its originals in earlier clusters.
+    pub owners: Vec<String>,
+    pub priority: Option<u8>,
+    pub ran: bool,
+    /// The identities of a VM's disks, by their names.
+    pub disks: BTreeMap<String, String>,
+    pub snapshot_schedule: Option<Schedule>,
+}
+
+impl Site {
+    pub fn of(map: &ClusterMap, target: &str) -> Self {
+        let mut inherited = BTreeMap::<Subject, Vec<String>>::new();
+        map.heirs
+            .iter()
+            .for_each(|(owner, heir)| inherited.entry(heir.subject).or_default().push(owner.clone()));
+        let object = |subject, subject_type| Object {
+            subject_type,
+            name: map.name_of(subject).unwrap_or_default().into(),
+            owners: [owner(map, subject)]
+                .iter()
+                .chain(inherited.get(&subject).into_iter().flatten())
+                .cloned()
+                .collect(),
+            snapshot_schedule: map.snapshot_schedules.get(&subject).map(|schedule| api_schedule(schedule)),
+            ..Object::default()
+        };
+        let vms = map.vms.values().filter(|vm| !vm.is_temporary).map(|vm| {
+            let disk = |id| Some((map.export_name(id)?, map.disk_identity(Some(vm), id)));
+            Object {
+                priority: Some(vm.settings_at_start().priority),
+                ran: vm.wanted == DesiredState::Running,
+                disks: vm.spec.volumes().filter_map(disk).collect(),
+                ..object(Subject::Vm(vm.id), SubjectType::Vm)
+            }
+        });
+        let used =
+            map.vms.values().flat_map(|vm| vm.spec.volumes()).chain(map.images.values().map(|it| it.volume));
+        let temporary = map.tasks.values().flat_map(|task| task.temporary.clone());
+        let skipped: BTreeSet<Subject> = used.map(Subject::Volume).chain(temporary).collect();
+        let volumes = map.volumes.values().filter(|it| !it.is_hidden()).map(|it| Subject::Volume(it.id));
+        let volumes = volumes.filter(|it| !skipped.contains(it)).map(|it| object(it, SubjectType::Volume));
+        let policies = map.backup_policies.iter().filter(|(_, policy)| policy.target == target);
+        Self {
+            name: map.name.clone(),
+            predecessors: map
+                .backup_targets
+                .get(target)
+                .map(|it| it.predecessors.clone())
+                .unwrap_or_default(),
+            settings: Settings::of(map, target),
+            policies: policies.map(|(name, policy)| api_policy(map, name, policy)).collect(),
+            objects: vms.chain(volumes).collect(),
+        }
+    }
+}
+
+/// The description that a request means.
+pub(super) struct Chosen {
+    pub stored: StoredSite,
+    pub site: Site,
+    /// The name and the short ID of each other cluster that the target describes.
+    pub others: Vec<String>,
+}
+
+impl Chosen {
+    /// Chooses the `wanted` cluster. The default is the only other cluster without a successor, or else this one.
+    pub fn among(map: &ClusterMap, sites: Vec<StoredSite>, wanted: Option<&str>) -> Result<Self, ApiError> {
+        let read = |stored: StoredSite| (serde_json::from_str::<Site>(&stored.text), stored);
+        let mut all: Vec<_> = sites.into_iter().map(read).collect();
+        let name = |at: usize| all[at].0.as_ref().map_or("unknown", |site| &site.name);
+        let is_foreign = |at: &usize| all[*at].1.cluster != map.cluster.to_string();
+        let has_successor = |id: &String| {
+            (0..all.len())
+                .filter(is_foreign)
+                .flat_map(|at| &all[at].0)
+                .any(|site| site.predecessors.contains(id))
+        };
+        let fits = |at: &usize| match wanted {
+            Some(text) => name(*at) == text || all[*at].1.cluster.starts_with(text),
+            None => all.len() == 1 || is_foreign(at) && !has_successor(&all[*at].1.cluster),
+        };
+        let mut others =
+            Vec::from_iter((0..all.len()).map(|at| format!("{} ({:.8})", name(at), all[at].1.cluster)));
+        let at = match Vec::from_iter((0..all.len()).filter(fits))[..] {
+            [at] => at,
+            _ if all.is_empty() => {
+                return Err(ApiError::new(ErrorKind::NotFound, "the target has no readable description of a cluster")
+                    .hint("choose a later time if you gave --before, or restore single backups from `holdfast backup ls`"));
+            }
+            _ => {
+                let what = format!("the target describes these clusters: {}", others.join(", "));
+                return Err(ApiError::new(ErrorKind::Invalid, what)
+                    .hint("choose one with --cluster ID")
+                    .field("cluster"));
+            }
+        };
+        let ((site, stored), shown) = (all.remove(at), others.remove(at));
+        let site = site.map_err(|error| {
+            ApiError::new(
+                ErrorKind::Refused,
+                format!("the description of cluster {shown} cannot be read: {error}"),
+            )
+            .hint("use the version of Holdfast that stored it, or an earlier description with --before")
+        })?;
+        Ok(Self { stored, site, others })
+    }
+
+    /// Returns true if the backups of this cluster belong to the site.
+    pub fn includes(&self, cluster: &str) -> bool {
+        self.stored.cluster == cluster || self.site.predecessors.contains(cluster)
+    }
+}

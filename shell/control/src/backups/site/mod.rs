@@ -1,0 +1,134 @@
+//! Keeps a description of the cluster in each backup target, and restores a whole site from one (docs/decisions/0116).
+//!
+//! `description`, `settings`, `plan` and `adoption` decide without I/O. This module and `run` do the I/O.
+
+pub mod adoption;
+mod description;
+mod plan;
+mod run;
+mod settings;
+#[cfg(test)]
+mod tests;
+
+use super::Repository;
+use crate::services::Services;
+use crate::unix_seconds;
+use description::Site;
+use holdfast_api::site_restore::{RestoreSite, SitePlan};
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_backup_core::site::{Inventory, StoredSite};
+use holdfast_cluster::{Attempt, BackupCommand, ClusterMap, Command, MAX_TEXT_BYTES, SiteCommand};
+use holdfast_director::schedules::due_descriptions;
+use holdfast_worker::Operation;
+use plan::Plan;
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Interval between two looks at the descriptions. Each may walk over all VMs.
+const LOOK_INTERVAL: Duration = Duration::from_secs(20);
+/// Number of names in one sentence.
+const MAX_NAMES: usize = 20;
+
+/// Joins the first names of a list for a sentence.
+fn some_names(names: &[String]) -> String {
+    match names.split_at_checked(MAX_NAMES) {
+        Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
+}
+
+/// Returns the description for a target as text, and its digest. Another digest in a later version only costs a look.
+fn current(map: &ClusterMap, target: &str) -> (String, u64) {
+    // Serialising strings and lists cannot fail.
+    let text = serde_json::to_string(&Site::of(map, target)).unwrap_or_default();
+    let digest = BuildHasherDefault::<DefaultHasher>::default().hash_one(&text);
+    (text, digest)
+}
+
+/// Stores the descriptions that have changed between two backups, until the node stops.
+pub async fn keep_described(services: Arc<Services>) -> anyhow::Result<()> {
+    // Each target has its own job, so that a hung one delays no other.
+    let mut jobs = BTreeMap::<String, tokio::task::JoinHandle<_>>::new();
+    loop {
+        tokio::time::sleep(LOOK_INTERVAL).await;
+        jobs.retain(|_, job| !job.is_finished());
+        let map = services.map();
+        for name in due_descriptions(&map, services.node, unix_seconds(), |name| current(&map, name).1) {
+            let (services, map, name) = (services.clone(), map.clone(), name.to_owned());
+            jobs.entry(name.clone()).or_insert_with(|| {
+                tokio::spawn(async move { Repository::find(&services, &map, &name)?.describe_site().await })
+            });
+        }
+    }
+}
+
+impl Repository<'_> {
+    /// Makes sure that the target has the current description, and records the attempt. A failure becomes an alarm.
+    pub(super) async fn describe_site(&self) -> Result<(), ApiError> {
+        let map = self.services.wait_for_newest_map().await;
+        let (text, digest) = current(&map, self.name);
+        let site = StoredSite {
+            cluster: map.cluster.to_string(),
+            version: map.version,
+            created: unix_seconds().0,
+            text,
+        };
+        let stored = self.run(Operation::StoreSite(site)).await;
+        let error = stored.as_ref().err().map(|error| error.message.chars().take(MAX_TEXT_BYTES).collect());
+        let attempt = Attempt { ended: unix_seconds(), error }.into();
+        let command = SiteCommand::Described { target: self.name.into(), digest, attempt };
+        // This command is never refused.
+        let _ = self.services.propose_until_done(Command::Backup(BackupCommand::Site(command))).await;
+        stored
+    }
+
+    /// Stores the description after a backup, unless the last attempt has stored the same.
+    pub(super) async fn describe_changed_site(&self) {
+        let map = self.services.wait_for_newest_map().await;
+        let is_current = map.backup_targets.get(self.name).is_some_and(|target| {
+            target.described.as_ref().is_some_and(|attempt| attempt.error.is_none())
+                && target.description_digest == current(&map, self.name).1
+        });
+        if !is_current {
+            // The backup is good without it, and the failure has its own alarm.
+            let _ = self.describe_site().await;
+        }
+    }
+
+    fn inventory_operation(&self, map: &ClusterMap, before_ms: Option<u64>) -> Operation {
+        let avoided = map.backup_damage(self.name).map(|damage| &damage.affected | &damage.differing);
+        Operation::Inventory {
+            before: before_ms.map_or(u64::MAX, |ms| ms / 1000),
+            avoided: avoided.unwrap_or_default(),
+        }
+    }
+
+    /// Returns the latest descriptions and backups, for an API client that waits.
+    pub async fn inventory(&self, before_ms: Option<u64>) -> Result<Inventory, ApiError> {
+        self.ask(self.inventory_operation(&self.services.map(), before_ms)).await
+    }
+
+    /// Returns what the restore of a site would do.
+    pub async fn plan_site(&self, request: &RestoreSite) -> Result<SitePlan, ApiError> {
+        Ok(self.plan(self.inventory(request.before_ms).await?, request).await?.shown)
+    }
+
+    /// Plans on another thread, because the plan tries the creation of every VM on a copy of the map.
+    async fn plan(&self, inventory: Inventory, request: &RestoreSite) -> Result<Plan, ApiError> {
+        let (map, target, request) =
+            (self.services.newest_map().await, self.name.to_owned(), request.clone());
+        let planned =
+            tokio::task::spawn_blocking(move || Plan::new(&map, &target, inventory, &request, &has_device));
+        planned
+            .await
+            .map_err(|error| ApiError::new(ErrorKind::Internal, format!("the planning failed: {error}")))?
+    }
+}
+
+/// Returns false if this host certainly lacks the network device.
+fn has_device(name: &str) -> bool {
+    let Ok(table) = std::fs::read_to_string("/proc/self/net/dev") else { return true };
+    table.lines().any(|line| line.split_once(':').is_some_and(|(device, _)| device.trim() == name))
+}

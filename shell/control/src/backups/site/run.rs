@@ -1,0 +1,234 @@
+//! The task that restores a site. It starts an ordinary restore for each object, and spreads these over the nodes.
+//!
+//! The task keeps no state of its own. After a move to another daemon, it plans again and finds its restores in the map.
+
+use super::adoption::Successors;
+use super::plan::{Part, after_restore, filling_task};
+use crate::backups::targets::open_elsewhere;
+use crate::backups::{Repository, losses};
+use crate::schedules::cluster_schedule;
+use crate::unix_seconds;
+use crate::vms::tasks::local_task;
+use crate::worker::deleted;
+use holdfast_api::backups::RestoreReport;
+use holdfast_api::site_restore::{RestoreSite, SiteReport};
+use holdfast_api::size::show;
+use holdfast_api::tasks::Progress;
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{
+    BackupCommand, ClusterMap, Command, CommandResult, DesiredState, NewTask, NodeState, SiteCommand,
+    SnapshotCommand, Subject, TaskCommand, TaskId, VmCommand,
+};
+use holdfast_types::NodeId;
+use serde_json::json;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+/// Limits for the restores that run at once. More would only delay the VMs with the highest priority.
+const MAX_PARTS_PER_NODE: usize = 2;
+const MAX_PARTS: usize = 8;
+/// Time for the other nodes to show that they reach the target.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Limits that keep the report within the result of a task.
+const MAX_REPORTED: usize = 20;
+const MAX_REPORTED_CHARS: usize = 400;
+
+struct Run<'a> {
+    repository: &'a Repository<'a>,
+    task: TaskId,
+    request: RestoreSite,
+    running: BTreeMap<TaskId, Part>,
+    report: SiteReport,
+    /// The data of the objects that have ended.
+    ended_bytes: u64,
+}
+
+impl Repository<'_> {
+    pub(in crate::backups) async fn restore_site(
+        &self,
+        task: TaskId,
+        request: &str,
+    ) -> Result<SiteReport, ApiError> {
+        let request: RestoreSite = serde_json::from_str(request).map_err(|error| {
+            ApiError::new(ErrorKind::Refused, format!("this node cannot read the request: {error}"))
+        })?;
+        let inventory =
+            self.persist(task, |map, _| Ok(self.inventory_operation(map, request.before_ms))).await?;
+        let plan = self.plan(inventory, &request).await?;
+        let report = SiteReport { total: plan.parts.len() as u64, ..SiteReport::default() };
+        let mut run =
+            Run { repository: self, task, request, running: BTreeMap::new(), report, ended_bytes: 0 };
+        for (what, command) in plan.shown.settings.iter().zip(plan.settings) {
+            if let Err(error) = run.propose(command).await {
+                note(&mut run.report.failures, format!("{what}: {error}"));
+            }
+        }
+        run.restore_all(plan.parts).await?;
+        let SiteReport { restored, total, .. } = run.report;
+        match run.report.failures.first() {
+            None => Ok(run.report),
+            Some(first) => Err(ApiError::new(
+                ErrorKind::Refused,
+                format!("{restored} of {total} objects are restored, and the first failure is {first}"),
+            )),
+        }
+    }
+}
+
+fn note(list: &mut Vec<String>, text: String) {
+    list.push(text.chars().take(MAX_REPORTED_CHARS).collect());
+    list.truncate(MAX_REPORTED);
+}
+
+/// Estimates the data that a running restore has written, from the point that it has recorded.
+fn written_bytes(map: &ClusterMap, task: TaskId, part: &Part) -> Option<u64> {
+    let (point, latest) = (&map.restore_state(task)?.point, part.latest.as_ref()?);
+    let earlier: u64 =
+        latest.manifest.as_ref().ok()?.disks.iter().take(point.disk).map(|disk| disk.size).sum();
+    let share = (earlier + point.offset) as f64 / latest.backup.size.max(1) as f64;
+    Some((part.data_bytes() as f64 * share.min(1.0)) as u64)
+}
+
+impl Run<'_> {
+    async fn propose(&self, command: Command) -> Result<CommandResult, ApiError> {
+        let result = self.repository.services.propose_until_done(command).await;
+        result.map_err(|error| ApiError::new(ErrorKind::Refused, error.to_string()))
+    }
+
+    async fn restore_all(&mut self, parts: Vec<Part>) -> Result<(), ApiError> {
+        let Repository { services, name, .. } = self.repository;
+        let total_bytes = parts.iter().map(Part::data_bytes).fold(0, u64::saturating_add);
+        let mut waiting = VecDeque::new();
+        for part in parts {
+            match part.here.map(|subject| filling_task(&services.map(), subject)) {
+                None => waiting.push_back(part),
+                Some(Some(task)) => _ = self.running.insert(task, part),
+                Some(None) => self.end(part, Ok(())).await,
+            }
+        }
+        let unable = if waiting.is_empty() {
+            BTreeMap::new()
+        } else {
+            open_elsewhere(services, name, SURVEY_TIMEOUT).await
+        };
+        let (mut maps, mut reported) = (services.control.map(), SiteReport::default());
+        loop {
+            maps.mark_unchanged();
+            let (map, _) = self.repository.own_restore(self.task).await?;
+            self.collect(&map).await;
+            if reported != self.report {
+                reported = self.report.clone();
+                let result = json!(reported).to_string();
+                self.propose(Command::Task(TaskCommand::Report { task: self.task, result })).await?;
+            }
+            let written = self.running.iter().filter_map(|(task, part)| written_bytes(&map, *task, part));
+            let done_bytes = written.fold(self.ended_bytes, u64::saturating_add);
+            services.vms.set_progress(self.task, Progress { done_bytes, total_bytes });
+            if waiting.is_empty() && self.running.is_empty() {
+                return Ok(());
+            }
+            match self.free_node(&map, &unable).and_then(|node| Some((node, waiting.pop_front()?))) {
+                Some((node, part)) => match self.begin(&map, node, &part).await {
+                    Ok(Some(task)) => _ = self.running.insert(task, part),
+                    ended => self.end(part, ended.map(drop)).await,
+                },
+                None => maps.changed().await.map_err(|_| deleted())?,
+            }
+        }
+    }
+
+    /// Returns the node with the fewest restores, if it may take another. `unable` has those that miss the target.
+    fn free_node(&self, map: &ClusterMap, unable: &BTreeMap<String, String>) -> Option<NodeId> {
+        let load = |node| {
+            self.running.keys().filter(|id| map.tasks.get(id).is_some_and(|it| it.node == node)).count()
+        };
+        let able = map.nodes.values().filter(|node| {
+            node.id == self.repository.services.node
+                || node.state == NodeState::Up && !unable.contains_key(&node.name)
+        });
+        let (load, node) = able.map(|node| (load(node.id), node.id)).min()?;
+        (load < MAX_PARTS_PER_NODE && self.running.len() < MAX_PARTS).then_some(node)
+    }
+
+    /// Starts the restore of an object. Returns its task, or `None` if an operator has restored it meanwhile.
+    async fn begin(&self, map: &ClusterMap, node: NodeId, part: &Part) -> Result<Option<TaskId>, ApiError> {
+        let (Repository { services, name: target, .. }, owners) =
+            (self.repository, part.object.owners.clone());
+        if let Some(subject) = Successors::new(map).of_any(&owners) {
+            return Ok(filling_task(map, subject));
+        }
+        let (backup, new) = part.restored(map, &self.request)?;
+        if !self.request.force {
+            losses::check_restore(services, map, &after_restore(map, target, new.clone())?, target).await?;
+        }
+        let task = NewTask {
+            actor: map.tasks.get(&self.task).and_then(|site| site.actor.clone()),
+            is_by_admin: true,
+            ..local_task(node, None, map, format!("restore backup {backup:.8} as {}", part.object.name))
+        };
+        let (site, accept_loss, now) = (self.task, self.request.accept_loss, unix_seconds());
+        let command = SiteCommand::Restore { site, owners, backup, new, accept_loss, task: task.into(), now };
+        match self.propose(Command::Backup(BackupCommand::Site(command))).await? {
+            CommandResult::Task(task) => Ok(Some(task)),
+            _ => Err(crate::rejection::unexpected_result()),
+        }
+    }
+
+    /// Accounts for the restores that have ended.
+    async fn collect(&mut self, map: &ClusterMap) {
+        let has_ended = |id: &TaskId, _: &mut Part| map.tasks.get(id).is_none_or(|task| task.ended.is_some());
+        for (id, part) in Vec::from_iter(self.running.extract_if(.., has_ended)) {
+            let task = map.tasks.get(&id);
+            let report =
+                task.and_then(|task| serde_json::from_str::<RestoreReport>(task.result.as_ref()?).ok());
+            if let Some(bytes) = report.map(|report| report.lost_bytes).filter(|bytes| *bytes > 0) {
+                let (name, bytes) = (&part.object.name, show(bytes));
+                note(
+                    &mut self.report.losses,
+                    format!("{name} got {bytes} of zeros; task {} lists the ranges", id.0),
+                );
+            }
+            let error = task.and_then(|task| task.error.clone());
+            self.end(part, error.map_or(Ok(()), |error| Err(ApiError::new(ErrorKind::Refused, error)))).await;
+        }
+    }
+
+    async fn end(&mut self, part: Part, outcome: Result<(), ApiError>) {
+        self.ended_bytes = self.ended_bytes.saturating_add(part.data_bytes());
+        let outcome = match outcome {
+            Ok(()) => self.put_into_service(&part).await,
+            failed => failed,
+        };
+        match outcome {
+            Ok(()) => self.report.restored += 1,
+            Err(error) => note(&mut self.report.failures, format!("{}: {error}", part.object.name)),
+        }
+    }
+
+    /// Makes sure that the object is here. Gives it its schedule of snapshots, and starts it if that is wanted.
+    async fn put_into_service(&mut self, Part { object, here, .. }: &Part) -> Result<(), ApiError> {
+        let map = self.repository.services.map();
+        let subject = here.or_else(|| Successors::new(&map).of_any(&object.owners));
+        let subject = subject.filter(|it| map.name_of(*it).is_some()).ok_or_else(|| {
+            ApiError::new(ErrorKind::NotFound, "it was deleted, or its restore failed; see `holdfast events`")
+        })?;
+        let is_new =
+            object.owners.first().and_then(|it| map.heirs.get(it)).is_some_and(|heir| heir.task > self.task);
+        if let Some(schedule) = object.snapshot_schedule.clone().filter(|_| is_new) {
+            let schedule = Some(cluster_schedule(schedule)?);
+            self.propose(Command::Snapshot(SnapshotCommand::SetSchedule { subject, schedule })).await?;
+        }
+        // A VM that has run here and is off now was stopped on purpose.
+        let has_never_run = |vm| map.vms.get(&vm).is_some_and(|vm| vm.run.is_none() && vm.ended.is_none());
+        if let Subject::Vm(vm) = subject
+            && self.request.start
+            && object.ran
+            && has_never_run(vm)
+        {
+            let start = VmCommand::SetDesiredState { vm, wanted: DesiredState::Running, now: unix_seconds() };
+            self.propose(Command::Vm(start)).await?;
+            self.report.started += 1;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,217 @@
+//! The settings of a cluster in its description, and their return.
+//!
+//! To add a kind of setting, give it a field, fill that in [`Settings::of`], and add a step to [`Settings::plan`]. A step
+//! never changes what the new cluster has already.
+
+use super::plan::Planner;
+use super::some_names;
+use crate::alarms::shown_target;
+use crate::curl::without_secrets;
+use crate::vms::network_definitions::{create_command, definition};
+use holdfast_alarm::DeliveryMethod;
+use holdfast_api::alarms::AlarmTarget;
+use holdfast_api::networks::AddNetwork;
+use holdfast_cluster::{ClusterMap, Command, DEFAULT_POOL, PoolCommand, USER_NETWORK, VmCommand};
+use serde::{Deserialize, Serialize};
+
+/// The parts of a description that concern the whole cluster.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Settings {
+    pub networks: Vec<AddNetwork>,
+    pools: Vec<Pool>,
+    takeover_seconds: Option<u64>,
+    notification_targets: Vec<Notification>,
+    other_targets: Vec<OtherTarget>,
+    images: Vec<String>,
+    api_tokens: Vec<String>,
+    has_chap: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Pool {
+    name: String,
+    reclaim_after_seconds: Option<u32>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Notification {
+    #[serde(flatten)]
+    target: AlarmTarget,
+    /// The server and the sender of mail.
+    mail: Option<(String, String)>,
+}
+
+/// Another backup target of the cluster.
+#[derive(Serialize, Deserialize)]
+struct OtherTarget {
+    name: String,
+    location: String,
+    repository: String,
+}
+
+impl Settings {
+    pub fn of(map: &ClusterMap, target: &str) -> Self {
+        let pools = map
+            .pools
+            .values()
+            .map(|it| Pool { name: it.name.clone(), reclaim_after_seconds: it.reclaim_after_seconds });
+        let notifications =
+            map.alarms.iter().flat_map(|registry| registry.targets.values()).map(|it| Notification {
+                target: shown_target(it),
+                mail: match &it.kind {
+                    DeliveryMethod::Mail { server, from, .. } => {
+                        Some((without_secrets(server), from.clone()))
+                    }
+                    _ => None,
+                },
+            });
+        let others =
+            map.backup_targets.iter().filter(|(name, _)| *name != target).map(|(name, it)| OtherTarget {
+                name: name.clone(),
+                location: without_secrets(&it.location),
+                repository: it.repository.clone(),
+            });
+        Self {
+            networks: map.networks.values().map(|network| definition(network)).collect(),
+            pools: pools.collect(),
+            takeover_seconds: map.takeover_seconds,
+            notification_targets: notifications.collect(),
+            other_targets: others.collect(),
+            images: map.images.keys().cloned().collect(),
+            api_tokens: map.api_tokens.keys().cloned().collect(),
+            has_chap: map.chap.is_some(),
+        }
+    }
+
+    pub fn plan(&self, planner: &mut Planner<'_>) {
+        self.plan_networks(planner);
+        self.plan_pools(planner);
+        if let (Some(seconds), None) = (self.takeover_seconds, planner.map.takeover_seconds) {
+            planner.set(
+                format!("a takeover time of {seconds} s"),
+                Ok(Command::Vm(VmCommand::SetTakeoverTime { seconds })),
+            );
+        }
+        self.warn_of_manual_steps(planner);
+    }
+
+    fn plan_networks(&self, planner: &mut Planner<'_>) {
+        let replacements = &planner.request.networks;
+        for old in self.networks.iter().filter(|old| !replacements.contains_key(&old.name)) {
+            let name = &old.name;
+            if let Some(new) = planner.map.networks.get(name).map(|it| definition(it)) {
+                if new != *old {
+                    planner.warn(format!("Network {name} is {} here, but was {}.", place(&new), place(old)));
+                }
+                continue;
+            }
+            let lacking = |device: &Option<String>| device.clone().filter(|it| !(planner.has_device)(it));
+            match (lacking(&old.uplink), lacking(&old.bridge)) {
+                (Some(_), _) => planner.refuse(format!(
+                    "Network {name} was {}, and this host has no such device. Add the network yourself with \
+                     `holdfast network add`, or give --network {name}=NEW.",
+                    place(old)
+                )),
+                (_, Some(bridge)) => planner.warn(format!(
+                    "This host lacks bridge {bridge} of network {name}. Create it on every host before you start the VMs."
+                )),
+                _ => {}
+            }
+            planner.set(format!("network {name} {}", place(old)), create_command(old.clone()));
+        }
+        let names: Vec<String> =
+            self.networks.iter().map(|it| it.name.clone()).chain([USER_NETWORK.into()]).collect();
+        for (old, new) in replacements {
+            let ends_there =
+                |other: &&String| *other != old && replacements.get(*other).unwrap_or(other) == new;
+            if !names.contains(old) {
+                planner.refuse(format!(
+                    "The site has no network {old} to replace; it has {}.",
+                    some_names(&names)
+                ));
+            } else if let Some(other) = names.iter().find(ends_there).filter(|_| new != USER_NETWORK) {
+                planner
+                    .warn(format!("Network {old} was separate from {other}, but both become network {new}."));
+            }
+        }
+    }
+
+    fn plan_pools(&self, planner: &mut Planner<'_>) {
+        for Pool { name, reclaim_after_seconds } in
+            self.pools.iter().filter(|_| planner.request.pool.is_none())
+        {
+            if name != DEFAULT_POOL && !planner.map.pools.contains_key(name) {
+                planner.set(
+                    format!("pool {name}"),
+                    Ok(Command::Pool(PoolCommand::Create { name: name.clone() })),
+                );
+            }
+            // This setting deletes recovery points, so it must not reach the volumes that the new cluster has.
+            let is_empty = planner.map.volumes.values().all(|volume| volume.pool != *name);
+            let is_unset =
+                planner.map.pools.get(name).is_none_or(|pool| pool.reclaim_after_seconds.is_none());
+            match *reclaim_after_seconds {
+                Some(_) if is_unset && is_empty => {
+                    let command = PoolCommand::SetReclaim { pool: name.clone(), after_seconds: *reclaim_after_seconds };
+                    planner.set(format!("the early deletion of snapshots in pool {name}"), Ok(Command::Pool(command)));
+                }
+                Some(_) if is_unset => planner.warn(format!(
+                    "Pool {name} deleted snapshots early when it was short of space. That stays off, because it has volumes here."
+                )),
+                _ => {}
+            }
+        }
+    }
+
+    /// Names what needs a secret or data that no backup has.
+    fn warn_of_manual_steps(&self, planner: &mut Planner<'_>) {
+        let (map, mut all) = (&planner.map, Vec::new());
+        for Notification { target: AlarmTarget { name, kind, to, min_severity }, mail } in
+            &self.notification_targets
+        {
+            if map.alarms.as_ref().is_none_or(|registry| !registry.targets.contains_key(name)) {
+                let via = mail
+                    .as_ref()
+                    .map(|(server, from)| format!(" from {from} through {server}"))
+                    .unwrap_or_default();
+                all.push(format!(
+                    "Add notification target {name} again with `holdfast alarm target`: {kind} to {to}{via}, from severity {min_severity}."
+                ));
+            }
+        }
+        for OtherTarget { name, location, repository } in &self.other_targets {
+            if map.backup_targets.values().all(|target| target.repository != *repository) {
+                all.push(format!("The site also had backup target {name} at {location}, which may have other or newer backups."));
+            }
+        }
+        let images = Vec::from_iter(self.images.iter().filter(|it| !map.images.contains_key(*it)).cloned());
+        let tokens =
+            Vec::from_iter(self.api_tokens.iter().filter(|it| !map.api_tokens.contains_key(*it)).cloned());
+        for (what, names) in
+            [("images", images), ("API tokens", tokens)].iter().filter(|(_, all)| !all.is_empty())
+        {
+            all.push(format!(
+                "Backups have no {what}. Add these again if you need them: {}.",
+                some_names(names)
+            ));
+        }
+        if self.has_chap && map.chap.is_none() {
+            all.push("The site had a CHAP account for iSCSI. Set one with `holdfast chap set`.".into());
+        }
+        all.into_iter().for_each(|warning| planner.warn(warning));
+    }
+}
+
+/// Describes a network's device and VLANs, such as `on uplink eth1 with VLAN 20`.
+fn place(network: &AddNetwork) -> String {
+    let vlan = network.vlan.map(|id| id.to_string());
+    let parts = [
+        ("on bridge", &network.bridge),
+        ("on uplink", &network.uplink),
+        ("with VLAN", &vlan),
+        ("with trunk", &network.trunk),
+    ];
+    Vec::from_iter(parts.iter().filter_map(|(words, value)| Some(format!("{words} {}", value.as_ref()?))))
+        .join(" ")
+}

@@ -1,0 +1,87 @@
+//! API handlers that describe a site, restore it, and adopt its backups.
+
+use crate::context::Context;
+use crate::routes::Routes;
+use holdfast_api::site_restore::{
+    ADOPT_BACKUPS, AdoptBackups, Adoption, DESCRIBE_SITE, PLAN_SITE_RESTORE, RESTORE_SITE, RestoreSite,
+    SitePlan,
+};
+use holdfast_api::tasks::Task;
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{BackupJob, BackupWork, ClusterMap, Command};
+use holdfast_control::backups::site::adoption;
+use holdfast_control::backups::{Repository, losses};
+use holdfast_events::BackupAction;
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&DESCRIBE_SITE, |ask| ask.node.describe_site(ask.path))
+        .on(&PLAN_SITE_RESTORE, |ask| ask.node.plan_site_restore(ask.path, ask.body))
+        .on(&RESTORE_SITE, |ask| ask.node.restore_site(ask.path, ask.body))
+        .on(&ADOPT_BACKUPS, |ask| ask.node.adopt_backups(ask.path, ask.body))
+}
+
+impl Context {
+    async fn describe_site(self, target: String) -> Result<Task, ApiError> {
+        if self.newest_map().await.backup_targets.get(&target).is_some_and(|target| !target.is_used) {
+            return Err(ApiError::new(
+                ErrorKind::Refused,
+                format!("this cluster has no backup in target {target}"),
+            )
+            .hint("the first backup stores the description too"));
+        }
+        self.begin_site_job(BackupJob { target, work: BackupWork::Describe }).await
+    }
+
+    async fn plan_site_restore(self, target: String, request: RestoreSite) -> Result<SitePlan, ApiError> {
+        Repository::find(&self.services, &*self.confirmed_map().await?, &target)?.plan_site(&request).await
+    }
+
+    /// Starts the restore. If the same request is running, returns its task.
+    async fn restore_site(self, target: String, request: RestoreSite) -> Result<Task, ApiError> {
+        let plan = self.clone().plan_site_restore(target.clone(), request.clone()).await?;
+        let is_refused = !plan.obstacles.is_empty() && !request.force;
+        let request =
+            serde_json::json!(RestoreSite { cluster: Some(plan.cluster_id), ..request }).to_string();
+        if let Some((task, job)) = self.newest_map().await.site_restore()
+            && job.target == target
+            && matches!(&job.work, BackupWork::RestoreSite { request: running, .. } if *running == request)
+        {
+            return self.show_new_task(*task).await;
+        }
+        if is_refused {
+            let what = format!("nothing was restored. {}", plan.obstacles.join(" ").trim_end_matches('.'));
+            return Err(ApiError::new(ErrorKind::Refused, what).hint("--force restores as much as possible"));
+        }
+        self.begin_site_job(BackupJob {
+            target,
+            work: BackupWork::RestoreSite { request, state: Default::default() },
+        })
+        .await
+    }
+
+    async fn begin_site_job(&self, job: BackupJob) -> Result<Task, ApiError> {
+        let task = self.begin_backup_job(job).await?;
+        self.audit(BackupAction::Site { task: task.id, work: task.description.clone() });
+        Ok(task)
+    }
+
+    async fn adopt_backups(self, target: String, request: AdoptBackups) -> Result<Adoption, ApiError> {
+        let map = self.confirmed_map().await?;
+        let sites =
+            Repository::find(&self.services, &map, &target)?.inventory(request.before_ms).await?.sites;
+        let (commands, mut adoption) = adoption::plan(&map, &target, sites, request.cluster.as_deref())?;
+        for command in commands {
+            self.propose(Command::Backup(command)).await?;
+        }
+        self.audit(BackupAction::Adopted { cluster: adoption.cluster.clone(), target: target.clone() });
+        if !self.caller().dry_run {
+            return Ok(Adoption { losses: Vec::new(), ..adoption });
+        }
+        // For the adopted backups, every policy of the target is new.
+        let mut before = ClusterMap::clone(&map);
+        before.backup_policies.retain(|_, policy| policy.target != target);
+        adoption.losses.extend(losses::between(&self.services, &before, &*self.newest_map().await).await);
+        Ok(adoption)
+    }
+}

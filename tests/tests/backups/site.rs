@@ -1,0 +1,152 @@
+//! Restores a whole site on a new cluster. `./x test site` does it with 80 VMs, and prints the times.
+
+use crate::histories::{PASSWORD, add_cheap_target};
+use holdfast_tests::cluster::{Cluster, Options, VOLUME};
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{succeed, until};
+use serde_json::{Value, json};
+use std::path::Path;
+use std::time::Instant;
+
+const RESTORE: &str = "backup restore --all --network dmz=user";
+
+fn start(nodes: usize) -> Cluster {
+    let cluster = Cluster::with(Options { volume: "8M".into(), disk: "3G".into(), ..Options::new(nodes) });
+    cluster.wait_for_snapshots();
+    cluster
+}
+
+fn list(cluster: &Cluster, command: &str) -> Vec<Value> {
+    cluster.json(1, &Vec::from_iter(command.split(' '))).as_array().cloned().expect("a list")
+}
+
+fn restic(folder: &Path, command: &str) -> String {
+    let script = format!("RESTIC_PASSWORD={PASSWORD} restic --no-cache -r {} {command}", folder.display());
+    succeed("bash", &["-c", &script])
+}
+
+fn wait_for_backups(cluster: &Cluster) {
+    let waiting = || {
+        let all = list(cluster, "backup status");
+        all.iter().filter(|it| it["next_ms"].is_u64() && it["attempt"].is_null()).count()
+    };
+    while let before @ 1.. = waiting() {
+        until("another backup has ended", LIMIT, || waiting() < before);
+    }
+}
+
+/// Builds a site, backs it up and switches it off. Returns the cluster and its firewall.
+fn lose_site(apps: u64) -> (Cluster, Value) {
+    let mut old = start(1);
+    old.add_image();
+    add_cheap_target(&old, "nas", &old.folder().join("repo"));
+    let run = |command: &str| old.run(1, command);
+    run("network add office --bridge absent0 --vlan 21");
+    run("network add dmz --bridge absent1");
+    run("alarm target chat ops http://127.0.0.1:9/hooks/top-secret");
+    run("vm run tiny fw --memory 128M --stopped --network office --network dmz");
+    run("vm disk add fw --size 8M --volume cache");
+    run("vm run tiny web --memory 128M --priority 200");
+    run("vm run tiny retired --memory 128M --stopped");
+    run("vm run tiny scratch --memory 128M --stopped");
+    for app in 1..=apps {
+        run(&format!("vm run tiny app{app} --memory 128M --stopped"));
+        old.fill(&format!("app{app}"), 0..2, app);
+    }
+    old.fill(VOLUME, 0..2, 7);
+    run("volume schedule demo --every 300d --keep 2");
+    run(
+        "backup policy add p --all --except scratch --volumes demo --exclude-disks cache --every 300d --keep 1",
+    );
+    wait_for_backups(&old);
+    run("vm rm retired --yes");
+    run("backup describe");
+    let firewall = old.vm("fw");
+    old.cut_power(1);
+    (old, firewall)
+}
+
+fn assert_plan_names_all_that_is_missing(new: &Cluster) {
+    let said = new.refused(1, &["backup", "restore", "--all", "--network", "dmz=outer"]);
+    assert!(said.contains("network outer") && said.contains("restore of demo would fail"), "{said}");
+    new.run(1, "volume rm demo --now --yes");
+    let plan = new.run(1, &format!("{RESTORE} --dry-run"));
+    println!("{plan}");
+    let lines = [
+        "Pool default needs",
+        "bridge absent0",
+        "target ops",
+        "no backup of: scratch",
+        "empty: cache",
+        "stays deleted",
+    ];
+    assert!(lines.iter().all(|words| plan.contains(words)), "{plan}");
+    assert!(list(new, "vm ls").is_empty() && !new.run(1, "network ls").contains("office"));
+    assert!(
+        new.refused(1, &["backup", "restore", "--all", "--before", "1d"]).contains("no readable description")
+    );
+}
+
+#[test]
+fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
+    let vms =
+        std::env::var("HOLDFAST_SITE_VMS").map_or(3, |text| text.parse::<u64>().expect("a number").max(3));
+    let (old, firewall) = lose_site(vms - 2);
+    let folder = old.folder().join("repo");
+    let stored = restic(&folder, "dump --tag holdfast-cluster latest /holdfast-cluster/cluster.json");
+    assert!(stored.contains("127.0.0.1:9") && !stored.contains("top-secret") && !stored.contains(PASSWORD));
+    // Restic drops the copies of the manifests and of the description from the files that it rewrites.
+    restic(&folder, "tag --add copied");
+
+    let mut new = start(if vms > 3 { 3 } else { 1 });
+    let target = json!({ "name": "offsite", "location": folder, "password": PASSWORD });
+    new.post(1, "/v1/backup-targets", &target).expect("the target is added");
+    let files = || succeed("ls", &[&folder.join("snapshots").to_string_lossy()]);
+    let (files_before, backups_before) = (files(), list(&new, "backup ls"));
+    assert_plan_names_all_that_is_missing(&new);
+
+    let began = Instant::now();
+    let request = json!({ "networks": { "dmz": "user" } });
+    let task = new.post(1, "/v1/backup-targets/offsite/restore", &request).expect("a task");
+    new.stop_worker(1, || !list(&new, "vm ls").is_empty());
+    new.cut_power(1);
+    new.start_node(1);
+    let state = || new.request(1, "GET", &format!("/v1/tasks/{}", task["id"])).unwrap_or_default();
+    until("the restore ends by itself", LIMIT * (1 + vms as u32 / 10), || state()["ended_ms"].is_u64());
+    assert_eq!((&state()["error"], &state()["result"]["restored"]), (&Value::Null, &json!(vms + 1)));
+    println!("{vms} VMs were restored in {:.0?}, including a power cut", began.elapsed());
+
+    let first = list(&new, "task ls").into_iter().find(|it| it["id"].as_u64() > task["id"].as_u64());
+    assert!(first.expect("a task")["description"].to_string().contains("as web"), "the priority decides");
+    let all = list(&new, "vm ls");
+    assert!(all.len() as u64 == vms && all.iter().all(|vm| vm["state"] == "stopped"), "{all:?}");
+    (1..=vms - 2).for_each(|app| new.assert_content(1, &format!("app{app}"), &[(0..2, app)]));
+    new.assert_content(1, VOLUME, &[(0..2, 7)]);
+    let interfaces = new.vm("fw")["interfaces"].clone();
+    assert_eq!([0, 1].map(|at| &interfaces[at]["network"]), ["office", "user"]);
+    assert_eq!(interfaces[0]["mac"], firewall["interfaces"][0]["mac"]);
+    assert_eq!(new.request(1, "GET", "/v1/networks/office").expect("the network")["vlan"], 21);
+    assert!(new.run(1, "volume snapshots demo").contains("300d"));
+
+    new.run(1, "vm rm app1 --now --yes");
+    assert!(new.run(1, &format!("{RESTORE} --start")).contains("told to start: 1."));
+    new.wait_vm_runs("web", None);
+    new.run(1, "vm stop web");
+    assert_eq!(list(&new, "vm ls").len() as u64, vms - 1, "a repeated restore leaves a deleted VM alone");
+    assert_eq!(files(), files_before, "the old site may still own the target");
+
+    assert!(new.refused(1, &["backup", "adopt"]).contains("--yes"));
+    assert!(list(&new, "backup policy ls").is_empty());
+    new.run(1, "backup adopt --yes");
+    assert_eq!(list(&new, "backup policy ls")[0]["exclude_disks"], json!(["cache"]));
+    wait_for_backups(&new);
+    let mut kept = list(&new, "backup ls");
+    kept.retain(|backup| backups_before.iter().any(|old| old["id"] == backup["id"]));
+    kept.sort_by_key(|backup| backup["name"].to_string());
+    assert_eq!(
+        Vec::from_iter(kept.iter().map(|it| &it["name"])),
+        ["app1", "retired"],
+        "the others have expired"
+    );
+    restic(&folder, "check --no-lock");
+}
