@@ -21,6 +21,8 @@ const AFTER_MS: u64 = 5 * 60_000;
 const DAY_MS: u64 = 86_400_000;
 /// Time by which the records of one incident may lie apart.
 const TOGETHER_MS: u64 = 60_000;
+/// Time that the effects of a fault get to end after it. An effect that lasts longer is a fault of its own.
+const RECOVERY_MS: u64 = 3 * 60_000;
 /// Maximum number of faults that are compared with each other, and of those that follow the headline.
 const MAX_FAULTS: usize = 1_000;
 const MAX_OTHER_FAULTS: usize = 3;
@@ -73,10 +75,12 @@ pub(crate) fn account(facts: &AccountFacts, period: Period) -> Explanation {
         let root = roots.remove(0);
         let mut account = root.account(facts, &all);
         root.absorb_alike(facts, &mut roots, &mut account);
-        if let Some(loss) = all.iter().find(|it| matches!(it.sign, Sign::NoMajority) && root.explains(it)) {
+        if let Some(loss) =
+            all.iter().find(|it| matches!(it.sign, Sign::NoMajority) && root.explains(facts, it))
+        {
             account.headline += &format!(" {}", loss.account(facts, &all).headline);
         }
-        let effects = all.iter().filter(|it| it.severity == Severity::Critical && root.explains(it));
+        let effects = all.iter().filter(|it| it.severity == Severity::Critical && root.explains(facts, it));
         if let Some(effect) =
             effects.filter_map(Fault::problem).max_by_key(|it| it.problem.code.entry().health)
         {
@@ -120,9 +124,10 @@ fn faults(facts: &AccountFacts, period: Period) -> Vec<Fault<'_>> {
 /// Returns the faults that follow from no other, the most important first. Each is as severe as its worst effect.
 fn roots<'a>(facts: &AccountFacts, all: &'a [Fault<'a>]) -> Vec<&'a Fault<'a>> {
     let severity = |root: &Fault| {
-        all.iter().filter(|it| root.explains(it)).map(|it| it.severity).fold(root.severity, Ord::max)
+        all.iter().filter(|it| root.explains(facts, it)).map(|it| it.severity).fold(root.severity, Ord::max)
     };
-    let is_root = |fault: &&Fault| !all.iter().any(|other| other.explains(fault) || other.replaces(fault));
+    let is_root =
+        |fault: &&Fault| !all.iter().any(|other| other.explains(facts, fault) || other.replaces(fault));
     // An old warning does not explain why something happened at the asked time.
     let is_relevant = |fault: &&Fault| match severity(fault) {
         Severity::Critical => true,
@@ -332,17 +337,19 @@ impl<'a> Fault<'a> {
     }
 
     /// Returns true if `effect` follows from this fault.
-    fn explains(&self, effect: &Fault) -> bool {
+    fn explains(&self, facts: &AccountFacts, effect: &Fault) -> bool {
         if matches!(effect.sign, Sign::NoMajority) {
             return matches!(self.sign, Sign::Outage(outage) if outage.covers(effect.since_ms));
         }
         let is_outlasted = self.ended_ms.is_some() && effect.ended_ms.is_none();
+        let began_within = effect.since_ms <= self.end_ms().saturating_add(SKEW_TOLERANCE_MS);
+        // An alarm needs a majority and the hosts' reports, so it may be raised only when its cause is over.
+        let is_aftermath = !self.has_passed()
+            && effect.ended_ms.unwrap_or(facts.asked.1) <= self.end_ms().saturating_add(RECOVERY_MS);
         let is_excusable = match effect.severity {
-            // A planned stop excuses nothing critical, and neither does a fault that is over.
+            // A planned stop excuses nothing critical.
             Severity::Critical => {
-                self.severity > Severity::Info
-                    && !is_outlasted
-                    && effect.since_ms <= self.end_ms().saturating_add(SKEW_TOLERANCE_MS)
+                self.severity > Severity::Info && (is_aftermath || began_within && !is_outlasted)
             }
             _ => !(is_outlasted && self.has_passed()),
         };

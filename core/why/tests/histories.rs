@@ -180,3 +180,26 @@ fn a_fault_explains_nothing_on_another_host() {
         }
     }
 }
+
+#[test]
+fn an_effect_that_is_raised_late_follows_its_cause_until_it_outlasts_the_recovery() {
+    use Code::*;
+    for effect in [IoWaiting, WritesBlocked, VmFrozen, VmDown, VmPending, VmUnresponsive, NoQuorum] {
+        for (outage, since, until, follows) in [
+            (540..590, 580, None, true),
+            (540..590, 599, None, true),
+            (100..150, 180, Some(260), true),
+            (100..150, 140, None, false),
+            (100..150, 180, Some(590), false),
+            (450..500, 590, None, false),
+            (585..590, 599, None, false),
+        ] {
+            let history = History::new().unheard(2, &[1, 3], outage.start, Some(outage.end));
+            let words = format!("{}: {}.", if follows { "Effect" } else { "" }, effect.entry().word);
+            let account = history.alarm(effect, 2, since, until).says(cluster(), None, &words);
+            assert_eq!(account.headline.starts_with("Host kvm2"), follows, "{account:#?}");
+        }
+    }
+    let disk = History::new().alarm(DiskFull, 2, 500, Some(590)).alarm(IoWaiting, 2, 598, None);
+    disk.says(cluster(), None, "disk-full. Effect: io-waiting");
+}
