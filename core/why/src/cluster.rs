@@ -35,8 +35,8 @@ enum Sign<'a> {
     Outage(Outage<'a>),
     Event(&'a Record),
     Problem(&'a KnownProblem),
-    /// The outages, planned or not, left no majority of the hosts.
-    NoMajority,
+    /// Some of these outages, planned or not, left no majority of the hosts.
+    NoMajority(&'a [Outage<'a>]),
 }
 
 /// How well a fault answers the question what broke, the best first.
@@ -65,18 +65,19 @@ struct Fault<'a> {
 }
 
 pub(crate) fn incident_time(facts: &AccountFacts, period: Period) -> Option<u64> {
-    roots(facts, &faults(facts, period)).first().map(|fault| fault.since_ms)
+    roots(facts, &faults(facts, &outages::find(facts), period)).first().map(|fault| fault.since_ms)
 }
 
 pub(crate) fn account(facts: &AccountFacts, period: Period) -> Explanation {
-    let all = faults(facts, period);
+    let outages = outages::find(facts);
+    let all = faults(facts, &outages, period);
     let (mut roots, mut accounts) = (roots(facts, &all), Vec::new());
     while !roots.is_empty() && accounts.len() <= MAX_OTHER_FAULTS {
         let root = roots.remove(0);
         let mut account = root.account(facts, &all);
         root.absorb_alike(facts, &mut roots, &mut account);
         if let Some(loss) =
-            all.iter().find(|it| matches!(it.sign, Sign::NoMajority) && root.explains(facts, it))
+            all.iter().find(|it| matches!(it.sign, Sign::NoMajority(_)) && root.explains(facts, it))
         {
             account.headline += &format!(" {}", loss.account(facts, &all).headline);
         }
@@ -100,16 +101,19 @@ pub(crate) fn account(facts: &AccountFacts, period: Period) -> Explanation {
 }
 
 /// Returns the faults of the asked time, the most important first.
-fn faults(facts: &AccountFacts, period: Period) -> Vec<Fault<'_>> {
+fn faults<'a>(facts: &'a AccountFacts, outages: &'a [Outage<'a>], period: Period) -> Vec<Fault<'a>> {
     let (from, to) = match facts.at_ms {
         Some(at) => (at.saturating_sub(BEFORE_MS), at.saturating_add(AFTER_MS)),
         None if period.since_ms.is_some() => (0, u64::MAX),
         None => (period.until_ms.unwrap_or(facts.asked.1).saturating_sub(DAY_MS), u64::MAX),
     };
     let (from, to) = (from.max(period.since_ms.unwrap_or(0)), to.min(period.until_ms.unwrap_or(u64::MAX)));
-    let outages = outages::find(facts);
     let all = (outages.iter().copied().filter(|outage| outage.kind != Kind::Planned).map(Fault::of_outage))
-        .chain(outages::without_majority(facts, &outages).into_iter().map(Fault::of_lost_majority))
+        .chain(
+            outages::without_majority(facts, outages)
+                .into_iter()
+                .map(|time| Fault::of_lost_majority(outages, time)),
+        )
         .chain(facts.events().filter_map(|event| Fault::of_event(facts, event)))
         .chain(facts.problems.iter().map(|known| Fault::of_problem(facts, known)));
     let mut all = Vec::from_iter(all.filter(|fault| fault.since_ms < to && fault.end_ms() >= from));
@@ -160,9 +164,13 @@ fn nodes_of(facts: &AccountFacts, subject: &Subject) -> Vec<u16> {
 }
 
 /// Names the hosts whose absence left no majority.
-fn lost_majority(facts: &AccountFacts, since_ms: u64, ended_ms: Option<u64>) -> Explanation {
-    let mut absent = outages::find(facts);
-    absent.retain(|outage| outage.covers(since_ms));
+fn lost_majority(
+    facts: &AccountFacts,
+    outages: &[Outage],
+    since_ms: u64,
+    ended_ms: Option<u64>,
+) -> Explanation {
+    let absent = Vec::from_iter(outages.iter().filter(|outage| outage.covers(since_ms)));
     let reasons = listed(absent.iter().map(|outage| match outage.kind {
         Kind::Planned => format!("{} {}", facts.name(outage.node), stopped(outage.event.at_ms)),
         _ => format!("{} did not answer", facts.name(outage.node)),
@@ -205,9 +213,17 @@ impl<'a> Fault<'a> {
         }
     }
 
-    fn of_lost_majority((since_ms, ended_ms): (u64, Option<u64>)) -> Self {
+    fn of_lost_majority(outages: &'a [Outage<'a>], (since_ms, ended_ms): (u64, Option<u64>)) -> Self {
         let (code, subject, severity) = (Code::NoQuorum, Subject::cluster(), Severity::Critical);
-        Self { sign: Sign::NoMajority, code, subject, nodes: Vec::new(), severity, since_ms, ended_ms }
+        Self {
+            sign: Sign::NoMajority(outages),
+            code,
+            subject,
+            nodes: Vec::new(),
+            severity,
+            since_ms,
+            ended_ms,
+        }
     }
 
     fn of_event(facts: &AccountFacts, event: &'a Record) -> Option<Self> {
@@ -285,7 +301,7 @@ impl<'a> Fault<'a> {
             Sign::Problem(_) => {
                 self.is_symptom() && self.end_ms().saturating_sub(self.since_ms) < TOGETHER_MS
             }
-            Sign::Event(_) | Sign::NoMajority => false,
+            Sign::Event(_) | Sign::NoMajority(_) => false,
         }
     }
 
@@ -338,7 +354,7 @@ impl<'a> Fault<'a> {
 
     /// Returns true if `effect` follows from this fault.
     fn explains(&self, facts: &AccountFacts, effect: &Fault) -> bool {
-        if matches!(effect.sign, Sign::NoMajority) {
+        if matches!(effect.sign, Sign::NoMajority(_)) {
             return matches!(self.sign, Sign::Outage(outage) if outage.covers(effect.since_ms));
         }
         let is_outlasted = self.ended_ms.is_some() && effect.ended_ms.is_none();
@@ -374,7 +390,7 @@ impl<'a> Fault<'a> {
         self.subject == other.subject
             && self.overlaps(other)
             && match (self.sign, other.sign) {
-                (Sign::Outage(_) | Sign::NoMajority, Sign::Problem(_)) => {
+                (Sign::Outage(_) | Sign::NoMajority(_), Sign::Problem(_)) => {
                     other.code == self.code && (lasts || !other_lasts)
                 }
                 (Sign::Problem(_), Sign::Event(_)) => other.code == self.code,
@@ -389,7 +405,7 @@ impl<'a> Fault<'a> {
     fn account(&self, facts: &AccountFacts, all: &[Fault]) -> Explanation {
         let mut replaced = all.iter().filter(|other| self.replaces(other));
         let (headline, claim, advice) = match self.sign {
-            Sign::NoMajority => return lost_majority(facts, self.since_ms, self.ended_ms),
+            Sign::NoMajority(outages) => return lost_majority(facts, outages, self.since_ms, self.ended_ms),
             Sign::Outage(Outage { node, event, ended_ms, .. }) => {
                 let now =
                     NodeNow { node, is_up: ended_ms.is_some() && facts.answers(node), findings: Vec::new() };
