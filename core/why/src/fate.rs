@@ -13,6 +13,8 @@ pub(crate) const SKEW_TOLERANCE_MS: u64 = 5_000;
 /// Time span to search for a host's failure, counting back from a VM failover or a daemon start. It applies
 /// if no heartbeat record shows when the host failed.
 const LOST_WITHIN_MS: u64 = 60_000;
+/// Time between the last sample of a daemon that stands still and the last heartbeats that it has received.
+const LAST_SAMPLE_MS: u64 = 2_000;
 /// Time range before a host's failure in which kernel messages count as related.
 const KERNEL_LOOKBACK_MS: u64 = 60_000;
 
@@ -104,6 +106,7 @@ fn silences(facts: &AccountFacts, node: u16, around_ms: u64) -> Vec<(&HostRecord
     let of = |host| {
         let all = HostRecords::silences(host)
             .filter(|s| s.node == node && s.since_ms <= around_ms + SKEW_TOLERANCE_MS)
+            .filter(|s| !HostRecords::stood_still(host, s.since_ms))
             .filter(|s| s.until_ms.is_none_or(|until| until >= ran_until_ms));
         Some((host, *all.max_by_key(|s| s.since_ms)?))
     };
@@ -192,6 +195,15 @@ impl HostRecords {
         let until =
             silence.until_ms.map_or("since then".into(), |until| format!("until {}", format_utc(until)));
         self.recorder_evidence(silence.since_ms, format!("no heartbeat from {name} {until}"))
+    }
+
+    /// Returns true if the daemon stopped running at about this time, and went on later. It heard nobody meanwhile.
+    fn stood_still(&self, at_ms: u64) -> bool {
+        let stretches = self.recorded.iter().flat_map(|recorded| &recorded.stretches);
+        stretches.clone().zip(stretches.skip(1)).any(|(before, after)| {
+            (before.boot, before.started_ms) == (after.boot, after.started_ms)
+                && before.to_ms.abs_diff(at_ms) <= LAST_SAMPLE_MS
+        })
     }
 
     fn silences(&self) -> impl Iterator<Item = &Silence> {

@@ -482,3 +482,15 @@ fn an_outage_needs_most_witnesses_and_some_seconds_or_a_start_without_a_stop() {
         assert!(account.headline.contains(words) && account.other_faults.is_empty(), "{words}: {account:#?}");
     }
 }
+
+#[test]
+fn a_host_that_stood_still_does_not_date_the_crash_of_another() {
+    let start = |seconds, run| event(1, seconds, Clue::Node(NodeEvent::Started { run }));
+    let mut hosts = hosts(vec![start(0, 1), start(42, 2)], RecorderHistory::default());
+    let recorded = |stretches, silences| Some(RecorderHistory { stretches, silences, ..Default::default() });
+    hosts[0].recorded = recorded(vec![stretch(1, 0, 0, 40), stretch(1, 9, 42, 600)], Vec::new());
+    let silence = Silence { node: 1, since_ms: at(10), until_ms: Some(at(41)) };
+    hosts[1].recorded = recorded(vec![stretch(1, 0, 0, 10), stretch(1, 0, 39, 600)], vec![silence]);
+    let account = of_cluster(hosts, Vec::new(), None);
+    assert!(account.headline.starts_with("Host kvm1 lost its daemon"), "{account:#?}");
+}
