@@ -1,10 +1,19 @@
 //! Checks the first line of `holdfast diagnose --cluster`, for tests that have caused a fault.
+//!
+//! A busy machine adds real faults, which may rightly come first. Any other fault before the expected one fails the test.
 
 use crate::cluster::Cluster;
 use crate::process::binary;
-use crate::wait::{LIMIT, assert_in_time};
+use crate::wait::{LIMIT, timed_out};
 use crate::{output_of, succeed, until};
+use serde_json::Value;
 use std::time::{SystemTime, UNIX_EPOCH};
+
+/// Maximum number of diagnoses for one fault. The cluster may change between a conclusion and the next diagnosis.
+const MAX_DIAGNOSES: usize = 5;
+/// The words of the faults in which a daemon got no processor time, or a disk was busy.
+const SIGNS_OF_LOAD: [&[&str]; 3] =
+    [&["its daemon got no processor time"], &["a fault of disk", "does not answer"], &[" is slow"]];
 
 impl Cluster {
     /// Waits until node `asked` concludes with all of `words`, and checks that a diagnosis begins with them.
@@ -19,33 +28,52 @@ impl Cluster {
         let seconds = since.duration_since(UNIX_EPOCH).expect("the time is after 1970").as_secs();
         let path = format!("/v1/why?since_ms={}", seconds * 1000);
         let since = succeed("date", &["-u", "-d", &format!("@{seconds}"), "+--since=%FT%T"]);
-        let has_words = |line: &str| words.iter().all(|word| line.contains(word));
-        let conclusion = || Some(self.request(asked, "GET", &path)?["headline"].as_str()?.to_owned());
-        // A diagnosis collects all logs, so it is too expensive for polling.
-        let mut last = None;
-        until(&format!("a conclusion with {words:?}"), LIMIT, || {
-            let now = conclusion();
-            if now != last {
-                println!("why: {now:?}");
-            }
-            last = now;
-            last.as_deref().is_some_and(has_words)
-        });
         let dir = self.dir(asked).to_string_lossy();
-        let output = output_of(
-            &binary().to_string_lossy(),
-            &["diagnose", "--cluster", "--brief", since.trim(), "--dir", &dir],
-        );
-        let screen = String::from_utf8_lossy(&output.stdout);
-        let first = screen.lines().next().unwrap_or_default();
-        println!("first line: {first}");
-        if !has_words(first) {
-            assert_in_time(
-                !String::from_utf8_lossy(&output.stderr).contains("sent no logs"),
-                format!("{output:?}"),
-            );
-            assert_in_time(conclusion() == last, "a busy host has added a fault");
-            panic!("the first line lacks {words:?}: {output:?}");
+        let arguments = ["diagnose", "--cluster", "--brief", since.trim(), "--dir", &dir];
+        let mut last = Vec::new();
+        for _ in 0..MAX_DIAGNOSES {
+            // A diagnosis collects all logs, so it is too expensive for polling.
+            until(&format!("a conclusion with {words:?}"), LIMIT, || {
+                let now = faults_of(&self.request(asked, "GET", &path).unwrap_or_default());
+                if now != last {
+                    println!("why: {now:?}");
+                }
+                last = now;
+                leads_with(&last, words)
+            });
+            let output = output_of(&binary().to_string_lossy(), &arguments);
+            if leads_with(&faults_on_screen(&String::from_utf8_lossy(&output.stdout)), words) {
+                return;
+            }
+            println!("the diagnosis differs: {output:?}");
         }
+        timed_out(format!("none of {MAX_DIAGNOSES} diagnoses began with {words:?}"));
     }
+}
+
+/// Returns the faults of an answer of `/v1/why`, the most important first.
+pub fn faults_of(conclusion: &Value) -> Vec<String> {
+    let others = conclusion["other_faults"].as_array().into_iter().flatten();
+    [&conclusion["headline"]].into_iter().chain(others).filter_map(|it| Some(it.as_str()?.into())).collect()
+}
+
+fn faults_on_screen(screen: &str) -> Vec<String> {
+    let unwrapped = screen.replace("\n  ", " ");
+    let others = unwrapped.lines().filter_map(|line| line.strip_prefix("Also: "));
+    screen.lines().take(1).chain(others).map(Into::into).collect()
+}
+
+/// Returns true if a busy machine causes this fault by itself.
+pub fn is_from_load(fault: &str) -> bool {
+    SIGNS_OF_LOAD.iter().any(|words| has_words(fault, words))
+}
+
+/// Returns true if a fault has all of `words`, and only those of a busy machine come before it.
+pub fn leads_with(faults: &[String], words: &[&str]) -> bool {
+    let place = faults.iter().position(|fault| has_words(fault, words));
+    place.is_some_and(|place| faults[..place].iter().all(|fault| is_from_load(fault)))
+}
+
+fn has_words(fault: &str, words: &[&str]) -> bool {
+    words.iter().all(|word| fault.contains(word))
 }

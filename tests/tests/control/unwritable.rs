@@ -13,7 +13,7 @@ use holdfast_tests::{record_measurement, succeed, until};
 use serde_json::json;
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 /// Goal for the longest I/O stall in these tests, the same as when an owner's host fails.
 const GOAL: Duration = Duration::from_secs(3);
@@ -85,6 +85,7 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
         let writers = writers(&cluster, round as u64);
         wait_more(&writers, 100);
         let (pid, moment) = (cluster.pid(victim), Instant::now());
+        let filled = SystemTime::now();
         folder.fill();
         let asked = victim % 3 + 1;
         until("what control decides finds no room", LIMIT, || {
@@ -97,7 +98,11 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
             reports_problem(&cluster, asked)
         });
         until("it says so itself", LIMIT, || reports_problem(&cluster, victim));
-        cluster.wait_diagnosed(asked, &[&format!("node {victim} {PROBLEM_TEXT}"), "No space left"]);
+        cluster.wait_diagnosed_since(
+            asked,
+            filled,
+            &[&format!("node {victim} {PROBLEM_TEXT}"), "No space left"],
+        );
         wait_more(&writers, 500);
         until("a change is made without it", LIMIT, || {
             cluster.try_cli(asked, &["volume", "create", "without", "--size", "64M"]).is_ok()

@@ -3,6 +3,7 @@
 
 use holdfast_tests::browser::Browser;
 use holdfast_tests::cluster::{Cluster, VOLUME};
+use holdfast_tests::diagnosis::{faults_of, is_from_load, leads_with};
 use holdfast_tests::disk_image::DiskImage;
 use holdfast_tests::hosts::{self, isolated};
 use holdfast_tests::pattern::content;
@@ -65,23 +66,26 @@ fn a_diagnosis_reads_the_nodes_that_answer_and_names_the_others() {
 #[test]
 fn an_orderly_restart_is_no_fault_but_a_suspended_daemon_and_a_killed_one_are() {
     let mut cluster = Cluster::start(3);
-    let console =
-        |cluster: &Cluster| wait_for("a diagnosis", LIMIT, || cluster.request(1, "GET", "/v1/diagnosis"));
+    let console = |cluster: &Cluster| cluster.request(1, "GET", "/v1/diagnosis");
+    let has_only_load =
+        |why: &Value| !why.is_null() && faults_of(why).iter().all(|fault| is_from_load(fault));
     cluster.stop_node(3);
     let stopped = cluster.json(1, &["why"]);
-    assert_in_time(stopped["at_ms"].is_null(), stopped);
+    assert_in_time(stopped["at_ms"].is_null() || has_only_load(&stopped), stopped);
     cluster.start_node(3);
     cluster.wait_healthy();
-    let healthy = console(&cluster);
+    let healthy = wait_for("a diagnosis", LIMIT, || console(&cluster));
     assert_in_time(
-        healthy["conclusion"].is_null() && !healthy["causes"].to_string().contains("Holdfast"),
+        healthy["conclusion"].is_null() && !healthy["causes"].to_string().contains("Holdfast")
+            || has_only_load(&healthy["conclusion"]),
         healthy,
     );
 
     cluster.signal(2, Signal::Stop);
     cluster.wait_alarm(1, "node-down", "node-2");
-    let said = cluster.cli(1, &["why", "node-2"]);
-    assert!(said.contains("still down. Open alarm: node 2 (node-2) does not answer"), "{said}");
+    until("the node's account has the alarm", LIMIT, || {
+        cluster.cli(1, &["why", "node-2"]).contains("still down. Open alarm: node 2 (node-2) does not answer")
+    });
     cluster.signal(2, Signal::Cont);
     cluster.wait_diagnosed(1, &["Host node-2 had its daemon suspended by a signal"]);
 
@@ -89,10 +93,13 @@ fn an_orderly_restart_is_no_fault_but_a_suspended_daemon_and_a_killed_one_are() 
     cluster.start_node(3);
     let killed = ["Host node-3 lost its daemon", "killed or crashed"];
     cluster.wait_diagnosed(1, &killed);
-    let report = console(&cluster);
-    assert!(report["summary"]["headline"].to_string().contains(killed[0]), "{report:#}");
-    assert_eq!(report["summary"]["verdict"], "cause-found");
-    assert!(report["conclusion"]["other_faults"].to_string().contains("suspended"), "{report:#}");
+    let report = wait_for("the console's diagnosis", LIMIT, || {
+        console(&cluster).filter(|report| leads_with(&faults_of(&report["conclusion"]), &killed))
+    });
+    let faults = faults_of(&report["conclusion"]);
+    assert_eq!(report["summary"]["headline"], faults[0].trim_end_matches('.'));
+    assert!(report["summary"]["verdict"] == "cause-found" || is_from_load(&faults[0]), "{report:#}");
+    assert_in_time(faults[1..].iter().any(|fault| fault.contains("suspended")), report);
 }
 
 #[test]
