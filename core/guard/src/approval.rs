@@ -1,10 +1,9 @@
 //! Decides which changes an approval of planned work covers, and how the hosts share approvals (docs/decisions/0107).
 
 use crate::{Author, Fingerprint, Version};
-use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use holdfast_alarm::{Approval, GuardSummary};
+use holdfast_alarm::{Approval, GuardSummary, Login};
 use holdfast_types::{NodeId, UnixSeconds};
 use serde::{Deserialize, Serialize};
 
@@ -15,10 +14,14 @@ const WITNESS_GRACE_SECONDS: u64 = 120;
 
 /// Returns the identity of an approval. It depends on all terms, so an announced approval cannot be widened or renewed.
 pub fn approval_key(approval: &Approval) -> Fingerprint {
-    let Approval { approver, command, from, seconds, .. } = approval;
-    let (pid, started_ms) = command.map_or((0, 0), |it| (it.pid, it.started_ms));
-    let terms = format!("{} {seconds} {pid} {started_ms} {approval}", from.0);
-    Fingerprint::of(&[terms.as_bytes(), approver.as_bytes()])
+    let Approval { reason, approver, login, command, from, seconds, ended: _ } = approval;
+    let of_command = command.iter().flat_map(|it| [it.pid.into(), it.started_ms]);
+    let numbers = Vec::from_iter([from.0, *seconds].into_iter().chain(of_command).flat_map(u64::to_le_bytes));
+    let of_login = login.iter().flat_map(|Login { account, address, key }| {
+        [account.as_str(), address.as_deref().unwrap_or_default(), key.as_deref().unwrap_or_default()]
+    });
+    let texts = [reason.as_str(), approver].into_iter().chain(of_login).map(str::as_bytes);
+    Fingerprint::of(&Vec::from_iter(texts.chain([&numbers[..]])))
 }
 
 /// Returns true until no guard and no witness needs an approval any more.

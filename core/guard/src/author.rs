@@ -1,6 +1,7 @@
 //! The author of a change: a process with all its parents, and the login of the person who started it.
 
 use crate::Actor;
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
@@ -75,6 +76,11 @@ pub struct Author {
 impl Author {
     pub const UNKNOWN: Author =
         Author { certainty: Certainty::Unknown, processes: Vec::new(), running: 0, login: None };
+
+    /// Returns the end of a sentence about a change, which names its authors.
+    pub fn credits(authors: &[Author]) -> String {
+        authors.iter().map(|author| format!("; by {author}")).collect()
+    }
 
     /// Lowers the certainty to [`Certainty::Probable`].
     #[must_use]

@@ -238,11 +238,7 @@ impl Finding {
     }
 
     pub(crate) fn description(&self) -> String {
-        format!(
-            "{}{}",
-            self.fact.text,
-            String::from_iter(self.authors.iter().map(|author| format!("; by {author}")))
-        )
+        format!("{}{}", self.fact.text, Author::credits(&self.authors))
     }
 
     /// Returns the person or the process behind the finding, if all its authors have the same one.

@@ -9,7 +9,7 @@ use holdfast_alarm::Login;
 /// Time within which new access and new code count as one deed.
 const ONE_DEED_SECONDS: u64 = 3600;
 
-/// The one who is behind a finding.
+/// The person or the process behind a finding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Actor {
     /// A person. All connections of one account with one key from one address count as one.

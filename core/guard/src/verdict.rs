@@ -122,7 +122,7 @@ impl Judge<'_> {
     }
 
     /// Returns the acceptances for the changes of files that an approval covers, each with its finding's fingerprint and
-    /// the version that brought it. Damage and critical findings stay open.
+    /// the version that brought it. Damage and critical findings stay open. The `windows` must be in force.
     pub fn approved<'a>(
         &self,
         files: &[&'a ExaminedFile],
@@ -132,8 +132,7 @@ impl Judge<'_> {
             let file = files.iter().find(|file| file.path == finding.path)?;
             let facts = Vec::from_iter(finding.covers.iter().chain([&finding.fact.fingerprint]));
             let origin = file.history.origin(facts[0])?;
-            let mut in_force = windows.iter().filter(|window| window.is_in_force(self.now));
-            let Window { approval, .. } = in_force.find(|window| {
+            let Window { approval, .. } = windows.iter().find(|window| {
                 self.is_work_of(window, file, origin, &facts) && !self.is_foreign_copy(window, files, origin)
             })?;
             let acceptance = finding.acceptance(self.now, approval.reason.clone());
@@ -311,11 +310,7 @@ impl Judge<'_> {
         let first =
             before.into_iter().find(|it| it.facts.contains_key(covers.first().unwrap_or(&fact.fingerprint)));
         details.extend(first.map(|first| {
-            format!(
-                "version {} had this before{}",
-                first.number,
-                String::from_iter(first.authors.iter().map(|author| format!("; by {author}")))
-            )
+            format!("version {} had this before{}", first.number, Author::credits(&first.authors))
         }));
         if source == Some(Source::Baseline) {
             details.push("it was there when the guard first looked".into());

@@ -13,7 +13,7 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use holdfast_alarm::{
     Approval, ApprovedCommand, GuardSummary, Login, MAX_APPROVAL_TEXT_BYTES, MAX_APPROVALS,
 };
-use holdfast_guard_core::{Author, GuardRequest, approval_key};
+use holdfast_guard_core::{Author, GuardRequest, SharedApprovals, approval_key};
 use holdfast_types::UnixSeconds;
 use rustix::fs::Mode;
 use serde_json::{Value, json};
@@ -153,29 +153,36 @@ fn confirm(state: &State, approval: &Approval) -> Result<Option<String>, Error> 
     loop {
         let progress = socket::ask::<ApprovalProgress>(state, GuardRequest::Approvals);
         let is_late = Instant::now() >= deadline;
-        match progress.filter(|progress| progress.own.contains(approval)) {
-            None if is_late => return Err(Error::NotWatching),
-            None => {}
-            Some(ApprovalProgress { cluster, is_idle, .. }) => {
-                let gap = match cluster.as_ref().map(|shared| shared.own.iter().find(|(it, _)| it == approval)) {
-                    _ if approval.login.is_none() => None,
-                    None => Some("no daemon runs here, so no other host knows this yet".into()),
-                    Some(None) => Some("no other host knows this yet; see `holdfast status` for a lost majority".into()),
-                    Some(Some((_, behind))) => (!behind.is_empty()).then(|| {
-                        let nodes = Vec::from_iter(behind.iter().map(|node| format!("node {node}"))).join(", ");
-                        format!("these hosts have not confirmed this yet: {nodes}; check their guards and their clocks")
-                    }),
-                };
-                let is_settled = approval.ended.is_none_or(|last| now() > last && is_idle);
-                if is_late || is_settled && (gap.is_none() || cluster.is_none()) {
-                    output::progress("");
-                    return Ok(gap);
-                }
+        if let Some(ApprovalProgress { cluster, is_idle, .. }) =
+            progress.filter(|it| it.own.contains(approval))
+        {
+            let gap = gap_in_cluster(approval, cluster.as_ref());
+            let is_settled = approval.ended.is_none_or(|last| now() > last && is_idle);
+            if is_late || is_settled && (gap.is_none() || cluster.is_none()) {
+                output::progress("");
+                return Ok(gap);
             }
+        } else if is_late {
+            return Err(Error::NotWatching);
         }
         output::progress("Waiting for the guards");
         std::thread::sleep(POLL_INTERVAL);
     }
+}
+
+/// Returns a warning if other hosts should apply this state of an approval, but do not yet.
+fn gap_in_cluster(approval: &Approval, cluster: Option<&SharedApprovals>) -> Option<String> {
+    approval.login.as_ref()?;
+    let Some(cluster) = cluster else {
+        return Some("no daemon runs here, so no other host knows this yet".into());
+    };
+    let Some((_, behind)) = cluster.own.iter().find(|(it, _)| it == approval) else {
+        return Some("no other host knows this yet; see `holdfast status` for a lost majority".into());
+    };
+    let nodes = Vec::from_iter(behind.iter().map(|node| format!("node {node}"))).join(", ");
+    (!behind.is_empty()).then(|| {
+        format!("these hosts have not confirmed this yet: {nodes}; check their guards and their clocks")
+    })
 }
 
 /// Prints a result. Standard output belongs to the approved command, if there is one.

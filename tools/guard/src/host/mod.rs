@@ -446,7 +446,7 @@ impl Host {
         for version in history.versions() {
             // An installation is one line for the whole run of dpkg.
             if version.number > last && !matches!(version.source, Source::Baseline | Source::Installed) {
-                let by = String::from_iter(version.authors.iter().map(|author| format!("; by {author}")));
+                let by = Author::credits(&version.authors);
                 let text =
                     format!("version {} {}{by}", version.number, output::change(path, before, version));
                 let owner = [Some(version), before].into_iter().find_map(|it| Some(it?.file.as_ref()?.uid));

@@ -568,12 +568,9 @@ impl Watch {
     /// Also notices that another program has changed the journal, so it runs even if nothing waits.
     fn flush_journal(&mut self, now: Time) {
         self.next_flush = now + TICK_INTERVAL;
-        match self.journal.flush(&self.published) {
-            Ok(()) => self.is_stale |= self.limits.remove(JOURNAL_LIMIT).is_some(),
-            Err(error) => {
-                self.losses.note(now, JOURNAL_LIMIT);
-                self.limit(JOURNAL_LIMIT, error.to_string());
-            }
+        let flushed = self.journal.flush(&self.published);
+        if self.available(JOURNAL_LIMIT, flushed).is_none() {
+            self.losses.note(now, JOURNAL_LIMIT);
         }
     }
 
