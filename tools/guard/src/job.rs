@@ -74,7 +74,8 @@ impl<T: Send + 'static> Job<T> {
         }
     }
 
-    fn wait(&self, timeout: Duration) -> Option<io::Result<T>> {
+    /// Returns the result if the work ends within `timeout`.
+    pub fn wait(&self, timeout: Duration) -> Option<io::Result<T>> {
         match self.result.recv_timeout(timeout) {
             Ok(result) => Some(Ok(result)),
             Err(RecvTimeoutError::Timeout) => None,

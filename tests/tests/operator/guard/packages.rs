@@ -201,6 +201,9 @@ fn a_database_that_has_stalled_is_read_again() {
         tree.watch();
         let hung = power.hang();
         tree.shell("sed -i 's/^Version: 1/Version: 2/' var/lib/dpkg/status");
+        until("the guard answers while it reads", LIMIT, || {
+            tree.ask("\"summary\"").contains("dpkg is at work")
+        });
         until("the guard gives up", LIMIT, || {
             tree.ask("\"summary\"").contains("dpkg/status: its file system does not answer")
         });

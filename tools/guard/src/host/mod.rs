@@ -1,5 +1,6 @@
 //! The guard's picture of one host: its watched files, their histories, and what explains them.
 
+mod database;
 mod surveys;
 
 pub use surveys::LOG_SECONDS;
@@ -10,7 +11,7 @@ use crate::exposure::Exposure;
 use crate::facts::{self, Account, Context};
 use crate::inventory::Inventory;
 use crate::output;
-use crate::packages::{self, Database, Ledger, Stamp};
+use crate::packages::{Database, Ledger};
 use crate::path::HostPath;
 use crate::places::{Found, Homes, is_required, is_vendor};
 use crate::state::State;
@@ -24,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 const WAITING_FOR_DPKG: &str = "the checksums of programs, the processes from /usr and /opt, and changes of root's files \
                                 without an author: dpkg is at work, and they are judged when it has ended";
@@ -33,8 +34,6 @@ const PASSWD: &str = "/etc/passwd";
 const MAX_FOLLOWED: usize = 2000;
 /// Maximum length of a chain of scripts that a command follows.
 const MAX_FOLLOW_DEPTH: usize = 8;
-/// Time for which the guard waits for the package manager. A lock must not blind it for good.
-const MAX_INSTALL_TIME: Duration = Duration::from_secs(3600);
 /// Time without progress after which a command gives up a survey or the package database.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of removed files whose histories are kept.
@@ -61,10 +60,7 @@ pub struct Host {
     /// True until the first look at all files is recorded.
     is_new: bool,
     database: Arc<Database>,
-    /// The status file from which `database` was read. `None` if it must be read again.
-    stamp: Option<Stamp>,
-    /// The time since which the package manager has been at work.
-    locked_since: Option<Instant>,
+    refresh: database::Refresh,
     accounts: Vec<Account>,
     homes: Homes,
     /// The files that an effect runs or reads, each with the file that has the effect.
@@ -101,8 +97,7 @@ impl Host {
             state,
             is_new,
             database: Arc::new(empty.ok().flatten().unwrap_or_default()),
-            stamp: None,
-            locked_since: None,
+            refresh: database::Refresh::default(),
             accounts: Vec::new(),
             homes: Homes::default(),
             followed: BTreeMap::new(),
@@ -168,69 +163,6 @@ impl Host {
             .for_each(|account| account.home = self.database.canonical(account.home.clone()));
         let homes = Homes::new(&self.accounts);
         std::mem::replace(&mut self.homes, homes) != self.homes
-    }
-
-    /// Returns true while dpkg or apt is at work, so that the database may be behind the files.
-    pub fn is_installing(&self) -> bool {
-        self.locked_since.is_some_and(|since| since.elapsed() < MAX_INSTALL_TIME)
-    }
-
-    /// Makes the next refresh read the package database, although its status file is the same.
-    pub fn distrust_packages(&mut self) {
-        self.stamp = None;
-    }
-
-    /// Reads the package database again if it has changed and dpkg has ended. Returns true if it did.
-    pub fn refresh_packages(&mut self) -> bool {
-        // dpkg writes the status before it gives up the lock, so the lock is looked at first.
-        let has_begun = self.locked_since.is_some();
-        let look = self.tree.attempt(&HostPath::new(packages::STATUS), move |root, _| {
-            Ok((packages::is_at_work(root, has_begun), packages::stamp(root)))
-        });
-        let (is_locked, stamp) = look
-            .and_then(|look| look.ok_or(io::ErrorKind::NotFound.into()))
-            .unwrap_or_else(|error| (false, Err(error)));
-        let was_installing = self.is_installing();
-        self.locked_since = is_locked.then(|| self.locked_since.unwrap_or_else(Instant::now));
-        let Some(stamp) = self.checked(packages::FOLDER, stamp) else { return false };
-        if self.is_installing() && !self.database.packages.is_empty()
-            || self.stamp == Some(stamp) && !was_installing
-        {
-            return false;
-        }
-        let stored =
-            self.unsaved_ledger.clone().or_else(|| self.load("the record of packages", State::ledger));
-        let mut ledger = stored.clone().unwrap_or_default();
-        let loaded =
-            self.tree.attempt_within(STALL_TIMEOUT, &HostPath::new(packages::STATUS), move |root, _| {
-                Ok((Database::load(root, &mut ledger)?, ledger))
-            });
-        // The file system may recover. An error in the content would only recur.
-        let may_pass =
-            |error: &io::Error| error.kind() == io::ErrorKind::TimedOut || error.raw_os_error().is_some();
-        self.stamp = Some(stamp).filter(|_| !loaded.as_ref().is_err_and(may_pass));
-        let Some((database, ledger)) = self.checked(packages::STATUS, loaded).flatten() else { return false };
-        // A package's lists and its version do not change at the same moment.
-        let is_settled = self.tree.attempt(&HostPath::new(packages::STATUS), move |root, _| {
-            Ok(!packages::is_at_work(root, false) && packages::stamp(root)? == stamp)
-        });
-        if !is_settled.is_ok_and(|is| is == Some(true))
-            && self.locked_since.is_none()
-            && !self.database.packages.is_empty()
-        {
-            self.stamp = None;
-            return false;
-        }
-        if stored.as_ref() != Some(&ledger) && self.locked_since.is_none() {
-            let runs = ledger.log.iter().filter(|run| stored.iter().all(|stored| !stored.log.contains(run)));
-            self.news.extend(
-                runs.map(|(at, text)| (0, Record::new(RecordKind::Change, *at, packages::STATUS, text))),
-            );
-            self.unsaved_ledger = Some(ledger);
-        }
-        self.database = Arc::new(database);
-        self.collect_conditions();
-        true
     }
 
     /// Returns the path by which the guard knows a file that may also be reached through /bin, /sbin or /lib.

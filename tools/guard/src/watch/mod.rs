@@ -453,8 +453,9 @@ impl Watch {
     }
 
     fn refresh_packages(&mut self) {
-        if self.host.refresh_packages() {
-            // The scan judges the files by the new checksums.
+        let was_installing = self.host.is_installing();
+        if self.host.poll_packages() || was_installing && !self.host.is_installing() {
+            // The scan judges the files by the new checksums, and those that had to wait.
             self.scan_soon();
             self.surveys.inventory_soon(clock());
             self.is_stale = true;
@@ -510,7 +511,7 @@ impl Watch {
             .examined(path)
             .is_some_and(|known| known.file.as_ref() == file.as_ref().map(|file| &file.state));
         if source == Source::Changed && !is_known {
-            // The database is read after the file, so it is either complete or locked.
+            // The database is read after the file, so it is either complete or known to be behind.
             self.refresh_packages();
             let is_in_home = self
                 .host
