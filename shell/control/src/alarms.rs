@@ -137,11 +137,15 @@ impl Notifier {
             };
             let heard = map.nodes.keys().find(|node| !alone.silent.contains(node) && !is_stuck(*node));
             let speaks = heard == Some(&services.node) && is_overdue;
-            if speaks || self.own.registry().active().next().is_some() {
+            let has_own_alarms = speaks || self.own.registry().active().next().is_some();
+            // No alarm of the cluster dates the problems now, so every node keeps looking.
+            if has_own_alarms || health::first_seen(&services).is_due(now) {
                 let map = view::map_with_silent_down(&services, &alone);
                 let problems =
                     health::problems(&services, &map, &SegmentHealth::new(&map), Some(&alone), Vec::new());
-                self.tick_own(problems, false, now).await;
+                if has_own_alarms {
+                    self.tick_own(problems, false, now).await;
+                }
             }
             return;
         }

@@ -5,33 +5,18 @@ use crate::view::Connectivity;
 use crate::{Shared, group, unix_seconds};
 use holdfast_alarm::{Alarm, Code, ObjectType, Problem, Subject};
 use holdfast_cluster::ClusterMap;
-use holdfast_health::{self as health, ClientWatch, HealthFacts, SegmentHealth};
+use holdfast_health::{self as health, ClientWatch, FirstSeen, HealthFacts, SegmentHealth};
 use holdfast_types::NodeId;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 /// Interval between two looks at this node's guests and clients.
 const CLIENT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The time when each current problem was first seen, in Unix milliseconds.
-#[derive(Default)]
-pub struct FirstSeen(Mutex<BTreeMap<(Code, Subject), u64>>);
-
-impl FirstSeen {
-    /// Records the current problems, drops resolved ones, and sets `since_ms` on each problem.
-    fn update(&self, problems: &mut [Problem]) {
-        let now = unix_seconds().as_millis();
-        let mut known = self.0.lock().unwrap_or_else(|e| e.into_inner());
-        let before = std::mem::take(&mut *known);
-        for problem in problems {
-            let key = (problem.code, problem.subject.clone());
-            let since = before.get(&key).copied().unwrap_or(now);
-            problem.since_ms = Some(since);
-            known.insert(key, since);
-        }
-    }
+pub(crate) fn first_seen(services: &Services) -> MutexGuard<'_, FirstSeen> {
+    services.problems_since.lock().unwrap_or_else(|e| e.into_inner())
 }
 
 /// Returns all current problems. `alone` is set if this node cannot confirm that `map` is current.
@@ -81,7 +66,7 @@ pub fn problems(
         let what = format!("cannot notify alarm target {target}: {why}");
         Problem::new(Code::NotificationsFailing, Subject::new(ObjectType::Alarm, target), what)
     }));
-    services.problems_since.update(&mut problems);
+    first_seen(services).update(unix_seconds(), &mut problems);
     let alarms = || map.alarms.iter().flat_map(|book| book.active());
     let by_key: BTreeMap<_, _> = alarms().map(|alarm| (alarm.key(), alarm)).collect();
     for problem in &mut problems {

@@ -5,9 +5,7 @@ use crate::disks::LocalDisks;
 use crate::guard::witness::Witnesses;
 use crate::listeners::Listeners;
 use crate::login_links::Links;
-use crate::{
-    Shared, alarms, disk_reports, disk_search, guard, health, network_check, preparing, scrub, vms, worker,
-};
+use crate::{Shared, alarms, disk_reports, disk_search, guard, network_check, preparing, scrub, vms, worker};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
@@ -37,7 +35,7 @@ pub struct Services {
     /// The sockets on which the VMs reach their disks.
     pub(crate) disk_sockets: Arc<holdfast_qemu::DiskSockets>,
     /// The time when each current problem was first seen.
-    pub(crate) problems_since: health::FirstSeen,
+    pub(crate) problems_since: std::sync::Mutex<holdfast_health::FirstSeen>,
     /// The guests and clients that this node does not serve.
     pub clients: tokio::sync::watch::Sender<holdfast_cluster::ClientReport>,
     /// Alarm state that is not in the cluster map.

@@ -92,8 +92,7 @@ impl Context {
             });
         }
         known.extend(current.iter().filter(|problem| unraised.contains(&problem.key())).map(|problem| {
-            // A follower looks for problems only when it is asked, so it may have missed the end of an earlier one.
-            let since_ms = problem.since_ms.filter(|_| alone.is_none()).unwrap_or(now_ms);
+            let since_ms = problem.since_ms.unwrap_or(now_ms);
             KnownProblem { problem: problem.clone(), alarm: None, since_ms, ended_ms: None }
         }));
         known
