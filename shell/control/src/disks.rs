@@ -12,7 +12,7 @@ use crate::services::Services;
 use anyhow::Context;
 use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, Disk, DiskCommand, DiskState};
 use holdfast_data::boot_time;
-use holdfast_disk::OpenDisk;
+use holdfast_disk::{LengthWatch, OpenDisk};
 use holdfast_engine::{DiskOpen, EngineEvent};
 use holdfast_events::DiskEvent;
 use holdfast_procedures::Answer;
@@ -35,6 +35,8 @@ use tokio::time::{sleep, timeout};
 /// Number of retries to open a disk before the failure is reported.
 const ATTACH_TRIES: u32 = 10;
 const ATTACH_RETRY_DELAY: Duration = Duration::from_millis(300);
+/// Interval between two looks at the length of a disk file.
+const LENGTH_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The control thread's state for this node's disks.
 #[derive(Default)]
@@ -184,7 +186,7 @@ impl LocalDisks {
         let (cluster, node, boot_nonce) = (services.map().cluster, services.node, known.unwrap_or(nonce));
         self.save_nonces(services, disk.id, OpenNonces::accepted(boot_nonce)).await?;
         let identity = DiskIdentity { cluster, node, disk: disk.id, incarnation, boot_nonce };
-        services.data.attach(disk.id, open_exclusively(&disk.path).await?, DiskOpen::Format(identity));
+        attach(services, disk.id, open_exclusively(&disk.path).await?, DiskOpen::Format(identity));
         self.list(services, &locate(disk.id, disk.path.clone()).await?).await
     }
 
@@ -210,6 +212,29 @@ impl LocalDisks {
         let map = services.map();
         for disk in map.disks_of(services.node).filter(|d| d.path == path && d.id != new.id && d.serves()) {
             refuse_disk(services, disk.id, &format!("disk {} was added at its path", new.id)).await;
+        }
+    }
+}
+
+fn attach(services: &Services, disk: DiskId, file: OpenDisk, open: DiskOpen) {
+    if let Some(length) = file.watch_length() {
+        tokio::spawn(refuse_if_cut(services.shared(), disk, length));
+    }
+    services.data.attach(disk, file, open);
+}
+
+/// Takes a disk out of service if its file gets shorter. Otherwise only a read of the lost data would reveal that.
+async fn refuse_if_cut(shared: Arc<Shared>, disk: DiskId, length: LengthWatch) {
+    loop {
+        sleep(LENGTH_INTERVAL).await;
+        let length = length.clone();
+        let Ok(Some(lost)) = spawn_blocking(move || length.lost_bytes()).await else { return };
+        if lost > 0 && shared.map().disks.get(&disk).is_some_and(|it| it.serves()) {
+            let why = format!(
+                "another program has cut {lost} bytes off its file; stop that program, run `holdfast disk lost {disk}`, \
+                 and add a new disk"
+            );
+            refuse_disk(&shared, disk, &why).await;
         }
     }
 }
@@ -274,7 +299,7 @@ async fn open(services: &Services, id: DiskId, hold: &mut Option<mpsc::Sender<()
     {
         services.propose_until_done(Command::Disk(DiskCommand::Found { disk: id, path })).await?;
     }
-    services.data.attach(id, file, DiskOpen::Existing { boot_nonce });
+    attach(services, id, file, DiskOpen::Existing { boot_nonce });
     Ok(())
 }
 
@@ -315,7 +340,7 @@ async fn reformat(services: &Services, identity: DiskIdentity) -> anyhow::Result
         found.is_ok_and(|it| it.identity.disk == identity.disk),
         "its device was exchanged, and is left unchanged"
     );
-    services.data.attach(identity.disk, file, DiskOpen::Format(identity));
+    attach(services, identity.disk, file, DiskOpen::Format(identity));
     Ok(())
 }
 

@@ -34,6 +34,6 @@ pub use create::{create_file, fill_holes, prewrite};
 pub use devices::{block_devices, medium_ids, peek};
 pub use disks::{DiskSlot, Disks};
 pub use error::{DiskError, DiskErrorKind};
-pub use open::OpenDisk;
+pub use open::{LengthWatch, OpenDisk};
 pub use resident::lock_memory;
 pub use signatures::{erase_signatures, signatures};

@@ -7,7 +7,7 @@ use crate::{
 };
 use holdfast_types::BLOCK_BYTES;
 use std::{
-    ffi::CString,
+    ffi::{CStr, CString},
     fs::{File, Metadata, OpenOptions, TryLockError},
     io::{self, Seek, SeekFrom},
     mem::MaybeUninit,
@@ -19,6 +19,7 @@ use std::{
         },
     },
     path::Path,
+    sync::{Arc, Weak},
     time::{Duration, Instant},
 };
 
@@ -35,11 +36,29 @@ const LOCK_RETRY: Duration = Duration::from_millis(20);
 /// A disk that this process holds exclusively. Dropping the value releases the disk.
 #[derive(Debug)]
 pub struct OpenDisk {
-    file: File,
+    file: Arc<File>,
     /// A device, and the devices and files below it. Their locks keep its bytes from becoming a second disk.
     levels: Vec<File>,
+    is_device: bool,
     size: u64,
     memory_align: usize,
+}
+
+/// A view of a disk file's length, which does not keep the disk open.
+#[derive(Clone, Debug)]
+pub struct LengthWatch {
+    file: Weak<File>,
+    size: u64,
+}
+
+impl LengthWatch {
+    /// Returns the number of bytes that the file has lost since it was opened, or `None` once the disk is closed. It does
+    /// not ask the server of a share, which may hang.
+    pub fn lost_bytes(&self) -> Option<u64> {
+        let (file, flags) = (self.file.upgrade()?, libc::AT_EMPTY_PATH | libc::AT_STATX_DONT_SYNC);
+        let about = statx(file.as_raw_fd(), c"", flags, libc::STATX_SIZE);
+        Some(about.map_or(0, |about| self.size.saturating_sub(about.stx_size)))
+    }
 }
 
 impl OpenDisk {
@@ -63,13 +82,24 @@ impl OpenDisk {
         let size = (&file).seek(SeekFrom::End(0)).map_err(|e| DiskError::os(path, "find its size", e))?;
         let size = size - size % BLOCK_BYTES as u64;
         let levels = if device { when_free(device, || lock_bytes(path, size))? } else { Vec::new() };
-        Ok(OpenDisk { file, levels, size, memory_align: memory_align(path) })
+        Ok(OpenDisk {
+            file: Arc::new(file),
+            is_device: device,
+            levels,
+            size,
+            memory_align: memory_align(path),
+        })
     }
 
     /// Returns true for a loop device whose file has lost its name. Its bytes are not locked in that file.
     pub fn has_deleted_file(&self) -> bool {
         let lowest = self.levels.last().and_then(|level| level.metadata().ok());
         lowest.and_then(|meta| underlying(&meta)).is_some_and(|(file, _)| is_deleted(&file))
+    }
+
+    /// Returns `None` for a device, which refuses writes beyond its end. A file that was cut takes them silently.
+    pub fn watch_length(&self) -> Option<LengthWatch> {
+        (!self.is_device).then(|| LengthWatch { file: Arc::downgrade(&self.file), size: self.size })
     }
 
     /// Reads the first `len` bytes, a multiple of the block size.
@@ -215,14 +245,17 @@ fn open_file(path: &Path, device: bool) -> Result<File, DiskError> {
 /// Returns the O_DIRECT memory alignment that statx(2) reports, or the page size if it reports none.
 fn memory_align(path: &Path) -> usize {
     let Ok(name) = CString::new(path.as_os_str().as_bytes()) else { return ALIGN };
+    statx(libc::AT_FDCWD, &name, 0, libc::STATX_DIOALIGN)
+        .filter(|about| about.stx_dio_mem_align != 0)
+        .map_or(ALIGN, |about| (about.stx_dio_mem_align as usize).clamp(MEMORY_ALIGN_MIN, ALIGN))
+}
+
+/// Calls statx(2). Returns `None` if that fails, or does not report `field`.
+fn statx(base: RawFd, name: &CStr, flags: libc::c_int, field: libc::c_uint) -> Option<libc::statx> {
     let mut answer = MaybeUninit::<libc::statx>::zeroed();
     // SAFETY: `name` is NUL-terminated and `answer` is large enough for the structure; both outlive the call.
-    let result =
-        unsafe { libc::statx(libc::AT_FDCWD, name.as_ptr(), 0, libc::STATX_DIOALIGN, answer.as_mut_ptr()) };
+    let result = unsafe { libc::statx(base, name.as_ptr(), flags, field, answer.as_mut_ptr()) };
     // SAFETY: the structure holds only integers and was zeroed, so it is valid even if `statx` failed.
     let answer = unsafe { answer.assume_init() };
-    if result != 0 || answer.stx_mask & libc::STATX_DIOALIGN == 0 || answer.stx_dio_mem_align == 0 {
-        return ALIGN;
-    }
-    (answer.stx_dio_mem_align as usize).clamp(MEMORY_ALIGN_MIN, ALIGN)
+    (result == 0 && answer.stx_mask & field != 0).then_some(answer)
 }

@@ -113,7 +113,7 @@ fn a_full_file_system_under_a_disk_keeps_acknowledged_data_and_work_resumes_when
 }
 
 #[test]
-fn an_enlarged_disk_has_its_new_size_after_a_restart() {
+fn an_enlarged_disk_has_its_new_size_after_a_restart_and_one_that_is_cut_leaves_service() {
     let mut cluster = Cluster::start(1);
     cluster.kill(1);
     let file = File::options().write(true).open(cluster.disk(1)).expect("the disk");
@@ -121,4 +121,8 @@ fn an_enlarged_disk_has_its_new_size_after_a_restart() {
     file.set_len(size).expect("it grows");
     cluster.start_node(1);
     until("the map has the size", LIMIT, || cluster.json(1, &["disk", "ls"])[0]["size"] == size);
+    cluster.wait_healthy();
+    file.set_len(0).expect("it shrinks");
+    cluster.wait_event("disk-refused", "is not used", "bytes off its file");
+    until("status names the disk", LIMIT, || cluster.all_report_problem("is missing or cannot be used"));
 }
