@@ -27,6 +27,7 @@ const SHARE_TIMEOUT: Duration = Duration::from_secs(30);
 enum Question {
     Open { path: String, place: Option<Place> },
     IsProtected(Place),
+    TryDisk(String),
     WithoutZeros { path: String, runs: Vec<Run> },
 }
 
@@ -77,10 +78,15 @@ pub(crate) async fn is_protected(path: &str, place: Place) -> Result<bool, ApiEr
     Ok(in_time(path, ask(path, Question::IsProtected(place))).await?.0)
 }
 
+/// Fails if a new disk's path or first block hangs. The daemon has to open a disk itself, so a job tries that first.
+pub async fn check_disk_answers(path: &str) -> Result<(), ApiError> {
+    in_time(path, ask::<()>(path, Question::TryDisk(path.into()))).await.map(drop)
+}
+
 async fn in_time<T>(path: &str, answer: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
     tokio::time::timeout(SHARE_TIMEOUT, answer).await.map_err(|_| {
         ApiError::new(ErrorKind::Refused, format!("the file system of {path} does not answer"))
-            .hint("check the server of that share, and try again")
+            .hint("check that device or the server of that share, and try again")
     })?
 }
 
@@ -121,6 +127,11 @@ pub fn run() -> io::Result<()> {
         },
         Question::IsProtected(Place { folder, rest }) => {
             answer_and_wait(Ok(host_paths::is_protected(&folder, &rest)))
+        }
+        Question::TryDisk(path) => {
+            // An error is an answer too. The daemon explains it when it claims the disk.
+            _ = holdfast_disk::peek(path.as_ref(), &[0]);
+            answer_and_wait(Ok(()))
         }
         Question::WithoutZeros { path, runs } => answer_and_wait(
             allocation::without_zeros(&path, runs).map_err(|error| unreadable("the image", error)),

@@ -168,20 +168,23 @@ fn a_token_imports_nothing_from_a_hosts_other_addresses() {
 }
 
 #[test]
-fn a_daemon_can_be_restarted_while_an_import_waits_for_a_share() {
+fn a_daemon_can_be_restarted_while_an_import_and_a_new_disk_wait_for_a_share() {
     let mut cluster = Cluster::start(1);
     let [mount, backing] = ["share", "backing"].map(|name| cluster.folder().join(name));
     shell(&cluster, "mkdir share backing; truncate -s 1M backing/late.img");
     let share = PowerCut::mount(&mount, &backing).expect("FUSE mounts (package fuse3, as root)");
     // The server takes each request before it hangs, so not even SIGKILL ends the wait.
     let _hang = share.hang();
-    let mut add = Command::new(binary());
-    add.args(["image", "add", "late"]).arg(mount.join("late.img")).arg("--dir").arg(cluster.dir(1));
-    let _client = ChildGuard::spawn_quiet(&mut add);
+    let clients = [&["image", "add", "late"][..], &["disk", "add"]].map(|words| {
+        let mut add = Command::new(binary());
+        ChildGuard::spawn_quiet(add.args(words).arg(mount.join("late.img")).arg("--dir").arg(cluster.dir(1)))
+    });
     let daemon = cluster.pid(1).to_string();
-    until("the daemon or one of its jobs waits for the share", LIMIT, || {
+    until("the daemon or its jobs wait for the share", LIMIT, || {
         succeed("ps", &["-Lo", "wchan:32", "--pid", &daemon, "--ppid", &daemon])
-            .contains("request_wait_answer")
+            .matches("request_wait_answer")
+            .count()
+            >= clients.len()
     });
     cluster.signal(1, Signal::Kill);
     until("the daemon has ended", LIMIT, || !cluster.is_running(1));

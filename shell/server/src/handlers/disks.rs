@@ -16,7 +16,7 @@ use holdfast_control::config::LocalDisk;
 use holdfast_control::new_disk::{DiskRefused, DiskSpec, RefusedReason, new_disk_id};
 use holdfast_control::preparing::PreparingDisk;
 use holdfast_control::rejection::unexpected_result;
-use holdfast_control::view;
+use holdfast_control::{path_job, view};
 use holdfast_events::ClusterAction;
 use holdfast_store::DiskIdentity;
 use holdfast_types::DiskId;
@@ -76,6 +76,7 @@ impl Context {
         self.services.check_membership()?;
         let services = &self.services;
         services.config.paths.check_disk(self.caller(), &request.path, request.wipe).await?;
+        path_job::check_disk_answers(&request.path).await?;
         // Another node may have created the pool a moment ago.
         let map = self.confirmed_map().await?;
         let (spec, wipe) =
