@@ -11,9 +11,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 /// Maximum number of diagnoses for one fault. The cluster may change between a conclusion and the next diagnosis.
 const MAX_DIAGNOSES: usize = 5;
-/// The words of the faults in which a daemon got no processor time, or a disk was busy.
-const SIGNS_OF_LOAD: [&[&str]; 3] =
-    [&["its daemon got no processor time"], &["a fault of disk", "does not answer"], &[" is slow"]];
+/// The words of the faults in which a daemon got no processor time or started slowly, or a disk was busy.
+const SIGNS_OF_LOAD: [&[&str]; 5] = [
+    &["its daemon got no processor time"],
+    &["a fault of disk", "does not answer"],
+    &["its disk does not answer"],
+    &[" is slow"],
+    &["Alarm from", "has joined, but does not answer yet"],
+];
 
 impl Cluster {
     /// Waits until node `asked` concludes with all of `words`, and checks that a diagnosis begins with them.
