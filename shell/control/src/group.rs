@@ -142,16 +142,19 @@ async fn swap_voter(shared: &Arc<Shared>, planner: &mut VoterPlanner) {
 
 /// Logs an event when this node cannot write its Raft state, and when it can write again.
 pub async fn report_write_failures(shared: Arc<Shared>) -> anyhow::Result<()> {
-    let mut since: Option<Instant> = None;
+    let (mut since, mut told) = (None::<Instant>, Vec::new());
     loop {
         sleep(WRITE_CHECK_INTERVAL).await;
         match (shared.control.write_stall_reason(), since) {
-            (Some(why), None) => {
-                since = Some(Instant::now());
+            // A write that was only late may then fail with an error, which the operator needs.
+            (Some(why), _) if !told.contains(&why) => {
+                since.get_or_insert_with(Instant::now);
+                told.push(why.clone());
                 shared.events.record(DatabaseEvent::WriteFailed { reason: why });
             }
             (None, Some(began)) => {
                 since = None;
+                told.clear();
                 shared.events.record(DatabaseEvent::WriteRecovered { after: began.elapsed() });
             }
             _ => {}
