@@ -170,14 +170,18 @@ fn a_token_imports_nothing_from_a_hosts_other_addresses() {
 #[test]
 fn a_daemon_can_be_restarted_while_an_import_and_a_new_disk_wait_for_a_share() {
     let mut cluster = Cluster::start(1);
-    let [mount, backing] = ["share", "backing"].map(|name| cluster.folder().join(name));
-    shell(&cluster, "mkdir share backing; truncate -s 1M backing/late.img");
-    let share = PowerCut::mount(&mount, &backing).expect("FUSE mounts (package fuse3, as root)");
+    shell(&cluster, "mkdir image disk backing; truncate -s 1M backing/late.img");
+    // Each command has a share of its own, because a second request for one name would wait for the first.
+    let commands = [&["image", "add", "late"][..], &["disk", "add"]];
+    let shares = commands.map(|words| {
+        PowerCut::mount(&cluster.folder().join(words[0]), &cluster.folder().join("backing"))
+            .expect("FUSE mounts (package fuse3, as root)")
+    });
     // The server takes each request before it hangs, so not even SIGKILL ends the wait.
-    let _hang = share.hang();
-    let clients = [&["image", "add", "late"][..], &["disk", "add"]].map(|words| {
-        let mut add = Command::new(binary());
-        ChildGuard::spawn_quiet(add.args(words).arg(mount.join("late.img")).arg("--dir").arg(cluster.dir(1)))
+    let _hangs = shares.each_ref().map(|share| share.hang());
+    let clients = commands.map(|words| {
+        let file = cluster.folder().join(words[0]).join("late.img");
+        ChildGuard::spawn_quiet(Command::new(binary()).args(words).arg(file).arg("--dir").arg(cluster.dir(1)))
     });
     let daemon = cluster.pid(1).to_string();
     until("the daemon or its jobs wait for the share", LIMIT, || {
