@@ -109,7 +109,7 @@ export const unscheduleSnapshots = {
     }),
 };
 export const unscheduleBackups = {
-    label: "Remove schedule…", role: "admin", isDangerous: true, run: ({ own_policy }) => removePolicy(own_policy),
+    label: "Remove schedule…", role: "admin", isDangerous: true, fits: ({ schedule }) => !!schedule, run: ({ own_policy }) => removePolicy(own_policy),
 };
 const setCopies = (of, current) => openDialog({
     title: `Change the copies of ${of.name}`,

@@ -4,7 +4,7 @@ import { count, twoDigits } from "./format.js";
 const [MINUTE, HOUR, DAY] = [60, 3600, 86400];
 const INTERVALS = [15 * MINUTE, HOUR, 4 * HOUR, 12 * HOUR, DAY, 7 * DAY];
 const UNITS = [[DAY, "day"], [HOUR, "hour"], [MINUTE, "minute"], [1, "second"]];
-function interval(seconds) {
+export function interval(seconds) {
     const [unit, name] = UNITS.find(([unit]) => seconds % unit === 0);
     return `every ${seconds === unit ? name : count(seconds / unit, name)}`;
 }

@@ -5,6 +5,7 @@ import { bytes, count, minute, time } from "./format.js";
 import { Attempt, Facts, Paused, Section, State, Text } from "./parts.js";
 import { planText, verifiedText } from "./policies.js";
 import { backupStatusesOf, pathOf, snapshotActions, unscheduleBackups, unscheduleSnapshots } from "./protection.js";
+import { LastBoot, rehearsalActions } from "./rehearsals.js";
 import { scheduleText } from "./schedule.js";
 import { all, lastTaskEnd, one } from "./store.js";
 import { Table } from "./table.js";
@@ -46,5 +47,6 @@ export function BackupSummary({ of, tools }) {
     return (_jsxs(Section, { title: "Backups", tools: _jsxs(_Fragment, { children: [tools, link] }), children: [targets.map((it) => (_jsxs("div", { children: [_jsx(Paused, { by: it.damage }), _jsx(Facts, { of: [
                             ["Target", it.target], ["Policy", planText(it)], ["Verified backup", verifiedText(it)], ["Last backup", it.last_ms ? time(it.last_ms) : "none"],
                             ["Last attempt", it.attempt && _jsx(Attempt, { of: it.attempt })], ["Next backup", it.next_ms && time(it.next_ms)],
-                        ] }), it.schedule && _jsx(ActionButtons, { of: [unscheduleBackups], it: it })] }, it.target))), !targets.length && (_jsx("p", { class: "empty", children: statuses.is ? "Not backed up." : _jsx(Text, { of: statuses.wrong?.message ?? "Loading…" }) }))] }));
+                            ["Last rehearsal", it.type === "vm" ? _jsx(LastBoot, { of: it }) : undefined],
+                        ] }), _jsx(ActionButtons, { of: [...rehearsalActions, unscheduleBackups], it: it })] }, it.target))), !targets.length && (_jsx("p", { class: "empty", children: statuses.is ? "Not backed up." : _jsx(Text, { of: statuses.wrong?.message ?? "Loading…" }) }))] }));
 }

@@ -19,7 +19,7 @@ export const AlarmList = ({ of }: { of: Alarm[] }) => (
 function AlarmItem({ of: alarm, effects }: { of: Alarm; effects: Alarm[] }) {
   const { severity, summary, advice, subject, acknowledged, muted_until_ms, since_ms, code } = alarm;
   const meaning = impact(alarm);
-  const page = ["backup-unverified", "backup-description-failed", "backup-prune-failed", "backup-password-unconfirmed"].includes(code) ? "/backups?tab=targets" : code === "backup-missing" || code === "backup-overdue" ? "/backups?tab=status" : pageOf(subject);
+  const page = ["backup-unverified", "backup-description-failed", "backup-prune-failed", "backup-password-unconfirmed"].includes(code) ? "/backups?tab=targets" : code === "backup-missing" || code === "backup-overdue" ? "/backups?tab=status" : code.startsWith("rehearsal-") ? "/backups?tab=rehearsals" : pageOf(subject);
   return (
     <li class={isMuted(alarm) ? "muted" : severity}>
       <SeverityMark of={severity} />

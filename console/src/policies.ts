@@ -3,6 +3,7 @@ import type { Action } from "./actions.js";
 import { Refused, allPages, callApi, dryRun, pathSegment } from "./api.js";
 import { type Field, type Question, type Values, openDialog, showError } from "./dialog.js";
 import { span } from "./format.js";
+import { rehearsalFields } from "./rehearsals.js";
 import { readSchedule, scheduleFields, scheduleText } from "./schedule.js";
 import type { BackupChange, BackupPolicy, BackupStatus, BackupTarget } from "./types.js";
 
@@ -50,12 +51,15 @@ async function edit(old?: BackupPolicy) {
       { name: "target", label: "Target", kind: "choice", options: targets.map(({ name }) => name), value: old?.target },
       { name: "all", label: "All VMs, including future ones", kind: "check", value: old?.all ?? true },
       list("except", "Except these VMs"), list("vms", "Or only these VMs"), list("volumes", "Volumes"), list("exclude_disks", "Excluded disks"),
-      ...scheduleFields(old?.schedule),
+      ...scheduleFields(old?.schedule), ...rehearsalFields(old?.rehearse),
     ],
     verb: "Save",
-    ...backupChange(({ name = old?.name, target, all, except, vms, volumes, exclude_disks, ...schedule }) => [
+    ...backupChange(({ name = old?.name, target, all, except, vms, volumes, exclude_disks, rehearse, wait_seconds, ...schedule }) => [
       old ? "PUT" : "POST", old ? policyPath(old.name) : "/backup-policies",
-      { name, target, all, except: names(except), vms: names(vms), volumes: names(volumes), exclude_disks: names(exclude_disks), schedule: readSchedule(schedule) },
+      {
+        name, target, all, except: names(except), vms: names(vms), volumes: names(volumes), exclude_disks: names(exclude_disks), schedule: readSchedule(schedule),
+        rehearse: rehearse ? { every_seconds: Number(rehearse), wait_seconds } : null,
+      },
     ], savedText),
   });
 }

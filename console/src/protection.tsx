@@ -138,7 +138,7 @@ export const unscheduleSnapshots: Action<Named> = {
 };
 
 export const unscheduleBackups: Action<BackupStatus> = {
-  label: "Remove schedule…", role: "admin", isDangerous: true, run: ({ own_policy }) => removePolicy(own_policy!),
+  label: "Remove schedule…", role: "admin", isDangerous: true, fits: ({ schedule }) => !!schedule, run: ({ own_policy }) => removePolicy(own_policy!),
 };
 
 const setCopies = (of: Named, current?: number) =>

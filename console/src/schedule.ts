@@ -8,7 +8,7 @@ const [MINUTE, HOUR, DAY] = [60, 3600, 86400];
 const INTERVALS = [15 * MINUTE, HOUR, 4 * HOUR, 12 * HOUR, DAY, 7 * DAY];
 const UNITS: [seconds: number, name: string][] = [[DAY, "day"], [HOUR, "hour"], [MINUTE, "minute"], [1, "second"]];
 
-function interval(seconds: number): string {
+export function interval(seconds: number): string {
   const [unit, name] = UNITS.find(([unit]) => seconds % unit === 0)!;
   return `every ${seconds === unit ? name : count(seconds / unit, name)}`;
 }

@@ -6,6 +6,7 @@ import { bytes, count, minute, time } from "./format.js";
 import { Attempt, Facts, Paused, Section, State, Text } from "./parts.js";
 import { planText, verifiedText } from "./policies.js";
 import { type Named, backupStatusesOf, pathOf, snapshotActions, unscheduleBackups, unscheduleSnapshots } from "./protection.js";
+import { LastBoot, rehearsalActions } from "./rehearsals.js";
 import { scheduleText } from "./schedule.js";
 import { all, lastTaskEnd, one } from "./store.js";
 import { type Column, Table } from "./table.js";
@@ -64,8 +65,9 @@ export function BackupSummary({ of, tools }: { of: Named; tools: ComponentChildr
           <Facts of={[
             ["Target", it.target], ["Policy", planText(it)], ["Verified backup", verifiedText(it)], ["Last backup", it.last_ms ? time(it.last_ms) : "none"],
             ["Last attempt", it.attempt && <Attempt of={it.attempt} />], ["Next backup", it.next_ms && time(it.next_ms)],
+            ["Last rehearsal", it.type === "vm" ? <LastBoot of={it} /> : undefined],
           ]} />
-          {it.schedule && <ActionButtons of={[unscheduleBackups]} it={it} />}
+          <ActionButtons of={[...rehearsalActions, unscheduleBackups]} it={it} />
         </div>
       ))}
       {!targets.length && (

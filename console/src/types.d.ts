@@ -58,13 +58,13 @@ export type BackupList = { items: (Backup)[]; next?: string | null; revision: nu
 export type BackupPassword = { password: string; };
 
 /** A schedule of backups for many virtual machines and volumes. */
-export type BackupPolicy = { all?: boolean; except?: (string)[]; exclude_disks?: (string)[]; name: string; schedule: Schedule; target: string; vms?: (string)[]; volumes?: (string)[]; };
+export type BackupPolicy = { all?: boolean; except?: (string)[]; exclude_disks?: (string)[]; name: string; rehearse?: RehearsalPlan | null; schedule: Schedule; target: string; vms?: (string)[]; volumes?: (string)[]; };
 
 /** A page of a list. */
 export type BackupPolicyList = { items: (BackupPolicy)[]; next?: string | null; revision: number; total: number; };
 
 /** The state of the backups of a volume or a virtual machine in one target. */
-export type BackupStatus = { attempt?: BackupAttempt | null; damage?: string | null; excepted: boolean; last_ms?: number | null; name: string; next_ms?: number | null; own_policy?: string | null; policies: (string)[]; schedule?: Schedule | null; target?: string | null; target_check?: BackupAttempt | null; type: SubjectType; verified_age_seconds?: number | null; };
+export type BackupStatus = { attempt?: BackupAttempt | null; damage?: string | null; excepted: boolean; last_ms?: number | null; name: string; next_ms?: number | null; own_policy?: string | null; policies: (string)[]; rehearsals?: RehearsalStatus; schedule?: Schedule | null; target?: string | null; target_check?: BackupAttempt | null; type: SubjectType; verified_age_seconds?: number | null; };
 
 /** A page of a list. */
 export type BackupStatusList = { items: (BackupStatus)[]; next?: string | null; revision: number; total: number; };
@@ -127,7 +127,7 @@ export type Claim = { at_ms: number; evidence: (Evidence)[]; text: string; };
 export type CloudInit = { password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
-export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-password-unconfirmed" | "backup-prune-failed" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-unusable" | "cpu-below-baseline" | "clock-unsynchronised" | "data-threads-missing" | "smart-unreadable" | "disk-hot" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "node-stuck" | "node-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "address-unusable" | "node-expelled" | "io-waiting" | "vm-frozen" | "vm-down" | "failover-unconfirmed" | "host-quarantined";
+export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-password-unconfirmed" | "rehearsal-failed" | "rehearsal-overdue" | "backup-prune-failed" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-unusable" | "cpu-below-baseline" | "clock-unsynchronised" | "data-threads-missing" | "smart-unreadable" | "disk-hot" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "node-stuck" | "node-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "address-unusable" | "node-expelled" | "io-waiting" | "vm-frozen" | "vm-down" | "failover-unconfirmed" | "host-quarantined";
 
 /** The move of a segment's copy to an emptier disk. */
 export type CopyMove = { from: DiskFill; max_bytes: number; running: boolean; segment: number; to: DiskFill; volume: string; };
@@ -401,6 +401,21 @@ export type Rebalancing = { disks: (DiskFill)[]; excess: number; moves: (CopyMov
 
 /** A recommended action. */
 export type Recommendation = { text: string; urgency: string; };
+
+/** The result of a rehearsal. */
+export type Rehearsal = { backup_ms: number; boot_seconds: number; confirmed: boolean; ended_ms: number; error?: string | null; has_screen: boolean; restore_seconds: number; };
+
+/** The rehearsals of a backup policy. */
+export type RehearsalPlan = { every_seconds: number; wait_seconds?: number | null; };
+
+/** The guest's screen at the end of a rehearsal. */
+export type RehearsalScreen = { base64: string; };
+
+/** The rehearsals of a virtual machine's backups in one target. */
+export type RehearsalStatus = { last?: Rehearsal | null; passed?: Rehearsal | null; planned: boolean; postponed?: string | null; };
+
+/** A request to rehearse the last backup of a virtual machine. */
+export type Rehearse = { wait_seconds?: number | null; };
 
 /** A node that has missed a trust reset. */
 export type Rejoin = { cluster: string; node: number; past?: NodePast | null; };

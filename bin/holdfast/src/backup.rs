@@ -5,6 +5,7 @@ mod files;
 mod listing;
 mod nbd;
 mod policy;
+mod rehearsal;
 mod restore;
 mod site;
 mod status;
@@ -107,6 +108,8 @@ The command changes the policy for the target that covers only this object, or a
         #[command(flatten)]
         target: TargetOption,
     },
+    Rehearse(rehearsal::Rehearse),
+    Screen(rehearsal::Screen),
     Prune(target::Prune),
     Files(files::Files),
     Nbd(nbd::Nbd),
@@ -259,6 +262,8 @@ impl Backup {
             Backup::Verify { backup, target, .. } => context.block_on(verify(client, backup, target, json)),
             Backup::Adopt(adopt) => adopt.run(context, client),
             Backup::Describe { target } => context.block_on(site::describe(client, target, json)),
+            Backup::Rehearse(rehearse) => context.block_on(rehearse.run(client, json)),
+            Backup::Screen(screen) => context.block_on(screen.run(client, json)),
             Backup::Prune(prune) => prune.run(context),
             Backup::Files(files) => context.block_on(files.run(client, json)),
             Backup::Nbd(nbd) => context.block_on(nbd.run(client, json)),

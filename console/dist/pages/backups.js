@@ -5,22 +5,23 @@ import { ActionButtons, Creations, copies, poolField, withNumbers } from "../act
 import { useList } from "../answer.js";
 import { Refused, allPages, callApi, pathSegment } from "../api.js";
 import { openDialog } from "../dialog.js";
-import { bytes, time } from "../format.js";
+import { bytes, span, time } from "../format.js";
 import { Icon } from "../icons.js";
 import { Attempt, Paused, State, Tabs, Text } from "../parts.js";
 import { go, param } from "../place.js";
 import { backupChange, coverage, planText, policyActions, verifiedText } from "../policies.js";
 import { changeTarget, noun, pathOf, storePassword, targetPath, unscheduleBackups } from "../protection.js";
+import { LastBoot, rehearsalActions, rehearsalText } from "../rehearsals.js";
 import { scheduleText } from "../schedule.js";
 import { all, lastTaskEnd } from "../store.js";
 import { Table } from "../table.js";
 import { BackupFiles, filesLink } from "./backup-files.js";
 export function Backups() {
-    const tabs = ["backups", "status", "policies", "targets"];
+    const tabs = ["backups", "status", "rehearsals", "policies", "targets"];
     const tab = tabs.includes(param("tab")) ? param("tab") : "backups";
     if (param("files"))
         return _jsx(BackupFiles, {});
-    return (_jsxs(_Fragment, { children: [_jsx(Tabs, { page: "/backups", label: "Backups", tabs: tabs, current: tab }), tab === "backups" ? _jsx(Stored, {}) : tab === "status" ? _jsx(Statuses, {}) : tab === "policies" ? _jsx(Policies, {}) : _jsx(Targets, {})] }));
+    return (_jsxs(_Fragment, { children: [_jsx(Tabs, { page: "/backups", label: "Backups", tabs: tabs, current: tab }), tab === "backups" ? _jsx(Stored, {}) : tab === "status" ? _jsx(Statuses, {}) : tab === "rehearsals" ? _jsx(Rehearsals, {}) : tab === "policies" ? _jsx(Policies, {}) : _jsx(Targets, {})] }));
 }
 const shortId = (backup) => backup.id.slice(0, 8);
 const backupPath = (backup) => `${targetPath(backup.target)}/backups/${pathSegment(backup.id)}`;
@@ -132,6 +133,7 @@ function Policies() {
             { title: "Covers", by: coverage },
             { title: "Target", by: (policy) => policy.target, wide: true },
             { title: "Schedule", by: (policy) => scheduleText(policy.schedule), wide: true },
+            { title: "Rehearsal", by: (policy) => rehearsalText(policy.rehearse), wide: true },
         ] }));
 }
 function Statuses() {
@@ -146,6 +148,16 @@ function Statuses() {
             { title: "Last backup", by: (status) => status.last_ms ?? 0, show: ({ last_ms }) => (last_ms ? time(last_ms) : "none"), right: true, wide: true },
             { title: "Next backup", by: (status) => status.next_ms ?? 0, show: ({ next_ms }) => next_ms && time(next_ms), right: true, wide: true },
             { title: "Last attempt", by: ({ attempt }) => attempt?.error ?? "", show: ({ attempt, damage }) => _jsxs(_Fragment, { children: [_jsx(Attempt, { of: attempt }), _jsx(Paused, { by: damage })] }) },
+        ] }));
+}
+function Rehearsals() {
+    const statuses = useList("/backups", lastTaskEnd.value);
+    const seconds = ({ rehearsals }) => (rehearsals?.last ? rehearsals.last.restore_seconds + rehearsals.last.boot_seconds : 0);
+    return (_jsx(Table, { title: "Rehearsals", rows: statuses.is?.filter(({ type, target }) => type === "vm" && target) ?? [], id: (status) => `${status.name} ${status.target}`, sort: "name", texts: true, empty: statuses.is ? "No VM is backed up. A rehearsal boots a temporary copy of a VM from its last backup." : _jsx(Text, { of: statuses.wrong?.message ?? "Loading…" }), act: (status) => _jsx(ActionButtons, { of: rehearsalActions, it: status, name: status.name }), columns: [
+            { title: "Name", by: (status) => status.name, show: (status) => _jsx("a", { href: pathOf(status), children: status.name }) },
+            { title: "Target", by: (status) => status.target ?? "", pick: true, wide: true },
+            { title: "Last rehearsal", by: ({ rehearsals }) => rehearsals?.last?.ended_ms ?? 0, show: (status) => _jsx(LastBoot, { of: status }) },
+            { title: "Duration", by: seconds, show: (status) => status.rehearsals?.last && span(seconds(status) * 1000), right: true, wide: true },
         ] }));
 }
 const targetActions = [

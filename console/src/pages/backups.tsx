@@ -4,12 +4,13 @@ import { type Action, ActionButtons, Creations, copies, poolField, withNumbers }
 import { useList } from "../answer.js";
 import { type Refused, allPages, callApi, pathSegment } from "../api.js";
 import { type Field, openDialog } from "../dialog.js";
-import { bytes, time } from "../format.js";
+import { bytes, span, time } from "../format.js";
 import { Icon } from "../icons.js";
 import { Attempt, Paused, State, Tabs, Text } from "../parts.js";
 import { go, param } from "../place.js";
 import { backupChange, coverage, planText, policyActions, verifiedText } from "../policies.js";
 import { changeTarget, noun, pathOf, storePassword, targetPath, unscheduleBackups } from "../protection.js";
+import { LastBoot, rehearsalActions, rehearsalText } from "../rehearsals.js";
 import { scheduleText } from "../schedule.js";
 import { networksField, replacements, siteActions } from "../site-restore.js";
 import { all, lastTaskEnd } from "../store.js";
@@ -18,13 +19,13 @@ import type { Backup, BackupPolicy, BackupStatus, BackupTarget } from "../types.
 import { BackupFiles, filesLink } from "./backup-files.js";
 
 export function Backups() {
-  const tabs = ["backups", "status", "policies", "targets"];
+  const tabs = ["backups", "status", "rehearsals", "policies", "targets"];
   const tab = tabs.includes(param("tab")) ? param("tab") : "backups";
   if (param("files")) return <BackupFiles />;
   return (
     <>
       <Tabs page="/backups" label="Backups" tabs={tabs} current={tab} />
-      {tab === "backups" ? <Stored /> : tab === "status" ? <Statuses /> : tab === "policies" ? <Policies /> : <Targets />}
+      {tab === "backups" ? <Stored /> : tab === "status" ? <Statuses /> : tab === "rehearsals" ? <Rehearsals /> : tab === "policies" ? <Policies /> : <Targets />}
     </>
   );
 }
@@ -150,6 +151,7 @@ function Policies() {
         { title: "Covers", by: coverage },
         { title: "Target", by: (policy) => policy.target, wide: true },
         { title: "Schedule", by: (policy) => scheduleText(policy.schedule), wide: true },
+        { title: "Rehearsal", by: (policy) => rehearsalText(policy.rehearse), wide: true },
       ]} />
   );
 }
@@ -170,6 +172,22 @@ function Statuses() {
         { title: "Last backup", by: (status) => status.last_ms ?? 0, show: ({ last_ms }) => (last_ms ? time(last_ms) : "none"), right: true, wide: true },
         { title: "Next backup", by: (status) => status.next_ms ?? 0, show: ({ next_ms }) => next_ms && time(next_ms), right: true, wide: true },
         { title: "Last attempt", by: ({ attempt }) => attempt?.error ?? "", show: ({ attempt, damage }) => <><Attempt of={attempt} /><Paused by={damage} /></> },
+      ]} />
+  );
+}
+
+function Rehearsals() {
+  const statuses = useList<BackupStatus>("/backups", lastTaskEnd.value);
+  const seconds = ({ rehearsals }: BackupStatus) => (rehearsals?.last ? rehearsals.last.restore_seconds + rehearsals.last.boot_seconds : 0);
+  return (
+    <Table title="Rehearsals" rows={statuses.is?.filter(({ type, target }) => type === "vm" && target) ?? []} id={(status) => `${status.name} ${status.target}`} sort="name" texts
+      empty={statuses.is ? "No VM is backed up. A rehearsal boots a temporary copy of a VM from its last backup." : <Text of={statuses.wrong?.message ?? "Loading…"} />}
+      act={(status) => <ActionButtons of={rehearsalActions} it={status} name={status.name} />}
+      columns={[
+        { title: "Name", by: (status) => status.name, show: (status) => <a href={pathOf(status)}>{status.name}</a> },
+        { title: "Target", by: (status) => status.target ?? "", pick: true, wide: true },
+        { title: "Last rehearsal", by: ({ rehearsals }) => rehearsals?.last?.ended_ms ?? 0, show: (status) => <LastBoot of={status} /> },
+        { title: "Duration", by: seconds, show: (status) => status.rehearsals?.last && span(seconds(status) * 1000), right: true, wide: true },
       ]} />
   );
 }

@@ -306,6 +306,17 @@ codes! {
         impact: "A restore of the whole site would miss the latest changes, and may bring back deleted VMs.",
         advice: "remove the cause, then run `holdfast backup describe`",
     }
+    RehearsalFailed = "rehearsal-failed", Warning after 0 s, Healthy {
+        title: "A virtual machine did not boot from its backup",
+        impact: "A restore may not bring this VM back. The original may not survive its next restart either.",
+        advice: "`holdfast backup screen VM FILE` saves its screen; remove the cause, back it up, and run \
+            `holdfast backup rehearse VM`",
+    }
+    RehearsalOverdue = "rehearsal-overdue", Warning after 0 s, Healthy {
+        title: "The rehearsal of a backup is overdue",
+        impact: "Nobody knows whether the recent backups of this VM boot.",
+        advice: "make room for a copy of the VM, or rehearse less often; `holdfast backup rehearse VM` tries it now",
+    }
     BackupPruneFailed = "backup-prune-failed", Warning after 0 s, Healthy {
         title: "A backup target could not be pruned",
         impact: "Deleted backups keep their space, so the target fills up.",

@@ -199,6 +199,14 @@ pub enum CommandError {
     RejoinNeedsMajority { node: NodeId },
     #[error("task {} is restoring this backup", .0.0)]
     BackupIsRead(crate::TaskId),
+    #[error("task {} is rehearsing a backup, and only one rehearsal runs at a time", .0.0)]
+    RehearsalRuns(crate::TaskId),
+    #[error("the interval or the wait of the rehearsal is out of range")]
+    BadRehearsal,
+    #[error("this cluster knows no last backup of virtual machine {name} in target {target}")]
+    NothingToRehearse { name: String, target: String },
+    #[error("virtual machine {name} is the temporary copy of a rehearsal, and cannot be changed")]
+    VmIsRehearsal { name: String },
     #[error("volume '{name}' has {}, and would be less safe with fewer", copies_text(*.copies))]
     WouldLower { name: String, copies: u8 },
     #[error("volume '{name}' is the origin of clone '{clone}', which has {}", copies_text(*.copies))]

@@ -53,6 +53,9 @@ pub use backups::record::{
     Attempt, BackupDamage, BackupJob, BackupState, BackupTarget, BackupWork, MAX_VANISHED_BACKUPS, Restored,
     StoredBackup,
 };
+pub use backups::rehearsal::{
+    BootVerdict, Rehearsal, RehearsalCommand, RehearsalPlan, Rehearsals, Rehearsing, rehearsal_name,
+};
 pub use backups::restore::{RestoreCommand, RestorePoint, RestoreState};
 pub use backups::site::{Heir, SiteCommand};
 pub use backups::succession::FormerPlans;

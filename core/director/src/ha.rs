@@ -62,7 +62,7 @@ fn left_behind(
 /// Returns the VMs that should keep running on each host, highest priority first.
 fn vms_by_host(map: &ClusterMap) -> BTreeMap<NodeId, Vec<&Vm>> {
     let mut by_host: BTreeMap<NodeId, Vec<&Vm>> = BTreeMap::new();
-    for vm in map.vms.values().filter(|vm| vm.wanted == DesiredState::Running) {
+    for vm in map.real_vms().filter(|vm| vm.wanted == DesiredState::Running) {
         vm.run.into_iter().for_each(|run| by_host.entry(run.node).or_default().push(vm));
     }
     by_host.values_mut().for_each(|vms| vms.sort_by_key(|vm| Reverse(vm.spec.settings.priority)));
@@ -120,7 +120,7 @@ pub fn has_failover_capacity_for(map: &ClusterMap, new: &NewVm, clock: UnixSecon
 /// Returns the map as it will be when the VMs that wait for their disks or their turn have started.
 fn with_waiting_vms_started(map: &ClusterMap, clock: UnixSeconds) -> ClusterMap {
     let (mut hosts, mut next) = (HostIndex::new(map), map.clone());
-    for vm in map.vms.values().filter(|vm| vm.wanted == DesiredState::Running && vm.run.is_none()) {
+    for vm in map.real_vms().filter(|vm| vm.wanted == DesiredState::Running && vm.run.is_none()) {
         let mut ready = Vm { creation_task: None, ..Vm::clone(vm) };
         ready.ended.iter_mut().for_each(|ended| ended.crashes = 0);
         if let Ok(node) = hosts.place(&ready, clock) {

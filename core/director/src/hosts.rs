@@ -68,7 +68,7 @@ impl<'a> HostIndex<'a> {
             assigned_mib: 0,
         });
         index.hosts = hosts.collect();
-        for vm in map.vms.values() {
+        for vm in map.real_vms() {
             vm.nodes().for_each(|node| index.assign(node, vm.spec.settings.memory_mib()));
         }
         index
@@ -137,7 +137,7 @@ impl<'a> HostIndex<'a> {
         best.map(|(.., node)| node)
     }
 
-    fn why_no_host(&self, vm: &Vm) -> PendingReason {
+    pub(crate) fn why_no_host(&self, vm: &Vm) -> PendingReason {
         let missing = || self.usable().map(|host| self.obstacle_to_start(vm, host));
         let first_missing = missing().flatten().next();
         let requirement = first_missing.as_ref().map(|missing| match missing {
@@ -157,7 +157,7 @@ impl<'a> HostIndex<'a> {
     }
 
     /// Returns the first reason, other than memory, why the VM cannot start on the host.
-    fn obstacle_to_start(&self, vm: &Vm, host: &HostLoad) -> Option<PendingReason> {
+    pub(crate) fn obstacle_to_start(&self, vm: &Vm, host: &HostLoad) -> Option<PendingReason> {
         let node = host.node;
         if self.requires_kvm && !host.capabilities.kvm {
             return Some(PendingReason::NoKvm { node });

@@ -5,6 +5,7 @@ use crate::Decision;
 use crate::disks::{Balancer, FailingDisks};
 use crate::nodes::{NodeJudge, NodeObservation, known_to_all};
 use crate::protection::SnapshotKeeper;
+use crate::rehearsals::Rehearser;
 use crate::uptime::UptimeCounter;
 use crate::vms::VmScheduler;
 use alloc::borrow::Cow;
@@ -44,6 +45,7 @@ pub struct Leader {
     hosts: VmScheduler,
     snapshots: SnapshotKeeper,
     uptime: UptimeCounter,
+    rehearser: Rehearser,
 }
 
 impl Leader {
@@ -110,6 +112,7 @@ impl Leader {
         decision.commands.extend(self.hosts.lost_migrations(now, clock, &next));
         decision.commands.extend(self.hosts.migrations(clock, &next));
         decision.starts = self.hosts.plan(now, clock, &next);
+        decision.commands.extend(self.rehearser.plan(now, clock, &next, &decision.starts));
         decision.commands.extend(decision.starts.iter().map(|start| start.command.clone()));
         self.snapshots.plan(now, &next, &mut decision);
         decision.commands.extend(self.uptime.plan(now, &next));

@@ -26,6 +26,7 @@ mod nodes;
 pub mod outage;
 pub mod protection;
 mod reclaim;
+pub mod rehearsals;
 pub mod schedules;
 mod service;
 mod uptime;

@@ -184,7 +184,7 @@ pub struct PlannedMigration {
 /// Plans the evacuation of a host. Also serves as a dry run before the host enters maintenance.
 pub fn evacuation(map: &ClusterMap, node: NodeId) -> Vec<PlannedMigration> {
     let is_here = |vm: &&Vm| vm.run.is_some_and(|run| run.node == node) && vm.migration.is_none();
-    let here = map.vms.values().map(|vm| &**vm).filter(is_here);
+    let here = map.real_vms().map(|vm| &**vm).filter(is_here);
     let mut hosts = None;
     let plan = |vm: &Vm| {
         let hosts = hosts.get_or_insert_with(|| HostIndex::new(map));

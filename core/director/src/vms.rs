@@ -215,7 +215,7 @@ impl VmScheduler {
             });
             vm.wanted_of_process() == DesiredState::Running && !has_host && !self.can_roll_back(now, map, vm)
         };
-        let mut due: Vec<_> = map.vms.values().filter(|vm| is_due(vm)).collect();
+        let mut due: Vec<_> = map.real_vms().filter(|vm| is_due(vm)).collect();
         if due.is_empty() {
             return Vec::new();
         }

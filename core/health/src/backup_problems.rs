@@ -26,6 +26,7 @@ pub(crate) fn check_backups(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> 
         found.push(problem(Code::RollbackUnfinished, subject, what));
     }
     found.extend(crate::coverage_problems::check_coverage(map, now));
+    found.extend(crate::rehearsal_problems::check_rehearsals(map));
     found.extend(check_targets(map));
     found.extend(check_descriptions(map));
     found.extend(check_pruning(map));

@@ -52,7 +52,7 @@ impl ClientWatch {
         guest: impl Fn(ProcessId) -> GuestState,
     ) -> ClientReport {
         let (before, mut frozen) = (core::mem::take(&mut self.0), Vec::new());
-        for vm in map.vms.values().filter(|vm| vm.run.map_or(leads, |run| run.node == me)) {
+        for vm in map.real_vms().filter(|vm| vm.run.map_or(leads, |run| run.node == me)) {
             match vm.run.map_or(GuestState::Down, |run| guest(run.process)) {
                 GuestState::Frozen => frozen.push(vm.id),
                 GuestState::Down if should_run(map, vm) => {
@@ -97,7 +97,7 @@ pub(crate) fn client_problems(facts: &HealthFacts<'_>, known: &[Problem]) -> Vec
         known.iter().filter(|it| it.subject.object_type == ObjectType::Vm).map(|it| &it.subject.id),
     );
     let mut groups: BTreeMap<(Code, Option<NodeId>), Vec<&Vm>> = BTreeMap::new();
-    for vm in map.vms.values() {
+    for vm in map.real_vms() {
         let host = vm.run.map(|run| run.node);
         let mut reports = facts
             .clients

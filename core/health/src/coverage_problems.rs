@@ -18,7 +18,7 @@ pub(crate) fn check_coverage(map: &ClusterMap, now: Moment) -> impl Iterator<Ite
     all.into_iter().filter_map(|(code, what)| Some(Problem::new(code, alarm::Subject::cluster(), what?)))
 }
 
-fn name_some<T>(all: &[T], name: impl Fn(&T) -> String) -> String {
+pub(crate) fn name_some<T>(all: &[T], name: impl Fn(&T) -> String) -> String {
     let named = all.iter().take(MAX_NAMED).map(name).collect::<Vec<_>>().join(", ");
     if all.len() > MAX_NAMED { format!("{named} and {} more", all.len() - MAX_NAMED) } else { named }
 }
@@ -54,8 +54,7 @@ fn missing(map: &ClusterMap, now: UnixSeconds) -> Option<String> {
             && map.has_data_to_back_up(subject)
             && !map.is_excepted_from_backups(subject)
     };
-    let all: Vec<_> =
-        map.vms.values().filter(|vm| !is_new(vm.created) && lacks(Subject::Vm(vm.id))).collect();
+    let all: Vec<_> = map.real_vms().filter(|vm| !is_new(vm.created) && lacks(Subject::Vm(vm.id))).collect();
     (!all.is_empty())
         .then(|| format!("there is no recent, verified backup of {}", name_some(&all, |vm| vm.name.clone())))
 }

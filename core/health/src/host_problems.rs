@@ -2,6 +2,7 @@
 //! filling up.
 
 use crate::disk_problems;
+use crate::rehearsal_problems::lasting_free;
 use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::string::String;
@@ -126,7 +127,7 @@ impl SpaceHistory {
         if self.hours.back().is_some_and(|(last, _)| now.0 < last.0 + 3600) {
             return;
         }
-        self.hours.push_back((now, map.disks.values().map(|disk| (disk.id, disk.free)).collect()));
+        self.hours.push_back((now, lasting_free(map).into_iter().collect()));
         while self.hours.front().is_some_and(|(first, _)| first.0 + DAY_SECONDS < now.0) {
             self.hours.pop_front();
         }
@@ -136,7 +137,8 @@ impl SpaceHistory {
     /// been observed for long enough.
     pub fn pool_full_at(&self, now: UnixSeconds, map: &ClusterMap, pool: &str) -> Option<UnixSeconds> {
         let (first, then) = self.hours.front().filter(|(first, _)| now.0 >= first.0 + OBSERVED_SECONDS)?;
-        let free_now = |id: &DiskId| Some(map.disks.get(id).filter(|disk| disk.pool == pool)?.free);
+        let lasting = lasting_free(map);
+        let free_now = |id: &DiskId| map.disks.get(id).filter(|disk| disk.pool == pool).map(|_| lasting[id]);
         let taken =
             then.iter().filter_map(|(id, before)| Some(i128::from(*before) - i128::from(free_now(id)?)));
         let taken = u128::try_from(taken.sum::<i128>()).ok()?;
@@ -151,10 +153,11 @@ impl SpaceHistory {
         else {
             return Vec::new();
         };
+        let lasting = lasting_free(map);
         let fills_up = |(id, before): &(DiskId, u64)| {
             let disk = map.disks.get(id).filter(|disk| disk.serves() && disk.free > 0)?;
-            let taken = before.checked_sub(disk.free).filter(|taken| *taken > 0)?;
-            let left = u128::from(disk.free) * u128::from(now.0 - first.0) / u128::from(taken);
+            let taken = before.checked_sub(lasting[id]).filter(|taken| *taken > 0)?;
+            let left = u128::from(lasting[id]) * u128::from(now.0 - first.0) / u128::from(taken);
             let left = u64::try_from(left).ok().filter(|left| *left < FULL_WITHIN_SECONDS)?;
             let what = format!("will be full {} at the current rate", in_days(left));
             Some(disk_problems::problem(Code::DiskFilling, disk, what))

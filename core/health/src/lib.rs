@@ -17,6 +17,7 @@ mod first_seen;
 mod guard_problems;
 mod host_problems;
 mod path_problems;
+mod rehearsal_problems;
 mod segments;
 mod vm_problems;
 

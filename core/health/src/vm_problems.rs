@@ -10,8 +10,8 @@ use holdfast_director::{HostIndex, ha, has_kvm};
 
 pub(crate) fn check_vms(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> {
     let hosts = HostIndex::new(map);
-    let mut found: Vec<Problem> = map.vms.values().filter_map(|vm| check_vm(map, &hosts, vm, now)).collect();
-    found.extend(map.vms.values().filter_map(|vm| stall(map, vm)));
+    let mut found: Vec<Problem> = map.real_vms().filter_map(|vm| check_vm(map, &hosts, vm, now)).collect();
+    found.extend(map.real_vms().filter_map(|vm| stall(map, vm)));
     found.extend(unfit_hosts(map));
     if map.disarmed_until > now {
         let what = format!("high availability is disarmed for another {} s", map.disarmed_until.0 - now.0);

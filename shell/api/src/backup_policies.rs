@@ -3,6 +3,7 @@
 use crate::backups::BackupAttempt;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
+use crate::rehearsals::{RehearsalPlan, RehearsalStatus};
 use crate::snapshots::{Schedule, SubjectType};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,9 @@ pub struct BackupPolicy {
     /// The disks that backups of virtual machines leave out, by the names of their volumes.
     #[serde(default)]
     pub exclude_disks: Vec<String>,
+    /// The rehearsals, which boot each virtual machine from its last backup; null for none.
+    #[serde(default)]
+    pub rehearse: Option<RehearsalPlan>,
 }
 
 /// The result of a change to a backup policy, or of the removal of a target.
@@ -73,6 +77,9 @@ pub struct BackupStatus {
     pub target_check: Option<BackupAttempt>,
     /// The known damage in the target, which pauses retention; null if there is none.
     pub damage: Option<String>,
+    /// The attempts to boot the virtual machine from its backups.
+    #[serde(default)]
+    pub rehearsals: RehearsalStatus,
 }
 
 pub const BACKUP_POLICIES: Endpoint<(), ListQuery, Empty, List<BackupPolicy>> =

@@ -38,6 +38,7 @@ pub mod nodes;
 pub mod pools;
 pub mod rebalancing;
 pub mod recovery;
+pub mod rehearsals;
 pub mod site_restore;
 pub mod size;
 pub mod snapshots;

@@ -80,6 +80,10 @@ impl DataDir {
     pub fn backup_cache(&self) -> PathBuf {
         self.0.join("backup-cache")
     }
+    /// Returns the directory with the pictures of the screens of rehearsals.
+    pub fn rehearsals(&self) -> PathBuf {
+        self.0.join("rehearsals")
+    }
     /// Returns the path of the flight recorder's ring file.
     pub fn recorder(&self) -> PathBuf {
         self.0.join("recorder.ring")

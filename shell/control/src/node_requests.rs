@@ -1,5 +1,6 @@
 //! Requests and replies that nodes exchange outside consensus, mostly to serve the API.
 
+use crate::backups::{pictures, rehearsal};
 use crate::check::{self, SegmentCheckResult};
 use crate::event_log::LogQuery;
 use crate::liveness::PeerWork;
@@ -81,6 +82,10 @@ pub enum NodeRequest {
     FreezeVm { process: ProcessId, seconds: u64 },
     /// Thaws a guest's file systems.
     ThawVm { process: ProcessId },
+    /// Asks whether a guest's agent answers.
+    PingAgent { process: ProcessId },
+    /// Requests the picture that the node took in a rehearsal.
+    RehearsalScreen { task: holdfast_cluster::TaskId },
     /// Requests the node's recorded history for `holdfast why`.
     Past(why::HistoryRequest),
     /// Requests load statistics from the node's flight recorder.
@@ -134,6 +139,7 @@ pub enum NodeAnswer {
     VmReset(Option<String>),
     /// The number of frozen or thawed file systems, or an error message.
     VmFrozen(Result<u64, String>),
+    RehearsalScreen(Option<holdfast_api::rehearsals::RehearsalScreen>),
     Past(why::HistoryReply),
     /// Load statistics for each time step. `None` if the flight recorder cannot be read.
     Stats(Option<Vec<holdfast_recorder::Sums>>),
@@ -217,6 +223,12 @@ pub async fn handle_request(services: &Arc<Services>, request: Bytes) -> Bytes {
         }
         Ok(NodeRequest::ThawVm { process }) => {
             NodeAnswer::VmFrozen(guest_agent::thaw(services, process).await)
+        }
+        Ok(NodeRequest::PingAgent { process }) => {
+            NodeAnswer::Reached(rehearsal::agent_answers(services, process).await)
+        }
+        Ok(NodeRequest::RehearsalScreen { task }) => {
+            NodeAnswer::RehearsalScreen(pictures::read_here(services, task).await)
         }
         Ok(NodeRequest::Past(asked)) => NodeAnswer::Past(why::read_history(services, asked).await),
         Ok(NodeRequest::Stats(asked)) => NodeAnswer::Stats(recorder::read_stats(services, asked).await),

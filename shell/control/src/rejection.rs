@@ -191,9 +191,12 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::RequestKnown => {
             (Conflict, "the first attempt is still running: retry in a moment to get its result")
         }
+        E::BadRehearsal => (Invalid, "rehearse every 1h to 366d, and let a guest boot for 1s to 1h"),
+        E::NothingToRehearse { .. } => (NotFound, "`holdfast backup now NAME` stores one"),
+        E::VmIsRehearsal { .. } => (Refused, "`holdfast backup restore NAME --as NEW` gives a VM that stays"),
         E::SnapshotPending { .. } => (Conflict, "try again in a moment"),
         E::SnapshotGone => (NotFound, "try again; `holdfast status` shows whether the volume can be written"),
-        E::RollbackRuns { .. } | E::TaskRuns(_) | E::BackupIsRead(_) => {
+        E::RollbackRuns { .. } | E::TaskRuns(_) | E::BackupIsRead(_) | E::RehearsalRuns(_) => {
             (Conflict, "`holdfast task ls` shows the progress")
         }
         E::RollbackUnfinished { name } => {

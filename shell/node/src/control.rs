@@ -97,6 +97,7 @@ pub async fn run(
     tasks.spawn(services.events.clone().log_repeats());
     tasks.spawn(services.events.clone().log_continuations());
     tasks.spawn(scrub::run(services.clone()));
+    tasks.spawn(holdfast_control::backups::pictures::sweep_regularly(services.shared()));
     tasks.spawn(snapshots::schedules::take_snapshots(services.shared()));
     tasks.spawn(holdfast_control::backups::site::keep_described(services.clone()));
     tasks.spawn(snapshots::schedules::start_backup_jobs(services.shared()));

@@ -78,6 +78,11 @@ impl Process {
         known.interfaces.clone()
     }
 
+    /// Succeeds if the guest's agent answers.
+    pub async fn ping_agent(&self) -> Result<(), AgentError> {
+        self.ask_agent("guest-ping", Value::Null, QUERY_TIMEOUT).await.map(drop)
+    }
+
     /// Flushes and freezes the guest's file systems. Returns how many were frozen.
     pub async fn freeze(&self) -> Result<u64, AgentError> {
         let frozen = self.ask_agent("guest-fsfreeze-freeze", Value::Null, WORK_TIMEOUT).await;

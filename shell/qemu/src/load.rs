@@ -1,5 +1,6 @@
-//! The CPU and network usage of a QEMU process.
+//! The CPU, disk and network usage of a QEMU process.
 
+use crate::monitor::CommandError;
 use crate::process::Process;
 use holdfast_vm::LaunchNetwork;
 use std::fs::read_to_string;
@@ -16,6 +17,14 @@ pub struct Load {
 }
 
 impl Process {
+    /// Returns the most bytes that the guest has read from one of its disks.
+    pub async fn most_read_bytes(&self) -> Result<u64, CommandError> {
+        let disks = self.execute("query-blockstats", serde_json::Value::Null).await?;
+        let read =
+            disks.as_array().into_iter().flatten().filter_map(|disk| disk["stats"]["rd_bytes"].as_u64());
+        Ok(read.max().unwrap_or_default())
+    }
+
     /// Returns the resource usage so far, or `None` if the process has stopped.
     pub fn load(&self) -> Option<Load> {
         let pid = self.pid().filter(|_| self.state().borrow().is_alive())?;

@@ -4,6 +4,7 @@ mod basics;
 mod files;
 mod histories;
 mod policies;
+mod rehearsals;
 mod restores;
 mod site;
 mod targets;

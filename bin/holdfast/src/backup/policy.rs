@@ -2,6 +2,7 @@
 
 use super::TargetOption;
 use super::consent::Consent;
+use super::rehearsal::{PlanOptions, plan_text};
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::schedule::{self, Rules};
@@ -34,6 +35,7 @@ pub enum Policy {
     #[command(after_help = "Examples:
   holdfast backup policy set nightly --keep-yearly 5 --exclude-disks db-2
   holdfast backup policy set nightly --except=
+  holdfast backup policy set nightly --rehearse weekly
   holdfast backup policy set offsite --add-vms mail
   holdfast backup policy set offsite --keep 4 --dry-run
 
@@ -86,6 +88,8 @@ pub struct Settings {
     #[command(flatten)]
     rules: Rules,
     #[command(flatten)]
+    rehearsals: PlanOptions,
+    #[command(flatten)]
     consent: Consent,
 }
 
@@ -106,6 +110,7 @@ impl Settings {
             vms: list(self.vms, if all { Vec::new() } else { old.vms }),
             volumes: list(self.volumes, old.volumes),
             exclude_disks: list(self.exclude_disks, old.exclude_disks),
+            rehearse: self.rehearsals.applied_to(old.rehearse),
         }
     }
 }
@@ -123,7 +128,8 @@ fn coverage(policy: &BackupPolicy) -> String {
 
 fn saved_text(change: &BackupChange) -> Result<String, Failure> {
     let text = |policy: &BackupPolicy| {
-        let (what, when) = (coverage(policy), schedule::text(policy.schedule.clone()));
+        let (what, when) =
+            (coverage(policy), schedule::text(policy.schedule.clone()) + &plan_text(policy.rehearse));
         format!("Backup policy {} covers {what}. It stores to {} {when}.", policy.name, policy.target)
     };
     Ok(change.policy.iter().map(text).collect())
@@ -172,7 +178,9 @@ fn list(context: &Context) -> Result<(), Failure> {
     if context.json() {
         return output::json(&all);
     }
-    let row = |it: BackupPolicy| [it.name.clone(), coverage(&it), it.target, schedule::text(it.schedule)];
+    let row = |it: BackupPolicy| {
+        [it.name.clone(), coverage(&it), it.target, schedule::text(it.schedule) + &plan_text(it.rehearse)]
+    };
     output::table(
         ["POLICY", "COVERS", "TARGET", "SCHEDULE"],
         all.into_iter().map(row).collect(),

@@ -1,6 +1,6 @@
 //! `holdfast backup status`.
 
-use super::attempt_text;
+use super::{attempt_text, rehearsal};
 use crate::failure::Failure;
 use crate::{output, schedule};
 use holdfast_api::Client;
@@ -15,7 +15,7 @@ fn age_text(seconds: u64) -> String {
     }
 }
 
-fn row(status: &BackupStatus) -> [String; 8] {
+fn row(status: &BackupStatus) -> [String; 9] {
     let BackupStatus { name, target, mut policies, schedule, attempt, .. } = status.clone();
     let [last, next] = [status.last_ms, status.next_ms].map(|time| output::or_dash(time.map(output::time)));
     if let Some(own) = policies.iter_mut().find(|name| Some(&**name) == status.own_policy.as_ref()) {
@@ -25,16 +25,18 @@ fn row(status: &BackupStatus) -> [String; 8] {
         policies.push(if status.excepted { "(excepted)" } else { "(none)" }.into());
     }
     let verified = status.verified_age_seconds.map_or("none".into(), age_text);
-    let error = attempt.and_then(|attempt| attempt.error).unwrap_or_default();
+    let errors =
+        attempt.and_then(|attempt| attempt.error).into_iter().chain(rehearsal::errors(&status.rehearsals));
     [
         name,
         status.subject_type.command().into(),
         output::or_dash(target),
         verified,
+        rehearsal::booted_text(&status.rehearsals),
         last,
         next,
         policies.join(", "),
-        error,
+        Vec::from_iter(errors).join("; "),
     ]
 }
 
@@ -43,7 +45,7 @@ pub async fn show(client: &Client, json: bool) -> Result<(), Failure> {
     if json {
         return output::json(&all);
     }
-    let head = ["NAME", "TYPE", "TARGET", "VERIFIED", "LAST", "NEXT", "POLICY", "LAST ERROR"];
+    let head = ["NAME", "TYPE", "TARGET", "VERIFIED", "BOOTED", "LAST", "NEXT", "POLICY", "LAST ERROR"];
     output::table(
         head,
         all.iter().map(row).collect(),

@@ -39,6 +39,7 @@ pub(crate) fn apply(map: &mut ClusterMap, command: BackupCommand) -> Outcome {
         BackupCommand::Expired { target, backup } => integrity::expired(map, &target, backup),
         BackupCommand::Restoring(command) => command.apply(map),
         BackupCommand::Site(command) => command.apply(map),
+        BackupCommand::Rehearsal(command) => command.apply(map),
         BackupCommand::Restore { target, backup, new, accept_loss, task, now } => {
             let state = crate::RestoreState::new(accept_loss, None);
             check_target(map, &target)?;
@@ -186,7 +187,7 @@ fn prepare(map: &mut ClusterMap, subject: Subject, target: String, snapshot: Str
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-fn begin(map: &mut ClusterMap, job: BackupJob, task: &NewTask, now: UnixSeconds) -> Outcome {
+pub(super) fn begin(map: &mut ClusterMap, job: BackupJob, task: &NewTask, now: UnixSeconds) -> Outcome {
     check_target(map, &job.target)?;
     if let BackupWork::Store { subject, is_scheduled } = job.work {
         snapshots::check_exists(map, subject)?;
@@ -274,6 +275,7 @@ fn stored(
     map.last_backup_sequence = map.last_backup_sequence.max(backup.sequence);
     state.last = Some(backup.clone());
     integrity::backup_stored(map, subject, &backup.target);
+    super::rehearsal::note_plans(map, Some(subject));
     Ok((SingleResult::Done, Changed::Yes))
 }
 
@@ -352,6 +354,9 @@ pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) {
         }
         BackupWork::Prune | BackupWork::PruneNow => {
             drop(map.backup_targets.entry(target).and_modify(|t| t.make_mut().pruned = attempt))
+        }
+        BackupWork::Restore { state, .. } if state.rehearsal.is_some() => {
+            super::rehearsal::task_ended(map, &task)
         }
         // The volumes are held as by a rollback, which has dealt with them.
         BackupWork::Restore { state, .. } if state.in_place.is_some() => {}

@@ -100,6 +100,7 @@ pub enum BackupCommand {
     },
     Restoring(crate::RestoreCommand),
     Site(crate::SiteCommand),
+    Rehearsal(crate::RehearsalCommand),
     /// Updates a target's ledger from a listing.
     Listed {
         target: String,

@@ -7,6 +7,7 @@ pub(crate) mod ledger;
 mod planning;
 pub(crate) mod policy;
 pub(crate) mod record;
+pub(crate) mod rehearsal;
 pub(crate) mod restore;
 pub(crate) mod site;
 pub(crate) mod succession;

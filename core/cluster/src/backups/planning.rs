@@ -23,6 +23,7 @@ pub(super) fn set_policy(
     }
     check_target(map, &policy.target)?;
     snapshots::check_schedule(&policy.schedule)?;
+    policy.rehearsal.iter().try_for_each(crate::RehearsalPlan::check)?;
     policy.subjects.iter().try_for_each(|subject| snapshots::check_exists(map, *subject))?;
     policy.make_mut().schedule = policy.schedule.starting(map.uptime, None).into();
     for ((subject, target), state) in &mut map.backups {
@@ -32,6 +33,7 @@ pub(super) fn set_policy(
         }
     }
     map.backup_policies.insert(name, policy);
+    super::rehearsal::note_plans(map, None);
     Ok((SingleResult::Done, Changed::Yes))
 }
 
@@ -42,5 +44,6 @@ pub(super) fn remove_policy(map: &mut ClusterMap, name: String) -> Outcome {
     for state in map.backups.values_mut().filter(|state| state.last_runs.contains_key(&name)) {
         state.make_mut().last_runs.remove(&name);
     }
+    super::rehearsal::note_plans(map, None);
     Ok((SingleResult::Done, Changed::Yes))
 }

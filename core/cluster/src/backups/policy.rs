@@ -20,6 +20,7 @@ pub struct BackupPolicy {
     pub subjects: BTreeSet<Subject>,
     /// The disks that the backups of VMs leave out.
     pub excluded_disks: BTreeSet<VolumeId>,
+    pub rehearsal: Option<crate::RehearsalPlan>,
 }
 
 impl BackupPolicy {
@@ -83,7 +84,7 @@ impl ClusterMap {
         let volumes = self.backups.keys().map(|(subject, _)| subject).take_while(is_volume).chain(named);
         let volumes: BTreeSet<Subject> =
             volumes.copied().filter(|volume| self.has_data_to_back_up(*volume)).collect();
-        volumes.into_iter().chain(self.vms.keys().map(|id| Subject::Vm(*id)))
+        volumes.into_iter().chain(self.real_vms().map(|vm| Subject::Vm(vm.id)))
     }
 
     /// Returns false for a deleted subject, and for a VM that has no disk or is still being created.

@@ -99,6 +99,7 @@ pub struct BackupState {
     pub unfinished: Option<String>,
     pub last: Option<Growing<StoredBackup>>,
     pub attempt: Option<Growing<Attempt>>,
+    pub rehearsals: Growing<crate::Rehearsals>,
 }
 
 /// A complete backup.

@@ -28,6 +28,8 @@ pub struct RestoreState {
     pub point: RestorePoint,
     /// Number of moves to another daemon since the last progress.
     moves: u8,
+    /// The order, if the restore is a rehearsal. It then ends with its daemon.
+    pub rehearsal: Option<crate::Rehearsing>,
 }
 
 impl RestoreState {
@@ -36,7 +38,7 @@ impl RestoreState {
     }
 
     pub fn may_move(&self) -> bool {
-        self.moves < MAX_MOVES
+        self.moves < MAX_MOVES && self.rehearsal.is_none()
     }
 }
 

@@ -155,7 +155,7 @@ fn delete_temporary(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) {
 
 /// Marks the VM as fully created. Drops its first-boot configuration from the map, because the
 /// creation task has written it to a disk.
-fn finish_creation(map: &mut ClusterMap, id: VmId) {
+pub(crate) fn finish_creation(map: &mut ClusterMap, id: VmId) {
     vms::change(map, id, |vm| {
         vm.creation_task = None;
         vm.spec.make_mut().disks.iter_mut().for_each(|disk| disk.make_mut().content = None);

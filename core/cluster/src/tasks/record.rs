@@ -71,8 +71,12 @@ pub struct TestGuest {
 }
 
 impl TaskWork {
-    /// Returns the VM or volume that the task works on. For a restore, this is the first volume.
+    /// Returns the VM or volume that the task works on. For a restore, this is the first volume, and for a
+    /// rehearsal the original.
     pub fn subject(&self) -> Option<Subject> {
+        if let Some(order) = self.rehearsal() {
+            return Some(Subject::Vm(order.original));
+        }
         match *self {
             Self::CreateVm(vm) | Self::Migrate(vm) => Some(Subject::Vm(vm)),
             Self::Check(volume) | Self::Flatten(volume) => Some(Subject::Volume(volume)),
@@ -83,6 +87,14 @@ impl TaskWork {
             }
             Self::CreateImage | Self::Backup(_) | Self::TestCluster(_) => None,
         }
+    }
+
+    /// Returns the order, if the task rehearses a backup.
+    pub fn rehearsal(&self) -> Option<crate::Rehearsing> {
+        let Self::Backup(BackupJob { work: BackupWork::Restore { state, .. }, .. }) = self else {
+            return None;
+        };
+        state.rehearsal
     }
 
     /// Returns the guest, if the task tests the cluster.

@@ -73,6 +73,15 @@ impl VmCommand {
     }
 
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
+        if let Self::Change { vm, .. }
+        | Self::Migrate { vm, .. }
+        | Self::AddDisk { vm, .. }
+        | Self::AddInterface { vm, .. }
+        | Self::RemoveDevice { vm, .. } = &self
+            && let Some(copy) = map.vms.get(vm).filter(|vm| vm.is_rehearsal)
+        {
+            return Err(crate::CommandError::VmIsRehearsal { name: copy.name.clone() });
+        }
         match self {
             Self::Create(new) => vms::create(map, &new),
             Self::Change { vm, change } => {

@@ -69,6 +69,8 @@ pub struct Vm {
     pub cpu: crate::GuestCpu,
     /// True if the VM is one of a task's [`crate::Task::temporary`] objects. No backup policy covers it.
     pub is_temporary: bool,
+    /// True for the temporary copy that a rehearsal boots. See [`ClusterMap::real_vms`].
+    pub is_rehearsal: bool,
 }
 
 /// The reason why a guest makes no progress although its process exists.

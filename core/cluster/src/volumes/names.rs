@@ -7,7 +7,7 @@ use crate::{ClusterMap, MAX_NAME_CHARS};
 use alloc::{format, string::String};
 
 /// Joins `stem` and `suffix`, and shortens `stem` as far as the result requires.
-fn fit(stem: &str, suffix: &str) -> String {
+pub(crate) fn fit(stem: &str, suffix: &str) -> String {
     let room = MAX_NAME_CHARS.saturating_sub(suffix.chars().count());
     match stem.char_indices().nth(room) {
         Some((end, _)) => format!("{}{suffix}", stem[..end].trim_end_matches('-')),

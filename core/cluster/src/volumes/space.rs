@@ -144,7 +144,11 @@ impl<'a> Room<'a> {
         *self.promised.entry(disk).or_default() += bytes;
     }
 
-    fn promised(&self, disk: DiskId) -> u64 {
+    pub fn promise_all(&mut self, need: &SpaceNeed) {
+        self.map.by_disk(need.segments()).into_iter().for_each(|(disk, bytes)| self.promise(disk, bytes));
+    }
+
+    pub fn promised(&self, disk: DiskId) -> u64 {
         self.promised.get(&disk).copied().unwrap_or(0)
     }
 

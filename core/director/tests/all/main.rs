@@ -11,6 +11,7 @@ mod majority;
 mod migration;
 mod policies;
 mod protection;
+mod rehearsals;
 mod service;
 mod vms;
 mod voters;

@@ -6,8 +6,10 @@ mod listing;
 pub mod losses;
 mod networks;
 pub mod new_object;
+pub mod pictures;
 pub mod policies;
 pub mod reading;
+pub mod rehearsal;
 pub(crate) mod restore;
 pub mod site;
 mod store;
@@ -226,9 +228,10 @@ pub(super) async fn execute(
             Ok(json!(repository.restore_site(task, request).await?).to_string())
         }
         BackupWork::Describe => repository.describe_site().await.map(|()| String::new()),
-        BackupWork::Restore { backup, volumes, .. } => {
-            Ok(json!(repository.restore(task, backup, volumes).await?).to_string())
-        }
+        BackupWork::Restore { backup, volumes, state } => match state.rehearsal {
+            Some(order) => Ok(json!(repository.rehearse(task, backup, order).await?).to_string()),
+            None => Ok(json!(repository.restore(task, backup, volumes).await?).to_string()),
+        },
         BackupWork::Prune | BackupWork::PruneNow => {
             Ok(json!(repository.prune(job.work == BackupWork::PruneNow).await?).to_string())
         }

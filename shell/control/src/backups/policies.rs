@@ -2,6 +2,7 @@
 
 use crate::schedules::{api_schedule, cluster_schedule};
 use holdfast_api::backup_policies::BackupPolicy;
+use holdfast_api::rehearsals::RehearsalPlan;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{self as cluster, ClusterMap, ObjectType, Subject};
 use holdfast_types::{DiskRole, VmId, VolumeId};
@@ -26,6 +27,7 @@ pub fn api_policy(map: &ClusterMap, name: &str, policy: &cluster::BackupPolicy) 
         except: names(map, policy.all_vms_except.iter().flatten().copied().map(Subject::Vm)),
         vms: names(map, policy.subjects.iter().copied().filter(is_vm)),
         volumes: names(map, policy.subjects.iter().copied().filter(|subject| !is_vm(subject))),
+        rehearse: policy.rehearsal.map(api_plan),
         exclude_disks: names(map, policy.excluded_disks.iter().copied().map(Subject::Volume)),
     }
 }
@@ -71,7 +73,17 @@ pub fn cluster_policy(map: &ClusterMap, given: BackupPolicy) -> Result<cluster::
         subjects: named.chain(volumes(&given.volumes)?.into_iter().map(Subject::Volume)).collect(),
         all_vms_except: given.all.then_some(vms(&given.except)?),
         excluded_disks,
+        rehearsal: given.rehearse.map(cluster_plan),
         target: given.target,
         schedule: cluster_schedule(given.schedule)?,
     })
+}
+
+fn api_plan(plan: cluster::RehearsalPlan) -> RehearsalPlan {
+    RehearsalPlan { every_seconds: plan.every_seconds, wait_seconds: Some(plan.wait_seconds) }
+}
+
+fn cluster_plan(plan: RehearsalPlan) -> cluster::RehearsalPlan {
+    let wait_seconds = plan.wait_seconds.unwrap_or(cluster::RehearsalPlan::DEFAULT_WAIT_SECONDS);
+    cluster::RehearsalPlan { every_seconds: plan.every_seconds, wait_seconds }
 }

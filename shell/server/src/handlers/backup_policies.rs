@@ -1,6 +1,7 @@
 //! API handlers for backup policies, schedules, and the state of each object's backups.
 
 use super::backups::{attempt, find_subject};
+use super::rehearsals;
 use super::snapshots::subject_type;
 use crate::context::Context;
 use crate::routes::Routes;
@@ -76,6 +77,7 @@ fn statuses(map: &ClusterMap, subject: Subject, now: Moment) -> Vec<BackupStatus
             attempt: state.and_then(|state| state.attempt.as_deref()).map(attempt),
             target_check: map.backup_targets.get(target).and_then(|it| it.verified.as_deref()).map(attempt),
             damage: map.backup_damage(target).map(|damage| damage.reason.clone()),
+            rehearsals: rehearsals::status(map, subject, target),
             ..bare.clone()
         }
     };

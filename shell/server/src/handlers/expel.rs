@@ -46,7 +46,7 @@ fn predict(map: &ClusterMap, node: NodeId, accept_loss: bool) -> Result<Expulsio
     }
     let blocked = volumes_blocked_without(map, node);
     let blocked = blocked.iter().filter_map(|volume| Some(map.volumes.get(volume)?.name.clone()));
-    let running = map.vms.values().filter(|vm| vm.wanted == DesiredState::Running);
+    let running = map.real_vms().filter(|vm| vm.wanted == DesiredState::Running);
     let revoked =
         map.api_tokens.values().filter(|token| token.ends_with_expulsion() && !map.is_expelled(node));
     Ok(Expulsion {

@@ -28,6 +28,7 @@ mod nodes;
 mod pools;
 mod preparing;
 mod rebalancing;
+mod rehearsals;
 mod restores;
 mod site_restore;
 mod snapshots;
@@ -62,6 +63,7 @@ pub(crate) fn routes() -> Routes {
         backups::routes,
         backup_policies::routes,
         site_restore::routes,
+        rehearsals::routes,
         images::routes,
         networks::routes,
         network_check::routes,

@@ -8,12 +8,11 @@ use holdfast_api::tasks::Task;
 use holdfast_api::vms::{CreateDisk, CreateVm, MigrateVm, VmAction, VmSettingsPatch, VmState};
 use holdfast_cluster::{Subject, TaskId, Vm};
 use holdfast_control::measurements::{has_test_data, write_test_data};
+use holdfast_director::rehearsals::BOOT_BYTES;
 use holdfast_types::{EXTENT_BYTES, Growing, NodeId};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The bytes that a guest has read when it loads a system. Firmware that finds none reads far less.
-const BOOT_BYTES: u64 = 4 << 20;
 const BOOT_TIMEOUT: Duration = Duration::from_secs(120);
 const SNAPSHOT: &str = "before-test-data";
 

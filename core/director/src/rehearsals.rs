@@ -1,0 +1,200 @@
+//! Decides when and where a backup is rehearsed, when the rehearsal gives way, and what it has proved
+//! (docs/decisions/0114). All intervals count the cluster's uptime, so a wrong clock changes nothing.
+
+use crate::hosts::HostLoad;
+use crate::vms::PlannedStart;
+use crate::{HostIndex, needed_mib};
+use alloc::{format, string::String, vec::Vec};
+use holdfast_cluster::{
+    BackupCommand, BackupWork, BootVerdict, ClusterMap, DesiredState, NewTask, RehearsalCommand,
+    RehearsalPlan, Rehearsals, Rehearsing, SingleCommand, SpaceNeed, Subject, Task, UnixSeconds, Vm,
+    VmCommand, VmExitKind,
+};
+use holdfast_types::{Duration, NodeId, Size, Time};
+
+/// The bytes that a guest has read when it loads a system. Firmware that finds none reads far less.
+pub const BOOT_BYTES: u64 = 4 << 20;
+const DAY_SECONDS: u64 = 24 * 3600;
+/// Pause before a postponed rehearsal is tried again.
+const RETRY_SECONDS: u64 = 3600;
+const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
+/// Pause after a rehearsal, in which the disks free its space.
+const PAUSE: Duration = Duration::from_secs(30);
+
+/// A VM whose last backup in a target waits for its rehearsal.
+pub struct Due<'a> {
+    pub vm: &'a Vm,
+    pub target: &'a str,
+    pub records: &'a Rehearsals,
+    plan: RehearsalPlan,
+    /// The uptime at which it became due.
+    since: u64,
+}
+
+impl Due<'_> {
+    /// Returns true after a whole further interval. All VMs become due at once, and need that long for their turns.
+    pub fn is_overdue(&self, map: &ClusterMap) -> bool {
+        map.uptime.0 >= self.since + self.plan.every_seconds.max(DAY_SECONDS)
+    }
+
+    /// Returns the uptime from which it may begin. A postponed rehearsal goes to the end of the queue.
+    fn turn(&self) -> u64 {
+        self.records.postponed.as_ref().map_or(0, |(at, _)| at.0 + RETRY_SECONDS).max(self.since)
+    }
+}
+
+/// Returns the rehearsals that are due. A failed one is repeated daily.
+pub fn due(map: &ClusterMap) -> impl Iterator<Item = Due<'_>> {
+    map.backups.iter().filter_map(|((subject, target), state)| {
+        let (Subject::Vm(id), records) = (subject, &*state.rehearsals) else { return None };
+        let planned = records.planned_since.filter(|_| state.last.is_some())?;
+        let plan = map.rehearsal_plan(*subject, target)?;
+        let next = records.last.as_ref().map_or(0, |last| {
+            last.ended.uptime.0 + plan.every_seconds.min(last.error().map_or(u64::MAX, |_| DAY_SECONDS))
+        });
+        let since = next.max(planned.0);
+        (since <= map.uptime.0).then_some(Due { vm: map.vms.get(id)?, target, records, plan, since })
+    })
+}
+
+impl HostIndex<'_> {
+    /// Returns the host with the most free memory that can run a copy of the VM, or says why there is none.
+    pub fn rehearsal_host(&self, original: &Vm) -> Result<NodeId, String> {
+        let mut copy = original.clone();
+        copy.spec.make_mut().interfaces.clear();
+        let best = self.usable().filter(|host| self.fits(&copy, host)).max_by_key(|host| host.free_mib());
+        best.map(|host| host.node).ok_or_else(|| self.why_no_host(&copy).describe(self.map))
+    }
+
+    fn fits(&self, copy: &Vm, host: &HostLoad) -> bool {
+        host.free_mib() >= needed_mib(copy.memory_at_start()) && self.obstacle_to_start(copy, host).is_none()
+    }
+}
+
+/// Returns the command that starts a rehearsal. `asker` has the caller, if there is one. Without `wait_seconds`, the
+/// VM's policies decide.
+pub fn begin(
+    hosts: &HostIndex,
+    (vm, target): (&Vm, &str),
+    wait_seconds: Option<u64>,
+    asker: NewTask,
+    now: UnixSeconds,
+) -> Result<BackupCommand, String> {
+    let (map, node) = (hosts.map, hosts.rehearsal_host(vm)?);
+    let planned = map.rehearsal_plan(Subject::Vm(vm.id), target).map(|plan| plan.wait_seconds);
+    let wait_seconds = wait_seconds.or(planned).unwrap_or(RehearsalPlan::DEFAULT_WAIT_SECONDS);
+    let description = format!("rehearse the backup of virtual machine {} in target {target}", vm.name);
+    let task = NewTask { description, node, run: map.nodes[&node].incarnation, ..asker }.into();
+    Ok(BackupCommand::Rehearsal(RehearsalCommand::Begin {
+        vm: vm.id,
+        target: target.into(),
+        wait_seconds,
+        task,
+        now,
+    }))
+}
+
+/// The leader's timer for rehearsals.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Rehearser {
+    next_search: Time,
+}
+
+impl Rehearser {
+    /// Returns the command that postpones the running rehearsal, or begins the next one. `starts` are in the same batch.
+    pub fn plan(
+        &mut self,
+        now: Time,
+        clock: UnixSeconds,
+        map: &ClusterMap,
+        starts: &[PlannedStart],
+    ) -> Option<SingleCommand> {
+        if let Some(task) = map.running_rehearsal() {
+            self.next_search = now + PAUSE;
+            let command = RehearsalCommand::Postpone {
+                task: task.id,
+                reason: obstacle(map, task, starts)?,
+                now: clock,
+            };
+            return Some(SingleCommand::Backup(BackupCommand::Rehearsal(command)));
+        }
+        if now < self.next_search || !starts.is_empty() {
+            return None;
+        }
+        self.next_search = now + SEARCH_INTERVAL;
+        let closed = Vec::from_iter(map.backup_jobs().filter(|(_, job)| job.work == BackupWork::PruneNow));
+        let may_begin =
+            |it: &Due| it.turn() <= map.uptime.0 && closed.iter().all(|(_, job)| job.target != it.target);
+        let mut queue = Vec::from_iter(due(map).filter(may_begin));
+        queue.sort_by_key(Due::turn);
+        let hosts = (!queue.is_empty()).then(|| HostIndex::new(map))?;
+        let first = queue
+            .iter()
+            .find_map(|it| begin(&hosts, (it.vm, it.target), None, NewTask::default(), clock).ok());
+        first.map(SingleCommand::Backup)
+    }
+}
+
+/// Returns the reason why a rehearsal must end now.
+fn obstacle(map: &ClusterMap, task: &Task, starts: &[PlannedStart]) -> Option<String> {
+    if starts.iter().any(|start| start.failed_host.is_some()) {
+        return Some("the virtual machines of a failed host are restarting".into());
+    }
+    if !map.vms.contains_key(&task.work.rehearsal()?.original) {
+        return Some("the original was deleted".into());
+    }
+    let (copy, mut hosts, name) =
+        (map.rehearsal_copy(task.id)?, HostIndex::new(map), map.host_name(task.node));
+    for start in starts {
+        if let SingleCommand::Vm(VmCommand::Start { vm, .. }) = &start.command {
+            hosts.start(&map.vms[vm], start.node);
+        }
+    }
+    match hosts.usable().find(|host| host.node == task.node) {
+        None => Some(format!("{name} is down, stopping or in maintenance")),
+        Some(host) if !hosts.fits(copy, host) => Some(format!("{name} has no room for the copy")),
+        Some(_) => map.rehearsal_shortage(task.id, &SpaceNeed::default()),
+    }
+}
+
+/// The observations of a copy's guest so far.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct BootFacts {
+    /// Time for which the guest ran and its QEMU answered.
+    pub run_seconds: u64,
+    /// The most bytes that it has read from one disk.
+    pub read_bytes: u64,
+    pub agent_answers: bool,
+    pub original_agent_answers: bool,
+}
+
+/// Returns the verdict on a booting copy, or `None` while it has more time. An error is the reason why there will be none.
+pub fn judge(
+    order: &Rehearsing,
+    copy: Option<&Vm>,
+    facts: BootFacts,
+) -> Result<Option<BootVerdict>, &'static str> {
+    use VmExitKind::{Crashed, Panicked, Refused, ShutDown};
+    let BootFacts { run_seconds, read_bytes, agent_answers, original_agent_answers } = facts;
+    let copy = copy.ok_or("somebody deleted the copy")?;
+    let failed = |error| Ok(Some(BootVerdict::Failed(error)));
+    match &copy.ended {
+        _ if agent_answers => return Ok(Some(BootVerdict::Booted)),
+        Some(exit) if matches!(exit.ending, Crashed | Panicked | Refused | ShutDown) => {
+            return failed(format!("the guest ended after {run_seconds} s: {}", exit.reason));
+        }
+        None if copy.wanted == DesiredState::Running => {}
+        _ => return Err("the copy was stopped"),
+    }
+    if run_seconds < order.wait_seconds {
+        return Ok(None);
+    }
+    let unread = (read_bytes < BOOT_BYTES)
+        .then(|| format!("the guest read only {} and loaded no system", Size(read_bytes)));
+    let silent = (order.had_agent || original_agent_answers)
+        .then(|| "no guest agent answered, although the original has one".into());
+    match Vec::from_iter(unread.into_iter().chain(silent)).join("; ") {
+        faults if faults.is_empty() => Ok(Some(BootVerdict::Unconfirmed)),
+        faults => failed(format!("within {run_seconds} s, {faults}")),
+    }
+}

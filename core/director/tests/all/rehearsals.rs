@@ -1,0 +1,183 @@
+//! Tests when rehearsals begin and give way, and what they prove.
+
+use crate::common::*;
+use crate::protection::{DAY, HOUR};
+use holdfast_cluster::*;
+use holdfast_director::rehearsals::{BOOT_BYTES, BootFacts, judge};
+use holdfast_director::{Leader, ha};
+use holdfast_types::{SegmentId, VmId};
+
+/// Lets a new leader decide. Returns the original of the rehearsal that runs afterwards.
+fn decide(map: &mut ClusterMap) -> Option<u64> {
+    let decision = Leader::new(TERMS).decide(at(0), CLOCK, map, &all_alive(map));
+    apply_decision(map, &decision);
+    Some(map.running_rehearsal()?.work.rehearsal()?.original.0)
+}
+
+fn step(map: &mut ClusterMap, command: RehearsalCommand) {
+    must_apply(map, Command::Backup(BackupCommand::Rehearsal(command)));
+}
+
+/// Returns three hosts with room for one VM each. Two run VMs, and the third has the unfilled copy of the first.
+fn rehearsing() -> (ClusterMap, TaskId) {
+    let mut map = cluster(3, 3, 1);
+    vms_with_copies(&mut map, &[&"a".repeat(MAX_NAME_CHARS), "b"], 1000, 3);
+    map.backup_targets.entry("nas".into()).or_default();
+    let retention = Retention { last: 1, ..Retention::default() };
+    let policy = BackupPolicy {
+        target: "nas".into(),
+        schedule: Schedule { every_seconds: DAY, retention, ..Schedule::default() }.into(),
+        all_vms_except: Some([].into()),
+        rehearsal: Some(RehearsalPlan { every_seconds: 7 * DAY, wait_seconds: 60 }),
+        ..BackupPolicy::default()
+    };
+    must_apply(
+        &mut map,
+        Command::Backup(BackupCommand::SetPolicy { name: "p".into(), policy: policy.into(), is_new: true }),
+    );
+    assert_eq!([decide(&mut map), decide(&mut map)], [None; 2], "there is no backup yet");
+    for subject in [1, 2].map(|id| Subject::Vm(VmId(id))) {
+        let backup = StoredBackup { target: "nas".into(), ..StoredBackup::default() }.into();
+        must_apply(&mut map, Command::Backup(BackupCommand::Stored { subject, backup, plans: vec![] }));
+    }
+    assert_eq!(decide(&mut map), Some(1));
+    let task = TaskId(map.last_task);
+    let name = rehearsal_name(&map.vms[&VmId(1)].name, task);
+    let disk = NewDisk {
+        name: name.clone(),
+        size: 1 << 20,
+        copies: 3,
+        pool: "default".into(),
+        ..NewDisk::default()
+    };
+    let spec = VmSpec { interfaces: vec![interface().into()], ..VmSpec::sized(1, 1000) }.into();
+    let new = NewVm { name, uuid: 7, spec, disks: vec![disk.into()], ..NewVm::default() }.into();
+    step(&mut map, RehearsalCommand::Create { task, new, positions: vec![Some(0)], hardware: None });
+    (map, task)
+}
+
+fn booting() -> (ClusterMap, TaskId) {
+    let (mut map, task) = rehearsing();
+    step(&mut map, RehearsalCommand::Boot { task, now: CLOCK });
+    assert_eq!(decide(&mut map), Some(1));
+    (map, task)
+}
+
+fn interface() -> Interface {
+    Interface { network: USER_NETWORK.into(), ..Interface::default() }
+}
+
+fn assert_postponed(map: &ClusterMap, words: &str) {
+    let records = &map.backup_state(Subject::Vm(VmId(1)), "nas").expect("a state").rehearsals;
+    assert!(
+        records.last.is_none() && records.postponed.as_ref().is_some_and(|it| it.1.contains(words)),
+        "{records:?}"
+    );
+    assert!(map.bin.is_empty() && map.vms.values().all(|vm| !vm.is_temporary));
+    assert_eq!(map.volumes.len(), map.vms.len() + 1);
+}
+
+#[test]
+fn the_copy_has_no_network_no_policy_and_no_claim_to_its_memory() {
+    let (mut map, task) = booting();
+    let copy = map.rehearsal_copy(task).expect("a copy").clone();
+    assert!(copy.run.is_some() && copy.is_temporary && copy.spec.interfaces.is_empty());
+    let add = Command::Vm(VmCommand::AddInterface { vm: copy.id, interface: interface().into() });
+    assert!(matches!(apply(&mut map, add), Err(CommandError::VmIsRehearsal { .. })));
+    assert_eq!(map.backup_subjects().count(), 2);
+    assert_eq!(ha::vms_without_capacity(&map, CLOCK).count(), 0);
+    vms(&mut map, &["c"], 1000);
+    assert_eq!(decide(&mut map), None);
+    assert!(map.vms.values().all(|vm| vm.run.is_some()));
+    assert_postponed(&map, "no room");
+    assert_eq!(decide(&mut map), None, "no host has room for the next one");
+}
+
+#[test]
+fn a_rehearsal_gives_way_to_a_failover_and_ends_with_its_host() {
+    for (vm, words) in [(2, "failed host"), (3, "stopped while running")] {
+        let (mut map, _) = booting();
+        let lost = map.vms[&VmId(vm)].run.expect("it runs").node;
+        let (mut leader, mut seen) = (Leader::new(TERMS), all_alive(&map));
+        seen.remove(&lost);
+        map.nodes
+            .entry(lost)
+            .and_modify(|node| (node.state, node.is_confirmed_off) = (NodeState::Down, true));
+        let decision = leader.decide(at(0), CLOCK, &map, &seen);
+        apply_decision(&mut map, &decision);
+        assert_postponed(&map, words);
+        assert!(map.vms.values().all(|vm| vm.run.is_some_and(|run| run.node != lost)));
+    }
+}
+
+#[test]
+fn a_rehearsal_leaves_more_space_than_other_jobs() {
+    let (mut map, task) = rehearsing();
+    let disk = map.disks.values().next().expect("a disk").clone();
+    let (mut need, volume) = (SpaceNeed::default(), map.vms[&VmId(3)].spec.disks[0].volume);
+    need.add(SegmentId { volume, index: 0 }, disk.size / 10 * 9);
+    assert_eq!(map.check_space(&need), Ok(()));
+    must_apply(&mut map, Command::Task(TaskCommand::ClaimSpace { task, need }));
+    assert_postponed(&map, "% of disk");
+
+    let (mut map, _) = booting();
+    set_used(&mut map, disk.id, disk.size / 10 * 9);
+    decide(&mut map);
+    assert_postponed(&map, "% of disk");
+}
+
+#[test]
+fn vms_take_turns_and_the_outcome_decides_the_pause() {
+    let (mut map, task) = rehearsing();
+    must_apply(
+        &mut map,
+        Command::Task(TaskCommand::End { task, error: Some("cancelled".into()), now: CLOCK }),
+    );
+    assert_postponed(&map, "cancelled");
+    let mut begun = Vec::new();
+    for hour in 0..8 * 24 {
+        map.uptime = Uptime(hour * HOUR);
+        while let Some(vm) = decide(&mut map) {
+            begun.push((hour, vm));
+            let (task, ended) = (TaskId(map.last_task), map.moment(CLOCK));
+            let verdict = if hour == 0 { BootVerdict::Failed("no".into()) } else { BootVerdict::Booted };
+            let result = Rehearsal {
+                task,
+                ended,
+                content: ended,
+                verdict,
+                restore_seconds: 1,
+                boot_seconds: 1,
+                picture_on: None,
+            };
+            step(&mut map, RehearsalCommand::Record(result.into()));
+            must_apply(&mut map, Command::Task(TaskCommand::End { task, error: None, now: CLOCK }));
+        }
+    }
+    assert_eq!(begun, [(0, 2), (1, 1), (24, 2), (169, 1)]);
+}
+
+#[test]
+fn a_verdict_claims_no_more_than_was_seen() {
+    let order =
+        Rehearsing { original: VmId(1), content: Moment::default(), wait_seconds: 60, had_agent: false };
+    let copy = Vm { wanted: DesiredState::Running, ..Vm::default() };
+    let ended = |ending| Vm { ended: Some(VmExit { ending, ..VmExit::default() }), ..copy.clone() };
+    let late = BootFacts { run_seconds: 60, read_bytes: BOOT_BYTES, ..BootFacts::default() };
+    let early = BootFacts { run_seconds: 59, ..late };
+    assert_eq!(judge(&order, Some(&copy), early), Ok(None));
+    assert_eq!(
+        judge(&order, Some(&copy), BootFacts { agent_answers: true, ..early }),
+        Ok(Some(BootVerdict::Booted))
+    );
+    assert_eq!(judge(&order, Some(&copy), late), Ok(Some(BootVerdict::Unconfirmed)));
+    assert!(judge(&order, Some(&ended(VmExitKind::Stopped)), late).is_err());
+    for (order, copy, facts) in [
+        (order, &copy, BootFacts { read_bytes: 512, ..late }),
+        (order, &copy, BootFacts { original_agent_answers: true, ..late }),
+        (Rehearsing { had_agent: true, ..order }, &copy, late),
+        (order, &ended(VmExitKind::Panicked), early),
+    ] {
+        assert!(matches!(judge(&order, Some(copy), facts), Ok(Some(BootVerdict::Failed(_)))), "{facts:?}");
+    }
+}

@@ -1,0 +1,183 @@
+//! Executes a rehearsal: restores a temporary copy of a VM, boots it on this host, and watches its guest
+//! (docs/decisions/0114). The map deletes the copy when the task ends, so nothing here cleans up.
+
+use super::{Description, Repository, pictures};
+use crate::node_requests::{NodeAnswer, NodeRequest};
+use crate::services::Services;
+use crate::unix_seconds;
+use crate::vms::blueprint::{DiskSource, Identity, new_uuid};
+use crate::worker::{api_error, deleted};
+use holdfast_api::{ApiError, ErrorKind, rehearsals as api};
+use holdfast_backup_core::{ErrorKind as Kind, Manifest};
+use holdfast_cluster::{
+    BackupCommand, BackupWork, BootVerdict, ClusterMap, Command, NewVm, Rehearsal, RehearsalCommand,
+    Rehearsing, TaskId, Vm, rehearsal_name,
+};
+use holdfast_director::rehearsals::{BootFacts, judge};
+use holdfast_qemu::Process;
+use holdfast_types::{ProcessId, VmId};
+use holdfast_vm::Lifecycle;
+use holdfast_worker::Operation;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Timeout for a question to QEMU or to another node.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time for which the guest may be starting or paused, or its QEMU silent.
+const MAX_STANDSTILL: Duration = Duration::from_secs(600);
+
+pub fn show(result: &Rehearsal) -> api::Rehearsal {
+    api::Rehearsal {
+        ended_ms: result.ended.date.as_millis(),
+        backup_ms: result.content.date.as_millis(),
+        error: result.error().cloned(),
+        confirmed: result.verdict == BootVerdict::Booted,
+        restore_seconds: result.restore_seconds,
+        boot_seconds: result.boot_seconds,
+        has_screen: result.picture_on.is_some(),
+    }
+}
+
+fn refused(reason: impl ToString) -> ApiError {
+    ApiError::new(ErrorKind::Refused, reason.to_string())
+}
+
+async fn propose(services: &Services, step: RehearsalCommand) -> Result<Arc<ClusterMap>, ApiError> {
+    services.propose_until_done(Command::Backup(BackupCommand::Rehearsal(step))).await.map_err(refused)?;
+    Ok(services.wait_for_newest_map().await)
+}
+
+/// Returns the command that creates the copy. Its disks lie where those of the original do.
+fn creation(
+    map: &ClusterMap,
+    task: TaskId,
+    original: &Vm,
+    manifest: &Manifest,
+) -> Result<RehearsalCommand, ApiError> {
+    let description: Description = serde_json::from_str(&manifest.description).unwrap_or_default();
+    let (blueprint, disks) = description.whole(manifest);
+    let blueprint = blueprint.ok_or_else(|| refused("this version cannot read the backup's description"))?;
+    let mut sources = Vec::new();
+    for disk in &disks {
+        let same = disk.identity.as_ref().and_then(|identity| map.identified_disk(original, identity));
+        let model = same
+            .or(original.spec.volumes().next())
+            .and_then(|id| map.volumes.get(&id))
+            .ok_or_else(deleted)?;
+        sources.push(DiskSource {
+            size: disk.size,
+            pool: model.pool.clone(),
+            copies: model.copies,
+            origin: None,
+        });
+    }
+    // The guest keeps its cloud-init seed, as after a real restore. Backups and policies follow the UUID, so that is new.
+    let (new, order) =
+        blueprint.new_vm(map, &rehearsal_name(&original.name, task), &sources, Identity::Original)?;
+    let positions = order.into_iter().map(|at| disks.get(usize::from(at?))?.position).collect();
+    let new = NewVm { uuid: new_uuid(), ..new }.into();
+    Ok(RehearsalCommand::Create { task, new, positions, hardware: blueprint.hardware })
+}
+
+impl Repository<'_> {
+    /// Runs a rehearsal and records its verdict. An error before that only postpones it.
+    pub(super) async fn rehearse(
+        &self,
+        task: TaskId,
+        backup: &str,
+        order: Rehearsing,
+    ) -> Result<api::Rehearsal, ApiError> {
+        let (services, began) = (self.services, Instant::now());
+        let restored = self.restore_copy(task, backup, order.original).await?;
+        let restore_seconds = began.elapsed().as_secs();
+        let (verdict, boot_seconds, process) = match restored {
+            Ok(()) => boot(services, task, &order).await?,
+            Err(error) => (BootVerdict::Failed(format!("the backup cannot be restored: {error}")), 0, None),
+        };
+        let picture = async {
+            let png = timeout(ANSWER_TIMEOUT, process?.screen()).await.ok()?.ok()?;
+            pictures::save(services, task, png).await.then_some(services.node)
+        };
+        let (picture_on, ended) = (picture.await, services.map().moment(unix_seconds()));
+        let result = Rehearsal {
+            task,
+            ended,
+            content: order.content,
+            verdict,
+            restore_seconds,
+            boot_seconds,
+            picture_on,
+        };
+        propose(services, RehearsalCommand::Record(result.clone().into())).await?;
+        pictures::sweep(services).await;
+        result.error().map_or(Ok(show(&result)), |error| Err(refused(error)))
+    }
+
+    /// Creates and fills the copy. The inner error counts against the backup.
+    async fn restore_copy(
+        &self,
+        task: TaskId,
+        backup: &str,
+        original: VmId,
+    ) -> Result<Result<(), ApiError>, ApiError> {
+        let manifest: Manifest = match self.outcome(Operation::Manifest { backup: backup.into() }).await? {
+            Err(error) if matches!(error.kind, Kind::Damaged | Kind::NoBackup) => {
+                return Ok(Err(api_error(error)));
+            }
+            other => other.map_err(api_error)?,
+        };
+        let map = self.services.map();
+        let create = creation(&map, task, map.vms.get(&original).ok_or_else(deleted)?, &manifest)?;
+        let map = propose(self.services, create).await?;
+        let Some(BackupWork::Restore { volumes, .. }) = map.backup_job(task).map(|job| &job.work) else {
+            return Err(deleted());
+        };
+        let restored = self.restore(task, backup, volumes).await;
+        self.services.wait_for_newest_map().await.rehearsal_copy(task).ok_or_else(deleted)?;
+        Ok(restored.map(drop))
+    }
+}
+
+/// Starts the copy and watches it. Returns the verdict, the seconds for which the guest ran, and its process.
+async fn boot(
+    services: &Services,
+    task: TaskId,
+    order: &Rehearsing,
+) -> Result<(BootVerdict, u64, Option<Arc<Process>>), ApiError> {
+    let original_agent_answers = ask_original(services, order.original).await;
+    let mut facts = BootFacts { original_agent_answers, ..BootFacts::default() };
+    propose(services, RehearsalCommand::Boot { task, now: unix_seconds() }).await?;
+    let (began, mut ran, mut process) = (Instant::now(), Duration::ZERO, None);
+    while began.elapsed() < ran + MAX_STANDSTILL {
+        let (map, round) = (services.map(), Instant::now());
+        let copy = map.rehearsal_copy(task).map(|copy| &**copy);
+        if let Some(verdict) = judge(order, copy, facts).map_err(refused)? {
+            return Ok((verdict, facts.run_seconds, process));
+        }
+        process = process.or_else(|| services.vms.process(copy?.run?.process));
+        sleep(POLL_INTERVAL).await;
+        if let Some(process) = process.as_ref().filter(|it| *it.state().borrow() == Lifecycle::Running)
+            && let Ok(Ok(read_bytes)) = timeout(ANSWER_TIMEOUT, process.most_read_bytes()).await
+        {
+            let agent_answers = agent_answers(services, ProcessId(process.launch().process)).await;
+            ran += round.elapsed();
+            facts = BootFacts { run_seconds: ran.as_secs(), read_bytes, agent_answers, ..facts };
+        }
+    }
+    Err(refused("the copy stood still for too long; `holdfast status` shows whether its disks work"))
+}
+
+/// Returns true if the agent of a guest on this host answers.
+pub(crate) async fn agent_answers(services: &Services, process: ProcessId) -> bool {
+    let Some(process) = services.vms.process(process) else { return false };
+    matches!(timeout(ANSWER_TIMEOUT, process.ping_agent()).await, Ok(Ok(())))
+}
+
+async fn ask_original(services: &Services, vm: VmId) -> bool {
+    let Some(run) = services.map().vms.get(&vm).and_then(|vm| vm.run) else { return false };
+    let request = NodeRequest::PingAgent { process: run.process };
+    let answer = timeout(ANSWER_TIMEOUT, services.peers.call_node(run.node, &request)).await;
+    matches!(answer, Ok(Ok(NodeAnswer::Reached(true))))
+}

@@ -1,0 +1,61 @@
+//! API handlers for the rehearsals of backups.
+
+use crate::context::Context;
+use crate::routes::Routes;
+use holdfast_api::rehearsals::{REHEARSAL_SCREEN, REHEARSE, RehearsalScreen, RehearsalStatus, Rehearse};
+use holdfast_api::tasks::Task;
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{self as cluster, ClusterMap, ObjectType, Subject};
+use holdfast_control::backups::{pictures, rehearsal::show};
+use holdfast_control::unix_seconds;
+use holdfast_director::{HostIndex, rehearsals};
+use holdfast_events::{BackupAction, Object};
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&REHEARSE, |ask| ask.node.rehearse(ask.path.0, ask.path.1, ask.body))
+        .on(&REHEARSAL_SCREEN, |ask| ask.node.rehearsal_screen(ask.path.0, ask.path.1))
+}
+
+pub(super) fn status(map: &ClusterMap, subject: Subject, target: &str) -> RehearsalStatus {
+    let records = map.backup_state(subject, target).map(|state| state.rehearsals.clone()).unwrap_or_default();
+    RehearsalStatus {
+        planned: map.rehearsal_plan(subject, target).is_some(),
+        last: records.last.as_deref().map(show),
+        passed: records.passed.as_deref().map(show),
+        postponed: records.postponed.clone().map(|(_, error)| error),
+    }
+}
+
+impl Context {
+    async fn rehearse(self, name: String, target: String, request: Rehearse) -> Result<Task, ApiError> {
+        let map = self.newest_map().await;
+        let vm = map.vm_named(&name).ok_or_else(|| ApiError::not_found(ObjectType::Vm, &name))?;
+        let asker = self.new_task(&map, String::new());
+        let command = rehearsals::begin(
+            &HostIndex::new(&map),
+            (vm, &target),
+            request.wait_seconds,
+            asker,
+            unix_seconds(),
+        );
+        let command = command.map_err(|reason| {
+            ApiError::new(ErrorKind::Refused, format!("a copy of {name} cannot start: {reason}"))
+                .hint("make room on a host that can run it, and try again")
+        })?;
+        let task = self.begin_backup_task(command).await?;
+        self.audit(BackupAction::Requested {
+            of: Object::Vm(name),
+            task: task.id,
+            work: task.description.clone(),
+        });
+        Ok(task)
+    }
+
+    async fn rehearsal_screen(self, name: String, target: String) -> Result<RehearsalScreen, ApiError> {
+        let map = self.newest_map().await;
+        let vm = map.vm_named(&name).ok_or_else(|| ApiError::not_found(ObjectType::Vm, &name))?;
+        let state = map.backup_state(Subject::Vm(vm.id), &target);
+        pictures::fetch(&self.services, &map, state.and_then(|state| state.rehearsals.last.as_deref())).await
+    }
+}

@@ -1,0 +1,72 @@
+//! Tests rehearsals with a real guest and its agent.
+
+use crate::histories::add_cheap_target;
+use holdfast_tests::cluster::Cluster;
+use holdfast_tests::process::target_dir;
+use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{succeed, until};
+use serde_json::{Value, json};
+
+/// Script that builds `agent.img` in the folder `$1`: the tiny image from `$2`, with an agent that starts at boot.
+const IMAGE: &str = r#"cd "$1"; export PATH=$PATH:/usr/sbin:/sbin MTOOLS_SKIP_CHECK=1
+    mcopy -i "$2/images/tiny.img" ::vmlinuz ::initramfs ::syslinux.cfg .
+    mkdir guest; cd guest; gzip -dc ../initramfs | cpio -id --quiet
+    cp "$2/guest/qemu-ga" .
+    for file in $(ldd ./qemu-ga | grep -o '/[^ ]*'); do mkdir -p ".${file%/*}"; cp -L "$file" ".$file"; done
+    sed -i '$d' init
+    echo 'until port=$(grep -l guest_agent /sys/class/virtio-ports/*/name); do sleep 1; done; port=${port%/name}
+        /qemu-ga -t /run -p /dev/${port##*/} & exec init' >>init
+    find . | cpio -o -H newc -R 0:0 --quiet >../initramfs; cd ..
+    truncate -s 40M agent.img; mkfs.fat agent.img; mcopy -i agent.img vmlinuz initramfs syslinux.cfg ::
+    syslinux --install agent.img; truncate -s +4096 agent.img"#;
+
+fn rehearsals(cluster: &Cluster) -> Value {
+    cluster.json(1, &["backup", "status"])[0]["rehearsals"].take()
+}
+
+fn wait_until_the_copy_is_gone(cluster: &Cluster) {
+    until("the copy is gone", LIMIT, || {
+        !cluster.run(1, "vm ls").contains("rehearsal") && cluster.vm_pids(1).is_empty()
+    });
+    for list in ["volume ls", "bin ls", "backup ls"] {
+        assert!(!cluster.run(1, list).contains("rehearsal"), "{list}");
+    }
+}
+
+#[test]
+fn a_policy_boots_a_backup_a_broken_one_raises_an_alarm_and_no_copy_stays() {
+    let mut cluster = Cluster::start(1);
+    cluster.wait_for_snapshots();
+    let folder = cluster.folder().to_string_lossy().into_owned();
+    succeed("bash", &["-ec", IMAGE, "image", &folder, &target_dir().to_string_lossy()]);
+    until("the image is added", LIMIT, || {
+        cluster.try_cli(1, &["image", "add", "agent", &format!("{folder}/agent.img")]).is_ok()
+    });
+    cluster.run(1, "vm run agent web --memory 192M --stopped");
+    add_cheap_target(&cluster, "default", &cluster.folder().join("repo"));
+    cluster.run(1, "backup policy add nightly --all --every 300d --keep 2");
+    assert!(cluster.run(1, "backup policy set nightly --rehearse weekly").contains("rehearses every 7d"));
+    until("the backup is stored", LIMIT, || cluster.json(1, &["backup", "status"])[0]["last_ms"].is_u64());
+    until("the backup is rehearsed", LIMIT, || rehearsals(&cluster)["last"].is_object());
+    let passed = rehearsals(&cluster)["last"].take();
+    assert_eq!(passed["confirmed"], true, "{passed}");
+    wait_until_the_copy_is_gone(&cluster);
+
+    cluster.fill("web", 0..1, 0);
+    cluster.run(1, "backup now web");
+    let said = cluster.refused(1, &["backup", "rehearse", "web", "--wait", "1s"]);
+    assert!(said.contains("loaded no system") && said.contains("the original has one"), "{said}");
+    until("the alarm is raised", LIMIT, || cluster.run(1, "--json alarm ls").contains("rehearsal-failed"));
+    wait_until_the_copy_is_gone(&cluster);
+
+    // The guest outlives its daemon, and the next one must end it.
+    cluster.post(1, "/v1/backups/web/rehearsals/default", &json!({})).expect("a task");
+    until("the copy runs", LIMIT, || cluster.has_running_qemu(1));
+    cluster.kill(1);
+    cluster.start_node(1);
+    wait_until_the_copy_is_gone(&cluster);
+    let after = rehearsals(&cluster);
+    assert!(after["passed"] == passed && after["postponed"].is_string(), "{after}");
+    cluster.run(1, &format!("backup screen web {folder}/web.png"));
+    assert!(std::fs::read(cluster.folder().join("web.png")).expect("a picture").starts_with(b"\x89PNG"));
+}
