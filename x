@@ -40,6 +40,7 @@ disasters    |                            |disasters        |high availability o
 soak         |--nodes 20 --minutes 60     |soak             |heartbeats or the control thread    |that no running node is declared dead; each node needs 1 GiB of disk
 snapshots    |                            |snapshot_figures |snapshots, clones or the store      |snapshots under faults, a random history, and their cost (over 10 minutes)
 backups      |--histories 200 --seed 1    |                 |the backup repository               |that every backup without a warning restores, after random damage
+backup-cost  |--vms 80 --kept 26          |                 |the cache, checks or pruning        |how many requests a backup, the daily check and the pruning send to a server
 alarms       |                            |alarm_faults     |alarms or notifications             |which notifications real faults cause, and when
 networks     |--minutes 60                |network_faults   |the network checks                  |the alarm of each network fault, then the silence of a healthy network
 guard        |                            |                 |the sensors of the guard            |200 replays of the incident with real cron, and the time to notify (15 minutes)
@@ -1108,6 +1109,11 @@ suite_snapshots() {
 suite_backups() {
     build_tests
     HOLDFAST_BACKUP_HISTORIES=${option[--histories]} HOLDFAST_BACKUP_SEED=${option[--seed]} run_unlimited backups histories::
+}
+
+suite_backup_cost() {
+    build_tests
+    HOLDFAST_BACKUP_VMS=${option[--vms]} HOLDFAST_BACKUP_KEPT=${option[--kept]} run_unlimited repository the_downloads_of_a_night | show_figures
 }
 
 suite_alarms() {

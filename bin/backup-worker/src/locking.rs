@@ -23,7 +23,7 @@ pub(super) fn target_for(target: &Target, operation: &Operation) -> Target {
             | Operation::Store(_)
             | Operation::Prune { .. }
             | Operation::Verify { .. }
-            | Operation::Check(_)
+            | Operation::Check { .. }
     ) {
         target.options.bytes_per_second = None;
     }
@@ -50,7 +50,7 @@ pub(super) fn run(
         | Operation::ListReadable
         | Operation::Prune { .. } => return execute(repository, operation),
         Operation::Store(_) => (Access::Add, SHORT_PATIENCE),
-        Operation::Verify { .. } | Operation::Check(_) => (Access::Read, LONG_PATIENCE),
+        Operation::Verify { .. } | Operation::Check { .. } => (Access::Read, LONG_PATIENCE),
         _ => (Access::Read, SHORT_PATIENCE),
     };
     let mut waiting = Some(operation);

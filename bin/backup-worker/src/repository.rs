@@ -1,6 +1,6 @@
 //! Connects a backup repository to the volumes of the cluster.
 
-use holdfast_backup::{DiskReader, Error, NewBackup, NewDisk, Repository, Target};
+use holdfast_backup::{DiskReader, Error, NewBackup, NewDisk, Reading, Repository, Target};
 use holdfast_worker::{Ended, Nbd, Operation, Source, SourceDisk, report_progress, volume_error};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -85,7 +85,12 @@ fn execute(repository: &Repository, operation: Operation) -> Result<Value, Error
         }
         Operation::Forget { backups } => repository.forget(&backups)?,
         Operation::Prune { is_now } => return Ok(json!(super::locking::prune(repository, is_now)?)),
-        Operation::Check(reading) => return Ok(json!(repository.check(reading, report_progress)?)),
+        Operation::Check { reading, is_damaged } => {
+            if is_damaged {
+                repository.drop_copies(Reading::Everything)?;
+            }
+            return Ok(json!(repository.check(reading, report_progress)?));
+        }
     }
     Ok(Value::Null)
 }

@@ -54,7 +54,7 @@ pub struct Disk {
     pub size: u64,
 }
 
-/// The packs that a check reads, besides those that are known to be bad.
+/// The files that a check downloads, besides new ones and the packs that are known to be bad.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reading {
     Nothing,
@@ -71,18 +71,26 @@ pub enum Reading {
 }
 
 impl Reading {
+    /// Returns true if it is the turn of the file whose ID begins with these four bytes.
+    pub fn is_due(self, start: u32) -> bool {
+        match self {
+            Self::Nothing => false,
+            Self::Slice { number, count, from, .. } => {
+                start >= from && u64::from(start).checked_rem(count) == number.checked_rem(count)
+            }
+            Self::Everything => true,
+        }
+    }
+
     /// Chooses among packs, which come in ascending order with the first four bytes of their IDs and their sizes.
     /// Returns the chosen ones, and [`Findings::unread_from`].
     pub fn choose<T>(self, packs: impl Iterator<Item = (u32, u64, T)>) -> (Vec<T>, Option<u32>) {
-        let (number, count, from, bytes_max) = match self {
-            Self::Nothing => return (Vec::new(), None),
-            Self::Slice { number, count, from, bytes_max } => (number, count, from, bytes_max),
-            Self::Everything => (0, 1, 0, None),
+        let (from, bytes_max) = match self {
+            Self::Slice { from, bytes_max, .. } => (from, bytes_max),
+            Self::Nothing | Self::Everything => (0, None),
         };
-        let is_due =
-            |start: u32| start >= from && u64::from(start).checked_rem(count) == number.checked_rem(count);
         let (mut chosen, mut bytes) = (Vec::new(), 0);
-        for (start, size, pack) in packs.filter(|(start, ..)| is_due(*start)) {
+        for (start, size, pack) in packs.filter(|(start, ..)| self.is_due(*start)) {
             bytes += size;
             if bytes_max.is_some_and(|max| bytes > max) && !chosen.is_empty() && start > from {
                 return (chosen, Some(start));

@@ -1,24 +1,25 @@
-//! Copies of a server's snapshot and index files on this host (docs/decisions/0111).
+//! Copies of a server's snapshot files, index files and packs of folders on this host (docs/decisions/0111).
 //!
 //! A file's name is its hash, so a copy is never out of date, and a torn one is noticed. Jobs therefore share the
 //! folder without a lock. The copies are encrypted like the originals. Only the server's listing says which files exist.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File};
 use std::io;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use holdfast_backup_core::{Error, ErrorKind, Result};
+use holdfast_backup_core::{Error, ErrorKind, Reading, Result};
 use rustic_core::{FileType, Id};
 
 use crate::folder::{FOLDER_MODE, ignore_missing};
-use crate::storage::file_name;
+use crate::storage::{Files, file_name};
 use crate::{Repository, layout};
 
-const KINDS: [FileType; 2] = [FileType::Snapshot, FileType::Index];
+const KINDS: [FileType; 3] = [FileType::Snapshot, FileType::Index, FileType::Pack];
 /// Space that the copies leave free, because the node keeps its own state in the same file system.
 const FREE_BYTES_MIN: u64 = 1 << 30;
 /// Time after which the copies of a repository that no job opens are deleted.
@@ -34,12 +35,14 @@ pub(crate) enum Fetched {
     Withheld(Error),
 }
 
+#[derive(Clone)]
 pub(crate) struct Cache(PathBuf);
 
 impl Cache {
     /// Opens the copies of one repository, and deletes those of repositories that are no longer used.
-    pub(crate) fn open(root: &Path, repository: &str) -> io::Result<Self> {
-        let own = root.join(repository);
+    pub(crate) fn open(root: &Path, location: &str, repository: &str) -> io::Result<Self> {
+        // A download from a former location proves nothing about the files at this one.
+        let own = root.join(layout::hash(format!("{repository}{location}").as_bytes()).to_hex().as_str());
         for kind in KINDS {
             DirBuilder::new().recursive(true).mode(FOLDER_MODE).create(own.join(kind.dirname()))?;
         }
@@ -55,32 +58,79 @@ impl Cache {
     }
 
     pub(crate) fn get(&self, kind: FileType, (id, size): (Id, u32)) -> Option<Bytes> {
-        let copy = fs::read(self.0.join(file_name(kind, &id))).ok()?;
-        (copy.len() == size as usize && layout::hash(&copy) == id).then(|| copy.into())
+        self.intact(kind, &id).filter(|copy| copy.len() == size as usize)
     }
 
-    fn put(&self, kind: FileType, id: &Id, content: &[u8]) {
+    fn intact(&self, kind: FileType, id: &Id) -> Option<Bytes> {
+        let copy = fs::read(self.0.join(file_name(kind, id))).ok()?;
+        (layout::hash(&copy) == *id).then(|| copy.into())
+    }
+
+    /// Returns true if it has stored the copy. Otherwise, the next job downloads the file again.
+    fn put(&self, kind: FileType, id: &Id, content: &[u8]) -> bool {
         let free = rustix::fs::statvfs(&self.0).map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
-        if free >= FREE_BYTES_MIN + content.len() as u64 && layout::hash(content) == *id {
-            // Without the copy, the next job downloads the file again.
-            _ = fs::write(self.0.join(file_name(kind, id)), content);
-        }
+        let write = || {
+            // Another job may be reading the same bytes from this file.
+            let file = File::options()
+                .write(true)
+                .create(true)
+                .truncate(false)
+                .open(self.0.join(file_name(kind, id)))?;
+            file.write_all_at(content, 0).and_then(|()| file.set_len(content.len() as u64))
+        };
+        free >= FREE_BYTES_MIN + content.len() as u64 && layout::hash(content) == *id && write().is_ok()
     }
 
-    fn retain(&self, kind: FileType, kept: &BTreeSet<Id>) -> io::Result<()> {
-        let mut others =
-            entries(&self.0.join(kind.dirname()))?.into_iter().filter(|(id, _)| !kept.contains(id));
-        others.try_for_each(|(_, path)| ignore_missing(fs::remove_file(path)))
+    fn remove(&self, kind: FileType, is_chosen: impl Fn(&Id) -> bool) -> io::Result<()> {
+        let mut chosen = entries(&self.0.join(kind.dirname()))?.into_iter().filter(|(id, _)| is_chosen(id));
+        chosen.try_for_each(|(_, path)| ignore_missing(fs::remove_file(path)))
+    }
+}
+
+/// The cache as rustic reads it during one check or pruning. After `None`, the caller asks the server.
+pub(crate) struct Copies {
+    cache: Cache,
+    /// The packs that the job has asked for, each with true if its copy had the right hash.
+    packs: Mutex<BTreeMap<Id, bool>>,
+}
+
+impl Copies {
+    pub(crate) fn file(&self, kind: FileType, id: &Id) -> Option<Bytes> {
+        self.cache.intact(kind, id)
+    }
+
+    /// Returns a range of a pack of folders. It downloads the whole pack, because the job needs the other folders too.
+    pub(crate) fn range(&self, server: &dyn Files, id: &Id, offset: u32, length: u32) -> Option<Bytes> {
+        let kind = FileType::Pack;
+        let is_copied =
+            *self.packs.lock().unwrap_or_else(PoisonError::into_inner).entry(*id).or_insert_with(|| {
+                self.file(kind, id).is_some()
+                    || server.read(kind, id, None).is_ok_and(|pack| self.cache.put(kind, id, &pack))
+            });
+        let file = File::open(self.cache.0.join(file_name(kind, id))).ok().filter(|_| is_copied)?;
+        let mut data = vec![0; length as usize];
+        file.read_exact_at(&mut data, offset.into()).ok().map(|()| data.into())
     }
 }
 
 impl Repository {
-    /// Lists the snapshot or index files in the target, and deletes the copies of all others.
+    /// Runs an operation that walks the whole history, and lets rustic read the copies meanwhile. A backup must not
+    /// do so: it would build on folders that the target may have lost.
+    pub(crate) fn operation_on_copies<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.storage
+            .set_copies(self.cache.clone().map(|cache| Arc::new(Copies { cache, packs: Mutex::default() })));
+        let result = self.operation(work);
+        self.storage.set_copies(None);
+        result
+    }
+
+    /// Lists the files of one kind in the target, and deletes the copies of all others.
     pub(crate) fn list_files(&self, kind: FileType) -> Result<Vec<(Id, u32)>> {
         let listed = self.storage.files.list(kind)?;
         if let Some(cache) = &self.cache {
+            let kept: BTreeSet<&Id> = listed.iter().map(|(id, _)| id).collect();
             // A copy that stays is never asked for.
-            _ = cache.retain(kind, &listed.iter().map(|(id, _)| *id).collect());
+            _ = cache.remove(kind, |id| !kept.contains(id));
         }
         Ok(listed)
     }
@@ -92,7 +142,7 @@ impl Repository {
         }
         match self.storage.read(kind, &id, None) {
             Ok(content) => {
-                self.cache.iter().for_each(|cache| cache.put(kind, &id, &content));
+                self.cache.iter().for_each(|cache| _ = cache.put(kind, &id, &content));
                 Ok(Fetched::Content(content))
             }
             Err(error) if error.kind == ErrorKind::Damaged => Ok(Fetched::Content(Bytes::new())),
@@ -106,10 +156,10 @@ impl Repository {
         }
     }
 
-    /// Deletes all copies, so that the job sees only what the server has sent since.
-    pub(crate) fn clear_cache(&self) -> Result<()> {
+    /// Deletes the copies of the files that are due, so that the server must send them again.
+    pub fn drop_copies(&self, reading: Reading) -> std::result::Result<(), Error> {
         let Some(cache) = &self.cache else { return Ok(()) };
-        let clear = |kind| ignore_missing(cache.retain(kind, &BTreeSet::new()));
+        let clear = |kind| ignore_missing(cache.remove(kind, |id| reading.is_due(id.as_u32())));
         KINDS.into_iter().try_for_each(clear).map_err(|cause| {
             let message =
                 format!("cannot empty the cache {}: {cause}; delete that folder", cache.0.display());

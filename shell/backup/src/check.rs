@@ -22,8 +22,8 @@ impl Repository {
         reading: Reading,
         progress: impl Fn(u64, u64),
     ) -> std::result::Result<Findings, Error> {
-        self.operation(|| {
-            self.clear_cache()?;
+        self.operation_on_copies(|| {
+            self.drop_copies(reading)?;
             let (done, total) = (Cell::new(0), Cell::new(0));
             let tick = || progress(done.get(), total.get());
             let mut survey = Survey::new(self, &tick)?.for_reading();
@@ -64,8 +64,7 @@ impl Repository {
 
     /// Deletes damaged files before a pruning, which might otherwise keep the bad copy of a chunk and delete the good
     /// one. Fails, and deletes nothing, while a backup needs what is left in them.
-    pub(crate) fn discard_damage(&self) -> Result<()> {
-        let Snapshots { readable, wrong, .. } = self.snapshots()?.complete()?;
+    pub(crate) fn discard_damage(&self, Snapshots { readable, wrong, .. }: Snapshots) -> Result<()> {
         let mut survey = Survey::new(self, &|| {})?;
         let (checkpoints, others): (Vec<_>, Vec<_>) =
             incomplete(&mut survey, readable)?.into_iter().partition(is_checkpoint);

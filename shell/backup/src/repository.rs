@@ -159,7 +159,7 @@ impl Repository {
         let is_server = !matches!(Location::parse(location)?, Location::Folder(_));
         let root = target.cache.as_ref().filter(|_| is_server);
         Ok(Self {
-            cache: root.and_then(|root| Cache::open(root.as_ref(), &id).ok()),
+            cache: root.and_then(|root| Cache::open(root.as_ref(), location, &id).ok()),
             settings: Settings::default(),
             id,
             storage,

@@ -85,20 +85,20 @@ impl Repository {
     fn prune_once(&self, access: Access, keep_checkpoints: Duration, options: &PruneOptions) -> Result<()> {
         self.gate.check_may_delete()?;
         let prune = || {
-            self.clear_cache()?;
             self.gate.transport().remove_unfinished(keep_checkpoints.min(self.settings.keep_unused));
             let now = Timestamp::now();
-            let old = self.snapshots()?.complete()?.readable.into_iter().filter(|snapshot| {
+            let mut all = self.snapshots()?.complete()?;
+            let old = all.readable.extract_if(.., |snapshot| {
                 let age = Duration::try_from(now.duration_since(snapshot.time.timestamp()));
                 snapshot.tags.contains(layout::INCOMPLETE) && age.unwrap_or_default() >= keep_checkpoints
             });
             self.remove_snapshots(old.map(|snapshot| snapshot.id))?;
-            self.discard_damage()?;
+            self.discard_damage(all)?;
             let repository = self.opened()?;
             let plan = self.explain(repository.prune_plan(options))?;
             self.explain(repository.prune(options, plan))
         };
-        self.operation(|| self.locked(access, prune))
+        self.operation_on_copies(|| self.locked(access, prune))
     }
 
     fn fill_reserve(&self, wanted: u64) -> Result<()> {

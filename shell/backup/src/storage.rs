@@ -3,11 +3,13 @@
 //! Rustic's worker threads often replace a storage error with "channel closed". The adapter therefore keeps
 //! the first error, and [`Storage::explain`] prefers it.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use holdfast_backup_core::{Error, ErrorKind, Result};
 use rustic_core::{BytesList, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
+
+use crate::cache::Copies;
 
 /// The files of a repository. Failures must be reported: pruning after a partial listing would lose data.
 pub(crate) trait Files: Send + Sync {
@@ -27,15 +29,25 @@ pub(crate) struct Storage {
     /// The only key file that rustic sees. It would give up at the first wrong one.
     key: Option<(Id, u32)>,
     failure: Mutex<Option<Error>>,
+    /// The copies that answer rustic's reads. [`Self::read`] always asks the target.
+    copies: Mutex<Option<Arc<Copies>>>,
 }
 
 impl Storage {
     pub(crate) fn new(location: String, files: Box<dyn Files>) -> Self {
-        Self { location, files, key: None, failure: Mutex::new(None) }
+        Self { location, files, key: None, failure: Mutex::new(None), copies: Mutex::new(None) }
     }
 
     pub(crate) fn with_key(self, key: (Id, u32)) -> Self {
         Self { key: Some(key), ..self }
+    }
+
+    pub(crate) fn set_copies(&self, copies: Option<Arc<Copies>>) {
+        *self.copies.lock().unwrap_or_else(PoisonError::into_inner) = copies;
+    }
+
+    fn copies(&self) -> Option<Arc<Copies>> {
+        self.copies.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub(crate) fn take_failure(&self) -> Option<Error> {
@@ -119,17 +131,22 @@ impl ReadBackend for Storage {
     }
 
     fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
-        self.record(self.read(kind, id, None))
+        let copy = self.copies().and_then(|copies| copies.file(kind, id));
+        copy.map_or_else(|| self.record(self.read(kind, id, None)), Ok)
     }
 
     fn read_partial(
         &self,
         kind: FileType,
         id: &Id,
-        _: bool,
+        has_folders: bool,
         offset: u32,
         length: u32,
     ) -> RusticResult<Bytes> {
+        let copies = self.copies().filter(|_| has_folders);
+        if let Some(copy) = copies.and_then(|copies| copies.range(&*self.files, id, offset, length)) {
+            return Ok(copy);
+        }
         self.record(self.read(kind, id, Some((offset, length))).and_then(|data| {
             if data.len() == length as usize {
                 Ok(data)

@@ -92,7 +92,11 @@ pub enum Operation {
     /// The bytes that the repository uses afterwards: `u64`.
     Prune { is_now: bool },
     /// `Findings`.
-    Check(Reading),
+    Check {
+        reading: Reading,
+        /// True if the target has known damage. This host's good copy of a file must not end what another host has found.
+        is_damaged: bool,
+    },
 }
 
 /// The content of a new backup. See `NewBackup` in `shell/backup`.

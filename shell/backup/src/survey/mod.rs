@@ -113,7 +113,6 @@ impl<'a> Survey<'a> {
 
     /// Lists all files again, and reads the new index files.
     pub(crate) fn refresh(&mut self) -> Result<()> {
-        let files = &self.repository.storage.files;
         self.bad_listings.clear();
         self.withheld.iter_mut().for_each(BTreeMap::clear);
         // A pruning may replace a file meanwhile. The next list then has its successor.
@@ -130,7 +129,7 @@ impl<'a> Survey<'a> {
             has_failed = self.bad_listings.len() > before;
         }
         // A pack is written before its index file, so the packs are listed last.
-        self.packs = files.list(FileType::Pack)?.into_iter().collect();
+        self.packs = self.repository.list_files(FileType::Pack)?.into_iter().collect();
         Ok(())
     }
 

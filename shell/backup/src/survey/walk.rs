@@ -1,4 +1,4 @@
-//! Looks up everything that snapshots need. A folder that several snapshots share is read once.
+//! Looks up everything that snapshots need. A folder or a manifest that several snapshots share is read once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,11 +28,19 @@ pub(super) struct Walk<'a> {
     spare: Option<&'a Indexed>,
     spares_used: BTreeSet<Id>,
     seen: BTreeMap<TreeId, State>,
+    intact_manifests: BTreeSet<DataId>,
 }
 
 impl<'a> Walk<'a> {
     pub(super) fn new(repository: &'a Repository, index: &'a Indexed, spare: Option<&'a Indexed>) -> Self {
-        Self { repository, index, spare, spares_used: BTreeSet::new(), seen: BTreeMap::new() }
+        Self {
+            repository,
+            index,
+            spare,
+            spares_used: BTreeSet::new(),
+            seen: BTreeMap::new(),
+            intact_manifests: BTreeSet::new(),
+        }
     }
 
     /// Returns the state of each root, and the spare packs that they need. `tick` is called for each root.
@@ -67,7 +75,12 @@ impl<'a> Walk<'a> {
 
     fn has_chunk(&mut self, id: &DataId, must_read: bool) -> Result<bool> {
         let Some((index, pack)) = self.locate(id) else { return Ok(false) };
-        Ok(!must_read || self.read_from(pack, index.cat_blob(BlobType::Data, &id.to_hex()))?.is_some())
+        if !must_read || self.intact_manifests.contains(id) {
+            return Ok(true);
+        }
+        let is_intact = self.read_from(pack, index.cat_blob(BlobType::Data, &id.to_hex()))?.is_some();
+        self.intact_manifests.extend(is_intact.then_some(*id));
+        Ok(is_intact)
     }
 
     fn locate(&mut self, id: &impl PackedId) -> Option<(&'a Indexed, Id)> {

@@ -37,6 +37,7 @@ pub(super) fn relay(
 
 #[derive(Default)]
 struct Traffic {
+    requests: usize,
     downloads: Vec<String>,
     /// The start of the paths whose download fails, and the status.
     refusal: Option<(&'static str, &'static str)>,
@@ -48,6 +49,7 @@ fn serve(folder: &TempDir) -> (Server, Target, Arc<Mutex<Traffic>>) {
     rclone.args(["serve", "restic", "-q", "--cache-objects=false", &format!("--addr=127.0.0.1:{port}")]);
     let (server, shared) = (Server::start(rclone.arg(folder.path()), port), traffic.clone());
     let port = relay(port, move |line| {
+        shared.lock().unwrap().requests += usize::from(line.ends_with(" HTTP/1.1"));
         let path = line.strip_prefix("GET /")?.split(' ').next().filter(|path| !path.ends_with('/'))?;
         let mut traffic = shared.lock().unwrap();
         traffic.downloads.push(path.into());
@@ -133,8 +135,94 @@ fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
     [&path(&rotten), &history[0]].into_iter().for_each(|file| flip_a_byte(file));
     assert_restores(&repository, &rotten, 0, &image);
     assert_eq!(repository.verify(&rotten.id, None, |_, _| {}).unwrap_err().kind, ErrorKind::Damaged);
-    let found = repository.check(Reading::Nothing, |_, _| {}).unwrap();
+    assert_eq!(repository.check(Reading::Nothing, |_, _| {}).unwrap(), Findings::default());
+    let pack =
+        files_in(cache.path()).into_iter().find(|copy| copy.parent().unwrap().ends_with("data")).unwrap();
+    let pack = pack.file_name().unwrap().to_str().unwrap();
+    flip_a_byte(&folder.path().join(format!("data/{pack:.2}/{pack}")));
+    let [_, found] = [0, 1].map(|number| repository.check(slice(number, 2), |_, _| {}).unwrap());
     assert!(found.snapshots == [name(&rotten)] && history[0].ends_with(&found.files[0]), "{found:?}");
+    assert!(found.bad_packs.contains(pack), "{found:?}");
+    assert_eq!(repository.prune_now().unwrap_err().kind, ErrorKind::Damaged);
+}
+
+fn slice(number: u64, count: u64) -> Reading {
+    Reading::Slice { number, count, from: 0, bytes_max: None }
+}
+
+/// Returns a request whose data no other VM and no other night has.
+fn nightly(vm: u64, night: u64) -> NewBackup {
+    let (name, number) = (format!("vm-{vm}"), night << 16 | vm);
+    NewBackup {
+        owner: name.clone(),
+        description: name.clone(),
+        name,
+        ..request(number, &[&Image::full(BLOCK, number)])
+    }
+}
+
+/// Returns a pruned repository with a backup of each VM from each night.
+fn with_history(vms: u64, nights: u64) -> (TempDir, Repository) {
+    let ((folder, local), aside) = (new_repository(), TempDir::new().unwrap());
+    // This backup supplies the chunk of zeros, which all others share.
+    let first = back_up(&local, request(0, &[]));
+    let (shared, mut moved) = (files_in(folder.path()), Vec::new());
+    let hidden = |file: &Path| aside.path().join(file.file_name().unwrap());
+    for vm in 0..vms {
+        (0..nights).for_each(|night| _ = back_up(&local, nightly(vm, night)));
+        // The next VM's backups are much faster if they need not decode these files.
+        for file in files_in(folder.path()).into_iter().filter(|file| !shared.contains(file)) {
+            fs::rename(&file, hidden(&file)).unwrap();
+            moved.push(file);
+        }
+    }
+    moved.iter().for_each(|file| fs::rename(hidden(file), file).unwrap());
+    local.forget(&[first.id]).and_then(|()| local.prune_now()).unwrap();
+    (folder, local)
+}
+
+/// Returns the downloads of a backup, the check and the pruning in each of the nights that follow a history.
+fn count_downloads(vms: u64, nights: std::ops::Range<u64>, slices: u64, keep_unused: Duration) -> Vec<usize> {
+    let ((folder, other_host), cache) = (with_history(vms, nights.start), TempDir::new().unwrap());
+    let (_server, mut target, traffic) = serve(&folder);
+    target.cache = cache.path().to_str().map(String::from);
+    let (mut repository, mut all) = (Repository::open(&target).unwrap(), Vec::new());
+    repository.settings.keep_unused = keep_unused;
+    let count = |job: &str| {
+        let Traffic { requests, downloads, .. } = std::mem::take(&mut *traffic.lock().unwrap());
+        println!("figure: {job}: {requests} requests, of which {} are downloads", downloads.len());
+        downloads.len()
+    };
+    repository.check(Reading::Nothing, |_, _| {}).unwrap();
+    count("a check with an empty cache");
+    for night in nights {
+        back_up(&repository, nightly(0, night));
+        all.push(count("one backup"));
+        (1..vms).for_each(|vm| _ = back_up(&other_host, nightly(vm, night)));
+        let oldest = other_host.list().unwrap().into_iter().take(vms as usize).map(|backup| backup.id);
+        other_host.forget(&Vec::from_iter(oldest)).unwrap();
+        let found = repository.check(slice(night, slices), |_, _| {}).unwrap();
+        assert_eq!(Findings { read_bytes: 0, ..found }, Findings::default());
+        all.push(count("the daily check"));
+        repository.prune().unwrap();
+        all.push(count("the pruning"));
+    }
+    let found = other_host.check(Reading::Everything, |_, _| {}).unwrap();
+    assert_eq!(Findings { read_bytes: 0, ..found }, Findings::default());
+    all
+}
+
+/// `./x test backup-cost` gives a size, and gets the figures of two nights with real slices and rewritten packs.
+#[test]
+fn the_downloads_of_a_night_do_not_grow_with_the_history() {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
+    if let Some((vms, kept)) = number("HOLDFAST_BACKUP_VMS").zip(number("HOLDFAST_BACKUP_KEPT")) {
+        count_downloads(vms, kept..kept + 2, 24, Duration::ZERO);
+        return;
+    }
+    // The slice is empty and no pack is rewritten, so that chance has no part in the counts.
+    let [short, long] = [2, 6].map(|kept| count_downloads(1, kept..kept + 1, u64::MAX, Duration::MAX));
+    assert_eq!(short, long);
 }
 
 #[test]
@@ -170,7 +258,7 @@ fn one_withheld_file_stops_only_checks_and_pruning() {
         refuse(&*file.strip_prefix(folder.path()).unwrap().display().to_string().leak());
         let next = back_up(&repository, incremental(&first, &image, &[]));
         assert_restores(&repository, &next, 0, &image);
-        assert_eq!(repository.check(Reading::Nothing, |_, _| {}).unwrap_err().kind, ErrorKind::Storage);
+        assert_eq!(repository.check(Reading::Everything, |_, _| {}).unwrap_err().kind, ErrorKind::Storage);
         assert_eq!(repository.prune_now().unwrap_err().kind, ErrorKind::Storage);
     }
     let (readable, withheld) = repository.list_readable().unwrap();

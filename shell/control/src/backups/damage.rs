@@ -185,8 +185,9 @@ impl Repository<'_> {
         let (listing, vanished) = self.list_with_vanished().await?;
         let all = listing.complete()?;
         let map = self.services.wait_for_newest_map().await;
-        let Findings { files, snapshots, backups, bad_packs, unread_from, read_bytes } =
-            self.run(Operation::Check(reading)).await?;
+        let Findings { files, snapshots, backups, bad_packs, unread_from, read_bytes } = self
+            .run(Operation::Check { reading, is_damaged: map.backup_damage(self.name).is_some() })
+            .await?;
         for some in files.chunks(MAX_NAMED) {
             tracing::warn!("backup target {} has damaged files: {}", self.name, some.join(", "));
         }

@@ -163,7 +163,7 @@ impl<'a> Repository<'a> {
     async fn outcome<T: DeserializeOwned>(&self, operation: Operation) -> Result<Result<T, Error>, ApiError> {
         // The target comes from the map, which any member can change.
         self.target.host_files().try_for_each(|path| self.services.config.paths.check_ssh_file(path))?;
-        let is_check = matches!(operation, Operation::Check(_));
+        let is_check = matches!(operation, Operation::Check { .. });
         let backup = match &operation {
             Operation::Store(source) => source.parent.clone(),
             Operation::Manifest { backup }
