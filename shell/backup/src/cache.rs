@@ -149,9 +149,7 @@ impl Repository {
             Err(_) if self.storage.files.list(kind)?.iter().all(|(other, _)| *other != id) => {
                 Ok(Fetched::Gone)
             }
-            Err(error) if self.storage.files.read(FileType::Config, &Id::default(), None).is_err() => {
-                Err(error)
-            }
+            Err(error) if !self.storage.sends_files() => Err(error),
             Err(error) => Ok(Fetched::Withheld(error)),
         }
     }

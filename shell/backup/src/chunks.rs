@@ -197,7 +197,13 @@ impl<'a> Chunks<'a> {
         let first = |(position, id)| Some((position, *self.copies(id).first()?));
         let mut found = vec![None; ids.len()];
         let fetch = |Request { pack, start, end, chunks }| {
-            let data = self.fetch(&pack, start, end - start)?;
+            let is_elsewhere = |(position, _): &(usize, Place)| {
+                self.copies(&ids[*position]).iter().any(|(other, _)| *other != pack)
+            };
+            let data = match self.fetch(&pack, start, end - start) {
+                Err(_) if chunks.iter().all(is_elsewhere) => Bytes::new(),
+                result => result?,
+            };
             let decode = |(position, place): (usize, Place)| {
                 let stored = data.get((place.offset - start) as usize..)?;
                 Some((position, self.decode(&ids[position], place, stored)?))
@@ -227,8 +233,11 @@ impl<'a> Chunks<'a> {
     fn rescue(&self, id: &Id) -> Result<Option<Vec<u8>>> {
         let failed = self.copies(id).first().map(|(pack, _)| *pack);
         self.search(failed)?;
+        let mut refusal = Ok(());
         for (pack, place) in self.copies(id) {
-            if let Some(data) = self.decode(id, place, &self.fetch(&pack, place.offset, place.length)?) {
+            let fetched = self.fetch(&pack, place.offset, place.length);
+            let Ok(stored) = fetched.map_err(|error| refusal = Err(error)) else { continue };
+            if let Some(data) = self.decode(id, place, &stored) {
                 return Ok(Some(data));
             }
             if self.index.read().unwrap_or_else(PoisonError::into_inner).offered.contains(&pack)
@@ -238,6 +247,8 @@ impl<'a> Chunks<'a> {
                 self.note(format!("the file {} is wrong", file_name(FileType::Pack, &pack)));
             }
         }
+        // A withheld copy may be intact.
+        refusal?;
         self.note(format!("chunk {id} has no intact copy"));
         Ok(None)
     }

@@ -109,6 +109,11 @@ impl Storage {
         })
     }
 
+    /// Returns true if downloads work in general. A file that still fails is then withheld.
+    pub(crate) fn sends_files(&self) -> bool {
+        self.files.read(FileType::Config, &Id::default(), None).is_ok()
+    }
+
     fn record<T>(&self, result: Result<T>) -> RusticResult<T> {
         result.map_err(|error| {
             let converted = RusticError::new(rustic_core::ErrorKind::Backend, error.message.clone());

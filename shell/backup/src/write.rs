@@ -119,9 +119,8 @@ impl Repository {
         survey.refresh()?;
         let (states, index) = survey.examine(&[last.tree])?;
         if states != [State::Complete] {
-            return Err(Error::damaged(
-                "it lost data of this backup meanwhile; the next attempt stores that again",
-            ));
+            let lost = "it lost data of this backup meanwhile; the next attempt stores that again";
+            return Err(survey.refusal().unwrap_or_else(|| Error::damaged(lost)));
         }
 
         let time = created.to_zoned(TimeZone::UTC);
@@ -142,7 +141,7 @@ impl Repository {
     ) -> Result<(Trees<'_>, Vec<SnapshotId>)> {
         let bases = || parent.into_iter().chain(checkpoints);
         let (states, index) = survey.examine(&bases().map(|base| base.tree).collect::<Vec<_>>())?;
-        if let Some(parent) = parent.filter(|_| states[0] != State::Complete) {
+        if let Some(parent) = parent.filter(|_| states[0] != State::Complete && survey.refusal().is_none()) {
             self.bypass::<()>(Err(Error::damaged(format!("it has lost data of backup {}", parent.id))));
         }
         let unusable = bases().zip(states).filter(|(_, state)| *state == State::LacksFolders);

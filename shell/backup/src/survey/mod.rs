@@ -8,13 +8,14 @@ mod claims;
 mod view;
 mod walk;
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use holdfast_backup_core::{Error, ErrorKind, Result};
 use rustic_core::repofile::{IndexFile, IndexPack};
-use rustic_core::{FileType, Id, TreeId};
+use rustic_core::{FileType, Id, RusticResult, TreeId};
 
 use crate::cache::Fetched;
 use crate::chunks::{PARALLEL_FILES, in_order};
@@ -83,6 +84,8 @@ pub(crate) struct Survey<'a> {
     unsaved: Option<IndexFiles>,
     /// The index files that the storage does not send, each with its answer. With `None`, that is an error.
     withheld: Option<BTreeMap<Id, Error>>,
+    /// The packs that the storage has not sent, each with its answer. They are neither sound nor damaged.
+    withheld_packs: RefCell<BTreeMap<Id, Error>>,
 }
 
 impl<'a> Survey<'a> {
@@ -91,7 +94,7 @@ impl<'a> Survey<'a> {
         Self::take(repository, tick, None)
     }
 
-    /// Takes a survey that does without withheld index files. Nothing may be deleted on its word.
+    /// Takes a survey that does without withheld index files and packs. Nothing may be deleted on its word.
     pub(crate) fn for_backup(repository: &'a Repository, tick: &'a dyn Fn()) -> Result<Self> {
         Self::take(repository, tick, Some(BTreeMap::new()))
     }
@@ -101,8 +104,18 @@ impl<'a> Survey<'a> {
         tick: &'a dyn Fn(),
         withheld: Option<BTreeMap<Id, Error>>,
     ) -> Result<Self> {
-        let (listings, bad_listings, packs, tested, unsaved) = Default::default();
-        let mut survey = Self { repository, tick, listings, bad_listings, packs, tested, unsaved, withheld };
+        let (listings, bad_listings, packs, tested, unsaved, withheld_packs) = Default::default();
+        let mut survey = Self {
+            repository,
+            tick,
+            listings,
+            bad_listings,
+            packs,
+            tested,
+            unsaved,
+            withheld,
+            withheld_packs,
+        };
         survey.refresh().map(|()| survey)
     }
 
@@ -182,18 +195,42 @@ impl<'a> Survey<'a> {
     pub(crate) fn examine(&mut self, roots: &[TreeId]) -> Result<(Vec<State>, Indexed)> {
         let mut tried = BTreeSet::new();
         loop {
-            let known = self.repository.bad_packs.lock().len();
+            let known = self.packs_set_aside();
             let index = self.index()?;
-            let (states, _) = Walk::new(self.repository, &index, None).run(roots, self.tick)?;
+            let (states, _) = Walk::new(self, &index, None).run(roots)?;
             let lacking = roots.iter().zip(&states).filter(|(_, state)| **state != State::Complete);
             let lacking: Vec<TreeId> = lacking.map(|(root, _)| *root).collect();
             let has_recovered = !lacking.is_empty() && self.recover(&index, &lacking, &mut tried)?;
-            if !has_recovered && self.repository.bad_packs.lock().len() == known {
+            if !has_recovered && self.packs_set_aside() == known {
                 // A withheld index file may name what seems to be lost.
                 let doubt = self.withheld.iter().flatten().next().filter(|_| !lacking.is_empty());
                 return doubt.map_or(Ok((states, index)), |(_, error)| Err(error.clone()));
             }
         }
+    }
+
+    fn packs_set_aside(&self) -> usize {
+        self.repository.bad_packs.lock().len() + self.withheld_packs.borrow().len()
+    }
+
+    /// Returns the storage's answer for a withheld pack, which may hold what a snapshot seems to lack.
+    pub(crate) fn refusal(&self) -> Option<Error> {
+        self.withheld_packs.borrow().values().next().cloned()
+    }
+
+    /// Reads from a pack. Sets the pack aside if it is damaged, or if it is withheld and the survey does without it.
+    fn read_from<T>(&self, pack: Id, read: impl FnOnce() -> RusticResult<T>) -> Result<Option<T>> {
+        if self.withheld_packs.borrow().contains_key(&pack) {
+            return Ok(None);
+        }
+        match self.repository.explain(read()) {
+            Err(error) if error.kind == ErrorKind::Damaged => self.repository.bad_packs.insert(pack),
+            Err(error) if self.withheld.is_some() && self.repository.storage.sends_files() => {
+                self.withheld_packs.borrow_mut().insert(pack, error);
+            }
+            result => return result.map(Some),
+        }
+        Ok(None)
     }
 
     /// Indexes the packs that `roots` need, except those that were `tried`. Returns true if the index has grown.
@@ -209,7 +246,7 @@ impl<'a> Survey<'a> {
             return Ok(false);
         }
         let spare = self.indexed(view::reindex(self.repository, IndexFiles::new(), spares.clone())?)?;
-        let (_, needed) = Walk::new(self.repository, index, Some(&spare)).run(roots, self.tick)?;
+        let (_, needed) = Walk::new(self, index, Some(&spare)).run(roots)?;
         needed.iter().try_for_each(|id| self.read_pack(id))?;
         spares.retain(|id, _| needed.contains(id) && !self.repository.bad_packs.contains(id));
         tried.extend(needed);
@@ -280,7 +317,9 @@ impl<'a> Survey<'a> {
     }
 
     fn is_sound(&self, (id, size): &(Id, u32)) -> bool {
-        self.packs.get(id) == Some(size) && !self.repository.bad_packs.contains(id)
+        self.packs.get(id) == Some(size)
+            && !self.repository.bad_packs.contains(id)
+            && !self.withheld_packs.borrow().contains_key(id)
     }
 
     fn is_correct(&self, listing: &Listing) -> bool {

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use holdfast_backup_core::Result;
 use rustic_core::repofile::BlobType;
-use rustic_core::{DataId, Id, PackedId, RusticResult, TreeId};
+use rustic_core::{DataId, Id, PackedId, TreeId};
 
-use super::unless_damaged;
+use super::Survey;
+use crate::layout;
 use crate::repository::Indexed;
-use crate::{Repository, layout};
 
 /// Depth below which folders count as lost. It protects the stack from a crafted snapshot.
 const DEPTH_MAX: usize = 256;
@@ -22,7 +22,7 @@ pub(crate) enum State {
 }
 
 pub(super) struct Walk<'a> {
-    repository: &'a Repository,
+    survey: &'a Survey<'a>,
     index: &'a Indexed,
     /// An index of packs that `index` does not offer.
     spare: Option<&'a Indexed>,
@@ -32,9 +32,9 @@ pub(super) struct Walk<'a> {
 }
 
 impl<'a> Walk<'a> {
-    pub(super) fn new(repository: &'a Repository, index: &'a Indexed, spare: Option<&'a Indexed>) -> Self {
+    pub(super) fn new(survey: &'a Survey<'a>, index: &'a Indexed, spare: Option<&'a Indexed>) -> Self {
         Self {
-            repository,
+            survey,
             index,
             spare,
             spares_used: BTreeSet::new(),
@@ -43,8 +43,9 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Returns the state of each root, and the spare packs that they need. `tick` is called for each root.
-    pub(super) fn run(mut self, roots: &[TreeId], tick: &dyn Fn()) -> Result<(Vec<State>, BTreeSet<Id>)> {
+    /// Returns the state of each root, and the spare packs that they need.
+    pub(super) fn run(mut self, roots: &[TreeId]) -> Result<(Vec<State>, BTreeSet<Id>)> {
+        let tick = self.survey.tick;
         let states =
             roots.iter().inspect(|_| tick()).map(|root| self.folder(*root, 0)).collect::<Result<_>>()?;
         Ok((states, self.spares_used))
@@ -57,7 +58,9 @@ impl<'a> Walk<'a> {
         let Some((index, pack)) = self.locate(&id).filter(|_| depth < DEPTH_MAX) else {
             return Ok(State::LacksFolders);
         };
-        let Some(tree) = self.read_from(pack, index.get_tree(&id))? else { return Ok(State::LacksFolders) };
+        let Some(tree) = self.survey.read_from(pack, || index.get_tree(&id))? else {
+            return Ok(State::LacksFolders);
+        };
         let mut state = State::Complete;
         for node in tree.nodes {
             if let Some(subtree) = node.subtree {
@@ -78,7 +81,8 @@ impl<'a> Walk<'a> {
         if !must_read || self.intact_manifests.contains(id) {
             return Ok(true);
         }
-        let is_intact = self.read_from(pack, index.cat_blob(BlobType::Data, &id.to_hex()))?.is_some();
+        let is_intact =
+            self.survey.read_from(pack, || index.cat_blob(BlobType::Data, &id.to_hex()))?.is_some();
         self.intact_manifests.extend(is_intact.then_some(*id));
         Ok(is_intact)
     }
@@ -86,14 +90,5 @@ impl<'a> Walk<'a> {
     fn locate(&mut self, id: &impl PackedId) -> Option<(&'a Indexed, Id)> {
         let find = |index: &'a Indexed| Some((index, *index.get_index_entry(id).ok()?.pack));
         find(self.index).or_else(|| find(self.spare?).inspect(|(_, pack)| _ = self.spares_used.insert(*pack)))
-    }
-
-    /// Sets the pack aside if a read from it has met damage.
-    fn read_from<T>(&self, pack: Id, result: RusticResult<T>) -> Result<Option<T>> {
-        let content = unless_damaged(self.repository.explain(result))?;
-        if content.is_none() {
-            self.repository.bad_packs.insert(pack);
-        }
-        Ok(content)
     }
 }

@@ -74,9 +74,7 @@ fn no_operation_takes_a_refused_download_for_damage() {
         ("forget", "config", &|| repository.forget(&[id])),
         ("restore", content, &|| repository.restore(id, 0, &mut Image::empty(BLOCK), |_, _| {})),
         ("verify", content, &|| repository.verify(id, None, |_, _| {})),
-        ("back up", "config data", &|| {
-            repository.backup(incremental(&backup, &image, &[]), |_, _| {}).map(drop)
-        }),
+        ("back up", "config", &|| repository.backup(incremental(&backup, &image, &[]), |_, _| {}).map(drop)),
         ("check", all, &|| repository.check(Reading::Everything, |_, _| {}).map(drop)),
         ("prune", all, &|| repository.prune()),
         ("prune now", all, &|| repository.prune_now()),
@@ -267,11 +265,38 @@ fn one_withheld_file_stops_only_checks_and_pruning() {
     assert_eq!(repository.check(Reading::Nothing, |_, _| {}).unwrap(), Findings::default());
 
     // A backup that cannot read its own files back has found no damage either.
-    for kind in ["index", "snapshots"] {
+    for kind in ["data", "index", "snapshots"] {
         refuse(kind);
         assert_eq!(repository.backup(request(9, &[&image]), |_, _| {}).unwrap_err().kind, ErrorKind::Storage);
     }
     assert_eq!(repository.bypassed_damage(), None);
+}
+
+#[test]
+fn a_backup_stores_again_what_a_withheld_pack_of_its_parent_holds() {
+    let ((folder, local), image) = (new_repository(), Image::full(BLOCK, 1));
+    let first = back_up(&local, request(1, &[&image]));
+    let (_server, target, traffic) = serve(&folder);
+    let repository = Repository::open(&target).unwrap();
+    let refuse = |pack: &Path| {
+        let name = format!("data/{}", pack.file_name().unwrap().display());
+        traffic.lock().unwrap().refusal = Some((name.leak(), "403 Forbidden"));
+    };
+    // The smaller pack has the folders, and the other one has the manifest and the data.
+    let mut packs = files_in(&folder.path().join("data"));
+    packs.sort_by_key(|pack| size_of(pack));
+    let backups = [&packs[0], &packs[1]].map(|pack| {
+        refuse(pack);
+        let (next, cost) = repository.backup(incremental(&first, &image, &[]), |_, _| {}).unwrap();
+        assert_eq!(cost.read_bytes, BLOCK);
+        assert_restores(&repository, &next, 0, &image);
+        next
+    });
+    // The data is now in two packs, and a restore may try either one first.
+    let new = files_in(&folder.path().join("data")).into_iter().filter(|pack| !packs.contains(pack));
+    refuse(&new.max_by_key(|pack| size_of(pack)).unwrap());
+    assert_restores(&repository, &backups[1], 0, &image);
+    assert_eq!((repository.bypassed_damage(), repository.bad_packs.ids().len()), (None, 0));
 }
 
 #[test]
