@@ -12,6 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::future::Future;
 use std::io::ErrorKind::{ConnectionRefused, NotFound};
+use std::io::{Write, stderr};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::pin::{Pin, pin};
@@ -69,7 +70,11 @@ impl Context {
     }
     /// Returns a client for the node that the options select.
     pub fn client(&self) -> Result<Client, Failure> {
-        self.select_node().map(|client| if self.is_dry_run { client.dry_run() } else { client })
+        // A closed stream must not fail the command.
+        let show = |text: &str| _ = writeln!(stderr(), "Still working: {}.", crate::output::printable(text));
+        let client = self.select_node()?;
+        let client = if self.json() { client } else { client.with_progress(show) };
+        Ok(if self.is_dry_run { client.dry_run() } else { client })
     }
 
     fn select_node(&self) -> Result<Client, Failure> {

@@ -43,6 +43,8 @@ pub struct Options {
     pub bytes_per_second: Option<u64>,
     /// Unit of deduplication. It applies only when a repository is created.
     pub chunk_bytes: Option<u64>,
+    /// Time from the opening after which a listing that fills the cache ends with [`ErrorKind::Unfinished`].
+    pub listing_seconds: Option<u64>,
 }
 
 impl Options {

@@ -169,6 +169,10 @@ pub struct Backup {
     pub scheduled: bool,
     /// The reason why the backup may not restore completely; null if no known damage affects it.
     pub warning: Option<String>,
+    /// True if the target lists the backup's file but does not send it. The size and the disks are then unknown. So are
+    /// the type, the name and the time, unless it is the last backup that this cluster has stored of its object.
+    #[serde(default)]
+    pub withheld: bool,
     /// The names of the disks. The list is empty if restic has rewritten the snapshot.
     #[serde(default)]
     pub disks: Vec<String>,

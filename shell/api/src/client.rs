@@ -42,6 +42,7 @@ const MAX_LINE_BYTES: usize = 4 << 20;
 pub struct Client {
     to: Target,
     is_dry_run: bool,
+    show_progress: fn(&str),
 }
 
 #[derive(Clone, Debug)]
@@ -51,6 +52,7 @@ enum Target {
 }
 
 /// A request without its types, so that the code that sends it is compiled only once.
+#[derive(Clone)]
 struct Encoded {
     verb: Verb,
     path: String,
@@ -80,7 +82,7 @@ fn internal(error: impl ToString) -> ApiError {
 
 impl Client {
     fn to(to: Target) -> Self {
-        Self { to, is_dry_run: false }
+        Self { to, is_dry_run: false, show_progress: |_| {} }
     }
     /// Creates a client that connects to the Unix socket at `path`.
     pub fn unix(path: &Path) -> Self {
@@ -100,6 +102,11 @@ impl Client {
     pub fn dry_run(mut self) -> Self {
         self.is_dry_run = true;
         self
+    }
+
+    /// Sets the receiver of the node's message whenever the client repeats an unfinished request.
+    pub fn with_progress(self, show_progress: fn(&str)) -> Self {
+        Self { show_progress, ..self }
     }
 
     /// Calls an endpoint that takes neither a query nor a body.
@@ -150,6 +157,15 @@ impl Client {
     }
 
     async fn exchange(&self, request: Encoded) -> Result<Bytes, ApiError> {
+        loop {
+            match self.exchange_once(request.clone()).await {
+                Err(error) if error.kind == ErrorKind::Unfinished => (self.show_progress)(&error.message),
+                result => return result,
+            }
+        }
+    }
+
+    async fn exchange_once(&self, request: Encoded) -> Result<Bytes, ApiError> {
         let answer = async {
             let (response, _connection) = self.request(request).await?;
             collect(response.into_body()).await

@@ -74,6 +74,8 @@ pub enum ErrorKind {
     TokenExpired,
     /// The control plane has no quorum. The request was not executed.
     Unavailable,
+    /// The node is still reading what the request needs, and has made progress. Repeat the request at once.
+    Unfinished,
     /// The request may or may not have been executed. Check before retrying.
     Unknown,
     /// No daemon responds at the socket or address.
@@ -85,7 +87,7 @@ pub enum ErrorKind {
 }
 
 impl ErrorKind {
-    pub const ALL: [ErrorKind; 14] = [
+    pub const ALL: [ErrorKind; 15] = [
         ErrorKind::Invalid,
         ErrorKind::NotFound,
         ErrorKind::Conflict,
@@ -96,6 +98,7 @@ impl ErrorKind {
         ErrorKind::TokenUsed,
         ErrorKind::TokenExpired,
         ErrorKind::Unavailable,
+        ErrorKind::Unfinished,
         ErrorKind::Unknown,
         ErrorKind::Unreachable,
         ErrorKind::TooManyRequests,
@@ -116,7 +119,7 @@ impl ErrorKind {
             ErrorKind::TooManyRequests => 429,
             ErrorKind::Internal => 500,
             ErrorKind::Unreachable => 502,
-            ErrorKind::Unavailable => 503,
+            ErrorKind::Unavailable | ErrorKind::Unfinished => 503,
             ErrorKind::Unknown => 504,
         }
     }
@@ -135,6 +138,7 @@ impl ErrorKind {
             ErrorKind::TokenUsed => "Join token already used",
             ErrorKind::TokenExpired => "Join token expired",
             ErrorKind::Unavailable => "Control plane unavailable; nothing was changed",
+            ErrorKind::Unfinished => "Not finished yet; repeat the request",
             ErrorKind::Unknown => "Outcome unknown",
             ErrorKind::Unreachable => "Node unreachable",
             ErrorKind::Internal => "Internal error",

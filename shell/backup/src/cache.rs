@@ -8,6 +8,7 @@ use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
@@ -142,7 +143,8 @@ impl Repository {
         }
         match self.storage.read(kind, &id, None) {
             Ok(content) => {
-                self.cache.iter().for_each(|cache| _ = cache.put(kind, &id, &content));
+                let is_copied = self.cache.as_ref().is_some_and(|cache| cache.put(kind, &id, &content));
+                self.has_new_copies.fetch_or(is_copied, Ordering::Relaxed);
                 Ok(Fetched::Content(content))
             }
             Err(error) if error.kind == ErrorKind::Damaged => Ok(Fetched::Content(Bytes::new())),

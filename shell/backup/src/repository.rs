@@ -4,8 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use holdfast_backup_core::{Error, ErrorKind, Location, Result, Target};
 use rustic_core::repofile::{Chunker, SnapshotFile, SnapshotId};
@@ -84,6 +85,9 @@ pub struct Repository {
     pub(crate) storage: Arc<Storage>,
     pub(crate) gate: Arc<Gate>,
     pub(crate) cache: Option<Cache>,
+    /// True if the current listing has added a file to the cache.
+    pub(crate) has_new_copies: AtomicBool,
+    listing_deadline: Option<Instant>,
     /// The master key. Deriving it from the password is slow on purpose, so that happens once.
     pub(crate) key: Credentials,
     bypassed_damage: OnceLock<Error>,
@@ -111,6 +115,8 @@ impl Repository {
         if target.password.is_empty() {
             return Err(Error::new(ErrorKind::Invalid, "the repository's password must not be empty"));
         }
+        let listing_deadline =
+            target.options.listing_seconds.map(|seconds| Instant::now() + Duration::from_secs(seconds));
         let gate = Gate::connect(target)?;
         let files: Box<dyn Files> = Box::new(gate.clone());
         let location = &target.location;
@@ -160,6 +166,8 @@ impl Repository {
         let root = target.cache.as_ref().filter(|_| is_server);
         Ok(Self {
             cache: root.and_then(|root| Cache::open(root.as_ref(), location, &id).ok()),
+            has_new_copies: AtomicBool::new(false),
+            listing_deadline,
             settings: Settings::default(),
             id,
             storage,
@@ -193,12 +201,7 @@ impl Repository {
     }
 
     /// Returns the backups by sequence number. It reads one small file for each snapshot, and bypasses damaged ones.
-    /// Fails if the storage withholds any.
-    pub fn list(&self) -> std::result::Result<Vec<Backup>, Error> {
-        self.operation(|| Ok(self.snapshots()?.complete()?.backups()))
-    }
-
-    /// Works like [`Self::list`], but returns the ID and the error of each withheld snapshot file instead of failing.
+    /// Also returns the ID and the error of each withheld snapshot file.
     pub fn list_readable(&self) -> std::result::Result<(Vec<Backup>, BTreeMap<String, Error>), Error> {
         let all = self.operation(|| self.snapshots())?;
         Ok((
@@ -228,6 +231,8 @@ impl Repository {
             (Chunks::without_index(self)?, Snapshots::default(), BTreeSet::new());
         let fetch = |file| Ok((file, self.read_listed(FileType::Snapshot, file)?));
         let listed = BTreeSet::from_iter(self.list_files(FileType::Snapshot)?);
+        let total = listed.len();
+        self.has_new_copies.store(false, Ordering::Relaxed);
         in_order(listed, PARALLEL_FILES, fetch, |(file @ (id, _), fetched)| {
             match fetched {
                 Fetched::Content(stored) => match chunks.decode_file(&stored) {
@@ -237,7 +242,7 @@ impl Repository {
                 Fetched::Withheld(error) => _ = all.withheld.insert(id, error),
                 Fetched::Gone => {}
             }
-            Ok(())
+            self.check_listing_time(all.readable.len(), total)
         })?;
         if !wrong.is_empty() {
             // A file whose size has changed was still being written.
@@ -247,6 +252,19 @@ impl Repository {
             self.wrong_snapshot.get_or_init(|| wrong_snapshot(id));
         }
         Ok(Snapshots { wrong: wrong.into_iter().map(|(id, _)| id).collect(), ..all })
+    }
+
+    /// Ends a listing whose time is over, but only if a repeat would get further.
+    fn check_listing_time(&self, done: usize, total: usize) -> Result<()> {
+        let is_late = self.listing_deadline.is_some_and(|deadline| Instant::now() >= deadline);
+        if is_late && done < total && self.has_new_copies.load(Ordering::Relaxed) {
+            let message = format!(
+                "this node has read {done} of the {total} snapshot files at {}",
+                self.storage.location
+            );
+            return Err(Error::new(ErrorKind::Unfinished, message));
+        }
+        Ok(())
     }
 
     /// Returns a complete backup and its snapshot.

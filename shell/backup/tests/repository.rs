@@ -161,6 +161,18 @@ fn incremental(parent: &Backup, image: &Image, changed: &[std::ops::Range<u64>])
     request
 }
 
+trait StrictList {
+    /// Returns the backups, or the error of a withheld one.
+    fn list(&self) -> Result<Vec<Backup>, holdfast_backup::Error>;
+}
+
+impl StrictList for Repository {
+    fn list(&self) -> Result<Vec<Backup>, holdfast_backup::Error> {
+        let (backups, withheld) = self.list_readable()?;
+        withheld.into_values().next().map_or(Ok(backups), Err)
+    }
+}
+
 fn back_up(repository: &Repository, request: NewBackup) -> Backup {
     repository.backup(request, |_, _| {}).unwrap().0
 }

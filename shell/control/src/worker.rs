@@ -106,6 +106,7 @@ pub(super) fn api_error(Error { kind, message }: Error) -> ApiError {
     match kind {
         BackupError::Invalid | BackupError::WrongPassword => ApiError::new(ErrorKind::Invalid, message),
         BackupError::Locked => ApiError::new(ErrorKind::Conflict, message),
+        BackupError::Unfinished => ApiError::new(ErrorKind::Unfinished, message).hint("repeat the request to continue"),
         BackupError::NoBackup => ApiError::new(ErrorKind::NotFound, message),
         BackupError::Exists => ApiError::new(ErrorKind::Conflict, message)
             .hint("to use it, give its password with --password-file and omit --create; or choose an empty location"),

@@ -46,8 +46,7 @@ pub async fn backups(client: &Client, targets: &[String]) -> Result<Vec<Backup>,
         let _ =
             writeln!(stderr(), "warning: target {target} is left out, and may have newer backups: {reason}");
     }
-    // Only a backup whose snapshot file is withheld has no size.
-    for Backup { id, target, .. } in all.iter().filter(|backup| backup.size == 0) {
+    for Backup { id, target, .. } in all.iter().filter(|backup| backup.withheld) {
         let _ = writeln!(
             stderr(),
             "warning: target {target} does not send backup {id:.8}, which may be newer than the others"

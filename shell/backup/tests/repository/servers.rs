@@ -224,6 +224,20 @@ fn the_downloads_of_a_night_do_not_grow_with_the_history() {
 }
 
 #[test]
+fn a_listing_that_runs_out_of_time_continues_where_it_stopped() {
+    let ((folder, local), cache) = (with_history(1, 10), TempDir::new().unwrap());
+    let (_server, mut target, traffic) = serve(&folder);
+    (target.cache, target.options.listing_seconds) = (cache.path().to_str().map(String::from), Some(0));
+    let repository = Repository::open(&target).unwrap();
+    assert_eq!(repository.list().unwrap_err().kind, ErrorKind::Unfinished);
+    assert_eq!((0..10).find_map(|_| repository.list().ok()), Some(local.list().unwrap()));
+    assert_eq!(traffic.lock().unwrap().downloads.iter().filter(|it| it.starts_with("snapshots")).count(), 10);
+    // Without a cache, a repeat would start again for ever.
+    fs::remove_dir_all(cache.path()).unwrap();
+    assert_eq!(repository.list(), local.list());
+}
+
+#[test]
 fn limited_checks_together_read_every_pack_once() {
     let (folder, repository) = new_repository();
     (1..4).for_each(|seed| _ = back_up(&repository, request(seed, &[&Image::full(16 * BLOCK, seed)])));

@@ -57,6 +57,7 @@ impl Repository<'_> {
             created_ms: known.map_or(0, |(_, last)| last.created.date.as_millis()),
             sequence: known.map_or(0, |(_, last)| last.sequence),
             warning: Some(format!("cannot be read: {error}")),
+            withheld: true,
             ..api::Backup::default()
         }
     }

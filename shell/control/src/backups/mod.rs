@@ -27,11 +27,13 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
 /// Time for an operation on a repository that a request waits for. It is below the timeout of API clients.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(50);
+/// Time after which a request reports the progress of its listing. The client then repeats the request.
+const LISTING_TIME: Duration = Duration::from_secs(20);
 
 /// The start of a backup's `owner` if it is of a VM. The rest is the cluster's ID and the VM's UUID.
 const VM_OWNER: &str = "vm.";
@@ -41,13 +43,15 @@ const SCHEDULED_SOURCE: &str = "scheduled.";
 impl Repository<'_> {
     /// Runs an operation for which an API client waits.
     pub async fn ask<T: DeserializeOwned>(&self, operation: Operation) -> Result<T, ApiError> {
-        self.in_time(self.run(operation)).await
+        self.in_time(operation).await?.map_err(worker::api_error)
     }
 
-    async fn in_time<T>(&self, work: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
+    async fn in_time<T: DeserializeOwned>(&self, operation: Operation) -> Result<Result<T, Error>, ApiError> {
+        let (began, mut target) = (Instant::now(), self.target.clone());
         let work = async {
             let _turn = turns::wait(self.name).await;
-            work.await
+            target.options.listing_seconds = Some(LISTING_TIME.saturating_sub(began.elapsed()).as_secs());
+            Repository { target, ..*self }.outcome(operation).await
         };
         timeout(REQUEST_TIMEOUT, work).await.map_err(|_| {
             let what =
@@ -61,7 +65,7 @@ impl Repository<'_> {
         &self,
         is_new: bool,
     ) -> Result<(String, Vec<holdfast_backup_core::Backup>), ApiError> {
-        self.in_time(self.outcome(Operation::Connect { is_new })).await?.map_err(|error| match error.kind {
+        self.in_time(Operation::Connect { is_new }).await?.map_err(|error| match error.kind {
             holdfast_backup_core::ErrorKind::NoRepository => {
                 worker::api_error(error).hint("only if you want a new, empty repository there, add --create")
             }
@@ -146,7 +150,7 @@ impl<'a> Repository<'a> {
         let options = holdfast_backup_core::Options {
             is_append_only: target.is_append_only,
             bytes_per_second: target.bytes_per_second,
-            chunk_bytes: None,
+            ..Default::default()
         };
         let cache = std::path::absolute(services.dir.backup_cache()).ok();
         let cache = cache.and_then(|path| path.to_str().map(String::from));
@@ -185,6 +189,7 @@ impl<'a> Repository<'a> {
     pub fn show(&self, backup: holdfast_backup_core::Backup) -> Backup {
         Backup {
             warning: self.services.map().backup_warning(self.name, &backup.id).map(String::from),
+            withheld: false,
             id: backup.id,
             target: self.name.into(),
             subject_type: if backup.owner.starts_with(VM_OWNER) {
