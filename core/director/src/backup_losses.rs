@@ -4,13 +4,129 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
-use holdfast_cluster::{ClusterMap, Retention, Schedule, Subject};
+use holdfast_cluster::{BackupPlan, ClusterMap, Moment, Retention, Schedule, Subject, UnixSeconds};
 
 /// Number of objects that one sentence names.
 const MAX_NAMES: usize = 100;
 
 /// The number of each subject's existing backups that a change deletes in one target, or the reason why it is unknown.
 pub type Deletions = Result<Vec<(Subject, usize)>, String>;
+
+/// The backups of one owner, oldest first. Each has a value of the caller, its time, and the names of its plans.
+pub type History<T> = Vec<(T, Moment, Vec<String>)>;
+
+/// The retention in one target, before and after a change. It ignores damage, which only postpones the deletions.
+pub struct Comparison<'a> {
+    pub before: &'a ClusterMap,
+    pub after: &'a ClusterMap,
+    pub target: &'a str,
+    pub now: UnixSeconds,
+}
+
+/// The object to which a history belongs.
+#[derive(Clone, Copy)]
+pub enum Owner {
+    Existing(Subject),
+    /// A deleted VM, as it would be after its restore.
+    DeletedVm,
+}
+
+impl<'a> Comparison<'a> {
+    /// Returns the number of backups that expire only because of the change.
+    pub fn count<T>(&self, owner: Owner, history: &History<T>) -> usize {
+        let [old, new] = [self.before, self.after].map(|map| self.expired(map, owner, history, true));
+        new.difference(&old).count()
+    }
+
+    /// Says what a subject loses that the change restores, if it already has more backups than its policies keep.
+    pub fn restored<T>(&self, subject: Subject, history: &History<T>) -> Option<String> {
+        let count = |with_due| self.expired(self.after, Owner::Existing(subject), history, with_due).len();
+        // Every backup displaces an old one, so the next one alone is no loss.
+        (count(false) > 0).then(|| {
+            format!(
+                "after the restore, retention would delete {} of the {} backups of {} in target {}",
+                count(true),
+                history.len(),
+                self.after.describe(subject),
+                self.target
+            )
+        })
+    }
+
+    /// Says what the deleted VMs with these names lose when they return.
+    pub fn deleted_vms<T>(&self, all: impl Iterator<Item = (String, History<T>)>) -> Option<String> {
+        let counts = all.map(|(name, history)| (self.count(Owner::DeletedVm, &history), name));
+        let each = Vec::from_iter(
+            counts.filter(|(count, _)| *count > 0).map(|(count, name)| format!("{count} of {name}")),
+        );
+        (!each.is_empty()).then(|| {
+            format!(
+                "If deleted virtual machines are restored, retention may delete their backups in target {}: {}.",
+                self.target,
+                list(each)
+            )
+        })
+    }
+
+    /// Returns a sentence for each policy that gains a subject, in a target that cannot be listed for this `reason`.
+    pub fn takeovers(&self, reason: &str) -> Vec<String> {
+        let (target, mut gaining) = (self.target, BTreeSet::new());
+        for owner in self.after.backup_subjects().map(Owner::Existing).chain([Owner::DeletedVm]) {
+            let [old, new] = [self.before, self.after].map(|map| self.plans(map, owner));
+            gaining.extend(new.iter().map(|it| it.name).filter(|name| old.iter().all(|it| it.name != *name)));
+        }
+        let sentence = |name| {
+            format!(
+                "Policy {name} may delete earlier backups that carry its name in target {target}, \
+                 which could not be counted: {reason}."
+            )
+        };
+        gaining.into_iter().map(sentence).collect()
+    }
+
+    fn plans(&self, map: &'a ClusterMap, owner: Owner) -> Vec<BackupPlan<'a>> {
+        if let Owner::Existing(subject) = owner {
+            return map.backup_plans_to(subject, self.target);
+        }
+        let covers_all = |map: &ClusterMap, name: &str| {
+            map.backup_policies.get(name).is_some_and(|it| it.all_vms_except.is_some())
+        };
+        // A deleted VM may return to any policy. One that is widened to all VMs may not have covered it before.
+        let is_widened = |name| covers_all(self.after, name) && !covers_all(map, name);
+        let all = map.backup_policies.iter().map(|(name, policy)| BackupPlan::unstarted(name, policy));
+        all.filter(|plan| plan.target == self.target && !is_widened(plan.name)).collect()
+    }
+
+    /// Returns the positions of the expired backups. `with_due` includes those that a backup which is due displaces.
+    fn expired<T>(
+        &self,
+        map: &'a ClusterMap,
+        owner: Owner,
+        history: &History<T>,
+        with_due: bool,
+    ) -> BTreeSet<usize> {
+        if !deletes(map, self.target) {
+            return BTreeSet::new();
+        }
+        let (now, plans) = (map.moment(self.now), self.plans(map, owner));
+        let mut all: Vec<_> = history
+            .iter()
+            .enumerate()
+            .map(|(at, (_, created, names))| (Some(at), *created, names.clone()))
+            .collect();
+        if with_due && plans.iter().any(|plan| plan.due(now) <= now.date) {
+            all.push((None, now, BackupPlan::served(&plans, now)));
+        }
+        BackupPlan::expired(&plans, all).into_iter().flatten().collect()
+    }
+}
+
+/// Returns the subject that the change restores, if retention then applies to its backups in `target`.
+pub fn restored_subject(before: &ClusterMap, after: &ClusterMap, target: &str) -> Option<Subject> {
+    let old: BTreeSet<Subject> = before.backup_subjects().collect();
+    let mut new = after.backup_subjects().filter(|subject| !old.contains(subject));
+    new.find(|subject| deletes(after, target) && !after.backup_plans_to(*subject, target).is_empty())
+}
 
 /// Returns the targets in which the change may delete existing backups.
 pub fn targets_to_count<'a>(before: &ClusterMap, after: &'a ClusterMap) -> BTreeSet<&'a str> {
@@ -22,7 +138,7 @@ pub fn targets_to_count<'a>(before: &ClusterMap, after: &'a ClusterMap) -> BTree
 }
 
 /// Returns true if the target may have backups, and this cluster applies the retention to them.
-pub fn deletes(map: &ClusterMap, target: &str) -> bool {
+fn deletes(map: &ClusterMap, target: &str) -> bool {
     map.backup_targets.get(target).is_some_and(|it| !it.is_append_only && (it.is_used || it.had_backups))
 }
 

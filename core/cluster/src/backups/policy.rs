@@ -41,7 +41,37 @@ pub struct BackupPlan<'a> {
     created: Option<UnixSeconds>,
 }
 
-impl BackupPlan<'_> {
+impl<'a> BackupPlan<'a> {
+    /// Returns the plan of a subject for which the policy has not run yet.
+    pub fn unstarted(name: &'a str, policy: &'a BackupPolicy) -> Self {
+        Self { name, target: &policy.target, schedule: &policy.schedule, state: None, created: None }
+    }
+
+    /// Works like [`ClusterMap::plans_served`] for a subject with these plans.
+    pub fn served(plans: &[Self], created: Moment) -> Vec<String> {
+        let due: Vec<String> = plans
+            .iter()
+            .filter(|plan| plan.due(created) <= created.date)
+            .map(|plan| plan.name.into())
+            .collect();
+        let frequent = plans.iter().min_by_key(|plan| plan.schedule.every_seconds);
+        if due.is_empty() { Vec::from_iter(frequent.map(|plan| plan.name.into())) } else { due }
+    }
+
+    /// Works like [`ClusterMap::expired_backups`] for a subject with these plans, in a target without damage.
+    pub fn expired<T>(plans: &[Self], mut all: Vec<(T, Moment, Vec<String>)>) -> Vec<T> {
+        all.retain(|(_, _, plans)| !plans.is_empty());
+        for plan in plans {
+            let own: Vec<_> =
+                all.iter_mut().filter(|(_, _, plans)| plans.iter().any(|name| name == plan.name)).collect();
+            let times: Vec<Moment> = own.iter().map(|(_, created, _)| *created).collect();
+            for ((_, _, plans), keeps) in own.into_iter().zip(plan.schedule.keeps(&times)) {
+                plans.retain(|name| keeps || name != plan.name);
+            }
+        }
+        all.into_iter().filter(|(_, _, plans)| plans.is_empty()).map(|(backup, ..)| backup).collect()
+    }
+
     fn last_run(&self) -> Option<Moment> {
         self.state?.last_runs.get(self.name).copied()
     }
@@ -156,14 +186,7 @@ impl ClusterMap {
     /// Returns the names of the plans that a scheduled backup with the content of `created` belongs to. If none was
     /// due, it goes to the most frequent one, where it displaces the least history.
     pub fn plans_served(&self, subject: Subject, target: &str, created: Moment) -> Vec<String> {
-        let plans = self.backup_plans_to(subject, target);
-        let due: Vec<String> = plans
-            .iter()
-            .filter(|plan| plan.due(created) <= created.date)
-            .map(|plan| plan.name.into())
-            .collect();
-        let frequent = plans.iter().min_by_key(|plan| plan.schedule.every_seconds);
-        if due.is_empty() { Vec::from_iter(frequent.map(|plan| plan.name.into())) } else { due }
+        BackupPlan::served(&self.backup_plans_to(subject, target), created)
     }
 
     /// Returns the volumes that a backup stores. It leaves a disk out only if all plans for the target do.
@@ -195,21 +218,12 @@ impl ClusterMap {
         &self,
         subject: Subject,
         target: &str,
-        mut all: Vec<(T, Moment, Vec<String>)>,
+        all: Vec<(T, Moment, Vec<String>)>,
     ) -> Vec<T> {
         if self.backup_damage(target).is_some() {
             return Vec::new();
         }
-        all.retain(|(_, _, plans)| !plans.is_empty());
-        for plan in self.backup_plans_to(subject, target) {
-            let own: Vec<_> =
-                all.iter_mut().filter(|(_, _, plans)| plans.iter().any(|name| name == plan.name)).collect();
-            let times: Vec<Moment> = own.iter().map(|(_, created, _)| *created).collect();
-            for ((_, _, plans), keeps) in own.into_iter().zip(plan.schedule.keeps(&times)) {
-                plans.retain(|name| keeps || name != plan.name);
-            }
-        }
-        all.into_iter().filter(|(_, _, plans)| plans.is_empty()).map(|(backup, ..)| backup).collect()
+        BackupPlan::expired(&self.backup_plans_to(subject, target), all)
     }
 
     /// Returns the number of jobs in one target from which scheduled backups wait. Hung targets can thus take

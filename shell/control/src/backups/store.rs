@@ -12,9 +12,11 @@ use holdfast_backup_core::{Backup, Statistics};
 use holdfast_cluster::{
     BackupCommand, ClusterMap, Command, Moment, SnapshotCommand, StoredBackup, Subject, UnixSeconds, Uptime,
 };
+use holdfast_director::backup_losses::History;
 use holdfast_types::{SnapshotId, SnapshotKind};
 use holdfast_worker::{Operation, Source, SourceDisk};
 use serde_json::json;
+use std::collections::BTreeMap;
 
 /// The starts of the names of snapshots for manual and for scheduled backups.
 const MANUAL_SNAPSHOT: &str = "backup-";
@@ -43,16 +45,22 @@ pub(super) fn plans(backup: &Backup) -> Vec<String> {
     names.into_iter().flat_map(|names| names.split('+')).map(String::from).collect()
 }
 
-/// Returns, for each of `subjects`, the IDs of the listed backups that its policies no longer keep.
-fn expired_ids(map: &ClusterMap, target: &str, subjects: &[Subject], listed: &[Backup]) -> Vec<Vec<String>> {
-    let mut by_owner = std::collections::BTreeMap::<&String, Vec<_>>::new();
+/// Groups the listed backups by their owners.
+pub(super) fn histories(listed: &[Backup]) -> BTreeMap<&String, History<&Backup>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
     for backup in listed {
-        by_owner.entry(&backup.owner).or_default().push((backup.id.clone(), moment(backup), plans(backup)));
+        all.entry(&backup.owner).or_default().push((backup, moment(backup), plans(backup)));
     }
+    all
+}
+
+/// Returns the IDs of the listed backups that the policies of `subjects` no longer keep.
+fn expired_ids(map: &ClusterMap, target: &str, subjects: &[Subject], listed: &[Backup]) -> Vec<String> {
+    let mut all = histories(listed);
     let expired = |&subject: &Subject| {
-        map.expired_backups(subject, target, by_owner.get(&owner(map, subject)).cloned().unwrap_or_default())
+        map.expired_backups(subject, target, all.remove(&owner(map, subject)).unwrap_or_default())
     };
-    subjects.iter().map(expired).collect()
+    subjects.iter().flat_map(expired).map(|backup| backup.id.clone()).collect()
 }
 
 /// Returns the snapshots of a backup that was begun and never recorded, if they can still be stored.
@@ -250,7 +258,7 @@ impl Repository<'_> {
         let Ok(listed) = self.list().await?.complete() else { return Ok(()) };
         // Read the map last, so that it has the damage that the listing has found.
         let map = self.services.wait_for_newest_map().await;
-        let mut backups = expired_ids(&map, self.name, subjects, &listed).concat();
+        let mut backups = expired_ids(&map, self.name, subjects, &listed);
         // A backup that still runs may be listed already. Its predecessor would then count as vanished.
         let recorded: std::collections::BTreeSet<&String> =
             map.last_backups(self.name).map(|(_, last)| &last.id).collect();
