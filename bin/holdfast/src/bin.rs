@@ -30,13 +30,16 @@ SPACE is for one copy. It is freed when nothing under HELD BY is left: flatten a
   holdfast bin restore web
   holdfast bin restore 412 --as web-old
 
-Schedules of snapshots and backups are not restored.")]
+Schedules of snapshots are not restored. A virtual machine returns to its backup policies.")]
     Restore {
         /// Name or ID from `holdfast bin ls`
         entry: String,
         /// New name [default: the old one]
         #[arg(long = "as", value_name = "NAME", value_parser = value::name)]
         name: Option<String>,
+        /// Restore it even if its policies then delete some of its backups, or if their target does not answer
+        #[arg(long)]
+        force: bool,
     },
     /// Delete an object permanently, and free its space unless clones hold it
     #[command(after_help = "Examples:
@@ -78,8 +81,8 @@ impl Bin {
                 }
             }
             Bin::Held => held(context),
-            Bin::Restore { entry, name } => {
-                let done = context.send(&RESTORE_FROM_BIN, &entry, &RestoreFromBin { name })?;
+            Bin::Restore { entry, name, force } => {
+                let done = context.send(&RESTORE_FROM_BIN, &entry, &RestoreFromBin { name, force })?;
                 output::done(
                     context.json(),
                     &done,

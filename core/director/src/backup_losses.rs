@@ -255,6 +255,9 @@ fn removed_targets(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
         if target.is_password_unconfirmed {
             all.push("Nobody has confirmed that this password is stored elsewhere.".into());
         }
+        for (policy, _) in before.backup_policies.iter().filter(|(_, policy)| policy.target == *name) {
+            all.push(format!("Policy {policy} will be removed too. It covers nothing that still exists."));
+        }
         let subjects = before.last_backups(name).map(|(subject, _)| subject);
         let only_there =
             subjects.filter(|it| after.backup_states(*it).all(|(_, state)| state.last.is_none()));

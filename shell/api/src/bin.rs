@@ -109,6 +109,9 @@ pub struct RestoreFromBin {
     /// The object's new name. Defaults to its old one.
     #[serde(default)]
     pub name: Option<String>,
+    /// Restores the object even if its policies then delete some of its backups. No backup target is asked.
+    #[serde(default)]
+    pub force: bool,
 }
 
 pub const BIN: Endpoint<(), ListQuery, Empty, List<BinEntry>> =

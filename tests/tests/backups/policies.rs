@@ -40,6 +40,27 @@ fn each_target_has_its_own_policy_and_its_own_base() {
     assert_eq!(cluster.snapshots(VOLUME).len(), 1);
     a_deleted_vm_loses_nothing_in_silence(&cluster);
     an_excluded_disk_returns_without_its_pool(&cluster);
+    the_policies_of_deleted_vms_go_with_their_target(&cluster);
+}
+
+fn the_policies_of_deleted_vms_go_with_their_target(cluster: &Cluster) {
+    let run = |command: &str| cluster.run(1, command);
+    let refused = |command: &str| cluster.refused(1, &Vec::from_iter(command.split(' ')));
+    // A scheduled backup may be running.
+    let insist = |command: &str| {
+        until(command, LIMIT, || cluster.try_cli(1, &Vec::from_iter(command.split(' '))).is_ok());
+    };
+    insist("vm rm web --yes");
+    std::fs::rename(cluster.folder().join("vms"), cluster.folder().join("away")).expect("it can be moved");
+    assert!(refused("bin restore web").contains("not counted"));
+    run("bin restore web --force");
+    insist("vm rm web --yes");
+    assert!(refused("backup target rm vms --yes").contains("policy gold"));
+    insist("vm rm db --now --yes");
+    insist("backup target rm vms --dry-run");
+    assert!(refused("backup target rm vms").contains("Policy lean will be removed too"));
+    run("backup target rm vms --yes");
+    assert!(!run("backup policy ls").contains("lean"));
 }
 
 fn a_shorter_retention_says_what_it_deletes(cluster: &Cluster) {
@@ -94,6 +115,7 @@ fn a_deleted_vm_loses_nothing_in_silence(cluster: &Cluster) {
     assert!(refused("backup policy set gold --keep 1").contains("2 of db"));
     run("backup policy set gold --keep 1 --yes");
     assert!(refused("backup restore db").contains("delete 2 of the 2 backups"));
+    assert!(refused("bin restore db").contains("delete 2 of the 2 backups"));
     run("backup restore db --force");
     wait_for_backups(cluster, "db", 1);
 

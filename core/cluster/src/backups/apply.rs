@@ -139,11 +139,19 @@ fn confirm_password(map: &mut ClusterMap, name: String) -> Outcome {
 
 fn remove_target(map: &mut ClusterMap, name: String) -> Outcome {
     check_target(map, &name)?;
-    let policy = map.backup_policies.iter().find(|(_, policy)| policy.target == name);
+    let exists = |subject: &Subject| match subject {
+        Subject::Vm(id) => map.vms.contains_key(id),
+        Subject::Volume(_) => map.has_data_to_back_up(*subject),
+    };
+    let policies = || map.backup_policies.iter().filter(|(_, policy)| policy.target == name);
+    let policy = policies().find(|(_, it)| it.all_vms_except.is_some() || it.subjects.iter().any(exists));
     let policy = policy.map(|(policy, _)| format!("policy {policy}"));
     let job = map.backup_jobs().find(|(_, job)| job.target == name).map(|(id, _)| format!("task {}", id.0));
     if let Some(used_by) = policy.or(job) {
         return Err(CommandError::BackupTargetUsed { name, used_by });
+    }
+    for idle in Vec::from_iter(policies().map(|(policy, _)| policy.clone())) {
+        remove_policy(map, idle)?;
     }
     map.backup_targets.remove(&name);
     let subjects = map.backups.keys().filter(|(_, target)| *target == name);

@@ -54,6 +54,27 @@ pub async fn check_restore(
     loss.map_or(Ok(()), |what| Err(ApiError::new(ErrorKind::Conflict, what).hint(hint)))
 }
 
+/// Refuses a restore from the bin if the object has more backups than its policies keep, or if they cannot be counted.
+pub async fn check_bin_restore(
+    services: &Arc<Services>,
+    before: &ClusterMap,
+    after: &ClusterMap,
+) -> Result<(), ApiError> {
+    let each = after.backup_targets.keys().map(|target| loss_by_restore(services, before, after, target));
+    let counted =
+        futures::future::try_join_all(each).await.map_err(|ApiError { kind, message, .. }| {
+            let kind = if kind == ErrorKind::Unfinished { kind } else { ErrorKind::Refused };
+            ApiError::new(
+                kind,
+                format!("the backups that retention may delete are not counted yet: {message}"),
+            )
+            .hint("add --force to restore without counting them")
+        })?;
+    let losses = counted.into_iter().flatten().reduce(|all, next| format!("{all}; {next}"));
+    let hint = "let its policies keep more, or add --force to accept this";
+    losses.map_or(Ok(()), |what| Err(ApiError::new(ErrorKind::Conflict, what).hint(hint)))
+}
+
 async fn loss_by_restore(
     services: &Arc<Services>,
     before: &ClusterMap,

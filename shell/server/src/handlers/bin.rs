@@ -14,6 +14,7 @@ use holdfast_cluster::{
     BinCommand, ClusterMap, Command, Holder, Holders, ObjectType, SingleCommand, Subject, VmCommand,
     VolumeCommand,
 };
+use holdfast_control::backups::losses;
 use holdfast_control::snapshots::queries;
 use holdfast_control::{Shared, unix_seconds, view};
 use holdfast_events::SnapshotAction;
@@ -87,9 +88,15 @@ impl Context {
 
     /// Returns the former entry, with the object's new name.
     async fn restore_from_bin(self, entry: String, request: RestoreFromBin) -> Result<BinEntry, ApiError> {
-        let entry = find(&*self.newest_map().await, &entry)?;
+        let map = self.newest_map().await;
+        let entry = find(&map, &entry)?;
         let name = request.name.unwrap_or(entry.name.clone());
         let command = BinCommand::Restore { entry: entry.id, name: name.clone() };
+        let mut after = ClusterMap::clone(&map);
+        // The proposal explains a rejection.
+        if !request.force && holdfast_cluster::apply(&mut after, Command::Bin(command.clone())).is_ok() {
+            losses::check_bin_restore(&self.services, &map, &after).await?;
+        }
         self.propose(Command::Bin(command)).await?;
         self.audit(SnapshotAction::RestoredFromBin { object: entry.subject_type.named(&name) });
         self.newest_map().await;
