@@ -144,7 +144,9 @@ impl Repository {
         if let Some(parent) = parent.filter(|_| states[0] != State::Complete && survey.refusal().is_none()) {
             self.bypass::<()>(Err(Error::damaged(format!("it has lost data of backup {}", parent.id))));
         }
-        let unusable = bases().zip(states).filter(|(_, state)| *state == State::LacksFolders);
+        // The plan would take a withheld manifest for damage.
+        let worst_usable = if survey.refusal().is_some() { State::Complete } else { State::LacksChunks };
+        let unusable = bases().zip(states).filter(|(_, state)| *state > worst_usable);
         Ok((Trees { repository: self, index }, unusable.map(|(base, _)| base.id).collect()))
     }
 
