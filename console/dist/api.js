@@ -35,6 +35,8 @@ export async function callApi(method, path, body) {
     compareClocks(response.headers.get("date"));
     const answer = await response.json().catch(() => ({}));
     if (!response.ok) {
+        if (answer.kind === "unfinished")
+            return callApi(method, path, body);
         throw new Refused(response.status, answer.detail ?? response.statusText, answer.hint, answer.field);
     }
     if (method !== "GET" && !path.includes(DRY_RUN))

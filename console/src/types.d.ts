@@ -43,7 +43,7 @@ export type ApiToken = { created_ms: number; expires_ms?: number | null; last_us
 export type ApiTokenList = { items: (ApiToken)[]; next?: string | null; revision: number; total: number; };
 
 /** A complete backup of a volume or a virtual machine. */
-export type Backup = { created_ms: number; disks?: (string)[]; id: string; name: string; scheduled: boolean; sequence: number; size: number; target: string; type: SubjectType; warning?: string | null; };
+export type Backup = { created_ms: number; disks?: (string)[]; id: string; name: string; scheduled: boolean; sequence: number; size: number; target: string; type: SubjectType; warning?: string | null; withheld?: boolean; };
 
 /** The outcome of a backup, a verification or a pruning. */
 export type BackupAttempt = { ended_ms: number; error?: string | null; };
@@ -211,7 +211,7 @@ export type DiskState = "ok" | "full" | "nearly-full" | "failed" | "missing" | "
 export type Empty = Record<string, unknown>;
 
 /** The category of an API error. */
-export type ErrorKind = "invalid" | "not-found" | "conflict" | "changed" | "refused" | "unauthorized" | "forbidden" | "token-used" | "token-expired" | "unavailable" | "unknown" | "unreachable" | "too-many-requests" | "internal";
+export type ErrorKind = "invalid" | "not-found" | "conflict" | "changed" | "refused" | "unauthorized" | "forbidden" | "token-used" | "token-expired" | "unavailable" | "unfinished" | "unknown" | "unreachable" | "too-many-requests" | "internal";
 
 /** The state of a disk's evacuation. */
 export type Evacuation = { available_bytes: number; unmovable_bytes: number; unmovable_copies: number; };
@@ -421,7 +421,7 @@ export type ResolveVolume = { keep: string; };
 export type RestoreBackup = { accept_loss?: boolean; copies?: number | null; disk?: string | null; force?: boolean; in_place?: boolean; name?: string | null; network?: string | null; networks?: Record<string, string>; new_identity?: boolean; pool?: string | null; };
 
 /** A request to take an entry out of the bin. */
-export type RestoreFromBin = { name?: string | null; };
+export type RestoreFromBin = { force?: boolean; name?: string | null; };
 
 /** The progress of a resync. */
 export type ResyncProgress = { done_bytes: number; kind: string; total_bytes: number; };

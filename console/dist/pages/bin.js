@@ -15,8 +15,11 @@ const entryActions = [
         label: "Restore…", role: "admin",
         run: ({ id, type, name }) => openDialog({
             title: `Restore ${name}`,
-            about: `The ${noun(type)} returns with its snapshots, but without its schedules.${type === "vm" ? " It is stopped." : ""}`,
-            fields: [{ name: "name", label: "Name", value: name, required: true }],
+            about: `The ${noun(type)} returns with its snapshots, but without its snapshot schedule.${type === "vm" ? " It is stopped." : ""}`,
+            fields: [
+                { name: "name", label: "Name", value: name, required: true },
+                { name: "force", label: "Even if its policies then delete some of its backups", kind: "check", isRare: true },
+            ],
             verb: "Restore",
             act: async (values) => {
                 const restored = await callApi("POST", `/bin/${id}/restore`, values);
