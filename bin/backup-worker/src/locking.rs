@@ -23,7 +23,7 @@ pub(super) fn target_for(target: &Target, operation: &Operation) -> Target {
             | Operation::Store(_)
             | Operation::Prune { .. }
             | Operation::Verify { .. }
-            | Operation::Check(_)
+            | Operation::Check { .. }
     ) {
         target.options.bytes_per_second = None;
     }
@@ -52,7 +52,7 @@ pub(super) fn run(
         // The plan of a restore must succeed under another program's lock too. It seldom reads packs.
         Operation::Inventory { .. } => return execute(repository, operation),
         Operation::Store(_) | Operation::StoreSite(_) => (Access::Add, SHORT_PATIENCE),
-        Operation::Verify { .. } | Operation::Check(_) => (Access::Read, LONG_PATIENCE),
+        Operation::Verify { .. } | Operation::Check { .. } => (Access::Read, LONG_PATIENCE),
         _ => (Access::Read, SHORT_PATIENCE),
     };
     let mut waiting = Some(operation);

@@ -93,7 +93,11 @@ pub enum Operation {
     /// The bytes that the repository uses afterwards: `u64`.
     Prune { is_now: bool },
     /// `Findings`.
-    Check(Reading),
+    Check {
+        reading: Reading,
+        /// True if the target has known damage. This host's good copy of a file must not end what another host has found.
+        is_damaged: bool,
+    },
     /// Stores the cluster's description, unless the repository has it: `()`.
     StoreSite(StoredSite),
     /// `Inventory`. `Repository::inventory` in `shell/backup` explains the fields.

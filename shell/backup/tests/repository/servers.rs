@@ -37,6 +37,7 @@ pub(super) fn relay(
 
 #[derive(Default)]
 struct Traffic {
+    requests: usize,
     downloads: Vec<String>,
     /// The start of the paths whose download fails, and the status.
     refusal: Option<(&'static str, &'static str)>,
@@ -48,6 +49,7 @@ fn serve(folder: &TempDir) -> (Server, Target, Arc<Mutex<Traffic>>) {
     rclone.args(["serve", "restic", "-q", "--cache-objects=false", &format!("--addr=127.0.0.1:{port}")]);
     let (server, shared) = (Server::start(rclone.arg(folder.path()), port), traffic.clone());
     let port = relay(port, move |line| {
+        shared.lock().unwrap().requests += usize::from(line.ends_with(" HTTP/1.1"));
         let path = line.strip_prefix("GET /")?.split(' ').next().filter(|path| !path.ends_with('/'))?;
         let mut traffic = shared.lock().unwrap();
         traffic.downloads.push(path.into());
@@ -72,9 +74,7 @@ fn no_operation_takes_a_refused_download_for_damage() {
         ("forget", "config", &|| repository.forget(&[id])),
         ("restore", content, &|| repository.restore(id, 0, &mut Image::empty(BLOCK), |_, _| {})),
         ("verify", content, &|| repository.verify(id, None, |_, _| {})),
-        ("back up", "config data", &|| {
-            repository.backup(incremental(&backup, &image, &[]), |_, _| {}).map(drop)
-        }),
+        ("back up", "config", &|| repository.backup(incremental(&backup, &image, &[]), |_, _| {}).map(drop)),
         ("check", all, &|| repository.check(Reading::Everything, |_, _| {}).map(drop)),
         ("prune", all, &|| repository.prune()),
         ("prune now", all, &|| repository.prune_now()),
@@ -133,8 +133,108 @@ fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
     [&path(&rotten), &history[0]].into_iter().for_each(|file| flip_a_byte(file));
     assert_restores(&repository, &rotten, 0, &image);
     assert_eq!(repository.verify(&rotten.id, None, |_, _| {}).unwrap_err().kind, ErrorKind::Damaged);
-    let found = repository.check(Reading::Nothing, |_, _| {}).unwrap();
+    assert_eq!(repository.check(Reading::Nothing, |_, _| {}).unwrap(), Findings::default());
+    let pack =
+        files_in(cache.path()).into_iter().find(|copy| copy.parent().unwrap().ends_with("data")).unwrap();
+    let pack = pack.file_name().unwrap().to_str().unwrap();
+    flip_a_byte(&folder.path().join(format!("data/{pack:.2}/{pack}")));
+    let [_, found] = [0, 1].map(|number| repository.check(slice(number, 2), |_, _| {}).unwrap());
     assert!(found.snapshots == [name(&rotten)] && history[0].ends_with(&found.files[0]), "{found:?}");
+    assert!(found.bad_packs.contains(pack), "{found:?}");
+    assert_eq!(repository.prune_now().unwrap_err().kind, ErrorKind::Damaged);
+}
+
+fn slice(number: u64, count: u64) -> Reading {
+    Reading::Slice { number, count, from: 0, bytes_max: None }
+}
+
+/// Returns a request whose data no other VM and no other night has.
+fn nightly(vm: u64, night: u64) -> NewBackup {
+    let (name, number) = (format!("vm-{vm}"), night << 16 | vm);
+    NewBackup {
+        owner: name.clone(),
+        description: name.clone(),
+        name,
+        ..request(number, &[&Image::full(BLOCK, number)])
+    }
+}
+
+/// Returns a pruned repository with a backup of each VM from each night.
+fn with_history(vms: u64, nights: u64) -> (TempDir, Repository) {
+    let ((folder, local), aside) = (new_repository(), TempDir::new().unwrap());
+    // This backup supplies the chunk of zeros, which all others share.
+    let first = back_up(&local, request(0, &[]));
+    let (shared, mut moved) = (files_in(folder.path()), Vec::new());
+    let hidden = |file: &Path| aside.path().join(file.file_name().unwrap());
+    for vm in 0..vms {
+        (0..nights).for_each(|night| _ = back_up(&local, nightly(vm, night)));
+        // The next VM's backups are much faster if they need not decode these files.
+        for file in files_in(folder.path()).into_iter().filter(|file| !shared.contains(file)) {
+            fs::rename(&file, hidden(&file)).unwrap();
+            moved.push(file);
+        }
+    }
+    moved.iter().for_each(|file| fs::rename(hidden(file), file).unwrap());
+    local.forget(&[first.id]).and_then(|()| local.prune_now()).unwrap();
+    (folder, local)
+}
+
+/// Returns the downloads of a backup, the check and the pruning in each of the nights that follow a history.
+fn count_downloads(vms: u64, nights: std::ops::Range<u64>, slices: u64, keep_unused: Duration) -> Vec<usize> {
+    let ((folder, other_host), cache) = (with_history(vms, nights.start), TempDir::new().unwrap());
+    let (_server, mut target, traffic) = serve(&folder);
+    target.cache = cache.path().to_str().map(String::from);
+    let (mut repository, mut all) = (Repository::open(&target).unwrap(), Vec::new());
+    repository.settings.keep_unused = keep_unused;
+    let count = |job: &str| {
+        let Traffic { requests, downloads, .. } = std::mem::take(&mut *traffic.lock().unwrap());
+        println!("figure: {job}: {requests} requests, of which {} are downloads", downloads.len());
+        downloads.len()
+    };
+    repository.check(Reading::Nothing, |_, _| {}).unwrap();
+    count("a check with an empty cache");
+    for night in nights {
+        back_up(&repository, nightly(0, night));
+        all.push(count("one backup"));
+        (1..vms).for_each(|vm| _ = back_up(&other_host, nightly(vm, night)));
+        let oldest = other_host.list().unwrap().into_iter().take(vms as usize).map(|backup| backup.id);
+        other_host.forget(&Vec::from_iter(oldest)).unwrap();
+        let found = repository.check(slice(night, slices), |_, _| {}).unwrap();
+        assert_eq!(Findings { read_bytes: 0, ..found }, Findings::default());
+        all.push(count("the daily check"));
+        repository.prune().unwrap();
+        all.push(count("the pruning"));
+    }
+    let found = other_host.check(Reading::Everything, |_, _| {}).unwrap();
+    assert_eq!(Findings { read_bytes: 0, ..found }, Findings::default());
+    all
+}
+
+/// `./x test backup-cost` gives a size, and gets the figures of two nights with real slices and rewritten packs.
+#[test]
+fn the_downloads_of_a_night_do_not_grow_with_the_history() {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
+    if let Some((vms, kept)) = number("HOLDFAST_BACKUP_VMS").zip(number("HOLDFAST_BACKUP_KEPT")) {
+        count_downloads(vms, kept..kept + 2, 24, Duration::ZERO);
+        return;
+    }
+    // The slice is empty and no pack is rewritten, so that chance has no part in the counts.
+    let [short, long] = [2, 6].map(|kept| count_downloads(1, kept..kept + 1, u64::MAX, Duration::MAX));
+    assert_eq!(short, long);
+}
+
+#[test]
+fn a_listing_that_runs_out_of_time_continues_where_it_stopped() {
+    let ((folder, local), cache) = (with_history(1, 10), TempDir::new().unwrap());
+    let (_server, mut target, traffic) = serve(&folder);
+    (target.cache, target.options.listing_seconds) = (cache.path().to_str().map(String::from), Some(0));
+    let repository = Repository::open(&target).unwrap();
+    assert_eq!(repository.list().unwrap_err().kind, ErrorKind::Unfinished);
+    assert_eq!((0..10).find_map(|_| repository.list().ok()), Some(local.list().unwrap()));
+    assert_eq!(traffic.lock().unwrap().downloads.iter().filter(|it| it.starts_with("snapshots")).count(), 10);
+    // Without a cache, a repeat would start again for ever.
+    fs::remove_dir_all(cache.path()).unwrap();
+    assert_eq!(repository.list(), local.list());
 }
 
 #[test]
@@ -170,7 +270,7 @@ fn one_withheld_file_stops_only_checks_and_pruning() {
         refuse(&*file.strip_prefix(folder.path()).unwrap().display().to_string().leak());
         let next = back_up(&repository, incremental(&first, &image, &[]));
         assert_restores(&repository, &next, 0, &image);
-        assert_eq!(repository.check(Reading::Nothing, |_, _| {}).unwrap_err().kind, ErrorKind::Storage);
+        assert_eq!(repository.check(Reading::Everything, |_, _| {}).unwrap_err().kind, ErrorKind::Storage);
         assert_eq!(repository.prune_now().unwrap_err().kind, ErrorKind::Storage);
     }
     let (readable, withheld) = repository.list_readable().unwrap();
@@ -179,11 +279,38 @@ fn one_withheld_file_stops_only_checks_and_pruning() {
     assert_eq!(repository.check(Reading::Nothing, |_, _| {}).unwrap(), Findings::default());
 
     // A backup that cannot read its own files back has found no damage either.
-    for kind in ["index", "snapshots"] {
+    for kind in ["data", "index", "snapshots"] {
         refuse(kind);
         assert_eq!(repository.backup(request(9, &[&image]), |_, _| {}).unwrap_err().kind, ErrorKind::Storage);
     }
     assert_eq!(repository.bypassed_damage(), None);
+}
+
+#[test]
+fn a_backup_stores_again_what_a_withheld_pack_of_its_parent_holds() {
+    let ((folder, local), image) = (new_repository(), Image::full(BLOCK, 1));
+    let first = back_up(&local, request(1, &[&image]));
+    let (_server, target, traffic) = serve(&folder);
+    let repository = Repository::open(&target).unwrap();
+    let refuse = |pack: &Path| {
+        let name = format!("data/{}", pack.file_name().unwrap().display());
+        traffic.lock().unwrap().refusal = Some((name.leak(), "403 Forbidden"));
+    };
+    // The smaller pack has the folders, and the other one has the manifest and the data.
+    let mut packs = files_in(&folder.path().join("data"));
+    packs.sort_by_key(|pack| size_of(pack));
+    let backups = [&packs[0], &packs[1]].map(|pack| {
+        refuse(pack);
+        let (next, cost) = repository.backup(incremental(&first, &image, &[]), |_, _| {}).unwrap();
+        assert_eq!(cost.read_bytes, BLOCK);
+        assert_restores(&repository, &next, 0, &image);
+        next
+    });
+    // The data is now in two packs, and a restore may try either one first.
+    let new = files_in(&folder.path().join("data")).into_iter().filter(|pack| !packs.contains(pack));
+    refuse(&new.max_by_key(|pack| size_of(pack)).unwrap());
+    assert_restores(&repository, &backups[1], 0, &image);
+    assert_eq!((repository.bypassed_damage(), repository.bad_packs.ids().len()), (None, 0));
 }
 
 #[test]
