@@ -5,7 +5,7 @@ use crate::routes::Routes;
 use holdfast_api::rehearsals::{REHEARSAL_SCREEN, REHEARSE, RehearsalScreen, RehearsalStatus, Rehearse};
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{self as cluster, ClusterMap, ObjectType, Subject};
+use holdfast_cluster::{ClusterMap, ObjectType, Subject};
 use holdfast_control::backups::{pictures, rehearsal::show};
 use holdfast_control::unix_seconds;
 use holdfast_director::{HostIndex, rehearsals};
