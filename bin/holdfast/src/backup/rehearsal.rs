@@ -35,7 +35,8 @@ impl Rehearse {
         let request = api::Rehearse { wait_seconds: self.wait.map(|wait| wait.as_secs()) };
         let task = client.send(&REHEARSE, (vm.clone(), target.clone()), &request).await?;
         let look = format!("`holdfast backup screen {vm} {vm}.png --target {target}` saves the last screen");
-        let done: Rehearsal = report(client, task.id, json, &format!("the copy is removed; {look}")).await?;
+        let done: Rehearsal =
+            report(client, task.id, json, &format!("the copy is removed; if its guest ran, {look}")).await?;
         let (time, restore, boot) = (output::time(done.backup_ms), done.restore_seconds, done.boot_seconds);
         let seen = match done.confirmed {
             true => format!("Its guest agent answered after {boot} s."),

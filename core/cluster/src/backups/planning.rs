@@ -24,7 +24,7 @@ pub(super) fn set_policy(
     check_target(map, &policy.target)?;
     snapshots::check_schedule(&policy.schedule)?;
     policy.rehearsal.iter().try_for_each(crate::RehearsalPlan::check)?;
-    policy.subjects.iter().try_for_each(|subject| snapshots::check_exists(map, *subject))?;
+    policy.subjects.iter().try_for_each(|subject| snapshots::check_lasts(map, *subject))?;
     policy.make_mut().schedule = policy.schedule.starting(map.uptime, None).into();
     for ((subject, target), state) in &mut map.backups {
         if is_new && *target == policy.target && policy.covers(*subject) {

@@ -135,8 +135,13 @@ impl Repository<'_> {
             return Err(deleted());
         };
         let restored = self.restore(task, backup, volumes).await;
-        self.services.wait_for_newest_map().await.rehearsal_copy(task).ok_or_else(deleted)?;
-        Ok(restored.map(drop))
+        let map = self.services.wait_for_newest_map().await;
+        map.rehearsal_copy(task).ok_or_else(deleted)?;
+        match restored {
+            // A server that is away, or a fault of this cluster, says nothing about the backup.
+            Err(error) if map.backup_warning(self.name, backup).is_none() => Err(error),
+            restored => Ok(restored.map(drop)),
+        }
     }
 }
 

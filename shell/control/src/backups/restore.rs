@@ -170,7 +170,8 @@ impl Repository<'_> {
             let has_advanced = self.own_restore(task).await?.1.point != state.point;
             failing.take_if(|(earlier, _)| has_advanced || *earlier != patience);
             let waited = failing.get_or_insert((patience, Instant::now())).1.elapsed();
-            if waited > patience {
+            // A rehearsal is retried later, and must not keep those of other targets waiting.
+            if waited > patience || state.rehearsal.is_some() && waited > LOCAL_PATIENCE {
                 return Err(error);
             }
             tracing::warn!(%error, task = task.0, "a restore is interrupted, and will continue");

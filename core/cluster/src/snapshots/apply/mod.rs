@@ -51,8 +51,19 @@ pub(crate) fn check_exists(map: &ClusterMap, subject: Subject) -> Result<(), Com
     }
 }
 
+/// Refuses a missing subject, and the copy of a rehearsal or one of its disks, from which nothing may remain.
+pub(crate) fn check_lasts(map: &ClusterMap, subject: Subject) -> Result<(), CommandError> {
+    let copy = map.running_rehearsal().and_then(|task| map.rehearsal_copy(task.id));
+    match copy.filter(|vm| {
+        subject == Subject::Vm(vm.id) || vm.spec.volumes().any(|id| subject == Subject::Volume(id))
+    }) {
+        Some(copy) => Err(CommandError::VmIsRehearsal { name: copy.name.clone() }),
+        None => check_exists(map, subject),
+    }
+}
+
 fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
-    check_exists(map, new.subject)?;
+    check_lasts(map, new.subject)?;
     if new.kind != SnapshotKind::Origin {
         check_name("snapshot", &new.name)?;
     }
@@ -286,7 +297,7 @@ pub(crate) fn check_origin(map: &ClusterMap, origin: SnapshotId) -> Result<u64, 
 }
 
 fn set_schedule(map: &mut ClusterMap, subject: Subject, schedule: Option<Growing<Schedule>>) -> Outcome {
-    check_exists(map, subject)?;
+    check_lasts(map, subject)?;
     schedule.iter().try_for_each(|schedule| check_schedule(schedule))?;
     let last_run = map.snapshot_schedules.remove(&subject).and_then(|old| old.last_run);
     let schedule = schedule.map(|new| (subject, new.starting(map.uptime, last_run).into()));
