@@ -18,10 +18,8 @@ export function replacements(lines: string[] = []) {
   return all;
 }
 
-const sourceFields: Field[] = [
-  { name: "cluster", label: "Old cluster", hint: "Its name or ID, if the target describes several." },
-  { name: "before", label: "As it was before", hint: "A time in UTC, such as 2026-12-20 03:12. Use it after a break-in." },
-];
+const clusterField: Field = { name: "cluster", label: "Old cluster", hint: "Its name or ID, if the target describes several." };
+const beforeField: Field = { name: "before", label: "As it was before", hint: "A time in UTC, such as 2026-12-20 03:12. Use it after a break-in." };
 
 function withTime({ before, ...rest }: Values) {
   if (!before) return rest;
@@ -33,14 +31,15 @@ function withTime({ before, ...rest }: Values) {
 const request = (values: Values) => ({ ...withTime(values), networks: replacements(values.networks as string[]) });
 
 const STEPS: Record<SiteStep, string> = {
-  restore: "To be restored", restoring: "Being restored", exists: "Here already", excepted: "Left out", "no-backup": "Without a backup", deleted: "Staying deleted",
+  restore: "To be restored", restoring: "Being restored", exists: "Here already", differs: "Here from another backup",
+  "deleted-here": "Deleted here", excepted: "Left out", "no-backup": "Without a backup", deleted: "Staying deleted",
 };
 
 function Plan({ of: plan }: { of: SitePlan }) {
   const groups = Object.entries(STEPS).map(([step, title]) => ({ title, objects: plan.objects.filter((it) => it.step === step) }));
   return (
     <>
-      <p>Cluster <b>{plan.cluster}</b>, as of {time(plan.described_ms)}</p>
+      <p>Cluster <b>{plan.cluster}</b>, as of {time(plan.described_ms)}{plan.request.before_ms && `, with backups from before ${time(plan.request.before_ms)}`}</p>
       {groups.filter(({ objects }) => objects.length).map(({ title, objects }) => (
         <details key={title}>
           <summary>{title}: {objects.length}</summary>
@@ -66,7 +65,8 @@ export const siteActions: Action<BackupTarget>[] = [
         fields: [
           { name: "start", label: "Start the VMs that ran; the old site is off", kind: "check" },
           ...([
-            ...sourceFields, networksField, ...poolField("as in the backup"), { name: "except", label: "Leave out", kind: "lines", hint: "One name on each line." },
+            clusterField, beforeField, networksField, ...poolField("as in the backup"), { name: "except", label: "Leave out", kind: "lines", hint: "One name on each line." },
+            { name: "afresh", label: "Drop the choices of the last restore", kind: "check" },
             { name: "force", label: "Restore as much as possible despite obstacles", kind: "check" },
           ] as Field[]).map((field) => ({ ...field, isRare: true })),
         ],
@@ -83,8 +83,9 @@ export const siteActions: Action<BackupTarget>[] = [
     run: ({ name }) =>
       openDialog({
         title: `Adopt the backups in ${name}?`, about: "This cluster gets the old site's policies. Backups start at once, and the old ones expire.",
-        fields: sourceFields, verb: "Adopt", isDangerous: true,
-        ...backupChange<Adoption>((values) => ["POST", `${targetPath(name)}/adopt`, withTime(values)], ({ cluster }) => `The backups of cluster ${cluster} are adopted`),
+        fields: [clusterField, { name: "force", label: "Even if VMs here came from older backups, or a policy's name is taken", kind: "check", isRare: true }],
+        verb: "Adopt", isDangerous: true,
+        ...backupChange<Adoption>((values) => ["POST", `${targetPath(name)}/adopt`, values], ({ cluster }) => `The backups of cluster ${cluster} are adopted`),
       }),
   },
 ];

@@ -18,6 +18,12 @@ export type AddNetwork = { bridge?: string | null; name: string; trunk?: string 
 /** A request to add a disk to a virtual machine. */
 export type AddVmDisk = { copies?: number | null; force?: boolean; pool?: string | null; size?: number | null; volume?: string | null; };
 
+/** A request to take over another cluster's backups and policies in a target. */
+export type AdoptBackups = { cluster?: string | null; force?: boolean; };
+
+/** The result of an adoption. */
+export type Adoption = { cluster: string; losses: (string)[]; policies: (string)[]; task?: number | null; };
+
 /** An alarm: a problem that has persisted. */
 export type Alarm = { acknowledged?: Acknowledged | null; advice: string; caused_by?: number | null; code: Code; ended_ms?: number | null; id: number; impact: string; muted_until_ms?: number | null; notified_ms?: number | null; severity: Severity; since_ms: number; subject: Subject; summary: string; };
 
@@ -70,7 +76,7 @@ export type BackupStatus = { attempt?: BackupAttempt | null; damage?: string | n
 export type BackupStatusList = { items: (BackupStatus)[]; next?: string | null; revision: number; total: number; };
 
 /** A repository in restic's format, outside the cluster. */
-export type BackupTarget = { append_only: boolean; bytes_per_second?: number | null; check_bytes?: number | null; damage?: string | null; location: string; name: string; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
+export type BackupTarget = { append_only: boolean; bytes_per_second?: number | null; check_bytes?: number | null; damage?: string | null; described?: BackupAttempt | null; location: string; name: string; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
 
 /** A page of a list. */
 export type BackupTargetList = { items: (BackupTarget)[]; next?: string | null; revision: number; total: number; };
@@ -112,7 +118,7 @@ export type ChangeVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | nul
 export type ChangeVmDisk = { boot_first?: boolean; bus?: DiskBus | null; };
 
 /** A changed backup target. */
-export type ChangedBackupTarget = { append_only: boolean; bytes_per_second?: number | null; check_bytes?: number | null; damage?: string | null; failed_nodes: Record<string, string>; location: string; losses: (string)[]; name: string; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
+export type ChangedBackupTarget = { append_only: boolean; bytes_per_second?: number | null; check_bytes?: number | null; damage?: string | null; described?: BackupAttempt | null; failed_nodes: Record<string, string>; location: string; losses: (string)[]; name: string; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
 
 /** The result of [`SetCopies`]. Copies are built and freed in the background. */
 export type ChangedCopies = { volumes: (string)[]; };
@@ -127,7 +133,7 @@ export type Claim = { at_ms: number; evidence: (Evidence)[]; text: string; };
 export type CloudInit = { password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
-export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-password-unconfirmed" | "rehearsal-failed" | "rehearsal-overdue" | "backup-prune-failed" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-unusable" | "cpu-below-baseline" | "clock-unsynchronised" | "data-threads-missing" | "smart-unreadable" | "disk-hot" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "node-stuck" | "node-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "address-unusable" | "node-expelled" | "io-waiting" | "vm-frozen" | "vm-down" | "failover-unconfirmed" | "host-quarantined";
+export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-password-unconfirmed" | "backup-description-failed" | "rehearsal-failed" | "rehearsal-overdue" | "backup-prune-failed" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-unusable" | "cpu-below-baseline" | "clock-unsynchronised" | "data-threads-missing" | "smart-unreadable" | "disk-hot" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "node-stuck" | "node-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "address-unusable" | "node-expelled" | "io-waiting" | "vm-frozen" | "vm-down" | "failover-unconfirmed" | "host-quarantined";
 
 /** The move of a segment's copy to an emptier disk. */
 export type CopyMove = { from: DiskFill; max_bytes: number; running: boolean; segment: number; to: DiskFill; volume: string; };
@@ -349,7 +355,7 @@ export type NetworkState = "ok" | "checking" | "untested" | "missing" | "faulty"
 export type NewApiToken = { created_ms: number; expires_ms?: number | null; last_used_ms?: number | null; name: string; role: Role; token: string; };
 
 /** A new backup target. */
-export type NewBackupTarget = { append_only: boolean; backups: number; bytes_per_second?: number | null; check_bytes?: number | null; created: boolean; damage?: string | null; failed_nodes: Record<string, string>; location: string; name: string; password?: string | null; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
+export type NewBackupTarget = { append_only: boolean; backups: number; bytes_per_second?: number | null; check_bytes?: number | null; created: boolean; damage?: string | null; described?: BackupAttempt | null; failed_nodes: Record<string, string>; location: string; name: string; password?: string | null; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
 
 /** A member of the cluster. */
 export type Node = { address: string; copies: number; disks: number; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; id: number; incarnation: number; leader: boolean; maintenance: boolean; name: string; owned_segments: number; quarantine_reason?: string | null; state: NodeState; voter: boolean; };
@@ -383,6 +389,9 @@ export type Pool = { balance: BalanceState; disks: number; free: number; full_ms
 
 /** A page of a list. */
 export type PoolList = { items: (Pool)[]; next?: string | null; revision: number; total: number; };
+
+/** The space that a restore needs in a pool. Both figures count all copies. */
+export type PoolSpace = { free_bytes: number; needed_bytes: number; pool: string; };
 
 /** A current problem in the cluster. */
 export type Problem = { advice: string; affected?: number; code: Code; severity: Severity; since_ms?: number | null; subject: Subject; summary: string; };
@@ -437,6 +446,9 @@ export type RestoreBackup = { accept_loss?: boolean; copies?: number | null; dis
 
 /** A request to take an entry out of the bin. */
 export type RestoreFromBin = { force?: boolean; name?: string | null; };
+
+/** A request to restore everything that a cluster had. The first six fields default to those of the last such request. */
+export type RestoreSite = { accept_loss?: boolean; afresh?: boolean; before_ms?: number | null; cluster?: string | null; copies?: number | null; except?: (string)[]; force?: boolean; networks?: Record<string, string>; pool?: string | null; start?: boolean; };
 
 /** The progress of a resync. */
 export type ResyncProgress = { done_bytes: number; kind: string; total_bytes: number; };
@@ -497,6 +509,15 @@ export type SetTarget = { min_severity?: Severity | null; via: Via; };
 
 /** The severity of a problem, based on its impact. */
 export type Severity = "info" | "warning" | "critical";
+
+/** A virtual machine or a volume of a site. */
+export type SiteObject = { backup?: string | null; backup_ms?: number | null; data_bytes: number; name: string; priority?: number | null; ran: boolean; step: SiteStep; type: SubjectType; };
+
+/** The work that the restore of a site would do. */
+export type SitePlan = { adopted: boolean; cluster: string; cluster_id: string; described_ms: number; objects: (SiteObject)[]; obstacles: (string)[]; request: RestoreSite; settings: (string)[]; space: (PoolSpace)[]; warnings: (string)[]; };
+
+/** The step that the restore of a site takes for one object. */
+export type SiteStep = "restore" | "restoring" | "exists" | "differs" | "excepted" | "no-backup" | "deleted" | "deleted-here";
 
 /** A drive's report on itself (SMART). */
 export type Smart = { celsius?: number | null; model: string; outdated: boolean; serial: string; warnings: (string)[]; wear_percent?: number | null; };

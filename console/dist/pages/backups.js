@@ -3,7 +3,7 @@ import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-ru
 import { useEffect, useState } from "preact/hooks";
 import { ActionButtons, Creations, copies, poolField, withNumbers } from "../actions.js";
 import { useList } from "../answer.js";
-import { Refused, allPages, callApi, pathSegment } from "../api.js";
+import { allPages, callApi, pathSegment } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { bytes, span, time } from "../format.js";
 import { Icon } from "../icons.js";
@@ -13,6 +13,7 @@ import { backupChange, coverage, planText, policyActions, verifiedText } from ".
 import { changeTarget, noun, pathOf, storePassword, targetPath, unscheduleBackups } from "../protection.js";
 import { LastBoot, rehearsalActions, rehearsalText } from "../rehearsals.js";
 import { scheduleText } from "../schedule.js";
+import { networksField, replacements, siteActions } from "../site-restore.js";
 import { all, lastTaskEnd } from "../store.js";
 import { Table } from "../table.js";
 import { BackupFiles, filesLink } from "./backup-files.js";
@@ -29,15 +30,6 @@ const describe = (backup) => `Backup ${shortId(backup)} of ${noun(backup.type)} 
 const networkField = () => ({
     name: "network", label: "Network", kind: "choice", hint: "For a VM with one network.", options: [["", "as in the backup"], "user", ...all("network").map((network) => network.name)],
 });
-const networksField = { name: "networks", label: "Replace several networks", kind: "lines", hint: "One OLD=NEW on each line, such as dmz=outer." };
-/** Turns the lines of `networksField` into the API's object. */
-function replacements(lines = []) {
-    const pairs = lines.map((line) => line.split("=").map((name) => name.trim()));
-    const all = Object.fromEntries(pairs.filter((pair) => pair.length === 2 && pair.every(Boolean)));
-    if (Object.keys(all).length < lines.length)
-        throw new Refused(0, "write OLD=NEW on each line, and name each old network once", "", networksField.name);
-    return all;
-}
 const diskField = { name: "disk", label: "Only this disk", hint: "The name that its volume had.", isRare: true };
 const identityField = { name: "new_identity", label: "New MAC addresses and UUID", kind: "check" };
 const overwrittenField = { name: "name", label: "Volume to overwrite, if not the original", isRare: true };
@@ -165,6 +157,7 @@ const targetActions = [
     { label: "Verify", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/verify`, `Checking the backups in ${name}`, {}] },
     { label: "Verify all data", role: "operator", order: ({ name }) => ["POST", `${targetPath(name)}/check`, `Reading all data in ${name}`] },
     changeTarget,
+    ...siteActions,
     {
         label: "Prune…", role: "admin", fits: ({ append_only, damage }) => !append_only && !damage,
         run: ({ name }) => openDialog({
@@ -202,6 +195,7 @@ function Targets() {
             { title: "Location", by: (target) => target.location },
             { title: "Used", by: (target) => target.used_bytes ?? 0, show: ({ used_bytes }) => used_bytes != null && bytes(used_bytes), right: true },
             { title: "Last verification", by: (target) => target.verified?.ended_ms ?? 0, show: (target) => _jsxs(_Fragment, { children: [_jsx(Attempt, { of: target.verified }), _jsx(Paused, { by: target.damage })] }) },
+            { title: "Cluster described", by: (target) => target.described?.ended_ms ?? 0, show: (target) => _jsx(Attempt, { of: target.described }), wide: true },
             { title: "Last pruning", by: (target) => target.pruned?.ended_ms ?? 0, show: (target) => (target.append_only ? "append-only" : _jsx(Attempt, { of: target.pruned })), wide: true },
         ] }));
 }

@@ -1,7 +1,7 @@
 //! The descriptions of whole clusters in a repository, and the choice of those that stay (docs/decisions/0116).
 
 use crate::{Backup, Error, Manifest};
-use alloc::{string::String, vec, vec::Vec};
+use alloc::{collections::BTreeMap, string::String, vec, vec::Vec};
 use serde::{Deserialize, Serialize};
 
 const HOUR_SECONDS: u64 = 3600;
@@ -19,7 +19,28 @@ pub struct StoredSite {
     pub version: u64,
     /// The time of the content, in seconds since 1970.
     pub created: u64,
+    /// The number of the cluster's last adoption in this repository. The latest adoption has the highest.
+    pub adoption: u64,
+    /// The adopted clusters by their IDs, each with the time from which its backups are rejected.
+    pub predecessors: BTreeMap<String, u64>,
     pub text: String,
+}
+
+impl StoredSite {
+    /// Returns true if this cluster has taken the repository from the one with this ID and number of adoption.
+    pub fn has_replaced(&self, cluster: &str, adoption: u64) -> bool {
+        self.predecessors.contains_key(cluster) && self.adoption > adoption
+    }
+
+    /// Returns true if the backup is a predecessor's, from after the time to which the site was restored.
+    pub fn has_rejected(&self, backup: &Backup) -> bool {
+        self.predecessors.get(cluster_of(&backup.owner)).is_some_and(|from| backup.created >= *from)
+    }
+}
+
+/// Returns the ID of the cluster in a backup's owner.
+pub fn cluster_of(owner: &str) -> &str {
+    owner.split('.').nth(1).unwrap_or_default()
 }
 
 /// The latest backup of one owner.
@@ -36,6 +57,9 @@ pub struct LatestBackup {
 pub struct Inventory {
     /// The latest readable description of each cluster.
     pub sites: Vec<StoredSite>,
+    /// The highest [`StoredSite::adoption`] of any time.
+    pub last_adoption: u64,
+    /// The latest backup of each owner. If a site has rejected it, the latest one before the rejection is here too.
     pub backups: Vec<LatestBackup>,
     /// The paths of the snapshot files that are withheld, wrong or without content. Each may be newer than the rest.
     pub unreadable: Vec<String>,

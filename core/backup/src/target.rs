@@ -35,7 +35,7 @@ pub struct Target {
 }
 
 /// The operator's choices for a target.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Options {
     /// True if nothing but locks may be deleted.
     pub is_append_only: bool,
@@ -45,6 +45,8 @@ pub struct Options {
     pub chunk_bytes: Option<u64>,
     /// Time from the opening after which a listing that fills the cache ends with [`ErrorKind::Unfinished`].
     pub listing_seconds: Option<u64>,
+    /// The ID of the cluster that uses the repository, and the number of its adoption. A replaced one changes nothing.
+    pub user: Option<(String, u64)>,
 }
 
 impl Options {

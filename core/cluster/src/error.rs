@@ -169,7 +169,7 @@ pub enum CommandError {
     BadSchedule(String),
     #[error("backup target {name} is used by {used_by}")]
     BackupTargetUsed { name: String, used_by: String },
-    #[error("task {} is doing the same already", .0.0)]
+    #[error("task {} is running, and must end first", .0.0)]
     TaskRuns(crate::TaskId),
     #[error("backup target {name} is not pruned while it has damage")]
     BackupTargetDamaged { name: String },

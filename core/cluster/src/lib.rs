@@ -57,7 +57,7 @@ pub use backups::rehearsal::{
     BootVerdict, Rehearsal, RehearsalCommand, RehearsalPlan, Rehearsals, Rehearsing, rehearsal_name,
 };
 pub use backups::restore::{RestoreCommand, RestorePoint, RestoreState};
-pub use backups::site::{Heir, SiteCommand};
+pub use backups::site::{AdoptedBackups, Heir, SiteCommand};
 pub use backups::succession::FormerPlans;
 pub use bin::command::*;
 pub use bin::record::BinEntry;

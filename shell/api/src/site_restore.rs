@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// A request to restore everything that a cluster had.
+/// A request to restore everything that a cluster had. The first six fields default to those of the last such request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct RestoreSite {
@@ -23,6 +23,8 @@ pub struct RestoreSite {
     pub copies: Option<u8>,
     /// Names of the virtual machines and volumes to leave out.
     pub except: Vec<String>,
+    /// True to ignore the last request, and to bring back what was restored and then deleted here.
+    pub afresh: bool,
     /// True to start the virtual machines that ran, unless they have run here before. The old site must be off.
     pub start: bool,
     /// True to write zeros for data that cannot be read.
@@ -34,6 +36,8 @@ pub struct RestoreSite {
 /// The work that the restore of a site would do.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SitePlan {
+    /// The request, with the choices that it keeps from the last restore.
+    pub request: RestoreSite,
     /// Name of the described cluster.
     pub cluster: String,
     /// ID of that cluster.
@@ -68,9 +72,9 @@ pub struct SiteObject {
     pub ran: bool,
     /// The step that the restore takes.
     pub step: SiteStep,
-    /// ID of the backup; null if there is none.
+    /// ID of the latest backup; null if there is none.
     pub backup: Option<String>,
-    /// Time of the backup's content.
+    /// Time of the backup's content. For an object that is here, this is the backup from which it came, if that is known.
     pub backup_ms: Option<u64>,
     /// An upper bound of the backup's data.
     pub data_bytes: u64,
@@ -86,12 +90,16 @@ pub enum SiteStep {
     Restoring,
     /// This cluster has the object, which stays as it is.
     Exists,
+    /// This cluster has restored the object from an older backup, or from a rejected one. It stays as it is.
+    Differs,
     /// The request leaves the object out.
     Excepted,
     /// The target has no backup of the object.
     NoBackup,
-    /// The object was deleted, and stays deleted.
+    /// The site had deleted the object, which stays deleted.
     Deleted,
+    /// This cluster has restored the object and then deleted it.
+    DeletedHere,
 }
 
 /// The space that a restore needs in a pool. Both figures count all copies.
@@ -126,8 +134,8 @@ pub struct SiteReport {
 pub struct AdoptBackups {
     /// The name of the cluster, or the start of its ID. It is needed only if the target describes several.
     pub cluster: Option<String>,
-    /// Take the policies from before this time.
-    pub before_ms: Option<u64>,
+    /// True to adopt although objects here came from other backups, or the name of a policy is taken.
+    pub force: bool,
 }
 
 /// The result of an adoption.
@@ -135,6 +143,8 @@ pub struct AdoptBackups {
 pub struct Adoption {
     /// Name of the predecessor.
     pub cluster: String,
+    /// The task that marks the target as taken over; null in a dry run.
+    pub task: Option<u64>,
     /// Names of the policies that are added.
     pub policies: Vec<String>,
     /// Sentences that say what the adoption deletes or leaves out. Only a dry run computes them.

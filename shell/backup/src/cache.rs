@@ -156,10 +156,13 @@ impl Repository {
         }
     }
 
-    /// Deletes the copies of the files that are due, so that the server must send them again.
+    /// Deletes the copies of the files that are due, and of the snapshot files that a restore of the site would
+    /// read. The server must then send them again.
     pub fn drop_copies(&self, reading: Reading) -> std::result::Result<(), Error> {
         let Some(cache) = &self.cache else { return Ok(()) };
-        let clear = |kind| ignore_missing(cache.remove(kind, |id| reading.is_due(id.as_u32())));
+        let latest = crate::site::latest_files(&self.snapshots()?);
+        let is_due = |id: &Id| reading.is_due(id.as_u32()) || latest.contains(id.to_hex().as_str());
+        let clear = |kind| ignore_missing(cache.remove(kind, is_due));
         KINDS.into_iter().try_for_each(clear).map_err(|cause| {
             let message =
                 format!("cannot empty the cache {}: {cause}; delete that folder", cache.0.display());

@@ -88,6 +88,8 @@ pub struct Repository {
     /// True if the current listing has added a file to the cache.
     pub(crate) has_new_copies: AtomicBool,
     listing_deadline: Option<Instant>,
+    /// See [`crate::Options::user`].
+    pub(crate) user: Option<(String, u64)>,
     /// The master key. Deriving it from the password is slow on purpose, so that happens once.
     pub(crate) key: Credentials,
     bypassed_damage: OnceLock<Error>,
@@ -168,6 +170,7 @@ impl Repository {
             cache: root.and_then(|root| Cache::open(root.as_ref(), location, &id).ok()),
             has_new_copies: AtomicBool::new(false),
             listing_deadline,
+            user: target.options.user.clone(),
             settings: Settings::default(),
             id,
             storage,
@@ -213,7 +216,7 @@ impl Repository {
     /// Removes backups or withheld snapshot files; [`Self::prune`] frees their space. Other IDs are ignored.
     pub fn forget(&self, ids: &[impl AsRef<str>]) -> std::result::Result<(), Error> {
         self.operation(|| {
-            let Snapshots { readable, withheld, .. } = self.snapshots()?;
+            let Snapshots { readable, withheld, .. } = self.snapshots_to_change()?;
             let backups = readable.iter().filter(|snapshot| layout::backup_of(snapshot).is_some());
             let all = backups.map(|snapshot| snapshot.id).chain(withheld.into_keys().map(SnapshotId::from));
             let named: BTreeSet<&str> = ids.iter().map(AsRef::as_ref).collect();

@@ -15,6 +15,7 @@ use rustic_core::{BackupOptions, FileType, ReadSource, ReadSourceEntry, RusticRe
 
 use crate::read::parse_manifest;
 use crate::reader::Reader;
+use crate::repository::Snapshots;
 use crate::storage::file_name;
 use crate::write::{file, folder};
 use crate::{Repository, layout, survey};
@@ -42,7 +43,13 @@ impl ReadSource for Source {
 /// Returns the descriptions, without their texts, from the newest to the oldest.
 fn sites(snapshots: &[SnapshotFile]) -> Vec<(StoredSite, &SnapshotFile)> {
     let site = |snapshot: &SnapshotFile| {
+        let predecessors =
+            layout::tag(snapshot, "predecessors")?.split('+').filter_map(|it| it.split_once('@'));
         Some(StoredSite {
+            adoption: layout::tag(snapshot, "adoption")?.parse().ok()?,
+            predecessors: predecessors
+                .filter_map(|(id, from)| Some((id.into(), from.parse().ok()?)))
+                .collect(),
             cluster: layout::tag(snapshot, "cluster")?.into(),
             version: layout::tag(snapshot, "version")?.parse().ok()?,
             created: snapshot.time.timestamp().as_second().try_into().ok()?,
@@ -55,19 +62,56 @@ fn sites(snapshots: &[SnapshotFile]) -> Vec<(StoredSite, &SnapshotFile)> {
     all
 }
 
+/// Returns the IDs of the latest backup of each owner, and of the latest description of each cluster.
+pub(crate) fn latest_files(all: &Snapshots) -> BTreeSet<String> {
+    let sites = sites(&all.readable)
+        .into_iter()
+        .rev()
+        .map(|(site, file)| (site.cluster, file.id.to_hex().to_string()));
+    BTreeMap::from_iter(all.backups().into_iter().map(|it| (it.owner, it.id)).chain(sites))
+        .into_values()
+        .collect()
+}
+
 impl Repository {
+    /// Reads all snapshot files. Fails if another cluster has replaced the user, which may only have got its power back.
+    pub(crate) fn snapshots_to_change(&self) -> Result<Snapshots> {
+        let all = self.snapshots()?;
+        let replaces =
+            |site: &StoredSite| self.user.as_ref().is_some_and(|(id, number)| site.has_replaced(id, *number));
+        let Some(successor) = sites(&all.readable).into_iter().map(|(site, _)| site).find(replaces) else {
+            return Ok(all);
+        };
+        let message = format!(
+            "cluster {0:.8} has adopted the backups at {1}, and may run the same VMs; switch this cluster off, or take the \
+             target back with `holdfast backup adopt --cluster {0:.8}`",
+            successor.cluster, self.storage.location
+        );
+        Err(Error::new(ErrorKind::WrongRepository, message))
+    }
+
     /// Stores a description, unless its cluster's latest one has the same text. Deletes those that have expired.
     pub fn store_site(&self, site: &StoredSite) -> std::result::Result<(), Error> {
         self.operation(|| {
-            let (snapshots, hash) = (self.snapshots()?.readable, layout::hash(site.text.as_bytes()).to_hex());
+            let (snapshots, hash) =
+                (self.snapshots_to_change()?.readable, layout::hash(site.text.as_bytes()).to_hex());
             let mut own = sites(&snapshots);
             own.retain(|(old, _)| old.cluster == site.cluster);
-            if own.first().is_some_and(|(_, latest)| layout::tag(latest, "text") == Some(&hash)) {
+            if own.first().is_some_and(|(old, latest)| {
+                old.adoption == site.adoption && layout::tag(latest, "text") == Some(&hash)
+            }) {
                 return Ok(());
             }
             let time = Timestamp::from_second(site.created as i64).unwrap_or_default();
-            let values =
-                [("cluster", &*site.cluster), ("version", &site.version.to_string()), ("text", &hash)];
+            let predecessors =
+                Vec::from_iter(site.predecessors.iter().map(|(id, from)| format!("{id}@{from}")));
+            let values = [
+                ("cluster", &*site.cluster),
+                ("version", &site.version.to_string()),
+                ("adoption", &site.adoption.to_string()),
+                ("predecessors", &predecessors.join("+")),
+                ("text", &hash),
+            ];
             let snapshot = SnapshotFile {
                 time: time.to_zoned(TimeZone::UTC),
                 hostname: layout::SITE.into(),
@@ -98,8 +142,9 @@ impl Repository {
         self.operation(|| {
             let (all, mut reader) = (self.snapshots()?, None);
             let mut unreadable: Vec<_> = all.wrong.iter().chain(all.withheld.keys()).copied().collect();
-            let mut found = BTreeMap::new();
+            let (mut found, mut last_adoption) = (BTreeMap::new(), 0);
             for (site, snapshot) in sites(&all.readable) {
+                last_adoption = site.adoption.max(last_adoption);
                 if site.created >= before || found.contains_key(&site.cluster) {
                     continue;
                 }
@@ -114,7 +159,9 @@ impl Repository {
             let mut backups = all.backups();
             backups.retain(|backup| backup.created < before);
             backups.sort_by_key(|backup| !avoided.contains(&backup.id));
-            let latest: BTreeMap<_, _> = backups.into_iter().map(|it| (it.owner.clone(), it)).collect();
+            let rejections = |backup: &_| found.values().filter(|site| site.has_rejected(backup)).count();
+            let latest: BTreeMap<_, _> =
+                backups.into_iter().map(|it| ((it.owner.clone(), rejections(&it)), it)).collect();
             let by_id: BTreeMap<_, _> =
                 all.readable.iter().map(|it| (it.id.to_hex().to_string(), it)).collect();
             let backups = latest.into_values().map(|backup| {
@@ -129,6 +176,7 @@ impl Repository {
             });
             Ok(Inventory {
                 sites: found.into_values().collect(),
+                last_adoption,
                 backups: backups.collect(),
                 unreadable: unreadable.iter().map(|id| file_name(FileType::Snapshot, id)).collect(),
             })

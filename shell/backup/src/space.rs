@@ -87,7 +87,7 @@ impl Repository {
         let prune = || {
             self.gate.transport().remove_unfinished(keep_checkpoints.min(self.settings.keep_unused));
             let now = Timestamp::now();
-            let mut all = self.snapshots()?.complete()?;
+            let mut all = self.snapshots_to_change()?.complete()?;
             let old = all.readable.extract_if(.., |snapshot| {
                 let age = Duration::try_from(now.duration_since(snapshot.time.timestamp()));
                 snapshot.tags.contains(layout::INCOMPLETE) && age.unwrap_or_default() >= keep_checkpoints

@@ -71,8 +71,11 @@ impl Repository {
     fn store(&self, request: NewBackup, progress: &dyn Fn(u64, u64)) -> Result<(Backup, Statistics)> {
         let (created, manifest) = check(&request)?;
         let checkpoint_tags = checkpoint_tags(&request);
-        let (mut checkpoints, others): (Vec<_>, Vec<_>) =
-            self.snapshots()?.readable.into_iter().partition(|snapshot| snapshot.tags == checkpoint_tags);
+        let (mut checkpoints, others): (Vec<_>, Vec<_>) = self
+            .snapshots_to_change()?
+            .readable
+            .into_iter()
+            .partition(|snapshot| snapshot.tags == checkpoint_tags);
         let is_parent = |old: Backup| {
             Some(&old.id) == request.parent.as_ref() && old.name == request.name && old.owner == request.owner
         };

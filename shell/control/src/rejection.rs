@@ -192,7 +192,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
             (Conflict, "the first attempt is still running: retry in a moment to get its result")
         }
         E::BadRehearsal => (Invalid, "rehearse every 1h to 366d, and let a guest boot for 1s to 1h"),
-        E::NothingToRehearse { .. } => (NotFound, "`holdfast backup now NAME` stores one"),
+        E::NothingToRehearse { .. } => (NotFound, "only this cluster's own backups can be rehearsed"),
         E::VmIsRehearsal { .. } => (Refused, "`holdfast backup restore NAME --as NEW` gives a VM that stays"),
         E::SnapshotPending { .. } => (Conflict, "try again in a moment"),
         E::SnapshotGone => (NotFound, "try again; `holdfast status` shows whether the volume can be written"),

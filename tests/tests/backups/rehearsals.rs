@@ -60,8 +60,12 @@ fn a_policy_boots_a_backup_a_broken_one_raises_an_alarm_and_no_copy_stays() {
     wait_until_the_copy_is_gone(&cluster);
 
     // The guest outlives its daemon, and the next one must end it.
-    cluster.post(1, "/v1/backups/web/rehearsals/default", &json!({})).expect("a task");
+    let task = cluster.post(1, "/v1/backups/web/rehearsals/default", &json!({})).expect("a task");
     until("the copy runs", LIMIT, || cluster.has_running_qemu(1));
+    let copy = format!("web-rehearsal-{}", task["id"]);
+    for command in [["backup", "now", &copy], ["vm", "snapshot", &copy]] {
+        assert!(cluster.refused(1, &command).contains("temporary copy"), "{command:?}");
+    }
     cluster.kill(1);
     cluster.start_node(1);
     wait_until_the_copy_is_gone(&cluster);

@@ -8,8 +8,6 @@ use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Instant;
 
-const RESTORE: &str = "backup restore --all --network dmz=user";
-
 fn start(nodes: usize) -> Cluster {
     let cluster = Cluster::with(Options { volume: "8M".into(), disk: "3G".into(), ..Options::new(nodes) });
     cluster.wait_for_snapshots();
@@ -60,6 +58,7 @@ fn lose_site(apps: u64) -> (Cluster, Value) {
     );
     wait_for_backups(&old);
     run("vm rm retired --yes");
+    run("vm set fw --memory 160M");
     run("backup describe");
     let firewall = old.vm("fw");
     old.cut_power(1);
@@ -70,14 +69,14 @@ fn assert_plan_names_all_that_is_missing(new: &Cluster) {
     let said = new.refused(1, &["backup", "restore", "--all", "--network", "dmz=outer"]);
     assert!(said.contains("network outer") && said.contains("restore of demo would fail"), "{said}");
     new.run(1, "volume rm demo --now --yes");
-    let plan = new.run(1, &format!("{RESTORE} --dry-run"));
+    let plan = new.run(1, "backup restore --all --network dmz=user --dry-run");
     println!("{plan}");
     let lines = [
         "Pool default needs",
         "bridge absent0",
         "target ops",
         "no backup of: scratch",
-        "empty: cache",
+        "empty ones: cache",
         "stays deleted",
     ];
     assert!(lines.iter().all(|words| plan.contains(words)), "{plan}");
@@ -91,7 +90,7 @@ fn assert_plan_names_all_that_is_missing(new: &Cluster) {
 fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     let vms =
         std::env::var("HOLDFAST_SITE_VMS").map_or(3, |text| text.parse::<u64>().expect("a number").max(3));
-    let (old, firewall) = lose_site(vms - 2);
+    let (mut old, firewall) = lose_site(vms - 2);
     let folder = old.folder().join("repo");
     let stored = restic(&folder, "dump --tag holdfast-cluster latest /holdfast-cluster/cluster.json");
     assert!(stored.contains("127.0.0.1:9") && !stored.contains("top-secret") && !stored.contains(PASSWORD));
@@ -122,6 +121,7 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     assert!(all.len() as u64 == vms && all.iter().all(|vm| vm["state"] == "stopped"), "{all:?}");
     (1..=vms - 2).for_each(|app| new.assert_content(1, &format!("app{app}"), &[(0..2, app)]));
     new.assert_content(1, VOLUME, &[(0..2, 7)]);
+    assert_eq!(new.vm("fw")["memory"], 160 << 20, "the setting is newer than the backup");
     let interfaces = new.vm("fw")["interfaces"].clone();
     assert_eq!([0, 1].map(|at| &interfaces[at]["network"]), ["office", "user"]);
     assert_eq!(interfaces[0]["mac"], firewall["interfaces"][0]["mac"]);
@@ -129,10 +129,12 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     assert!(new.run(1, "volume snapshots demo").contains("300d"));
 
     new.run(1, "vm rm app1 --now --yes");
-    assert!(new.run(1, &format!("{RESTORE} --start")).contains("told to start: 1."));
+    assert!(new.run(1, "backup restore --all --start").contains("told to start: 1."));
     new.wait_vm_runs("web", None);
     new.run(1, "vm stop web");
     assert_eq!(list(&new, "vm ls").len() as u64, vms - 1, "a repeated restore leaves a deleted VM alone");
+    assert!(!new.run(1, "network ls").contains("dmz"), "a repeated restore keeps its options");
+    assert!(new.refused(1, &["backup", "now", "fw"]).contains("backup adopt"));
     assert_eq!(files(), files_before, "the old site may still own the target");
 
     assert!(new.refused(1, &["backup", "adopt"]).contains("--yes"));
@@ -149,4 +151,10 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
         "the others have expired"
     );
     restic(&folder, "check --no-lock");
+
+    old.start_node(1);
+    old.wait_healthy();
+    assert!(old.refused(1, &["backup", "describe"]).contains("has adopted the backups"));
+    old.run(1, "backup adopt --yes --force");
+    assert!(new.refused(1, &["backup", "prune", "--now"]).contains("has adopted the backups"));
 }

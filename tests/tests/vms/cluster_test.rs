@@ -49,7 +49,7 @@ fn a_cluster_passes_its_test_and_an_interrupted_test_leaves_nothing() {
         holdfast_tests::process::ChildGuard::spawn_quiet(command.args(TEST).arg("--dir").arg(cluster.dir(2)));
     let task = migrating_test(&cluster);
     drop(client);
-    assert!(cluster.refused(1, &TEST).contains(&format!("task {task} is doing the same")));
+    assert!(cluster.refused(1, &TEST).contains(&format!("task {task} is running")));
     cluster.kill(2);
     cluster.start_node(2);
     assert_nothing_is_left(&cluster);

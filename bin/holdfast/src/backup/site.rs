@@ -29,6 +29,9 @@ pub struct SiteOptions {
     /// Start the virtual machines that ran; make sure that the old site is off
     #[arg(long)]
     start: bool,
+    /// Drop the options of the last restore, which otherwise stay; bring back what was deleted here since
+    #[arg(long)]
+    afresh: bool,
     /// Leave out these virtual machines and volumes, separated by commas
     #[arg(long, value_name = "NAMES", value_delimiter = ',', value_parser = value::name)]
     except: Vec<String>,
@@ -46,6 +49,8 @@ fn plan_text(plan: &SitePlan) -> String {
             SiteStep::Restore => "restore",
             SiteStep::Restoring => "is being restored",
             SiteStep::Exists => "is here",
+            SiteStep::Differs => "IS HERE FROM ANOTHER BACKUP",
+            SiteStep::DeletedHere => "was deleted here",
             SiteStep::Excepted => "left out",
             SiteStep::NoBackup => "NO BACKUP",
             SiteStep::Deleted => "stays deleted",
@@ -76,6 +81,7 @@ fn plan_text(plan: &SitePlan) -> String {
         )
     });
     let sections = [
+        ("Options, which later runs keep unless you give --afresh", &options(&plan.request)),
         ("Space", &space.collect()),
         ("To be created", &plan.settings),
         ("Warnings", &plan.warnings),
@@ -83,6 +89,20 @@ fn plan_text(plan: &SitePlan) -> String {
     ];
     let sections: String = sections.iter().map(|(title, lines)| section(title, lines)).collect();
     format!("{}\n\n{}\n{sections}", output::printable(&head), table.trim_end())
+}
+
+fn options(request: &RestoreSite) -> Vec<String> {
+    let single = [
+        request.before_ms.map(|ms| format!("--before {}", output::time(ms))),
+        request.pool.as_ref().map(|pool| format!("--pool {pool}")),
+        request.copies.map(|copies| format!("--copies {copies}")),
+        (!request.except.is_empty()).then(|| format!("--except {}", request.except.join(","))),
+    ];
+    single
+        .into_iter()
+        .flatten()
+        .chain(request.networks.iter().map(|(old, new)| format!("--network {old}={new}")))
+        .collect()
 }
 
 fn section(title: &str, lines: &[String]) -> String {
@@ -99,8 +119,8 @@ impl SiteOptions {
         shared: RestoreSite,
         json: bool,
     ) -> Result<(), Failure> {
-        let Self { start, except, before, cluster, .. } = self;
-        let request = RestoreSite { start, except, before_ms: before, cluster, ..shared };
+        let Self { start, afresh, except, before, cluster, .. } = self;
+        let request = RestoreSite { start, afresh, except, before_ms: before, cluster, ..shared };
         let plan = client.send(&PLAN_SITE_RESTORE, target, &request).await?;
         if self.dry_run || !json {
             output::done(json, &plan, &plan_text(&plan))?;
@@ -130,7 +150,11 @@ impl SiteOptions {
                 "\nVirtual machines that were told to start: {}. `holdfast vm ls` shows them.",
                 report.started
             );
-        } else if plan.objects.iter().any(|it| it.ran) {
+        } else if plan
+            .objects
+            .iter()
+            .any(|it| it.ran && matches!(it.step, SiteStep::Restore | SiteStep::Restoring))
+        {
             text += "\nNothing was started. Once the old site is off, repeat the command with --start.";
         }
         if !plan.adopted {
@@ -183,9 +207,9 @@ async fn follow(client: &Client, id: u64, quiet: bool) -> Result<(Task, SiteRepo
 Run it after `holdfast backup restore --all`, once the old site is off for good. Backups start at once, and the old
 ones expire as the policies say.")]
 pub struct Adopt {
-    /// Take the policies from before this time: '2026-12-20 03:12' in UTC, or an age such as 3d
-    #[arg(long, value_name = "TIME", value_parser = value::since)]
-    before: Option<u64>,
+    /// Adopt although objects here came from older backups, or this cluster has another policy of the same name
+    #[arg(long)]
+    force: bool,
     /// Name or ID of the old cluster; needed only if the target describes several
     #[arg(long)]
     cluster: Option<String>,
@@ -204,8 +228,12 @@ impl Change for Adoption {
 impl Adopt {
     pub(super) fn run(self, context: &Context, client: &Client) -> Result<(), Failure> {
         let target = context.block_on(async { Ok(self.target.one(client).await?) })?;
-        let request = AdoptBackups { cluster: self.cluster, before_ms: self.before };
+        let request = AdoptBackups { cluster: self.cluster, force: self.force };
         let text = |done: &Adoption| {
+            if let Some(task) = done.task {
+                let hint = "the backups are adopted, but the old site cannot see that until `holdfast backup describe` succeeds";
+                context.block_on(super::report::<()>(client, task, context.json(), hint))?;
+            }
             let policies = if done.policies.is_empty() { "none".into() } else { done.policies.join(", ") };
             Ok(output::printable(&format!(
                 "The backups of cluster {} are adopted. Added policies: {policies}. `holdfast backup status` shows what is covered.",

@@ -198,7 +198,7 @@ fn prepare(map: &mut ClusterMap, subject: Subject, target: String, snapshot: Str
 pub(super) fn begin(map: &mut ClusterMap, job: BackupJob, task: &NewTask, now: UnixSeconds) -> Outcome {
     check_target(map, &job.target)?;
     if let BackupWork::Store { subject, is_scheduled } = job.work {
-        snapshots::check_exists(map, subject)?;
+        snapshots::check_lasts(map, subject)?;
         if is_scheduled {
             let running = map.backup_jobs().filter(|(_, other)| other.target == job.target).count();
             check_limit("jobs in a backup target", running, map.backup_slots())?;
@@ -210,7 +210,10 @@ pub(super) fn begin(map: &mut ClusterMap, job: BackupJob, task: &NewTask, now: U
     if let Some(task) = map.conflicting_task(&job) {
         return Err(CommandError::TaskRuns(task));
     }
-    let task = tasks::begin(map, task, TaskWork::Backup(job), now)?;
+    let task = tasks::begin(map, task, TaskWork::Backup(job.clone()), now)?;
+    if let BackupWork::RestoreSite { request, .. } = job.work {
+        super::site::begun(map, &job.target, request);
+    }
     Ok((SingleResult::Task(task), Changed::Yes))
 }
 

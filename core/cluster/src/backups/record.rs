@@ -53,8 +53,9 @@ pub struct BackupTarget {
     pub described: Option<Growing<Attempt>>,
     /// The digest of the description in that attempt.
     pub description_digest: u64,
-    /// The IDs of the clusters whose backups this cluster has adopted.
-    pub predecessors: BTreeSet<String>,
+    pub adopted: Growing<crate::AdoptedBackups>,
+    /// True from the restore of a site until its adoption. The old site may be alive, so nothing is stored there.
+    pub awaits_adoption: bool,
 }
 
 /// Damage in a repository. It may concern any backup there, because they share their chunks.

@@ -6,7 +6,12 @@ use crate::{
     Attempt, BackupCommand, BackupJob, BackupWork, ClusterMap, CommandError, NewTask, Restored, SingleResult,
     Subject, TaskId, TaskWork, UnixSeconds, tasks,
 };
-use alloc::{collections::BTreeSet, string::String, sync::Arc, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    string::String,
+    sync::Arc,
+    vec::Vec,
+};
 use holdfast_types::Growing;
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +22,21 @@ pub struct Heir {
     pub subject: Subject,
     /// The task that fills the object. Its failure removes the record.
     pub task: TaskId,
+    /// The sequence number of the backup.
+    pub sequence: u64,
+    /// The time of the backup's content.
+    pub content: UnixSeconds,
+}
+
+/// The backups of other clusters that this cluster has taken over in one target.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AdoptedBackups {
+    /// The number of the last adoption. It exceeds those of the clusters that were replaced.
+    pub number: u64,
+    /// The IDs of these clusters, each with the time in seconds since 1970 from which its backups are rejected.
+    pub predecessors: BTreeMap<String, u64>,
+    /// The owners of the backups of objects that existed there, and were never restored here.
+    pub left_behind: BTreeSet<String>,
 }
 
 /// A change to these records. The order of variants is part of the log format.
@@ -29,13 +49,15 @@ pub enum SiteCommand {
         site: TaskId,
         owners: Vec<String>,
         backup: String,
+        sequence: u64,
+        content: UnixSeconds,
         new: Restored,
         accept_loss: bool,
         task: Growing<NewTask>,
         now: UnixSeconds,
     },
-    /// Lets retention treat the backups of these clusters as this cluster's own.
-    Adopt { target: String, clusters: BTreeSet<String> },
+    /// Lets retention treat the backups of other clusters as this cluster's own.
+    Adopt { target: String, adopted: Growing<AdoptedBackups> },
 }
 
 impl ClusterMap {
@@ -53,7 +75,7 @@ impl SiteCommand {
                     (target.description_digest, target.described) = (digest, Some(attempt));
                 }
             }
-            Self::Restore { site, owners, backup, new, accept_loss, task, now } => {
+            Self::Restore { site, owners, backup, sequence, content, new, accept_loss, task, now } => {
                 let target = map.backup_job(site).ok_or(CommandError::NoSuchTask(site))?.target.clone();
                 // The answer to an earlier attempt may have been lost.
                 let heir = owners.first().and_then(|owner| map.heirs.get(owner));
@@ -62,24 +84,36 @@ impl SiteCommand {
                 }
                 let restore = BackupCommand::Restore { target, backup, new, accept_loss, task, now };
                 let outcome = super::apply(map, restore)?;
-                record_heir(map, site, owners);
+                record_heir(map, site, owners, sequence, content);
                 return Ok(outcome);
             }
-            Self::Adopt { target, clusters } => {
+            Self::Adopt { target, adopted } => {
                 super::check_target(map, &target)?;
-                map.backup_targets.entry(target).and_modify(|it| it.make_mut().predecessors.extend(clusters));
+                if let Some(target) = map.backup_targets.get_mut(&target).map(Growing::make_mut) {
+                    (target.adopted, target.described) = (adopted, None);
+                    (target.is_used, target.awaits_adoption) = (true, false);
+                }
             }
         }
         Ok((SingleResult::Done, Changed::Yes))
     }
 }
 
+/// Records that the restore of a site has begun.
+pub(super) fn begun(map: &mut ClusterMap, target: &str, request: String) {
+    map.last_site_request = Some(request);
+    if let Some(target) = map.backup_targets.get_mut(target).map(Growing::make_mut) {
+        target.awaits_adoption = !target.is_used;
+    }
+}
+
 /// Records the object of the restore that has just begun.
-fn record_heir(map: &mut ClusterMap, site: TaskId, owners: Vec<String>) {
+fn record_heir(map: &mut ClusterMap, site: TaskId, owners: Vec<String>, sequence: u64, content: UnixSeconds) {
     let task = TaskId(map.last_task);
     let vm = map.vms.values().rfind(|vm| vm.creation_task == Some(task)).map(|vm| Subject::Vm(vm.id));
     if let Some(subject) = vm.or_else(|| map.tasks.get(&task)?.work.subject()) {
-        Arc::make_mut(&mut map.heirs).extend(owners.into_iter().map(|owner| (owner, Heir { subject, task })));
+        Arc::make_mut(&mut map.heirs)
+            .extend(owners.into_iter().map(|owner| (owner, Heir { subject, task, sequence, content })));
     }
     let work = map.tasks.get_mut(&site).map(|site| &mut site.make_mut().work);
     if let Some(TaskWork::Backup(BackupJob { work: BackupWork::RestoreSite { state, .. }, .. })) = work {

@@ -144,6 +144,17 @@ fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
     assert_eq!(repository.prune_now().unwrap_err().kind, ErrorKind::Damaged);
 }
 
+#[test]
+fn each_check_proves_the_servers_own_file_of_a_latest_backup() {
+    let ((folder, _), cache) = (with_history(1, 1), TempDir::new().unwrap());
+    let (_server, mut target, _) = serve(&folder);
+    target.cache = cache.path().to_str().map(String::from);
+    let repository = Repository::open(&target).unwrap();
+    let file = format!("snapshots/{}", repository.list().unwrap()[0].id);
+    flip_a_byte(&folder.path().join(&file));
+    assert_eq!(repository.check(Reading::Nothing, |_, _| {}).unwrap().snapshots, [file]);
+}
+
 fn slice(number: u64, count: u64) -> Reading {
     Reading::Slice { number, count, from: 0, bytes_max: None }
 }

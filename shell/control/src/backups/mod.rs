@@ -161,6 +161,7 @@ impl<'a> Repository<'a> {
         let options = holdfast_backup_core::Options {
             is_append_only: target.is_append_only,
             bytes_per_second: target.bytes_per_second,
+            user: Some((services.map().cluster.to_string(), target.adopted.number)),
             ..Default::default()
         };
         let cache = std::path::absolute(services.dir.backup_cache()).ok();
@@ -198,8 +199,12 @@ impl<'a> Repository<'a> {
     }
 
     pub fn show(&self, backup: holdfast_backup_core::Backup) -> Backup {
+        let map = self.services.map();
+        let rejection = site::stored(&map, self.name)
+            .has_rejected(&backup)
+            .then_some("is from after the time to which the site was restored");
         Backup {
-            warning: self.services.map().backup_warning(self.name, &backup.id).map(String::from),
+            warning: map.backup_warning(self.name, &backup.id).or(rejection).map(String::from),
             withheld: false,
             id: backup.id,
             target: self.name.into(),

@@ -117,9 +117,16 @@ pub struct DiskSource {
 impl Blueprint {
     /// Describes a VM with the disks of one of its snapshots. Returns `None` if a part of the snapshot is gone.
     pub fn of(map: &ClusterMap, vm: &Vm, parts: &[SnapshotId]) -> Option<Blueprint> {
-        let spec = &vm.spec;
         let disk = |part: &SnapshotId| map.snapshot(*part)?.attachment.map(Disk::from);
-        let interfaces = spec.interfaces.iter().filter(|interface| !interface.detaching);
+        let mut blueprint =
+            Self { disks: parts.iter().map(disk).collect::<Option<_>>()?, ..Self::without_disks(vm) };
+        // The disks need the firmware under which they were written.
+        blueprint.settings.uefi = map.snapshot(*parts.first()?)?.attachment?.uefi;
+        Some(blueprint)
+    }
+
+    pub(crate) fn without_disks(vm: &Vm) -> Blueprint {
+        let interfaces = vm.spec.interfaces.iter().filter(|interface| !interface.detaching);
         let interfaces = interfaces.map(|interface| Adapter {
             network: interface.network.clone(),
             mac: mac_text(interface.mac),
@@ -127,17 +134,20 @@ impl Blueprint {
             model: interface.model,
             settings: interface.settings.clone(),
         });
-        Some(Blueprint {
+        Blueprint {
             uuid: uuid_text(vm.uuid),
-            // The disks need the firmware under which they were written.
-            settings: VmSettings {
-                uefi: map.snapshot(*parts.first()?)?.attachment?.uefi,
-                ..vm.settings_at_start().clone()
-            },
-            disks: parts.iter().map(disk).collect::<Option<_>>()?,
+            settings: vm.settings_at_start().clone(),
+            disks: Vec::new(),
             interfaces: interfaces.collect(),
             hardware: vm.kept_hardware().map(String::from),
-        })
+        }
+    }
+
+    /// Takes the interfaces and the settings of a later blueprint, except for those on which the disks' content depends.
+    pub(crate) fn take_settings_of(&mut self, later: &Blueprint) {
+        let VmSettings { uefi, windows, physical_block_size, .. } = self.settings;
+        self.settings = VmSettings { uefi, windows, physical_block_size, ..later.settings.clone() };
+        self.interfaces.clone_from(&later.interfaces);
     }
 
     /// Returns true if the blueprint was made from this machine.

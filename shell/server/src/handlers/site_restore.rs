@@ -9,7 +9,7 @@ use holdfast_api::site_restore::{
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{BackupJob, BackupWork, ClusterMap, Command};
-use holdfast_control::backups::site::adoption;
+use holdfast_control::backups::site::{adoption, with_earlier_choices};
 use holdfast_control::backups::{Repository, losses};
 use holdfast_events::BackupAction;
 
@@ -34,15 +34,16 @@ impl Context {
     }
 
     async fn plan_site_restore(self, target: String, request: RestoreSite) -> Result<SitePlan, ApiError> {
-        Repository::find(&self.services, &*self.confirmed_map().await?, &target)?.plan_site(&request).await
+        let map = self.confirmed_map().await?;
+        Repository::find(&self.services, &map, &target)?.plan_site(&with_earlier_choices(&map, request)).await
     }
 
     /// Starts the restore. If the same request is running, returns its task.
     async fn restore_site(self, target: String, request: RestoreSite) -> Result<Task, ApiError> {
-        let plan = self.clone().plan_site_restore(target.clone(), request.clone()).await?;
-        let is_refused = !plan.obstacles.is_empty() && !request.force;
+        let plan = self.clone().plan_site_restore(target.clone(), request).await?;
+        let is_refused = !plan.obstacles.is_empty() && !plan.request.force;
         let request =
-            serde_json::json!(RestoreSite { cluster: Some(plan.cluster_id), ..request }).to_string();
+            serde_json::json!(RestoreSite { cluster: Some(plan.cluster_id), ..plan.request }).to_string();
         if let Some((task, job)) = self.newest_map().await.site_restore()
             && job.target == target
             && matches!(&job.work, BackupWork::RestoreSite { request: running, .. } if *running == request)
@@ -68,15 +69,18 @@ impl Context {
 
     async fn adopt_backups(self, target: String, request: AdoptBackups) -> Result<Adoption, ApiError> {
         let map = self.confirmed_map().await?;
-        let sites =
-            Repository::find(&self.services, &map, &target)?.inventory(request.before_ms).await?.sites;
-        let (commands, mut adoption) = adoption::plan(&map, &target, sites, request.cluster.as_deref())?;
+        let AdoptBackups { cluster, force } = request;
+        let request = with_earlier_choices(&map, RestoreSite { cluster, force, ..RestoreSite::default() });
+        let inventory = Repository::find(&self.services, &map, &target)?.inventory(request.before_ms).await?;
+        let (commands, mut adoption) = adoption::plan(&map, &target, inventory, &request)?;
         for command in commands {
             self.propose(Command::Backup(command)).await?;
         }
         self.audit(BackupAction::Adopted { cluster: adoption.cluster.clone(), target: target.clone() });
         if !self.caller().dry_run {
-            return Ok(Adoption { losses: Vec::new(), ..adoption });
+            // The description tells the old cluster that it is replaced.
+            let task = self.begin_backup_job(BackupJob { target, work: BackupWork::Describe }).await?;
+            return Ok(Adoption { task: Some(task.id), losses: Vec::new(), ..adoption });
         }
         // For the adopted backups, every policy of the target is new.
         let mut before = ClusterMap::clone(&map);

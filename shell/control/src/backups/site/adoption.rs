@@ -1,24 +1,24 @@
 //! Finds the objects that continue those of another cluster, and takes over that cluster's backups and policies.
 
 use super::description::{Chosen, Object};
+use super::parts::{Part, pair};
+use super::plan::step_for;
 use super::some_names;
 use crate::backups::policies::cluster_policy;
 use crate::backups::store::owner;
 use crate::backups::subject_type_of;
 use crate::rejection::rejected;
 use holdfast_api::backup_policies::BackupPolicy;
-use holdfast_api::site_restore::Adoption;
+use holdfast_api::site_restore::{Adoption, RestoreSite, SiteStep};
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::Backup;
-use holdfast_backup_core::site::StoredSite;
-use holdfast_cluster::{BackupCommand, ClusterMap, CommandError, SiteCommand, Subject};
+use holdfast_backup_core::site::{Inventory, cluster_of};
+use holdfast_cluster::{AdoptedBackups, BackupCommand, ClusterMap, CommandError, SiteCommand, Subject};
 use std::collections::BTreeMap;
 
-/// Returns the ID of the cluster in a backup's owner.
-pub(super) fn cluster_of(owner: &str) -> &str {
-    owner.split('.').nth(1).unwrap_or_default()
-}
+/// Limit that keeps an adoption within one command. Further objects count as deleted, and can be restored singly.
+const MAX_LEFT_BEHIND: usize = 2000;
 
 /// Returns the owner that an object's backups would have if this cluster had made them.
 fn local_owner(map: &ClusterMap, foreign: &str) -> String {
@@ -32,9 +32,17 @@ fn local_owner(map: &ClusterMap, foreign: &str) -> String {
 
 /// Gives the adopted backups of a listing their owners in this cluster. The repository is not changed.
 pub(crate) fn claim(map: &ClusterMap, target: &str, listed: &mut [Backup]) {
-    let Some(target) = map.backup_targets.get(target) else { return };
-    for backup in listed.iter_mut().filter(|backup| target.predecessors.contains(cluster_of(&backup.owner))) {
-        backup.owner = local_owner(map, &backup.owner);
+    let site = super::stored(map, target);
+    // A restored VM's disk continues the backups of its volume too.
+    let disks = map.vms.values().flat_map(|vm| &vm.restored_disks);
+    let disks: BTreeMap<&str, _> =
+        disks.map(|(id, identity)| (identity.as_str(), Subject::Volume(*id))).collect();
+    for backup in listed {
+        if site.predecessors.contains_key(cluster_of(&backup.owner)) && !site.has_rejected(backup) {
+            let local = local_owner(map, &backup.owner);
+            let disk = local.split_once('.').and_then(|(_, identity)| disks.get(identity));
+            backup.owner = disk.map_or(local, |disk| owner(map, *disk));
+        }
     }
 }
 
@@ -46,6 +54,11 @@ impl<'a> Successors<'a> {
         let volumes = map.volumes.values().filter(|it| !it.is_hidden()).map(|it| Subject::Volume(it.id));
         let all = map.vms.keys().copied().map(Subject::Vm).chain(volumes);
         Self(map, all.map(|subject| (owner(map, subject), subject)).collect())
+    }
+
+    /// Sets [`Part::here`].
+    pub fn find(&self, parts: &mut [Part]) {
+        parts.iter_mut().for_each(|part| part.here = self.of_any(&part.object.owners));
     }
 
     /// Returns the object that is, or continues, one of these owners.
@@ -81,68 +94,120 @@ impl NewNames {
         names
     }
 
-    /// Renames the members of a policy. Drops those that are not here, and returns the ones that it covered.
+    /// Renames the members of a policy. Drops those that are not here, and returns their names.
     fn apply(&self, policy: &mut BackupPolicy) -> Vec<String> {
         let rename = |list: &mut Vec<String>, names: &BTreeMap<String, String>| {
             let absent = Vec::from_iter(list.iter().filter(|old| !names.contains_key(*old)).cloned());
             *list = list.iter().filter_map(|old| names.get(old)).cloned().collect();
             absent
         };
-        rename(&mut policy.except, &self.vms);
-        rename(&mut policy.exclude_disks, &self.volumes);
-        [rename(&mut policy.vms, &self.vms), rename(&mut policy.volumes, &self.volumes)].concat()
+        let vms = [&mut policy.vms, &mut policy.except].map(|list| rename(list, &self.vms));
+        let volumes =
+            [&mut policy.volumes, &mut policy.exclude_disks].map(|list| rename(list, &self.volumes));
+        [vms.concat(), volumes.concat()].concat()
     }
 }
 
-/// Returns the commands of an adoption, and what it leaves out. A repeated adoption adds only the missing policies.
+/// Returns the commands of an adoption, and what it leaves out. `request` has the choices of the restore.
+///
+/// A repeated adoption adds only the missing policies.
 pub fn plan(
     map: &ClusterMap,
     target: &str,
-    sites: Vec<StoredSite>,
-    wanted: Option<&str>,
+    inventory: Inventory,
+    request: &RestoreSite,
 ) -> Result<(Vec<BackupCommand>, Adoption), ApiError> {
     if let Some((task, _)) = map.site_restore() {
         return Err(rejected(CommandError::TaskRuns(*task)));
     }
-    let Chosen { stored, site, .. } = Chosen::among(map, sites, wanted)?;
-    let names = NewNames::new(map, &site.objects);
-    if stored.cluster == map.cluster.to_string() {
-        return Err(ApiError::new(
-            ErrorKind::Refused,
-            "these backups are this cluster's own, and need no adoption",
+    let chosen = Chosen::among(map, inventory.sites, request.cluster.as_deref())?;
+    let (mut parts, _) = pair(&chosen, inventory.backups);
+    Successors::new(map).find(&mut parts);
+    let Chosen { stored, site, .. } = chosen;
+    if parts.iter().all(|part| part.here.is_none()) {
+        return Err(ApiError::new(ErrorKind::Refused, format!("nothing of cluster {} is here", site.name))
+            .hint("run `holdfast backup restore --all` first"));
+    }
+    let whole = RestoreSite { except: Vec::new(), ..request.clone() };
+    let with_step = |step| Vec::from_iter(parts.iter().filter(|part| step_for(map, part, &whole) == step));
+    let names =
+        |parts: &[&Part]| some_names(&Vec::from_iter(parts.iter().map(|part| part.object.name.clone())));
+    let (differing, absent) = (with_step(SiteStep::Differs), with_step(SiteStep::Restore));
+    if !differing.is_empty() && !request.force {
+        let what = format!(
+            "these did not come from their latest backups, which retention would delete: {}",
+            names(&differing)
+        );
+        return Err(ApiError::new(ErrorKind::Conflict, what)
+            .hint("remove them and repeat `holdfast backup restore --all`, or add --force"));
+    }
+    let mut predecessors = super::stored(map, target).predecessors;
+    predecessors.extend(stored.predecessors);
+    predecessors.insert(stored.cluster, request.before_ms.map_or(u64::MAX, |ms| ms / 1000));
+    predecessors.remove(&map.cluster.to_string());
+    let left_behind = absent
+        .iter()
+        .filter_map(|part| part.backup())
+        .map(|it| it.owner.clone())
+        .take(MAX_LEFT_BEHIND)
+        .collect();
+    let adopted =
+        AdoptedBackups { number: inventory.last_adoption.saturating_add(1), predecessors, left_behind }
+            .into();
+    let mut commands = vec![BackupCommand::Site(SiteCommand::Adopt { target: target.into(), adopted })];
+    let mut adoption = Adoption { cluster: site.name, ..Adoption::default() };
+    adoption.losses.push(format!("This cluster takes over target {target}. If the old site is alive, its backups there fail from now on."));
+    if !absent.is_empty() {
+        adoption.losses.push(format!("These were not restored, and their backups stay: {}.", names(&absent)));
+    }
+    let new_names = NewNames::new(map, &site.objects);
+    for policy in site.policies {
+        let policy = BackupPolicy { target: target.into(), ..policy };
+        commands.extend(adopt_policy(map, policy, &new_names, request.force, &mut adoption)?);
+    }
+    Ok((commands, adoption))
+}
+
+/// Returns the command that adds one of the site's policies, and notes the outcome in `adoption`.
+fn adopt_policy(
+    map: &ClusterMap,
+    mut policy: BackupPolicy,
+    names: &NewNames,
+    is_forced: bool,
+    adoption: &mut Adoption,
+) -> Result<Option<BackupCommand>, ApiError> {
+    let (name, absent) = (policy.name.clone(), names.apply(&mut policy));
+    let policy = match cluster_policy(map, policy) {
+        Ok(policy) => policy,
+        Err(error) => {
+            adoption.losses.push(format!("Policy {name} is not added: {}.", error.message));
+            return Ok(None);
+        }
+    };
+    if let Some(own) = map.backup_policies.get(&name) {
+        let is_dropped =
+            |it: &Subject| policy.covers(*it) && !(own.target == policy.target && own.covers(*it));
+        let all =
+            map.vms.keys().copied().map(Subject::Vm).chain(map.volumes.keys().copied().map(Subject::Volume));
+        let dropped =
+            Vec::from_iter(all.filter(is_dropped).filter_map(|it| map.name_of(it)).map(String::from));
+        if !dropped.is_empty() && !is_forced {
+            let what = format!(
+                "this cluster's own policy {name} does not back up {} to that target",
+                some_names(&dropped)
+            );
+            return Err(ApiError::new(ErrorKind::Conflict, what)
+                .hint("remove that policy to get the old site's, or keep it with --force"));
+        }
+        adoption.losses.push(format!("This cluster has a policy {name} already, which stays as it is."));
+        return Ok(None);
+    }
+    if !absent.is_empty() {
+        adoption.losses.push(format!(
+            "Policy {name} forgets the members, exceptions and excluded disks that are not here: {}.",
+            some_names(&absent)
         ));
     }
-    if names.vms.is_empty() && names.volumes.is_empty() {
-        return Err(ApiError::new(ErrorKind::Refused, format!("nothing of cluster {} is here", site.name))
-            .hint("run `holdfast backup restore --all` first, and give the same --before to both commands"));
-    }
-    let clusters = site.predecessors.into_iter().chain([stored.cluster]).collect();
-    let mut commands = vec![BackupCommand::Site(SiteCommand::Adopt { target: target.into(), clusters })];
-    let mut policies = Vec::new();
-    let mut losses = vec![format!(
-        "This cluster takes over target {target}. Cluster {} must never use it again, because two clusters can delete each other's data.",
-        site.name
-    )];
-    for mut policy in site.policies {
-        let (name, absent) = (policy.name.clone(), names.apply(&mut policy));
-        if map.backup_policies.contains_key(&name) {
-            losses.push(format!("This cluster has a policy {name} already, which stays as it is."));
-            continue;
-        }
-        if !absent.is_empty() {
-            losses.push(format!("Policy {name} leaves out what is not here: {}.", some_names(&absent)));
-        }
-        match cluster_policy(map, BackupPolicy { target: target.into(), ..policy }) {
-            Ok(policy) => {
-                commands.push(BackupCommand::SetPolicy {
-                    name: name.clone(),
-                    policy: policy.into(),
-                    is_new: true,
-                });
-                policies.push(name);
-            }
-            Err(error) => losses.push(format!("Policy {name} is not added: {}.", error.message)),
-        }
-    }
-    Ok((commands, Adoption { cluster: site.name, policies, losses }))
+    adoption.policies.push(name.clone());
+    Ok(Some(BackupCommand::SetPolicy { name, policy: policy.into(), is_new: true }))
 }

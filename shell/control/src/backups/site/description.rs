@@ -7,6 +7,7 @@ use super::settings::Settings;
 use crate::backups::policies::api_policy;
 use crate::backups::store::owner;
 use crate::schedules::api_schedule;
+use crate::vms::blueprint::Blueprint;
 use holdfast_api::backup_policies::BackupPolicy;
 use holdfast_api::snapshots::{Schedule, SubjectType};
 use holdfast_api::{ApiError, ErrorKind};
@@ -19,8 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Site {
     pub name: String,
-    /// The IDs of the clusters whose backups in this target it has adopted.
-    pub predecessors: BTreeSet<String>,
+    /// See [`holdfast_cluster::AdoptedBackups::left_behind`].
+    pub left_behind: BTreeSet<String>,
     #[serde(flatten)]
     pub settings: Settings,
     /// The policies for this target.
@@ -28,7 +29,7 @@ pub(super) struct Site {
     pub objects: Vec<Object>,
 }
 
-/// A VM, or a volume that no VM uses.
+/// A VM or a volume.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Object {
     #[serde(rename = "type")]
@@ -40,6 +41,10 @@ pub(super) struct Object {
     pub ran: bool,
     /// The identities of a VM's disks, by their names.
     pub disks: BTreeMap<String, String>,
+    /// The settings and the interfaces of a VM.
+    pub machine: Option<Blueprint>,
+    /// The name of the VM that has this volume as a disk.
+    pub disk_of: Option<String>,
     pub snapshot_schedule: Option<Schedule>,
 }
 
@@ -64,24 +69,29 @@ impl Site {
             let disk = |id| Some((map.export_name(id)?, map.disk_identity(Some(vm), id)));
             Object {
                 priority: Some(vm.settings_at_start().priority),
+                machine: Some(Blueprint::without_disks(vm)),
                 ran: vm.wanted == DesiredState::Running,
                 disks: vm.spec.volumes().filter_map(disk).collect(),
                 ..object(Subject::Vm(vm.id), SubjectType::Vm)
             }
         });
-        let used =
-            map.vms.values().flat_map(|vm| vm.spec.volumes()).chain(map.images.values().map(|it| it.volume));
-        let temporary = map.tasks.values().flat_map(|task| task.temporary.clone());
-        let skipped: BTreeSet<Subject> = used.map(Subject::Volume).chain(temporary).collect();
-        let volumes = map.volumes.values().filter(|it| !it.is_hidden()).map(|it| Subject::Volume(it.id));
-        let volumes = volumes.filter(|it| !skipped.contains(it)).map(|it| object(it, SubjectType::Volume));
+        let users: BTreeMap<_, _> =
+            map.vms.values().flat_map(|vm| vm.spec.volumes().map(|id| (id, &vm.name))).collect();
+        let temporary =
+            map.tasks.values().flat_map(|task| &task.temporary).flat_map(|it| map.volumes_of(*it));
+        let skipped: BTreeSet<_> = map.images.values().map(|it| it.volume).chain(temporary).collect();
+        let volumes =
+            map.volumes.values().filter(|it| !it.is_hidden() && !skipped.contains(&it.id)).map(|it| Object {
+                disk_of: users.get(&it.id).copied().cloned(),
+                ..object(Subject::Volume(it.id), SubjectType::Volume)
+            });
         let policies = map.backup_policies.iter().filter(|(_, policy)| policy.target == target);
         Self {
             name: map.name.clone(),
-            predecessors: map
+            left_behind: map
                 .backup_targets
                 .get(target)
-                .map(|it| it.predecessors.clone())
+                .map(|it| it.adopted.left_behind.clone())
                 .unwrap_or_default(),
             settings: Settings::of(map, target),
             policies: policies.map(|(name, policy)| api_policy(map, name, policy)).collect(),
@@ -94,7 +104,7 @@ impl Site {
 pub(super) struct Chosen {
     pub stored: StoredSite,
     pub site: Site,
-    /// The name and the short ID of each other cluster that the target describes.
+    /// The other clusters that the target describes, in words.
     pub others: Vec<String>,
 }
 
@@ -105,18 +115,19 @@ impl Chosen {
         let mut all: Vec<_> = sites.into_iter().map(read).collect();
         let name = |at: usize| all[at].0.as_ref().map_or("unknown", |site| &site.name);
         let is_foreign = |at: &usize| all[*at].1.cluster != map.cluster.to_string();
-        let has_successor = |id: &String| {
-            (0..all.len())
-                .filter(is_foreign)
-                .flat_map(|at| &all[at].0)
-                .any(|site| site.predecessors.contains(id))
+        let has_successor = |old: &StoredSite| {
+            (0..all.len()).filter(is_foreign).any(|at| all[at].1.has_replaced(&old.cluster, old.adoption))
         };
         let fits = |at: &usize| match wanted {
             Some(text) => name(*at) == text || all[*at].1.cluster.starts_with(text),
-            None => all.len() == 1 || is_foreign(at) && !has_successor(&all[*at].1.cluster),
+            None => all.len() == 1 || is_foreign(at) && !has_successor(&all[*at].1),
         };
-        let mut others =
-            Vec::from_iter((0..all.len()).map(|at| format!("{} ({:.8})", name(at), all[at].1.cluster)));
+        let describe = |at: usize| {
+            let StoredSite { cluster, created, .. } = &all[at].1;
+            let changed = jiff::Timestamp::from_second(*created as i64).unwrap_or_default();
+            format!("{} (ID {cluster:.8}, changed {changed})", name(at))
+        };
+        let mut others = Vec::from_iter((0..all.len()).map(describe));
         let at = match Vec::from_iter((0..all.len()).filter(fits))[..] {
             [at] => at,
             _ if all.is_empty() => {
@@ -126,7 +137,7 @@ impl Chosen {
             _ => {
                 let what = format!("the target describes these clusters: {}", others.join(", "));
                 return Err(ApiError::new(ErrorKind::Invalid, what)
-                    .hint("choose one with --cluster ID")
+                    .hint("choose one with --cluster ID; --afresh drops the choices of an earlier restore")
                     .field("cluster"));
             }
         };
@@ -143,6 +154,6 @@ impl Chosen {
 
     /// Returns true if the backups of this cluster belong to the site.
     pub fn includes(&self, cluster: &str) -> bool {
-        self.stored.cluster == cluster || self.site.predecessors.contains(cluster)
+        self.stored.cluster == cluster || self.stored.predecessors.contains_key(cluster)
     }
 }

@@ -1,9 +1,10 @@
 //! Keeps a description of the cluster in each backup target, and restores a whole site from one (docs/decisions/0116).
 //!
-//! `description`, `settings`, `plan` and `adoption` decide without I/O. This module and `run` do the I/O.
+//! `description`, `settings`, `parts`, `plan` and `adoption` decide without I/O. This module and `run` do the I/O.
 
 pub mod adoption;
 mod description;
+mod parts;
 mod plan;
 mod run;
 mod settings;
@@ -28,6 +29,8 @@ use std::time::Duration;
 
 /// Interval between two looks at the descriptions. Each may walk over all VMs.
 const LOOK_INTERVAL: Duration = Duration::from_secs(20);
+/// Number of digits of a cluster's ID in messages.
+const SHORT_ID: usize = 8;
 /// Number of names in one sentence.
 const MAX_NAMES: usize = 20;
 
@@ -45,6 +48,45 @@ fn current(map: &ClusterMap, target: &str) -> (String, u64) {
     let text = serde_json::to_string(&Site::of(map, target)).unwrap_or_default();
     let digest = BuildHasherDefault::<DefaultHasher>::default().hash_one(&text);
     (text, digest)
+}
+
+/// Returns the facts that a target stores beside the text of this cluster's description.
+pub(super) fn stored(map: &ClusterMap, target: &str) -> StoredSite {
+    let adopted = map.backup_targets.get(target).map(|it| it.adopted.clone()).unwrap_or_default();
+    StoredSite {
+        cluster: map.cluster.to_string(),
+        version: map.version,
+        created: unix_seconds().0,
+        adoption: adopted.number,
+        predecessors: adopted.predecessors.clone(),
+        text: String::new(),
+    }
+}
+
+/// Fills a request with the choices of the last restore. Otherwise a later `--start` without the time of a break-in
+/// would restore and start the intruder's VMs.
+pub fn with_earlier_choices(map: &ClusterMap, request: RestoreSite) -> RestoreSite {
+    let last = map.last_site_request.as_ref().filter(|_| !request.afresh);
+    let last: RestoreSite = last.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    let is_id = |text: &str| text.len() >= SHORT_ID && text.chars().all(|c| c.is_ascii_hexdigit());
+    if request
+        .cluster
+        .as_ref()
+        .zip(last.cluster.as_ref())
+        .is_some_and(|(new, old)| is_id(new) && !old.starts_with(new))
+    {
+        // The choices were made for another site.
+        return request;
+    }
+    RestoreSite {
+        cluster: request.cluster.or(last.cluster),
+        before_ms: request.before_ms.or(last.before_ms),
+        networks: last.networks.into_iter().chain(request.networks).collect(),
+        pool: request.pool.or(last.pool),
+        copies: request.copies.or(last.copies),
+        except: if request.except.is_empty() { last.except } else { request.except },
+        ..request
+    }
 }
 
 /// Stores the descriptions that have changed between two backups, until the node stops.
@@ -69,12 +111,7 @@ impl Repository<'_> {
     pub(super) async fn describe_site(&self) -> Result<(), ApiError> {
         let map = self.services.wait_for_newest_map().await;
         let (text, digest) = current(&map, self.name);
-        let site = StoredSite {
-            cluster: map.cluster.to_string(),
-            version: map.version,
-            created: unix_seconds().0,
-            text,
-        };
+        let site = StoredSite { text, ..stored(&map, self.name) };
         let stored = self.run(Operation::StoreSite(site)).await;
         let error = stored.as_ref().err().map(|error| error.message.chars().take(MAX_TEXT_BYTES).collect());
         let attempt = Attempt { ended: unix_seconds(), error }.into();

@@ -2,20 +2,17 @@
 //!
 //! A plan compares the description with the map, so a repeated restore does only what is left.
 
-use super::adoption::{Successors, cluster_of};
+use super::adoption::Successors;
 use super::description::{Chosen, Object};
+use super::parts::{Part, pair};
 use super::some_names;
-use crate::backups::{Description, networks, new_object::restored, subject_type_of};
 use crate::rejection::rejected;
 use holdfast_api::ApiError;
-use holdfast_api::backups::RestoreBackup;
 use holdfast_api::site_restore::{PoolSpace, RestoreSite, SiteObject, SitePlan, SiteStep};
 use holdfast_api::size::show;
-use holdfast_api::snapshots::SubjectType;
-use holdfast_backup_core::site::{Inventory, LatestBackup};
-use holdfast_cluster::{BackupCommand, ClusterMap, Command, NewDisk, Restored, Subject, TaskId, apply};
+use holdfast_backup_core::site::{Inventory, cluster_of};
+use holdfast_cluster::{BackupCommand, ClusterMap, Command, Heir, NewDisk, Restored, Subject, TaskId, apply};
 use holdfast_director::{needed_mib, usable_mib};
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The plan for people, and the same plan for the task.
@@ -26,14 +23,8 @@ pub(super) struct Plan {
     pub settings: Vec<Command>,
     /// The objects that should be here at the end, in the order of their restore.
     pub parts: Vec<Part>,
-}
-
-/// A VM or volume of the site.
-pub(super) struct Part {
-    pub object: Object,
-    pub latest: Option<LatestBackup>,
-    /// The object in this cluster, if it has one.
-    pub here: Option<Subject>,
+    /// The names of the VMs that must not start, because one of their disks returns as a separate volume.
+    pub held: BTreeSet<String>,
 }
 
 /// Returns the running task that creates or restores an object.
@@ -41,34 +32,6 @@ pub(super) fn filling_task(map: &ClusterMap, subject: Subject) -> Option<TaskId>
     match subject {
         Subject::Vm(id) => map.vms.get(&id)?.creation_task,
         Subject::Volume(id) => map.restoring(id),
-    }
-}
-
-fn description_of(latest: &LatestBackup) -> Option<Description> {
-    serde_json::from_str(&latest.manifest.as_ref().ok()?.description).ok()
-}
-
-impl Part {
-    pub fn data_bytes(&self) -> u64 {
-        let bytes = |it: &LatestBackup| {
-            it.data_bytes.iter().copied().reduce(u64::saturating_add).unwrap_or(it.backup.size)
-        };
-        self.latest.as_ref().map_or(0, bytes)
-    }
-
-    /// Returns the ID of the backup, and the object that it becomes.
-    pub fn restored(&self, map: &ClusterMap, request: &RestoreSite) -> Result<(String, Restored), ApiError> {
-        let latest = self.latest.as_ref().ok_or_else(crate::worker::deleted)?;
-        let manifest = latest.manifest.clone().map_err(crate::worker::api_error)?;
-        let (vm, mut networks) = (description_of(latest).and_then(|it| it.vm), request.networks.clone());
-        networks.retain(|old, _| vm.as_ref().is_some_and(|vm| networks::names(vm).contains(old.as_str())));
-        let single = RestoreBackup {
-            pool: request.pool.clone(),
-            copies: request.copies,
-            networks,
-            ..RestoreBackup::default()
-        };
-        Ok((latest.backup.id.clone(), restored(map, &manifest, self.object.name.clone(), &single)?))
     }
 }
 
@@ -81,54 +44,27 @@ pub(super) fn after_restore(map: &ClusterMap, target: &str, new: Restored) -> Re
     Ok(after)
 }
 
-/// Pairs the objects of a site with their latest backups. Also returns the deleted objects that have backups.
-fn pair(chosen: &Chosen, backups: Vec<LatestBackup>) -> (Vec<Part>, Vec<Part>) {
-    // A VM is the same machine in the site's predecessors, even if it was restored singly.
-    let key = |owner: &String| match subject_type_of(owner) {
-        SubjectType::Vm if chosen.includes(cluster_of(owner)) => owner.replace(cluster_of(owner), ""),
-        _ => owner.clone(),
-    };
-    let mut sorted = backups;
-    sorted.sort_by_key(|it| it.backup.sequence);
-    let mut left: BTreeMap<_, _> = sorted.into_iter().map(|it| (key(&it.backup.owner), it)).collect();
-    let part = |object: &Object| {
-        let latest = object
-            .owners
-            .iter()
-            .filter_map(|owner| left.remove(&key(owner)))
-            .max_by_key(|it| it.backup.sequence);
-        Part { object: object.clone(), latest, here: None }
-    };
-    let (mut alive, mut deleted) = (Vec::from_iter(chosen.site.objects.iter().map(part)), Vec::new());
-    let disks: BTreeSet<&String> = chosen.site.objects.iter().flat_map(|it| it.disks.keys()).collect();
-    for latest in left.into_values().filter(|it| chosen.includes(cluster_of(&it.backup.owner))) {
-        let (owner, name) = (latest.backup.owner.clone(), latest.backup.name.clone());
-        let subject_type = subject_type_of(&owner);
-        // The site may have ended between the first backup of an object and the next description.
-        let is_newer = cluster_of(&owner) == chosen.stored.cluster
-            && crate::backups::store::map_version(&latest.backup) > chosen.stored.version;
-        if subject_type == SubjectType::Vm || !disks.contains(&name) {
-            let object = Object { subject_type, name, owners: vec![owner], ..Object::default() };
-            if is_newer { &mut alive } else { &mut deleted }.push(Part {
-                object,
-                latest: Some(latest),
-                here: None,
-            });
-        }
-    }
-    (alive, deleted)
+fn heir_of<'a>(map: &'a ClusterMap, part: &Part) -> Option<&'a Heir> {
+    map.heirs.get(part.object.owners.first()?)
 }
 
-/// Puts the highest priority first, and within one priority the VMs that ran. Volumes come last.
-fn put_in_order(parts: &mut [Part]) {
-    // A VM's backup may still have a disk that was detached later. The volume has newer data, and must get the name.
-    let vms = parts.iter().filter(|part| part.object.subject_type == SubjectType::Vm);
-    let manifests = vms.flat_map(|part| &part.latest).flat_map(|latest| &latest.manifest);
-    let disks: BTreeSet<String> = manifests.flat_map(|it| &it.disks).map(|disk| disk.name.clone()).collect();
-    parts.sort_by_cached_key(|Part { object, .. }| {
-        let was_detached = object.subject_type == SubjectType::Volume && disks.contains(&object.name);
-        (Reverse((was_detached, object.priority, object.ran)), object.name.clone())
+/// Returns the step for an object that the site had.
+pub(super) fn step_for(map: &ClusterMap, part: &Part, request: &RestoreSite) -> SiteStep {
+    let heir = heir_of(map, part);
+    // A drill leaves old data here. A restore without a time may have brought the data of an intruder.
+    let differs = heir.is_some_and(|heir| {
+        part.backup().is_some_and(|latest| latest.sequence > heir.sequence)
+            || request.before_ms.is_some_and(|ms| heir.content.0 >= ms / 1000)
     });
+    match part.here {
+        _ if request.except.contains(&part.object.name) => SiteStep::Excepted,
+        Some(subject) if filling_task(map, subject).is_some() => SiteStep::Restoring,
+        Some(_) if differs => SiteStep::Differs,
+        Some(_) => SiteStep::Exists,
+        None if heir.is_some() && !differs && !request.afresh => SiteStep::DeletedHere,
+        None if part.latest.is_none() => SiteStep::NoBackup,
+        None => SiteStep::Restore,
+    }
 }
 
 impl Plan {
@@ -141,12 +77,10 @@ impl Plan {
     ) -> Result<Self, ApiError> {
         let mut chosen = Chosen::among(map, inventory.sites, request.cluster.as_deref())?;
         let (mut parts, deleted) = pair(&chosen, inventory.backups);
-        put_in_order(&mut parts);
-        // A backup may need a network that the site has deleted since.
+        Successors::new(map).find(&mut parts);
+        // A backup may need a network that is newer than the description.
         let networks = &mut chosen.site.settings.networks;
-        for old in
-            parts.iter().flat_map(|part| &part.latest).filter_map(description_of).flat_map(|it| it.networks)
-        {
+        for old in parts.iter().filter_map(Part::description).flat_map(|it| it.networks) {
             if networks.iter().all(|known| known.name != old.name) {
                 networks.push(old);
             }
@@ -158,19 +92,18 @@ impl Plan {
         for name in request.except.iter().filter(|name| parts.iter().all(|part| part.object.name != **name)) {
             planner.refuse(format!("The site has no virtual machine or volume {name} to leave out."));
         }
-        let (successors, is_own) = (Successors::new(map), chosen.stored.cluster == map.cluster.to_string());
-        for mut part in parts {
-            let (name, owners) = (&part.object.name, &part.object.owners);
-            part.here = successors.of_any(owners);
-            let was_restored = !is_own && owners.first().is_some_and(|owner| map.heirs.contains_key(owner));
-            let step = match part.here {
-                _ if request.except.contains(name) => SiteStep::Excepted,
-                Some(subject) if filling_task(map, subject).is_some() => SiteStep::Restoring,
-                Some(_) => SiteStep::Exists,
-                None if was_restored => SiteStep::Deleted,
-                None if part.latest.is_none() => SiteStep::NoBackup,
-                None => SiteStep::Restore,
-            };
+        let known: BTreeSet<Subject> = parts.iter().filter_map(|part| part.here).collect();
+        for (_, heir) in map.heirs.iter().filter(|(owner, _)| cluster_of(owner) == chosen.stored.cluster) {
+            if let Some(name) = map
+                .name_of(heir.subject)
+                .filter(|_| map.has_data_to_back_up(heir.subject) && !known.contains(&heir.subject))
+            {
+                planner
+                    .warn_of(name, "An earlier restore has brought these, but this description lacks them");
+            }
+        }
+        for part in parts {
+            let step = step_for(map, &part, request);
             planner.add(part, step);
         }
         deleted.into_iter().for_each(|part| planner.add(part, SiteStep::Deleted));
@@ -198,6 +131,8 @@ struct Totals {
     /// The bytes of one copy and of all copies, by pool.
     bytes: BTreeMap<String, (u64, u64)>,
     memory_mib: u64,
+    /// The names of the objects with [`SiteStep::Differs`].
+    differing: Vec<String>,
 }
 
 impl Planner<'_> {
@@ -229,13 +164,14 @@ impl Planner<'_> {
     fn check_source(&mut self, Chosen { stored, site, others }: &Chosen, unreadable: &[String]) {
         let shown = &mut self.plan.shown;
         (shown.cluster, shown.cluster_id) = (site.name.clone(), stored.cluster.clone());
+        shown.request = self.request.clone();
         shown.described_ms = stored.created.saturating_mul(1000);
         shown.adopted = stored.cluster == self.map.cluster.to_string()
             || self
                 .map
                 .backup_targets
                 .get(self.target)
-                .is_some_and(|it| it.predecessors.contains(&stored.cluster));
+                .is_some_and(|it| it.adopted.predecessors.contains_key(&stored.cluster));
         if !others.is_empty() {
             self.warn(format!(
                 "The target also describes {}; --cluster ID chooses another cluster.",
@@ -257,16 +193,30 @@ impl Planner<'_> {
     }
 
     fn add(&mut self, part: Part, step: SiteStep) {
-        let (Object { subject_type, name, priority, ran, .. }, backup) =
-            (part.object.clone(), part.latest.as_ref().map(|it| &it.backup));
-        if step == SiteStep::NoBackup {
-            self.warn_of(&name, "This target has no backup of");
+        let (Object { subject_type, name, priority, ran, disk_of, .. }, backup) =
+            (part.object.clone(), part.backup());
+        let restored_from = heir_of(&self.map, &part).map(|heir| heir.content.0);
+        match step {
+            SiteStep::NoBackup => self.warn_of(&name, "This target has no backup of"),
+            SiteStep::DeletedHere => self
+                .warn_of(&name, "These were restored and then deleted here, and return only with --afresh"),
+            SiteStep::Differs => self.totals.differing.push(name.clone()),
+            SiteStep::Restore => {
+                if let Err(error) = self.try_restore(&part) {
+                    self.totals.obstacles.entry(error.to_string()).or_default().push(name.clone());
+                }
+            }
+            _ => {}
         }
-        if step == SiteStep::Restore
-            && let Err(error) = self.try_restore(&part)
+        if let Some(vm) =
+            disk_of.filter(|_| step == SiteStep::Restore || part.here.and(restored_from).is_some())
         {
-            self.totals.obstacles.entry(error.to_string()).or_default().push(name.clone());
+            let warning = "These disks have newer backups than their VMs, and return as separate volumes. Attach each in \
+                           place of the VM's own disk, and start that VM yourself";
+            self.warn_of(&format!("{name} of {vm}"), warning);
+            self.plan.held.insert(vm);
         }
+        let content = if part.here.is_some() { restored_from } else { backup.map(|it| it.created) };
         self.plan.shown.objects.push(SiteObject {
             subject_type,
             name,
@@ -274,10 +224,10 @@ impl Planner<'_> {
             ran,
             step,
             backup: backup.map(|it| it.id.clone()),
-            backup_ms: backup.map(|it| it.created.saturating_mul(1000)),
+            backup_ms: content.map(|seconds| seconds.saturating_mul(1000)),
             data_bytes: part.data_bytes(),
         });
-        if matches!(step, SiteStep::Restore | SiteStep::Restoring | SiteStep::Exists) {
+        if matches!(step, SiteStep::Restore | SiteStep::Restoring | SiteStep::Exists | SiteStep::Differs) {
             self.plan.parts.push(part);
         }
     }
@@ -285,7 +235,7 @@ impl Planner<'_> {
     /// Counts what an object needs, and fails if the cluster would refuse its restore.
     fn try_restore(&mut self, part: &Part) -> Result<(), ApiError> {
         let (_, new) = part.restored(&self.map, self.request)?;
-        let Some((latest, old)) = part.latest.as_ref().and_then(|it| Some((it, description_of(it)?))) else {
+        let Some((latest, old)) = part.latest.as_ref().zip(part.description()) else {
             return Ok(());
         };
         let disks: Vec<(&NewDisk, Option<u16>)> = match &new {
@@ -306,9 +256,9 @@ impl Planner<'_> {
         };
         for (name, _) in part.object.disks.iter().filter(|(_, identity)| !old.identities.contains(identity)) {
             let what = if old.excluded.contains(name) {
-                "were excluded from their VMs' backups, and return empty"
+                "were excluded from their VMs' backups, so those VMs get empty ones"
             } else {
-                "are newer than their VMs' backups, and do not return"
+                "were attached after their VMs' backups, so those VMs lack them"
             };
             self.warn_of(name, format!("These disks {what}"));
         }
@@ -330,7 +280,13 @@ impl Planner<'_> {
     }
 
     fn finish(mut self) -> Plan {
-        let Totals { obstacles, warnings, bytes, memory_mib } = std::mem::take(&mut self.totals);
+        let Totals { obstacles, warnings, bytes, memory_mib, differing } = std::mem::take(&mut self.totals);
+        if !differing.is_empty() {
+            self.refuse(format!(
+                "These came from other backups than the plan would take: {}. Remove them to restore them anew, or keep them with --force.",
+                some_names(&differing)
+            ));
+        }
         for (pool, (one_copy, needed_bytes)) in bytes {
             let room = self.map.room_by_node(&pool);
             // A host holds at most one copy of anything.

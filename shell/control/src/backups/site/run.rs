@@ -3,7 +3,8 @@
 //! The task keeps no state of its own. After a move to another daemon, it plans again and finds its restores in the map.
 
 use super::adoption::Successors;
-use super::plan::{Part, after_restore, filling_task};
+use super::parts::Part;
+use super::plan::{after_restore, filling_task};
 use crate::backups::targets::open_elsewhere;
 use crate::backups::{Repository, losses};
 use crate::schedules::cluster_schedule;
@@ -17,11 +18,11 @@ use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     BackupCommand, ClusterMap, Command, CommandResult, DesiredState, NewTask, NodeState, SiteCommand,
-    SnapshotCommand, Subject, TaskCommand, TaskId, VmCommand,
+    SnapshotCommand, Subject, TaskCommand, TaskId, UnixSeconds, VmCommand,
 };
 use holdfast_types::NodeId;
 use serde_json::json;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// Limits for the restores that run at once. More would only delay the VMs with the highest priority.
@@ -37,6 +38,8 @@ struct Run<'a> {
     repository: &'a Repository<'a>,
     task: TaskId,
     request: RestoreSite,
+    /// See [`super::plan::Plan::held`].
+    held: BTreeSet<String>,
     running: BTreeMap<TaskId, Part>,
     report: SiteReport,
     /// The data of the objects that have ended.
@@ -56,8 +59,15 @@ impl Repository<'_> {
             self.persist(task, |map, _| Ok(self.inventory_operation(map, request.before_ms))).await?;
         let plan = self.plan(inventory, &request).await?;
         let report = SiteReport { total: plan.parts.len() as u64, ..SiteReport::default() };
-        let mut run =
-            Run { repository: self, task, request, running: BTreeMap::new(), report, ended_bytes: 0 };
+        let mut run = Run {
+            repository: self,
+            task,
+            request,
+            held: plan.held,
+            running: BTreeMap::new(),
+            report,
+            ended_bytes: 0,
+        };
         for (what, command) in plan.shown.settings.iter().zip(plan.settings) {
             if let Err(error) = run.propose(command).await {
                 note(&mut run.report.failures, format!("{what}: {error}"));
@@ -158,6 +168,7 @@ impl Run<'_> {
             return Ok(filling_task(map, subject));
         }
         let (backup, new) = part.restored(map, &self.request)?;
+        let (backup, sequence, content) = (backup.id.clone(), backup.sequence, UnixSeconds(backup.created));
         if !self.request.force {
             losses::check_restore(services, map, &after_restore(map, target, new.clone())?, target).await?;
         }
@@ -167,7 +178,17 @@ impl Run<'_> {
             ..local_task(node, None, map, format!("restore backup {backup:.8} as {}", part.object.name))
         };
         let (site, accept_loss, now) = (self.task, self.request.accept_loss, unix_seconds());
-        let command = SiteCommand::Restore { site, owners, backup, new, accept_loss, task: task.into(), now };
+        let command = SiteCommand::Restore {
+            site,
+            owners,
+            backup,
+            sequence,
+            content,
+            new,
+            accept_loss,
+            task: task.into(),
+            now,
+        };
         match self.propose(Command::Backup(BackupCommand::Site(command))).await? {
             CommandResult::Task(task) => Ok(Some(task)),
             _ => Err(crate::rejection::unexpected_result()),
@@ -223,6 +244,7 @@ impl Run<'_> {
         if let Subject::Vm(vm) = subject
             && self.request.start
             && object.ran
+            && !self.held.contains(&object.name)
             && has_never_run(vm)
         {
             let start = VmCommand::SetDesiredState { vm, wanted: DesiredState::Running, now: unix_seconds() };

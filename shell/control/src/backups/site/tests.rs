@@ -1,14 +1,18 @@
 //! Tests which description and which backups the restore of a site takes. `tests/tests/backups/site.rs` has the rest.
 
-use super::plan::Plan;
+use super::description::Object;
+use super::parts::Part;
+use super::plan::{Plan, step_for};
+use super::with_earlier_choices;
 use holdfast_api::ApiError;
 use holdfast_api::site_restore::{RestoreSite, SitePlan, SiteStep};
 use holdfast_backup_core::site::{Inventory, LatestBackup, StoredSite};
 use holdfast_backup_core::{Backup, Error};
-use holdfast_cluster::ClusterMap;
+use holdfast_cluster::{ClusterMap, Heir, Subject, TaskId, UnixSeconds};
+use holdfast_types::VmId;
 
 /// Targets hold this text. Never adapt it to the code.
-const STORED: &str = r#"{"name":"office","predecessors":["first"],
+const STORED: &str = r#"{"name":"office","left_behind":["vm.first.3"],
     "networks":[{"name":"lan","bridge":null,"uplink":"eth7","vlan":20,"trunk":null}],
     "pools":[{"name":"fast","reclaim_after_seconds":null}],"takeover_seconds":null,
     "notification_targets":[{"name":"ops","kind":"chat","to":"https://chat","min_severity":"warning","mail":null}],
@@ -16,11 +20,21 @@ const STORED: &str = r#"{"name":"office","predecessors":["first"],
     "policies":[{"name":"nightly","target":"offsite","schedule":{"every_seconds":86400,"keep":3},"all":true}],
     "objects":[
     {"type":"volume","name":"archive","owners":["volume.second.4"],"priority":null,"ran":false,"disks":{},"snapshot_schedule":null},
+    {"type":"volume","name":"db-2","owners":["volume.second.5"],"ran":false,"disks":{},"disk_of":"db"},
     {"type":"vm","name":"app","owners":["vm.second.1"],"priority":1,"ran":true,"disks":{},"snapshot_schedule":null},
     {"type":"vm","name":"db","owners":["vm.second.2"],"priority":9,"ran":false,"disks":{},"snapshot_schedule":null}]}"#;
 
 fn site(cluster: &str) -> StoredSite {
-    StoredSite { cluster: cluster.into(), version: 50, created: 0, text: STORED.into() }
+    let (adoption, predecessors) =
+        if cluster == "first" { (0, [].into()) } else { (1, [("first".into(), 100)].into()) };
+    StoredSite {
+        cluster: cluster.into(),
+        adoption,
+        predecessors,
+        version: 50,
+        created: 0,
+        text: STORED.into(),
+    }
 }
 
 fn backup(name: &str, owner: &str, version: u64) -> LatestBackup {
@@ -30,7 +44,7 @@ fn backup(name: &str, owner: &str, version: u64) -> LatestBackup {
         name: name.into(),
         owner: owner.into(),
         source: format!("{owner}.{version}.0.0"),
-        created: 0,
+        created: version,
         sequence: version,
         size: 0,
         disks: Vec::new(),
@@ -40,7 +54,7 @@ fn backup(name: &str, owner: &str, version: u64) -> LatestBackup {
 
 fn plan(clusters: &[&str], backups: Vec<LatestBackup>) -> Result<SitePlan, ApiError> {
     let inventory =
-        Inventory { sites: clusters.iter().map(|id| site(id)).collect(), backups, unreadable: Vec::new() };
+        Inventory { sites: clusters.iter().map(|id| site(id)).collect(), backups, ..Inventory::default() };
     Plan::new(&ClusterMap::default(), "offsite", inventory, &RestoreSite::default(), &|_| false)
         .map(|it| it.shown)
 }
@@ -60,19 +74,53 @@ fn identities_decide_what_returns_and_names_do_not() {
         backup("app", "vm.stranger.1", 30),
         backup("former-name", "vm.first.2", 10),
         backup("db", "vm.second.7", 40),
+        backup("big", "vm.first.3", 10),
+        backup("rejected", "vm.first.1", 100),
+        backup("db-2", "volume.second.5", 45),
         backup("late", "vm.second.8", 60),
         backup("archive", "volume.first.4", 70),
     ];
     let plan = plan(&["second"], backups).unwrap();
     let found = plan.objects.iter().map(|it| (&*it.name, it.step, it.backup.as_deref().unwrap_or_default()));
     let expected = [
+        ("db-2", SiteStep::Restore, "volume.second.5"),
         ("db", SiteStep::Restore, "vm.first.2"),
         ("app", SiteStep::Restore, "vm.second.1"),
         ("archive", SiteStep::NoBackup, ""),
+        ("big", SiteStep::Restore, "vm.first.3"),
         ("late", SiteStep::Restore, "vm.second.8"),
         ("db", SiteStep::Deleted, "vm.second.7"),
         ("archive", SiteStep::Deleted, "volume.first.4"),
     ];
     assert_eq!(Vec::from_iter(found), expected);
     assert!(plan.obstacles[0].contains("uplink eth7 with VLAN 20"), "{:?}", plan.obstacles);
+}
+
+#[test]
+fn data_from_a_drill_or_from_after_a_break_in_does_not_pass_as_restored() {
+    let (owner, subject) = ("vm.second.1", Subject::Vm(VmId(1)));
+    let heir = Heir { subject, task: TaskId(1), sequence: 20, content: UnixSeconds(20) };
+    let map =
+        ClusterMap { heirs: std::sync::Arc::new([(owner.into(), heir)].into()), ..ClusterMap::default() };
+    let steps = |latest, before_ms| {
+        [Some(subject), None].map(|here| {
+            let object = Object { owners: vec![owner.into()], ..Object::default() };
+            let part = Part { object, latest: Some(backup("app", owner, latest)), here };
+            step_for(&map, &part, &RestoreSite { before_ms, ..RestoreSite::default() })
+        })
+    };
+    assert_eq!(steps(20, None), [SiteStep::Exists, SiteStep::DeletedHere]);
+    assert_eq!(steps(10, None), steps(20, None), "a second target has older backups");
+    assert_eq!(steps(30, None), [SiteStep::Differs, SiteStep::Restore]);
+    assert_eq!(steps(10, Some(15_000)), steps(30, None));
+}
+
+#[test]
+fn a_later_request_for_the_same_site_keeps_the_time_of_the_break_in() {
+    let last = r#"{"cluster":"0123456789","before_ms":5,"start":true,"force":true}"#;
+    let map = ClusterMap { last_site_request: Some(last.into()), ..ClusterMap::default() };
+    let kept = |text| with_earlier_choices(&map, serde_json::from_str(text).unwrap());
+    assert!(!kept("{}").start && !kept("{}").force);
+    let requests = ["{}", r#"{"cluster":"office"}"#, r#"{"cluster":"abcdef01"}"#, r#"{"afresh":true}"#];
+    assert_eq!(requests.map(|text| kept(text).before_ms), [Some(5), Some(5), None, None]);
 }

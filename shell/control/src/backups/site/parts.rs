@@ -1,0 +1,127 @@
+//! Pairs the objects of a site's description with their backups, and puts them in the order of their restore.
+
+use super::description::{Chosen, Object};
+use crate::backups::store::map_version;
+use crate::backups::{Description, networks, new_object::restored, subject_type_of};
+use holdfast_api::ApiError;
+use holdfast_api::backups::RestoreBackup;
+use holdfast_api::site_restore::RestoreSite;
+use holdfast_api::snapshots::SubjectType;
+use holdfast_backup_core::Backup;
+use holdfast_backup_core::site::{LatestBackup, cluster_of};
+use holdfast_cluster::{ClusterMap, Restored, Subject};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A VM or volume of the site.
+pub(super) struct Part {
+    pub object: Object,
+    pub latest: Option<LatestBackup>,
+    /// The object in this cluster, if it has one.
+    pub here: Option<Subject>,
+}
+
+impl Part {
+    pub fn backup(&self) -> Option<&Backup> {
+        self.latest.as_ref().map(|latest| &latest.backup)
+    }
+
+    pub fn description(&self) -> Option<Description> {
+        serde_json::from_str(&self.latest.as_ref()?.manifest.as_ref().ok()?.description).ok()
+    }
+
+    pub fn data_bytes(&self) -> u64 {
+        let bytes = |it: &LatestBackup| {
+            it.data_bytes.iter().copied().reduce(u64::saturating_add).unwrap_or(it.backup.size)
+        };
+        self.latest.as_ref().map_or(0, bytes)
+    }
+
+    /// Returns the backup, and the object that it becomes.
+    pub fn restored(&self, map: &ClusterMap, request: &RestoreSite) -> Result<(&Backup, Restored), ApiError> {
+        let latest = self.latest.as_ref().ok_or_else(crate::worker::deleted)?;
+        let manifest = latest.manifest.clone().map_err(crate::worker::api_error)?;
+        let (vm, mut networks) = (self.description().and_then(|it| it.vm), request.networks.clone());
+        networks.retain(|old, _| vm.as_ref().is_some_and(|vm| networks::names(vm).contains(old.as_str())));
+        let single = RestoreBackup {
+            pool: request.pool.clone(),
+            copies: request.copies,
+            networks,
+            ..RestoreBackup::default()
+        };
+        Ok((&latest.backup, restored(map, &manifest, self.object.name.clone(), &single)?))
+    }
+
+    /// Gives a VM the settings and the interfaces that it had last, in place of those in its backup.
+    fn take_last_settings(&mut self) -> Option<()> {
+        let mut description = self.description()?;
+        description.vm.as_mut()?.take_settings_of(self.object.machine.as_ref()?);
+        description.networks.clear();
+        self.latest.as_mut()?.manifest.as_mut().ok()?.description =
+            serde_json::to_string(&description).ok()?;
+        Some(())
+    }
+}
+
+/// Returns the objects that existed, and the deleted ones that have backups.
+pub(super) fn pair(chosen: &Chosen, mut backups: Vec<LatestBackup>) -> (Vec<Part>, Vec<Part>) {
+    // A VM is the same machine in the site's predecessors, even if it was restored singly.
+    let key = |owner: &String| match subject_type_of(owner) {
+        SubjectType::Vm if chosen.includes(cluster_of(owner)) => owner.replace(cluster_of(owner), ""),
+        _ => owner.clone(),
+    };
+    // The site may have ended between a backup and the next description.
+    let is_newer = |it: &Backup| {
+        cluster_of(&it.owner) == chosen.stored.cluster && map_version(it) > chosen.stored.version
+    };
+    backups.retain(|it| !chosen.stored.has_rejected(&it.backup));
+    backups.sort_by_key(|it| it.backup.sequence);
+    let mut left: BTreeMap<_, _> = backups.into_iter().map(|it| (key(&it.backup.owner), it)).collect();
+    let (mut alive, mut deleted) = (Vec::new(), Vec::new());
+    for object in &chosen.site.objects {
+        let own = object.owners.iter().filter_map(|owner| left.remove(&key(owner)));
+        let mut part =
+            Part { object: object.clone(), latest: own.max_by_key(|it| it.backup.sequence), here: None };
+        if !part.backup().is_some_and(is_newer) {
+            part.take_last_settings();
+        }
+        alive.push(part);
+    }
+    for latest in left.into_values().filter(|it| chosen.includes(cluster_of(&it.backup.owner))) {
+        let Backup { owner, name, .. } = latest.backup.clone();
+        let existed = is_newer(&latest.backup) || chosen.site.left_behind.contains(&owner);
+        let object =
+            Object { subject_type: subject_type_of(&owner), name, owners: vec![owner], ..Object::default() };
+        let list = if existed { &mut alive } else { &mut deleted };
+        list.push(Part { object, latest: Some(latest), here: None });
+    }
+    drop_covered_disks(&mut alive);
+    put_in_order(&mut alive);
+    (alive, deleted)
+}
+
+/// Keeps a VM's disk as a part of its own only if its own backup has newer data than that of the VM.
+fn drop_covered_disks(parts: &mut Vec<Part>) {
+    let mut covered = BTreeMap::new();
+    for (part, description) in parts.iter().filter_map(|part| Some((part, part.description()?))) {
+        let stored =
+            part.object.disks.iter().filter(|(_, identity)| description.identities.contains(identity));
+        covered.extend(stored.map(|(name, _)| (name.clone(), part.backup().map(|it| it.sequence))));
+    }
+    parts.retain(|part| {
+        let in_vm = covered.get(&part.object.name).copied().flatten();
+        part.object.disk_of.is_none() || part.backup().map(|it| it.sequence) > in_vm
+    });
+}
+
+/// Puts the highest priority first, and within one priority the VMs that ran. Volumes come last.
+fn put_in_order(parts: &mut [Part]) {
+    // A volume that a VM has or had as a disk holds the newer data. It comes first, so that it gets the name.
+    let vms = parts.iter().filter(|part| part.object.subject_type == SubjectType::Vm);
+    let manifests = vms.flat_map(|part| &part.latest).flat_map(|latest| &latest.manifest);
+    let disks: BTreeSet<String> = manifests.flat_map(|it| &it.disks).map(|disk| disk.name.clone()).collect();
+    parts.sort_by_cached_key(|Part { object, .. }| {
+        let was_disk = object.subject_type == SubjectType::Volume && disks.contains(&object.name);
+        (Reverse((was_disk || object.disk_of.is_some(), object.priority, object.ran)), object.name.clone())
+    });
+}
