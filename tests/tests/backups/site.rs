@@ -86,6 +86,14 @@ fn assert_plan_names_all_that_is_missing(new: &Cluster) {
     );
 }
 
+/// Switches one cluster off and the other on, because they have the same addresses.
+fn switch(from: &mut Cluster, to: &mut Cluster) {
+    (1..=from.size()).for_each(|node| from.cut_power(node));
+    (1..=to.size()).for_each(|node| to.spawn(node));
+    (1..=to.size()).for_each(|node| to.wait_responsive(node));
+    to.wait_healthy();
+}
+
 #[test]
 fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     let vms =
@@ -152,9 +160,9 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     );
     restic(&folder, "check --no-lock");
 
-    old.start_node(1);
-    old.wait_healthy();
+    switch(&mut new, &mut old);
     assert!(old.refused(1, &["backup", "describe"]).contains("has adopted the backups"));
-    old.run(1, "backup adopt --yes --force");
+    old.run(1, "backup adopt --yes");
+    switch(&mut old, &mut new);
     assert!(new.refused(1, &["backup", "prune", "--now"]).contains("has adopted the backups"));
 }

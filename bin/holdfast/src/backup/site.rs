@@ -236,7 +236,7 @@ impl Adopt {
             }
             let policies = if done.policies.is_empty() { "none".into() } else { done.policies.join(", ") };
             Ok(output::printable(&format!(
-                "The backups of cluster {} are adopted. Added policies: {policies}. `holdfast backup status` shows what is covered.",
+                "Target {target} is taken over from cluster {}. Added policies: {policies}. `holdfast backup status` shows what is covered.",
                 done.cluster
             )))
         };

@@ -202,7 +202,7 @@ impl<'a> Repository<'a> {
         let map = self.services.map();
         let rejection = site::stored(&map, self.name)
             .has_rejected(&backup)
-            .then_some("is from after the time to which the site was restored");
+            .then_some("was left out of the adoption, so its content may be unwanted");
         Backup {
             warning: map.backup_warning(self.name, &backup.id).or(rejection).map(String::from),
             withheld: false,

@@ -121,6 +121,16 @@ pub fn plan(
         return Err(rejected(CommandError::TaskRuns(*task)));
     }
     let chosen = Chosen::among(map, inventory.sites, request.cluster.as_deref())?;
+    let number = inventory.last_adoption.saturating_add(1);
+    // A cluster that has only taken its target back has rejected all backups of this one, and is adopted as usual.
+    if chosen
+        .stored
+        .predecessors
+        .get(&map.cluster.to_string())
+        .is_some_and(|rejected_from| *rejected_from > 0)
+    {
+        return Ok(take_back(map, target, chosen, number));
+    }
     let (mut parts, _) = pair(&chosen, inventory.backups);
     Successors::new(map).find(&mut parts);
     let Chosen { stored, site, .. } = chosen;
@@ -151,9 +161,7 @@ pub fn plan(
         .map(|it| it.owner.clone())
         .take(MAX_LEFT_BEHIND)
         .collect();
-    let adopted =
-        AdoptedBackups { number: inventory.last_adoption.saturating_add(1), predecessors, left_behind }
-            .into();
+    let adopted = AdoptedBackups { number, predecessors, left_behind }.into();
     let mut commands = vec![BackupCommand::Site(SiteCommand::Adopt { target: target.into(), adopted })];
     let mut adoption = Adoption { cluster: site.name, ..Adoption::default() };
     adoption.losses.push(format!("This cluster takes over target {target}. If the old site is alive, its backups there fail from now on."));
@@ -166,6 +174,20 @@ pub fn plan(
         commands.extend(adopt_policy(map, policy, &new_names, request.force, &mut adoption)?);
     }
     Ok((commands, adoption))
+}
+
+/// Undoes the adoption of this cluster's backups by another. The VMs here do not continue that cluster's backups, so
+/// all of those are rejected.
+fn take_back(map: &ClusterMap, target: &str, other: Chosen, number: u64) -> (Vec<BackupCommand>, Adoption) {
+    let mut adopted = map.backup_targets.get(target).map(|it| it.adopted.clone()).unwrap_or_default();
+    adopted.make_mut().number = number;
+    adopted.make_mut().predecessors.insert(other.stored.cluster, 0);
+    let cluster = other.site.name;
+    let losses = vec![format!(
+        "This cluster takes target {target} back from cluster {cluster}, whose backups there fail from now on."
+    )];
+    let adopt = BackupCommand::Site(SiteCommand::Adopt { target: target.into(), adopted });
+    (vec![adopt], Adoption { cluster, losses, ..Adoption::default() })
 }
 
 /// Returns the command that adds one of the site's policies, and notes the outcome in `adoption`.
