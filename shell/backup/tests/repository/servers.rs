@@ -106,6 +106,7 @@ fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
     let repository = Repository::open(&target).unwrap();
     let [rotten, short, gone] = [1, 2, 3].map(|created| back_up(&other_host, request(created, &[&image])));
     let history = ["index", "snapshots"].map(|name| files_in(&folder.path().join(name))).concat();
+    let old_packs = files_in(&folder.path().join("data"));
     let old_downloads = || {
         let all = std::mem::take(&mut traffic.lock().unwrap().downloads);
         all.iter().filter(|path| history.contains(&folder.path().join(path))).count()
@@ -134,8 +135,12 @@ fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
     assert_restores(&repository, &rotten, 0, &image);
     assert_eq!(repository.verify(&rotten.id, None, |_, _| {}).unwrap_err().kind, ErrorKind::Damaged);
     assert_eq!(repository.check(Reading::Nothing, |_, _| {}).unwrap(), Findings::default());
-    let pack =
-        files_in(cache.path()).into_iter().find(|copy| copy.parent().unwrap().ends_with("data")).unwrap();
+    // An old pack may be named only by the wrong index file. Nothing would then need or read it.
+    let is_new_pack = |copy: &Path| {
+        copy.parent().unwrap().ends_with("data")
+            && old_packs.iter().all(|old| old.file_name() != copy.file_name())
+    };
+    let pack = files_in(cache.path()).into_iter().find(|copy| is_new_pack(copy)).unwrap();
     let pack = pack.file_name().unwrap().to_str().unwrap();
     flip_a_byte(&folder.path().join(format!("data/{pack:.2}/{pack}")));
     let [_, found] = [0, 1].map(|number| repository.check(slice(number, 2), |_, _| {}).unwrap());
