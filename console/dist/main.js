@@ -3,7 +3,7 @@ import { jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 import { render } from "preact";
 import { Frame } from "./frame.js";
 import { Alarms } from "./pages/alarms.js";
-import { Backups } from "./pages/backups.js";
+import { Backups } from "./pages/lazy-backups.js";
 import { Bin } from "./pages/bin.js";
 import { Diagnosis } from "./pages/diagnosis.js";
 import { Events } from "./pages/events.js";

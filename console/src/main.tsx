@@ -2,7 +2,7 @@
 import { render } from "preact";
 import { Frame } from "./frame.js";
 import { Alarms } from "./pages/alarms.js";
-import { Backups } from "./pages/backups.js";
+import { Backups } from "./pages/lazy-backups.js";
 import { Bin } from "./pages/bin.js";
 import { Diagnosis } from "./pages/diagnosis.js";
 import { Events } from "./pages/events.js";

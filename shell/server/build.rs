@@ -9,9 +9,9 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
-/// Directory of the scripts that are needed only to show a VM's screen or serial console. The HTML page does
-/// not preload these scripts.
-const LAZY_LOADED_DIR: &str = "dist/machine/";
+/// The starts of the paths of scripts that only a VM's screen, its serial console or the backups page needs. The HTML
+/// page does not preload these scripts.
+const LAZY_LOADED: [&str; 2] = ["dist/machine/", "dist/pages/backup"];
 
 fn main() -> io::Result<()> {
     let console = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../console");
@@ -35,7 +35,7 @@ fn main() -> io::Result<()> {
         fs::write(out.join(format!("{number}.gz")), packer.finish()?)?;
         let packed = format!("include_bytes!(concat!(env!(\"OUT_DIR\"), \"/{number}.gz\"))");
         let _ = writeln!(files, "    File {{ path: {path:?}, kind: {kind:?}, packed: {packed} }},");
-        if path.starts_with("dist/") && !path.starts_with(LAZY_LOADED_DIR) {
+        if path.starts_with("dist/") && !LAZY_LOADED.iter().any(|start| path.starts_with(start)) {
             let _ = writeln!(preload, "<link rel=\"modulepreload\" href=\"{{base}}/{path}\">");
         }
     }

@@ -94,7 +94,9 @@ mod tests {
     /// Returns true if the browser loads this file before it first renders the console. Only the files for a
     /// VM's screen and serial console load later.
     fn is_loaded_initially(path: &str) -> bool {
-        !["dist/machine/", "vendor/novnc/", "vendor/xterm/"].iter().any(|begin| path.starts_with(begin))
+        !["dist/machine/", "dist/pages/backup", "vendor/novnc/", "vendor/xterm/"]
+            .iter()
+            .any(|begin| path.starts_with(begin))
     }
 
     #[test]
