@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Task runner for this project; `./x help` lists its commands.
 #
-# `up` only calls the commands that a real host uses: holdfast init, join, node run, volume create and status. Its only
+# `up` only calls the commands that a real host uses: holdfast init, join, host run, volume create and status. Its only
 # state is in the cluster's directory.
 set -euo pipefail
 called_from=$PWD
@@ -9,9 +9,9 @@ root=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
 cd "$root"
 
 readonly VOLUME=demo VOLUME_SIZE=4G IQN=iqn.2026-11.io.holdfast
-readonly MAX_NODES=7 DEFAULT_NODES=3 DEFAULT_DISK_SIZE=6G
+readonly MAX_HOSTS=7 DEFAULT_HOSTS=3 DEFAULT_DISK_SIZE=6G
 readonly READY_SECONDS=60 HEALTHY_SECONDS=5 STOP_SECONDS=20
-# Ports that a node opens on its own loopback address: iSCSI, NBD, control traffic, data traffic, API, metrics.
+# Ports that a host opens on its own loopback address: iSCSI, NBD, control traffic, data traffic, API, metrics.
 readonly PORTS="3260 10809 7400 7401 7402 7403"
 readonly DENY_VERSION=0.20.2 NEXTEST_VERSION=0.9.143
 # Interval between two lines of a build's progress, when the output is not a terminal.
@@ -37,7 +37,7 @@ readonly PACKAGE_TEST_PACKAGES="mmdebstrap debian-archive-keyring systemd-contai
 readonly SUITES='
 stalls       |                            |                 |failover, timeouts or the data path |how long I/O and VMs wait after a failure, against the goals
 disasters    |                            |disasters        |high availability or fencing        |how VMs survive ten failures of hosts, disks and networks (15 minutes)
-soak         |--nodes 20 --minutes 60     |soak             |heartbeats or the control thread    |that no running node is declared dead; each node needs 1 GiB of disk
+soak         |--hosts 20 --minutes 60     |soak             |heartbeats or the control thread    |that no running host is declared dead; each host needs 1 GiB of disk
 snapshots    |                            |snapshot_figures |snapshots, clones or the store      |snapshots under faults, a random history, and their cost (over 10 minutes)
 backups      |--histories 200 --seed 1    |                 |the backup repository               |that every backup without a warning restores, after random damage
 site         |--vms 80                    |                 |the restore of a whole site         |that a new cluster restores all VMs through a power cut, and how long it takes
@@ -70,18 +70,18 @@ usage: ./x COMMAND [options]
 
 Demo cluster:
   up               build and start a cluster on 127.0.0.1, .2 and .3, and show its status until Ctrl-C
-    --nodes N        number of nodes, 1 to 7 (default: 3)
-    --size S         size of each node's disk, at least 1G (default: 6G)
+    --hosts N        number of hosts, 1 to 7 (default: 3)
+    --size S         size of each host's disk, at least 1G (default: 6G)
     --detach         return when the cluster is up
     --guard-machine  let the guard of a new cluster watch this machine, instead of a small tree of its own
   status           show the cluster's status and which daemons are running
-  kill N           simulate a power cut: kill node N's daemon and VMs
+  kill N           simulate a power cut: kill host N's daemon and VMs
     --daemon         kill only the daemon and restart it, as systemd would
-  start N          start node N again
+  start N          start host N again
   intrude          plant a cron job in the guard's tree, where nothing runs it, and show what the guard says
   down, clean      stop the cluster; clean also deletes its data
   These commands accept --dir D, the cluster's directory (default: $HOLDFAST_DEMO_DIR, or ./.holdfast).
-  holdfast ARGS    run the holdfast command on a running node; ./holdfast ARGS is the same
+  holdfast ARGS    run the holdfast command on a running host; ./holdfast ARGS is the same
 
 The incident:
   incident         replay the incident of examples/incident on simulated hosts, and check the outcome (4 to 5 minutes)
@@ -130,7 +130,7 @@ suites() { sed '/^$/d; s/ *|/|/g' <<<"$SUITES"; }
 
 # ---- arguments -------------------------------------------------------------------------------------------
 
-dir=$root/.holdfast nodes= size= detach=no node= only_daemon=no guards_machine=no
+dir=$root/.holdfast hosts= size= detach=no host= only_daemon=no guards_machine=no
 [ -z "${HOLDFAST_DEMO_DIR:-}" ] || dir=$(cd "$called_from" && realpath -m -- "$HOLDFAST_DEMO_DIR")
 parse_cluster_arguments() {
     local verb=$1 wanted=$2
@@ -138,17 +138,17 @@ parse_cluster_arguments() {
     while [ $# -gt 0 ]; do
         case $1 in
         --dir) [ $# -ge 2 ] && [ -n "$2" ] || bad "--dir needs a directory"; dir=$(cd "$called_from" && realpath -m -- "$2"); shift ;;
-        --nodes | --size)
+        --hosts | --size)
             [ "$verb" = up ] || bad "$1 applies only to up"
             [ $# -ge 2 ] || bad "$1 needs a value"
-            if [ "$1" = --nodes ]; then nodes=$2; else size=$2; fi
+            if [ "$1" = --hosts ]; then hosts=$2; else size=$2; fi
             shift ;;
         --detach) [ "$verb" = up ] || bad "--detach applies only to up"; detach=yes ;;
         --guard-machine) [ "$verb" = up ] || bad "--guard-machine applies only to up"; guards_machine=yes ;;
         --daemon) [ "$verb" = kill ] || bad "--daemon applies only to kill"; only_daemon=yes ;;
         -h | --help) usage; exit 0 ;;
         -*) bad "$verb has no option $1; ./x help lists them" ;;
-        *) [ "$wanted" = node ] && [ -z "$node" ] || bad "$verb does not take '$1'; ./x help shows what it takes"; node=$1 ;;
+        *) [ "$wanted" = host ] && [ -z "$host" ] || bad "$verb does not take '$1'; ./x help shows what it takes"; host=$1 ;;
         esac
         shift
     done
@@ -157,17 +157,17 @@ parse_cluster_arguments() {
     if [ -e "$dir/$MARKER" ] && [ ! -O "$dir/$MARKER" ] && [[ "$(id -u) $verb" != "0 "@(status|down|clean) ]]; then
         bad "the cluster in $dir belongs to $(stat -c %U "$dir/$MARKER"); use that account, or remove it with ./x clean as root"
     fi
-    if [ -n "$nodes" ]; then
-        [[ $nodes =~ ^[1-9][0-9]?$ ]] && [ "$nodes" -le $MAX_NODES ] || bad "--nodes takes 1 to $MAX_NODES, not '$nodes'"
+    if [ -n "$hosts" ]; then
+        [[ $hosts =~ ^[1-9][0-9]?$ ]] && [ "$hosts" -le $MAX_HOSTS ] || bad "--hosts takes 1 to $MAX_HOSTS, not '$hosts'"
     fi
     if [ -n "$size" ]; then
         size=${size%iB} size=${size%B}
         [[ $size =~ ^[1-9][0-9]{0,5}[MGT]$ ]] || bad "--size takes a number and M, G or T, such as 6G, not '$size'"
         [ "$(bytes "$size")" -ge "$(bytes 1024M)" ] || bad "--size must be at least 1G, not $size"
     fi
-    if [ "$wanted" = node ]; then
-        [[ $node =~ ^[1-9]$ ]] || bad "$verb takes a node's number, as in ./x $verb 2"
-        [ -d "$(node_dir "$node")" ] || bad "no node $node in $dir; ./x status lists the nodes"
+    if [ "$wanted" = host ]; then
+        [[ $host =~ ^[1-9]$ ]] || bad "$verb takes a host's number, as in ./x $verb 2"
+        [ -d "$(host_dir "$host")" ] || bad "no host $host in $dir; ./x status lists the hosts"
     fi
 }
 
@@ -337,17 +337,17 @@ run_backup_worker() {
     while kill -0 $! 2>/dev/null && [ $SECONDS -lt $deadline ]; do sleep 0.2; done
     if ! kill -0 $! 2>/dev/null; then
         if wait $! && [ -x "$worker" ]; then cd "$called_from" && exec "$worker"; fi
-        why="cannot build its backup worker; see daemon.log in the node's directory"
+        why="cannot build its backup worker; see daemon.log in the host's directory"
     fi
     printf '{"Done":{"Err":{"kind":"storage","message":"the demo %s"}}}\n' "$why"
 }
 
-# ---- one node --------------------------------------------------------------------------------------------
+# ---- one host --------------------------------------------------------------------------------------------
 
-node_dir() { echo "$dir/node$1"; }
-node_numbers() { local d; for d in "$dir"/node[1-9]; do [ -d "$d" ] && echo "${d##*node}"; done; return 0; }
-set_up() { [ -e "$(node_dir "$1")/holdfast.toml" ]; }
-holdfast() { local n=$1; shift; "$(binary)" "$@" --dir "$(node_dir "$n")"; }
+host_dir() { echo "$dir/host$1"; }
+host_numbers() { local d; for d in "$dir"/host[1-9]; do [ -d "$d" ] && echo "${d##*host}"; done; return 0; }
+set_up() { [ -e "$(host_dir "$1")/holdfast.toml" ]; }
+holdfast() { local n=$1; shift; "$(binary)" "$@" --dir "$(host_dir "$n")"; }
 
 # Prints the PID in file $1 if that process is running. Its command line must contain $2, because PIDs are reused.
 running_pid() {
@@ -355,28 +355,28 @@ running_pid() {
     [ -n "$pid" ] && { tr '\0' ' ' <"/proc/$pid/cmdline"; } 2>/dev/null | grep -qF "$2 " || return 1
     echo "$pid"
 }
-daemon_pid() { running_pid "$(node_dir "$1")/daemon.pid" "node run --dir $(node_dir "$1")"; }
+daemon_pid() { running_pid "$(host_dir "$1")/daemon.pid" "host run --dir $(host_dir "$1")"; }
 guard_pid() { running_pid "$dir/guard.pid" "guard watch --state $dir/guard"; }
 may_be_root() { [ "$(id -u)" = 0 ] || { command -v sudo >/dev/null && { sudo -n true 2>/dev/null || { [ -t 0 ] && sudo -v; }; }; }; }
 # Prints the words that give a command a network of its own, so that it sees no port and no traffic of this machine.
 apart() { if as_root unshare --net true 2>/dev/null; then echo unshare --net; fi; }
 
-# Makes the tree that stands for node 1's host. Like a real one it belongs to root, or the guard would report that.
+# Makes the tree that stands for host 1's host. Like a real one it belongs to root, or the guard would report that.
 make_host_tree() {
     as_root sh -ec 'umask 022; mkdir -p "$0/etc/cron.d" "$0/var/lib/dpkg"; cd "$0"
-        echo node-1 >etc/hostname
+        echo host-1 >etc/hostname
         echo root:x:0:0::/:/bin/sh >etc/passwd
         echo "17 * * * * root cd / && run-parts --report /etc/cron.hourly" >etc/crontab
         : >var/lib/dpkg/status' "$dir/host"
 }
 
-# Starts the guard of node 1. It changes nothing outside the cluster's directory.
+# Starts the guard of host 1. It changes nothing outside the cluster's directory.
 start_guard() {
     ! guard_pid >/dev/null || return 0
     [ "$(id -u)" = 0 ] || say "The guard needs root's rights, because only then does the kernel name the author of a change."
     may_be_root || { say "The guard was not started."; return 0; }
     local tree=/ wrapper= socket deadline=$((SECONDS + READY_SECONDS))
-    socket=$(node_dir 1)/guard.sock
+    socket=$(host_dir 1)/guard.sock
     [ -d "$dir/host" ] || [ $guards_machine = yes ] || make_host_tree
     if [ -d "$dir/host" ]; then tree=$dir/host wrapper=$(apart); fi
     rm -f "$socket"
@@ -405,12 +405,12 @@ stop_guard() {
 port_in_use() { (exec 3<>"/dev/tcp/$1/$2") 2>/dev/null; }
 
 start_daemon() {
-    local n=$1 d port; d=$(node_dir "$1")
+    local n=$1 d port; d=$(host_dir "$1")
     daemon_pid "$n" >/dev/null && return 0
     for port in $PORTS; do
         port_in_use "127.0.0.$n" "$port" && fail "127.0.0.$n:$port is in use by another process (another cluster? ./x down --dir DIR)"
     done
-    PATH=$PATH:/usr/sbin:$dir/bin setsid "$(binary)" node run --dir "$d" --guard-socket "$d/guard.sock" >>"$d/daemon.log" 2>&1 </dev/null &
+    PATH=$PATH:/usr/sbin:$dir/bin setsid "$(binary)" host run --dir "$d" --guard-socket "$d/guard.sock" >>"$d/daemon.log" 2>&1 </dev/null &
     echo $! >"$d/daemon.pid"
     # Wait for the exec. Before it, the child has this script's command line and would count as dead.
     until daemon_pid "$n" >/dev/null || ! kill -0 "$!" 2>/dev/null; do sleep 0.01; done
@@ -420,18 +420,18 @@ wait_ready() {
     local n=$1 deadline=$((SECONDS + READY_SECONDS))
     until holdfast "$n" status --json >/dev/null 2>&1; do
         if ! daemon_pid "$n" >/dev/null || [ $SECONDS -ge $deadline ]; then
-            tail -n 5 "$(node_dir "$n")/daemon.log" >&2
+            tail -n 5 "$(host_dir "$n")/daemon.log" >&2
             daemon_pid "$n" >/dev/null ||
-                fail "node $n's daemon ended; its log is $(node_dir "$n")/daemon.log; ./x clean removes a cluster that an older build has made"
-            fail "node $n did not come up within $READY_SECONDS s; its log is $(node_dir "$n")/daemon.log"
+                fail "host $n's daemon ended; its log is $(host_dir "$n")/daemon.log; ./x clean removes a cluster that an older build has made"
+            fail "host $n did not come up within $READY_SECONDS s; its log is $(host_dir "$n")/daemon.log"
         fi
         sleep 0.1
     done
 }
 
-# Prints the PIDs of node $1's VMs. Their working directories are under the node's directory.
+# Prints the PIDs of host $1's VMs. Their working directories are under the host's directory.
 vm_pids() {
-    local p at vms; vms=$(node_dir "$1")/vms/
+    local p at vms; vms=$(host_dir "$1")/vms/
     for p in /proc/[0-9]*; do
         at=$(readlink "$p/cwd" 2>/dev/null) || continue
         if [[ $at/ == "$vms"* ]]; then echo "${p#/proc/}"; fi
@@ -446,7 +446,7 @@ kill_vms() {
     done
 }
 
-# Stops the daemons of the given nodes together: with SIGTERM first, then by force.
+# Stops the daemons of the given hosts together: with SIGTERM first, then by force.
 stop_daemons() {
     local n pid deadline=$((SECONDS + STOP_SECONDS))
     for n in "$@"; do pid=$(daemon_pid "$n") && kill -TERM "$pid" 2>/dev/null; done
@@ -455,11 +455,11 @@ stop_daemons() {
             if [ $SECONDS -ge $deadline ]; then kill -KILL "$pid" 2>/dev/null || true; fi
             sleep 0.05
         done
-        rm -f "$(node_dir "$n")/daemon.pid"
+        rm -f "$(host_dir "$n")/daemon.pid"
     done
 }
 
-answering_node() { local n; for n in $(node_numbers); do holdfast "$n" status --json >/dev/null 2>&1 && { echo "$n"; return 0; }; done; return 1; }
+answering_host() { local n; for n in $(host_numbers); do holdfast "$n" status --json >/dev/null 2>&1 && { echo "$n"; return 0; }; done; return 1; }
 
 # ---- commands for the demo cluster -----------------------------------------------------------------------
 
@@ -482,16 +482,16 @@ check_room() {
     fi
 }
 
-set_up_node() {
-    local n=$1 d token; d=$(node_dir "$1")
+set_up_host() {
+    local n=$1 d token; d=$(host_dir "$1")
     set_up "$n" && return 0
-    rm -rf "$d" # left by an interrupted attempt: a complete node has a configuration file
+    rm -rf "$d" # left by an interrupted attempt: a complete host has a configuration file
     if [ "$n" = 1 ]; then
         holdfast 1 init --addr 127.0.0.1 --disk "$d/disk.img:$size" --name demo --json >/dev/null || fail "init failed"
     else
         token=$(holdfast 1 token create --json | sed -n 's/.*"token": *"\([^"]*\)".*/\1/p' | head -n 1)
-        [ -n "$token" ] || fail "node 1 gave no join token"
-        holdfast "$n" join "$token" --addr "127.0.0.$n" --disk "$d/disk.img:$size" --json >/dev/null || fail "node $n could not join"
+        [ -n "$token" ] || fail "host 1 gave no join token"
+        holdfast "$n" join "$token" --addr "127.0.0.$n" --disk "$d/disk.img:$size" --json >/dev/null || fail "host $n could not join"
     fi
 }
 
@@ -499,12 +499,12 @@ up() {
     parse_cluster_arguments up none "$@"
     local n have fresh=0 existing=0
     claim_dir
-    for n in $(node_numbers); do if set_up "$n"; then existing=$n; fi; done
+    for n in $(host_numbers); do if set_up "$n"; then existing=$n; fi; done
     # Resume an interrupted attempt.
-    have=${nodes:-$(cat "$dir/$MARKER")}
-    [ "${have:-0}" -ge "$existing" ] || [ -n "$nodes" ] || have=$existing
-    [ "${have:-0}" -gt 0 ] || have=$DEFAULT_NODES
-    [ "$have" -ge "$existing" ] || bad "the cluster in $dir has $existing nodes; --nodes can only add to them (./x clean removes it)"
+    have=${hosts:-$(cat "$dir/$MARKER")}
+    [ "${have:-0}" -ge "$existing" ] || [ -n "$hosts" ] || have=$existing
+    [ "${have:-0}" -gt 0 ] || have=$DEFAULT_HOSTS
+    [ "$have" -ge "$existing" ] || bad "the cluster in $dir has $existing hosts; --hosts can only add to them (./x clean removes it)"
     if [ -d "$dir/host" ]; then
         [ $guards_machine = no ] || bad "the guard in $dir has a tree of its own; --guard-machine needs ./x clean first"
     elif [ -d "$dir/guard" ] && [ $guards_machine = no ]; then
@@ -522,10 +522,10 @@ up() {
     prepare_backup_worker
     make_image
 
-    say "Starting $have node$([ "$have" = 1 ] || echo s)"
+    say "Starting $have host$([ "$have" = 1 ] || echo s)"
     for ((n = 1; n <= existing; n++)); do if set_up "$n"; then start_daemon "$n"; fi; done
     for ((n = 1; n <= have; n++)); do
-        set_up_node "$n"
+        set_up_host "$n"
         start_daemon "$n"
         wait_ready "$n"
     done
@@ -552,7 +552,7 @@ make_image() {
     images/$IMAGE/make.sh "$(target_dir)/images" || fail "the image $IMAGE could not be built; see the output above"
 }
 
-# Retries until the nodes have reported their VM capabilities, shortly after they start.
+# Retries until the hosts have reported their VM capabilities, shortly after they start.
 add_image() {
     local said deadline=$((SECONDS + READY_SECONDS))
     until said=$(holdfast 1 image add $IMAGE "$(image_file)" 2>&1 >/dev/null) || [[ $said == *"there is an image named"* ]]; do
@@ -571,7 +571,7 @@ how_to_use() {
     local n last=$1 at="" iscsi=127.0.0.1 other=127.0.0.$1 cli=./holdfast
     [ "$called_from" = "$root" ] || cli=$(printf %q "$root/holdfast")
     [ "$dir" = "$root/.holdfast" ] || at=" --dir $dir" cli="HOLDFAST_DEMO_DIR=$dir $cli"
-    say "" "Volume $VOLUME ($VOLUME_SIZE) is served by every node:"
+    say "" "Volume $VOLUME ($VOLUME_SIZE) is served by every host:"
     for ((n = 1; n <= last; n++)); do
         say "  iscsi://127.0.0.$n:3260/$IQN:$VOLUME/0    nbd://127.0.0.$n:10809/$VOLUME"
     done
@@ -595,13 +595,13 @@ EOT
         cat <<EOT
 
 Test a failure while a client writes:
-  ./x kill $last$at     cut node $last's power: its VMs restart elsewhere         ./x start $last$at    bring it back
+  ./x kill $last$at     cut host $last's power: its VMs restart elsewhere         ./x start $last$at    bring it back
 EOT
     fi
     if guard_pid >/dev/null && [ -d "$dir/host" ]; then
-        say "" "The guard of node 1 watches $dir/host, and not this machine. Plant a cron job there:" "  ./x intrude$at"
+        say "" "The guard of host 1 watches $dir/host, and not this machine. Plant a cron job there:" "  ./x intrude$at"
     elif guard_pid >/dev/null; then
-        say "" "The guard of node 1 watches this machine:" "  $cli guard check"
+        say "" "The guard of host 1 watches this machine:" "  $cli guard check"
     fi
     cat <<EOT
 
@@ -616,16 +616,16 @@ EOT
 
 status_text() {
     local n answering pid
-    if answering=$(answering_node); then
+    if answering=$(answering_host); then
         holdfast "$answering" status 2>&1 || true
         say ""
         holdfast "$answering" vm ls 2>&1 || true
     else
-        say "No node answers."
+        say "No host answers."
     fi
     say ""
-    for n in $(node_numbers); do
-        if pid=$(daemon_pid "$n"); then say "  node $n  127.0.0.$n  process $pid"; else say "  node $n  127.0.0.$n  not running (./x start $n)"; fi
+    for n in $(host_numbers); do
+        if pid=$(daemon_pid "$n"); then say "  host $n  127.0.0.$n  process $pid"; else say "  host $n  127.0.0.$n  not running (./x start $n)"; fi
     done
 }
 
@@ -654,14 +654,14 @@ status() {
     parse_cluster_arguments status none "$@"
     require_ours
     status_text
-    answering_node >/dev/null
+    answering_host >/dev/null
 }
 
 # Plants a job in the guard's tree, and shows the alarm.
 intrude() {
     parse_cluster_arguments intrude none "$@"
     require_ours
-    guard_pid >/dev/null && daemon_pid 1 >/dev/null || fail "node 1 or its guard is not running; ./x up starts them, the guard with root's rights"
+    guard_pid >/dev/null && daemon_pid 1 >/dev/null || fail "host 1 or its guard is not running; ./x up starts them, the guard with root's rights"
     [ -d "$dir/host" ] || fail "the guard in $dir watches this machine, where ./x plants nothing; ./x clean and ./x up give it a tree"
     # Each job is new, because the guard does not report one that the visitor has accepted.
     local miner=/tmp/.miner-$$ deadline=$((SECONDS + READY_SECONDS))
@@ -680,7 +680,7 @@ intrude() {
 words_of() {
     while [ $# -gt 0 ]; do
         case $1 in
-        --dir | --node | --token-file) [ $# = 1 ] || shift ;;
+        --dir | --connect | --token-file) [ $# = 1 ] || shift ;;
         -*) ;;
         *) say "$1" ;;
         esac
@@ -698,7 +698,7 @@ is_for_demo_guard() {
     esac
 }
 
-# Runs the command line. Without HOLDFAST_DIR or --dir, it talks to the first node whose daemon is running.
+# Runs the command line. Without HOLDFAST_DIR or --dir, it talks to the first host whose daemon is running.
 run_holdfast() {
     local n running= needs_cluster=yes wrapper=() words noun
     mapfile -t words < <(words_of "$@")
@@ -718,48 +718,48 @@ run_holdfast() {
         { build_if_missing holdfast; build_if_missing "holdfast-${noun/collect/diagnose}"; } >&2 ;;
     esac
     [ -x "$(binary)" ] || fail "holdfast is not built; ./x up builds it"
-    case " $* " in *" --dir"* | *" --node"* | *" --help "* | *" -h "* | *" --version "* | "  ") needs_cluster=no ;; esac
-    for n in $(node_numbers); do if daemon_pid "$n" >/dev/null; then running=${running:-$n}; fi; done
-    [ -n "$running${HOLDFAST_DIR:-}" ] || [ $needs_cluster = no ] || fail "no node of the demo cluster is running; ./x up starts it"
+    case " $* " in *" --dir"* | *" --connect"* | *" --help "* | *" -h "* | *" --version "* | "  ") needs_cluster=no ;; esac
+    for n in $(host_numbers); do if daemon_pid "$n" >/dev/null; then running=${running:-$n}; fi; done
+    [ -n "$running${HOLDFAST_DIR:-}" ] || [ $needs_cluster = no ] || fail "no host of the demo cluster is running; ./x up starts it"
     if [ "$noun" = backup ] && [ $needs_cluster = yes ] && [ -n "$running" ]; then build_if_missing $BACKUP_WORKER >&2 </dev/null; fi
     local program; program=$(binary)
     cd "$called_from"
-    HOLDFAST_DIR=${HOLDFAST_DIR:-$(node_dir "${running:-1}")} exec "${wrapper[@]}" "$program" "$@"
+    HOLDFAST_DIR=${HOLDFAST_DIR:-$(host_dir "${running:-1}")} exec "${wrapper[@]}" "$program" "$@"
 }
 
-kill_node() {
-    parse_cluster_arguments kill node "$@"
+kill_host() {
+    parse_cluster_arguments kill host "$@"
     local pid
-    pid=$(daemon_pid "$node") || { say "Node $node is not running."; return 0; }
+    pid=$(daemon_pid "$host") || { say "Host $host is not running."; return 0; }
     kill -KILL "$pid"
-    [ $only_daemon = yes ] || kill_vms "$node"
-    while daemon_pid "$node" >/dev/null; do sleep 0.02; done
+    [ $only_daemon = yes ] || kill_vms "$host"
+    while daemon_pid "$host" >/dev/null; do sleep 0.02; done
     if [ $only_daemon = yes ]; then
-        start_daemon "$node"
-        wait_ready "$node"
-        say "Node $node's daemon was killed and restarted."
+        start_daemon "$host"
+        wait_ready "$host"
+        say "Host $host's daemon was killed and restarted."
     else
-        say "Node $node is dead."
+        say "Host $host is dead."
     fi
 }
 
-start_node() {
-    parse_cluster_arguments start node "$@"
+start_host() {
+    parse_cluster_arguments start host "$@"
     require_ours
     [ -x "$(binary)" ] || fail "the daemon is not built; ./x up builds it"
-    start_daemon "$node"
-    wait_ready "$node"
-    say "Node $node is up."
+    start_daemon "$host"
+    wait_ready "$host"
+    say "Host $host is up."
 }
 
-# Succeeds if another node may use this machine's network: an installed one, or a daemon or a guest of another demo.
-has_other_node() {
+# Succeeds if another host may use this machine's network: an installed one, or a daemon or a guest of another demo.
+has_other_host() {
     local process at
     [ ! -e /var/lib/holdfast ] || return 0
     for process in /proc/[0-9]*; do
         [ "$process/ns/net" -ef /proc/self/ns/net ] || continue
         at=$(readlink "$process/cwd" 2>/dev/null) || continue
-        if [[ $at/ == */node[1-9]/vms/* && $at != "$dir"/* ]] || grep -qsaP '\0node\0run\0' "$process/cmdline"; then return 0; fi
+        if [[ $at/ == */host[1-9]/vms/* && $at != "$dir"/* ]] || grep -qsaP '\0host\0run\0' "$process/cmdline"; then return 0; fi
     done
     return 1
 }
@@ -770,16 +770,16 @@ remove_network_devices() {
     [ "$(id -u)" = 0 ] || return 0
     devices=$(packaging/remove-devices --list)
     [ -n "$devices" ] || return 0
-    if has_other_node; then say "These network devices were kept, because another node may use them: ${devices//$'\n'/ }"; return; fi
+    if has_other_host; then say "These network devices were kept, because another host may use them: ${devices//$'\n'/ }"; return; fi
     packaging/remove-devices
 }
 
 stop_cluster() {
     require_ours
     # shellcheck disable=SC2046 # a list of numbers
-    stop_daemons $(node_numbers)
+    stop_daemons $(host_numbers)
     # shellcheck disable=SC2046 # a list of numbers
-    kill_vms $(node_numbers)
+    kill_vms $(host_numbers)
     stop_guard
     remove_network_devices
 }
@@ -795,7 +795,7 @@ clean() {
     [ -e "$dir" ] || { say "Nothing to remove in $dir."; return 0; }
     stop_cluster
     if [ -e "$dir/guard" ] || [ -e "$dir/host" ]; then as_root rm -rf "${dir:?}"/{guard,host}; fi
-    rm -rf "$dir"/node[1-9] "$dir"/guard.{pid,log} "${dir:?}/bin"
+    rm -rf "$dir"/host[1-9] "$dir"/guard.{pid,log} "${dir:?}/bin"
     # The marker goes last, so that a failed attempt can be repeated.
     rm "$dir/$MARKER"
     rmdir "$dir" 2>/dev/null || say "Other files in $dir were kept."
@@ -1088,11 +1088,11 @@ suite_disasters() {
 }
 
 suite_soak() {
-    [[ ${option[--nodes]} =~ ^([3-9]|[1-9][0-9])$ ]] || bad "--nodes takes 3 to 99"
+    [[ ${option[--hosts]} =~ ^([3-9]|[1-9][0-9])$ ]] || bad "--hosts takes 3 to 99"
     build_tests
     use_release_build $BACKUP_WORKER
-    HOLDFAST_SOAK_NODES=${option[--nodes]} HOLDFAST_SOAK_MINUTES=${option[--minutes]} \
-        run_unlimited scenarios --ignored --exact soak::no_running_node_is_declared_dead
+    HOLDFAST_SOAK_HOSTS=${option[--hosts]} HOLDFAST_SOAK_MINUTES=${option[--minutes]} \
+        run_unlimited scenarios --ignored --exact soak::no_running_host_is_declared_dead
 }
 
 suite_snapshots() {
@@ -1329,8 +1329,8 @@ package) make_package "$@" ;;
 dependencies) [ $# = 0 ] || bad "dependencies takes no arguments"; install_all_packages ;;
 backup-worker) run_backup_worker ;;
 holdfast) run_holdfast "$@" ;;
-kill) kill_node "$@" ;;
-start) start_node "$@" ;;
+kill) kill_host "$@" ;;
+start) start_host "$@" ;;
 test) run_tests "$@" ;;
 help | -h | --help) usage ;;
 *) bad "unknown command '$verb'; ./x help lists them" ;;

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Times a backup and a restore on one node, beside plain restic on the same data. `./x bench backup` calls this.
+"""Times a backup and a restore on one host, beside plain restic on the same data. `./x bench backup` calls this.
 
 usage: HOLDFAST_BIN=PROGRAM backup.py [MIB]
 Half of the data is random, and half compresses. The memory is the kernel's high-water mark, read every 20 ms.
@@ -16,7 +16,7 @@ mib = int(sys.argv[1]) if sys.argv[1:] else 1024
 
 
 def holdfast(line):
-    return [program, *line.split(), "--dir", os.path.abspath("node")]
+    return [program, *line.split(), "--dir", os.path.abspath("host")]
 
 
 def restic(line):
@@ -61,13 +61,13 @@ with tempfile.TemporaryDirectory() as work:
     measure("restic backup", restic("backup data"))
     measure("restic restore", restic("restore latest --target out"))
     run(["rm", "-r", "plain", "out"])
-    run(holdfast(f"init --name bench --addr {ADDRESS} --disk {work}/node/disk.img:{3 * mib + 1024}M --json"))
-    daemon = subprocess.Popen(holdfast("node run"), stdout=open("log", "w"), stderr=subprocess.STDOUT)
+    run(holdfast(f"init --name bench --addr {ADDRESS} --disk {work}/host/disk.img:{3 * mib + 1024}M --json"))
+    daemon = subprocess.Popen(holdfast("host run"), stdout=open("log", "w"), stderr=subprocess.STDOUT)
     try:
         deadline = time.monotonic() + 60
         while subprocess.run(holdfast(f"volume create demo --size {mib}M"), capture_output=True).returncode:
             if time.monotonic() > deadline:
-                sys.exit("the node did not start:\n" + read("log"))
+                sys.exit("the host did not start:\n" + read("log"))
             time.sleep(0.2)
         measure("write over NBD", f"qemu-img convert -n -f raw -O raw data nbd://{ADDRESS}/demo".split())
         run(holdfast(f"backup target add {work}/repository"))

@@ -35,7 +35,7 @@ a_page_for_each_command() {
     local page pages
     pages=$(inside holdfast --help | awk '/^Commands:/ { on = 1; next } /^$/ { on = 0 } on && /^  [a-z]/ { print "holdfast-" $1 }')
     [ -n "$pages" ] || return 1
-    for page in holdfast $pages holdfast-node-run; do
+    for page in holdfast $pages holdfast-daemon-run; do
         inside man "$page" | grep SYNOPSIS || { echo "no page $page"; return 1; }
     done
 }

@@ -18,7 +18,7 @@ use tempfile::TempDir;
 
 /// Name of the benchmarked volume.
 pub const VOLUME: &str = "bench";
-/// Address prefixes for two clusters, distinct from the demo cluster's. A node appends its number.
+/// Address prefixes for two clusters, distinct from the demo cluster's. A host appends its number.
 pub const NETWORKS: [&str; 2] = ["127.0.7", "127.0.8"];
 /// Time without a disk write after which writeback counts as finished. An idle daemon pauses between rounds.
 const QUIET_TIME: Duration = Duration::from_secs(2);
@@ -30,7 +30,7 @@ const LOG_LINES: usize = 8;
 /// The smallest disk that the daemon accepts, which also has the smallest journal.
 const SMALL_DISK_BYTES: u64 = 1 << 30;
 
-/// The disks of each node.
+/// The disks of each host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disks {
     /// A plain file.
@@ -41,27 +41,27 @@ pub enum Disks {
     Small(u8),
 }
 
-struct Node {
+struct Host {
     dir: PathBuf,
     daemon: Child,
     sparse: Vec<SparseDisk>,
 }
 
-/// A running benchmark cluster. Nodes are numbered from 1.
+/// A running benchmark cluster. Hosts are numbered from 1.
 pub struct Cluster {
     binary: String,
     network: &'static str,
-    nodes: Vec<Node>,
+    hosts: Vec<Host>,
     folder: TempDir,
 }
 
 impl Cluster {
-    /// Starts a cluster below `parent` and creates a volume with one copy per node, up to three.
+    /// Starts a cluster below `parent` and creates a volume with one copy per host, up to three.
     pub fn start(
         binary: &Path,
         parent: &Path,
         network: &'static str,
-        nodes: usize,
+        hosts: usize,
         volume: Volume,
         scale: Scale,
     ) -> Result<Cluster, BenchError> {
@@ -71,7 +71,7 @@ impl Cluster {
             Volume::Filled => Disks::File { mib: volume_mib * 5 / 4 + 1024 },
             Volume::Sparse { .. } => Disks::Large,
         };
-        let mut cluster = Cluster::start_empty(binary, parent, network, nodes, disks, None)?;
+        let mut cluster = Cluster::start_empty(binary, parent, network, hosts, disks, None)?;
         cluster.create_volume(VOLUME, volume_mib)?;
         Ok(cluster)
     }
@@ -81,24 +81,24 @@ impl Cluster {
         binary: &Path,
         parent: &Path,
         network: &'static str,
-        nodes: usize,
+        hosts: usize,
         disks: Disks,
         shards: Option<u8>,
     ) -> Result<Cluster, BenchError> {
         let folder = TempDir::with_prefix_in("c", parent).map_err(BenchError::io(parent))?;
         let mut cluster =
-            Cluster { binary: binary.to_string_lossy().into_owned(), network, nodes: Vec::new(), folder };
-        for _ in 0..nodes {
+            Cluster { binary: binary.to_string_lossy().into_owned(), network, hosts: Vec::new(), folder };
+        for _ in 0..hosts {
             cluster.add(disks, shards)?;
         }
-        cluster.wait("every node is up", |c| c.nodes_up() == nodes)?;
+        cluster.wait("every host is up", |c| c.hosts_up() == hosts)?;
         if let Disks::Small(count) = disks {
-            cluster.wait("every disk is ready", |c| c.disks_ready() == nodes * usize::from(count))?;
+            cluster.wait("every disk is ready", |c| c.disks_ready() == hosts * usize::from(count))?;
         }
         Ok(cluster)
     }
 
-    /// Creates a volume with one copy per node, up to three.
+    /// Creates a volume with one copy per host, up to three.
     pub fn create_volume(&mut self, name: &str, mib: u64) -> Result<(), BenchError> {
         let (size, copies) = (format!("{mib}M"), self.size().min(3).to_string());
         self.cli(1, &["volume", "create", name, "--size", &size, "--copies", &copies])?;
@@ -115,8 +115,8 @@ impl Cluster {
 
     fn add(&mut self, disks: Disks, shards: Option<u8>) -> Result<(), BenchError> {
         let folder = self.folder.path();
-        let n = self.nodes.len() + 1;
-        let dir = folder.join(format!("node{n}"));
+        let n = self.hosts.len() + 1;
+        let dir = folder.join(format!("host{n}"));
         let (address, dir_text) = (self.address(n), dir.to_string_lossy().into_owned());
         let file = folder.join(format!("disk{n}"));
         let small = |i: u8| SparseDisk::with_size(&file.with_extension(i.to_string()), SMALL_DISK_BYTES);
@@ -144,28 +144,28 @@ impl Cluster {
             let rest = std::fs::read_to_string(&path).map_err(BenchError::io(&path))?;
             std::fs::write(&path, format!("shards = {shards}\n{rest}")).map_err(BenchError::io(&path))?;
         }
-        let log = folder.join(format!("node{n}.log"));
+        let log = folder.join(format!("host{n}.log"));
         let io = |source| BenchError::Io { path: log.clone(), source };
         let out = File::create(&log).map_err(io)?;
         let mut daemon = interrupt::child(&self.binary);
-        daemon.args(["node", "run", "--dir", &dir_text]).stdin(Stdio::null());
+        daemon.args(["host", "run", "--dir", &dir_text]).stdin(Stdio::null());
         daemon.stderr(out.try_clone().map_err(io)?).stdout(out);
         let daemon =
             daemon.spawn().map_err(|source| BenchError::Start { program: self.binary.clone(), source })?;
-        self.nodes.push(Node { dir, daemon, sparse });
-        self.wait(&format!("node {n} answers"), |c| c.json(n, &["status"]).is_ok())
+        self.hosts.push(Host { dir, daemon, sparse });
+        self.wait(&format!("host {n} answers"), |c| c.json(n, &["status"]).is_ok())
     }
 
-    /// Returns the number of nodes.
+    /// Returns the number of hosts.
     pub fn size(&self) -> usize {
-        self.nodes.len()
+        self.hosts.len()
     }
 
     pub fn address(&self, n: usize) -> String {
         format!("{}.{n}", self.network)
     }
 
-    /// Returns the NBD URL of the volume on node `n`.
+    /// Returns the NBD URL of the volume on host `n`.
     pub fn nbd(&self, n: usize) -> String {
         self.nbd_of(n, VOLUME)
     }
@@ -175,7 +175,7 @@ impl Cluster {
     }
 
     fn cli(&self, n: usize, arguments: &[&str]) -> Result<String, BenchError> {
-        let dir = self.nodes[n - 1].dir.to_string_lossy().into_owned();
+        let dir = self.hosts[n - 1].dir.to_string_lossy().into_owned();
         command::run(&self.binary, &[arguments, &["--dir", &dir]].concat())
     }
 
@@ -184,9 +184,9 @@ impl Cluster {
         serde_json::from_str(&text).map_err(|_| BenchError::Output { program: self.binary.clone() })
     }
 
-    fn nodes_up(&self) -> usize {
+    fn hosts_up(&self) -> usize {
         let status = self.json(1, &["status"]).unwrap_or_default();
-        status["nodes"].as_array().map_or(0, |all| all.iter().filter(|n| n["state"] == "up").count())
+        status["hosts"].as_array().map_or(0, |all| all.iter().filter(|n| n["state"] == "up").count())
     }
 
     /// Counts the disks that have reported their free space, on which placement depends.
@@ -227,7 +227,7 @@ impl Cluster {
     pub fn wait_for_writeback(&mut self) -> Result<(), BenchError> {
         let (mut seen, mut since) = (0, Instant::now());
         self.wait("writeback ends", |c| {
-            let writes: u64 = c.nodes.iter().flat_map(|n| &n.sparse).filter_map(SparseDisk::writes).sum();
+            let writes: u64 = c.hosts.iter().flat_map(|n| &n.sparse).filter_map(SparseDisk::writes).sum();
             if writes != seen {
                 (seen, since) = (writes, Instant::now());
             }
@@ -236,19 +236,19 @@ impl Cluster {
     }
 
     pub fn pids(&self) -> Vec<u32> {
-        self.nodes.iter().map(|n| n.daemon.id()).collect()
+        self.hosts.iter().map(|n| n.daemon.id()).collect()
     }
 
     /// Returns an error with the tail of the log if a daemon has exited.
     pub fn check_alive(&mut self) -> Result<(), BenchError> {
-        for (i, node) in self.nodes.iter_mut().enumerate() {
-            if let Ok(Some(status)) = node.daemon.try_wait() {
-                let log = node.dir.with_file_name(format!("node{}.log", i + 1));
+        for (i, host) in self.hosts.iter_mut().enumerate() {
+            if let Ok(Some(status)) = host.daemon.try_wait() {
+                let log = host.dir.with_file_name(format!("host{}.log", i + 1));
                 let text = std::fs::read_to_string(log).unwrap_or_default();
                 let lines: Vec<&str> = text.lines().collect();
                 let said = lines[lines.len().saturating_sub(LOG_LINES)..].join("\n");
                 return Err(BenchError::Failed {
-                    program: format!("node {}'s daemon ({status})", i + 1),
+                    program: format!("host {}'s daemon ({status})", i + 1),
                     said,
                 });
             }
@@ -258,7 +258,7 @@ impl Cluster {
 
     /// Returns the resource usage of each daemon.
     pub fn usage(&self) -> Vec<Usage> {
-        self.nodes.iter().map(|n| usage_of(n.daemon.id()).unwrap_or_default()).collect()
+        self.hosts.iter().map(|n| usage_of(n.daemon.id()).unwrap_or_default()).collect()
     }
 
     /// Returns the total CPU time of all daemons.
@@ -269,12 +269,12 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        for node in &mut self.nodes {
+        for host in &mut self.hosts {
             // Kill the daemons without a clean shutdown, because their data is about to be deleted.
-            let _ = node.daemon.kill();
+            let _ = host.daemon.kill();
         }
-        for node in &mut self.nodes {
-            let _ = node.daemon.wait();
+        for host in &mut self.hosts {
+            let _ = host.daemon.wait();
         }
     }
 }

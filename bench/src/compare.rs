@@ -26,7 +26,7 @@ pub struct Side {
 /// The results of both programs in one row.
 #[derive(Debug)]
 pub struct Comparison {
-    /// Heading, such as `3 copies, 3 nodes, NBD`.
+    /// Heading, such as `3 copies, 3 hosts, NBD`.
     pub section: String,
     pub row: Row,
     pub old: Side,

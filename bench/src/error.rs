@@ -49,7 +49,7 @@ pub enum BenchError {
     NoSpace { path: PathBuf, needed_mib: u64, free_mib: u64 },
     /// A volume is not spread as its rows require.
     #[error(
-        "volume {volume} lies on {found} disks instead of {wanted}; try other numbers of nodes and disks"
+        "volume {volume} lies on {found} disks instead of {wanted}; try other numbers of hosts and disks"
     )]
     Placement { volume: String, found: usize, wanted: usize },
     /// An engine in this process answered with an error or with wrong data.

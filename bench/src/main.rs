@@ -1,5 +1,5 @@
 //! `./x bench`: compares Holdfast over NBD and iSCSI with a baseline, which is direct I/O to a file on the
-//! same disk (the "raw file"). It measures one copy on one node and three copies on three nodes. It only
+//! same disk (the "raw file"). It measures one copy on one host and three copies on three hosts. It only
 //! reports numbers and never fails because they are too low.
 //!
 //! To reduce noise, the baseline is measured before, between and after the NBD and iSCSI runs of each
@@ -43,9 +43,9 @@ const EXAMPLES: &str = "Examples:
   ./x bench                                  the default rows, about a quarter of an hour
   ./x bench --quick                          a first impression
   ./x bench --only write-1 --only write-32   two rows
-  ./x bench --nodes 5 --dir /mnt/nvme --json five nodes on another disk, for a program
+  ./x bench --hosts 5 --dir /mnt/nvme --json five hosts on another disk, for a program
   ./x bench --against OLD --dir /dev/shm     this build and an older one, on disks in memory
-  ./x bench --shards 8 --dir /dev/shm        eight shards and one, on eight disks per node (needs root)
+  ./x bench --shards 8 --dir /dev/shm        eight shards and one, on eight disks per host (needs root)
   ./x bench --shards 2 --in-process          two shards and one, without sockets and disks
 
 Rows:
@@ -74,11 +74,11 @@ struct Arguments {
     /// Load eight volumes, and compare this number of shards with one shard, or with --against
     #[arg(long, conflicts_with_all = ["only", "protocol", "quick"], value_parser = shard_count())]
     shards: Option<u8>,
-    /// Number of disks per node [default: one for each shard]
+    /// Number of disks per host [default: one for each shard]
     #[arg(long, requires = "shards", value_parser = shard_count())]
     disks: Option<u8>,
     /// Run the shards and their load in this process, on disks that do nothing
-    #[arg(long, requires = "shards", conflicts_with_all = ["against", "nodes", "dir"])]
+    #[arg(long, requires = "shards", conflicts_with_all = ["against", "hosts", "dir"])]
     in_process: bool,
     /// Use only this protocol; large volumes always use NBD [default: both, or nbd with --against]
     #[arg(long)]
@@ -92,9 +92,9 @@ struct Arguments {
     /// Parent directory for temporary files, on the disk to measure [default: the build directory]
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Number of nodes in the cluster; without --against or --shards, a single node is measured as well
+    /// Number of hosts in the cluster; without --against or --shards, a single host is measured as well
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=7))]
-    nodes: u8,
+    hosts: u8,
     /// Use 256 MiB instead of 1 GiB, and two seconds instead of ten
     #[arg(long)]
     quick: bool,
@@ -152,8 +152,8 @@ impl Arguments {
 
     fn setups(&self, rows: &[Row]) -> Vec<Setup> {
         let (mut sizes, protocols) = match self.against {
-            Some(_) => (vec![usize::from(self.nodes)], vec![Protocol::Nbd]),
-            None => (vec![1, usize::from(self.nodes)], vec![Protocol::Nbd, Protocol::Iscsi]),
+            Some(_) => (vec![usize::from(self.hosts)], vec![Protocol::Nbd]),
+            None => (vec![1, usize::from(self.hosts)], vec![Protocol::Nbd, Protocol::Iscsi]),
         };
         sizes.dedup();
         Setup::plan(rows, &sizes, &self.protocol.map_or(protocols, |only| vec![only]))
@@ -192,7 +192,7 @@ fn measure_shards(arguments: &Arguments, shards: u8) -> Result<String, BenchErro
         shards::engines::measure(plan)?
     } else {
         let folder = arguments.folder()?;
-        shards::daemons::measure(plan, old.as_deref(), &binary()?, arguments.nodes.into(), folder.path())?
+        shards::daemons::measure(plan, old.as_deref(), &binary()?, arguments.hosts.into(), folder.path())?
     };
     let labels = [if old.is_some() { "old" } else { "shards: 1" }, &format!("shards: {shards}")];
     Ok(if arguments.json {

@@ -45,7 +45,7 @@ impl RowResult {
 /// The results of all workloads for one cluster size and protocol.
 #[derive(Clone, Debug)]
 pub struct Section {
-    /// Heading, such as `3 copies, 3 nodes, NBD`.
+    /// Heading, such as `3 copies, 3 hosts, NBD`.
     pub name: String,
     /// Number of copies. All are on the same physical disk.
     pub copies: usize,

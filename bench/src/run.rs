@@ -17,26 +17,26 @@ const COUNTED_SECONDS: u64 = 2;
 /// A cluster to start, and the rows to run on it.
 #[derive(Debug)]
 pub struct Setup {
-    nodes: usize,
+    hosts: usize,
     volume: Volume,
     protocols: Vec<Protocol>,
     rows: Vec<Row>,
 }
 
 impl Setup {
-    /// Returns a setup of each size for the rows on the filled volume. Each other row gets a node of its own,
+    /// Returns a setup of each size for the rows on the filled volume. Each other row gets a host of its own,
     /// so that its segments burden no other row.
     pub fn plan(rows: &[Row], sizes: &[usize], protocols: &[Protocol]) -> Vec<Setup> {
         let (filled, sparse): (Vec<Row>, Vec<Row>) =
             rows.iter().partition(|row| row.volume == Volume::Filled);
-        let shared = |&nodes| Setup {
-            nodes,
+        let shared = |&hosts| Setup {
+            hosts,
             volume: Volume::Filled,
             protocols: protocols.to_vec(),
             rows: filled.clone(),
         };
         let own = |row: Row| Setup {
-            nodes: 1,
+            hosts: 1,
             volume: row.volume,
             protocols: vec![Protocol::Nbd],
             rows: vec![row],
@@ -50,10 +50,10 @@ impl Setup {
     }
 
     fn name(&self, protocol: Protocol) -> String {
-        match (self.volume, self.nodes) {
-            (Volume::Sparse { .. }, _) => format!("one copy, one node, sparse disk, {protocol}"),
-            (Volume::Filled, 1) => format!("one copy, one node, {protocol}"),
-            (Volume::Filled, n) => format!("{} copies, {n} nodes, {protocol}", n.min(3)),
+        match (self.volume, self.hosts) {
+            (Volume::Sparse { .. }, _) => format!("one copy, one host, sparse disk, {protocol}"),
+            (Volume::Filled, 1) => format!("one copy, one host, {protocol}"),
+            (Volume::Filled, n) => format!("{} copies, {n} hosts, {protocol}", n.min(3)),
         }
     }
 }
@@ -78,9 +78,9 @@ impl Run<'_> {
             self.warm_up(&mut cluster, setup)?;
             let section = |protocol: &Protocol| Section {
                 name: setup.name(*protocol),
-                copies: setup.nodes.min(3),
+                copies: setup.hosts.min(3),
                 lines: Vec::new(),
-                resident: vec![0; setup.nodes],
+                resident: vec![0; setup.hosts],
             };
             let mut sections: Vec<Section> = setup.protocols.iter().map(section).collect();
             for row in &setup.rows {
@@ -195,7 +195,7 @@ impl Run<'_> {
 
     fn start(&self, binary: &Path, network: &'static str, setup: &Setup) -> Result<Cluster, BenchError> {
         self.progress.set_message("starting and filling a cluster");
-        let cluster = Cluster::start(binary, self.folder, network, setup.nodes, setup.volume, self.scale)?;
+        let cluster = Cluster::start(binary, self.folder, network, setup.hosts, setup.volume, self.scale)?;
         load::sweep(&cluster.nbd(1), "write", setup.volume, self.scale)?;
         Ok(cluster)
     }

@@ -16,7 +16,7 @@ export const alarms = computed(() => {
 /** Alarms that need attention: neither muted nor informational, nor the effect of another alarm. */
 export const urgentAlarms = computed(() => alarms.value.filter((alarm) => !isMuted(alarm) && alarm.severity !== "info" && !alarm.caused_by));
 const impacts = signal({});
-/** Returns an alarm's impact on VMs and data. Falls back to the node's help page for the alarm code. */
+/** Returns an alarm's impact on VMs and data. Falls back to the host's help page for the alarm code. */
 export function impact(alarm) {
     if (alarm.impact !== undefined)
         return alarm.impact;
@@ -34,16 +34,16 @@ export function impact(alarm) {
 /** Returns the path of the page that shows the subject. */
 export function pageOf({ type, id }) {
     switch (type) {
-        case "node":
+        case "host":
             return `/hosts/${id}`;
         case "disk":
-            return `/hosts/${one("disk", id)?.node ?? ""}`;
+            return `/hosts/${one("disk", id)?.host ?? ""}`;
         case "path":
             return `/hosts/${id.split("-")[0]}`;
         case "link":
             return "/settings?tab=networks";
         case "finding":
-            return `/hosts/${all("node").find((node) => node.guard?.findings.some((finding) => finding.id === id))?.id ?? ""}`;
+            return `/hosts/${all("host").find((host) => host.guard?.findings.some((finding) => finding.id === id))?.id ?? ""}`;
         case "vm":
         case "volume":
             return `/${type}s/${id}`;

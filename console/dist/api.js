@@ -1,4 +1,4 @@
-// Client for the API of the node that served this page.
+// Client for the API of the host that served this page.
 import { signal } from "@preact/signals";
 /** An error response from the API. */
 export class Refused extends Error {
@@ -14,7 +14,7 @@ export class Refused extends Error {
         this.field = field;
     }
 }
-/** Milliseconds by which the node's clock is ahead of the browser's. Ages use the node's clock. */
+/** Milliseconds by which the host's clock is ahead of the browser's. Ages use the host's clock. */
 export let clockOffsetMs = 0;
 function compareClocks(date) {
     const ms = date ? Date.parse(date) - Date.now() : 0;
@@ -30,7 +30,7 @@ export async function callApi(method, path, body) {
     }
     catch {
         const hint = method === "GET" ? "" : "the request may have succeeded; check before you retry";
-        throw new Refused(0, "the node does not answer", hint);
+        throw new Refused(0, "the host does not answer", hint);
     }
     compareClocks(response.headers.get("date"));
     const answer = await response.json().catch(() => ({}));

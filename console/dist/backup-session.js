@@ -1,12 +1,12 @@
 // The connection to the files in a backup. shell/api/src/backup_files.rs defines the protocol.
 const NEWLINE = 10;
-/** An open backup. The node keeps it open until the socket closes. */
+/** An open backup. The host keeps it open until the socket closes. */
 export class Session {
     socket;
     queue;
     received = [];
     wake = () => { };
-    ending = "The backup could not be opened. The node may have too many open ones; `holdfast backup files` shows the reason.";
+    ending = "The backup could not be opened. The host may have too many open ones; `holdfast backup files` shows the reason.";
     constructor(path) {
         this.socket = new WebSocket(`${location.origin.replace("http", "ws")}/v1${path}/files`);
         this.socket.binaryType = "arraybuffer";

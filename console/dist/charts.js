@@ -5,7 +5,7 @@ import { useAnswer } from "./answer.js";
 import { bytes, now } from "./format.js";
 import { Section } from "./parts.js";
 import { param, setParam } from "./place.js";
-import { nodeName } from "./store.js";
+import { hostName } from "./store.js";
 /** Size of a chart's SVG view box, which is stretched to fit. Plain SVG uses the page's colours and needs no library. */
 const [WIDTH, HEIGHT] = [600, 100];
 const SHOWN = {
@@ -64,5 +64,5 @@ export function Charts({ of = "" }) {
     const hours = param("hours") || "1";
     const { is: stats, wrong } = useAnswer(`/stats${of && `/${encodeURIComponent(of)}`}?hours=${hours}`, minute.value);
     const picker = (_jsx("span", { class: "picker", children: [["1", "hour"], ["4", "4 hours"], ["24", "24 hours"]].map(([value = "", name]) => (_jsx("button", { "aria-pressed": hours === value, onClick: () => setParam("hours", value === "1" ? "" : value), children: name }, value))) }));
-    return (_jsxs(Section, { title: "Statistics", tools: picker, children: [_jsx("div", { class: "charts", children: stats?.charts.map((chart) => _jsx(ChartView, { of: chart, stats: stats }, chart.title)) }), wrong && _jsx("p", { class: "dim", children: wrong.message }), !!stats?.unreachable_nodes.length && _jsxs("p", { class: "dim", children: ["Data from unreachable nodes is missing: ", stats.unreachable_nodes.map(nodeName).join(", "), "."] })] }));
+    return (_jsxs(Section, { title: "Statistics", tools: picker, children: [_jsx("div", { class: "charts", children: stats?.charts.map((chart) => _jsx(ChartView, { of: chart, stats: stats }, chart.title)) }), wrong && _jsx("p", { class: "dim", children: wrong.message }), !!stats?.unreachable_hosts.length && _jsxs("p", { class: "dim", children: ["Data from unreachable hosts is missing: ", stats.unreachable_hosts.map(hostName).join(", "), "."] })] }));
 }

@@ -20,7 +20,7 @@ export function exactBytes(count) {
     const unit = [4, 3, 2, 1].find((unit) => count % 1024 ** unit === 0) ?? 0;
     return `${count / 1024 ** unit}${["", "K", "M", "G", "T"][unit]}`;
 }
-/** The node's current time, updated while the tab is visible. */
+/** The host's current time, updated while the tab is visible. */
 export const now = signal(Date.now());
 setInterval(() => {
     if (!document.hidden)

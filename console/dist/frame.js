@@ -11,7 +11,7 @@ import { Palette, palette } from "./palette.js";
 import { Text } from "./parts.js";
 import { place } from "./place.js";
 import { PLACES } from "./places.js";
-import { all, cluster, readOnlyReason, lastMessageAt, link, me, nodeName } from "./store.js";
+import { all, cluster, readOnlyReason, lastMessageAt, link, me, hostName } from "./store.js";
 export function Frame({ children }) {
     useEffect(() => {
         addEventListener("keydown", shortcut);
@@ -43,7 +43,7 @@ function shortcut(event) {
 function Count({ of }) {
     const running = () => all("task").filter((task) => task.state === "running").length;
     const counts = {
-        "/hosts": () => all("node").length, "/vms": () => all("vm").length, "/volumes": () => all("volume").length,
+        "/hosts": () => all("host").length, "/vms": () => all("vm").length, "/volumes": () => all("volume").length,
         "/alarms": () => urgentAlarms.value.length, "/tasks": running,
     };
     const number = counts[of]?.();
@@ -60,7 +60,7 @@ function CurrentUser() {
 function Banner() {
     if (link.value === "lost") {
         const age = lastMessageAt.value ? ` for ${span(now.value - lastMessageAt.value)}` : "";
-        return (_jsxs("p", { class: "banner", role: "alert", children: [_jsx(Icon, { of: "unknown" }), _jsxs("span", { children: [_jsxs("b", { children: [nodeName(cluster.value?.answered_by), " has not answered", age, "."] }), " This page may be out of date. Run ", _jsx("code", { children: "holdfast console" }), " on another host to open the console there."] })] }));
+        return (_jsxs("p", { class: "banner", role: "alert", children: [_jsx(Icon, { of: "unknown" }), _jsxs("span", { children: [_jsxs("b", { children: [hostName(cluster.value?.answered_by), " has not answered", age, "."] }), " This page may be out of date. Run ", _jsx("code", { children: "holdfast console" }), " on another host to open the console there."] })] }));
     }
     const { control_quorum = true, map_age_ms } = cluster.value ?? {};
     return control_quorum ? null : (_jsxs("p", { class: "banner critical", role: "alert", children: [_jsx(Icon, { of: "critical" }), _jsxs("span", { children: [_jsxs("b", { children: ["The control plane has no majority", map_age_ms ? ` (for ${span(map_age_ms)})` : "", "."] }), " Changes are blocked. Reads and writes continue where enough copies answer."] })] }));

@@ -8,7 +8,7 @@ import { all } from "./store.js";
 import { Table } from "./table.js";
 const TONES = { ok: "ok", skipped: "off", warning: "warning", failed: "critical" };
 export function CpuModels() {
-    const { is } = useAnswer("/cpus", all("node").map((node) => node.incarnation));
+    const { is } = useAnswer("/cpus", all("host").map((host) => host.incarnation));
     return (_jsxs(Section, { title: "CPUs", tools: is?.baselines.some((it) => it.after_update) && _jsx(Creations, { of: "cpu" }), children: [is?.baselines.map(({ vendor, model, limited_by, after_update }) => (_jsxs("p", { class: "dim", children: ["Guests on ", vendor, " hosts get the baseline ", _jsx("b", { children: model }), limited_by.length > 0 && `, limited by ${limited_by.join(", ")}`, ".", after_update && ` An update would choose ${after_update}, with the flags that all hosts have.`] }, vendor))), _jsx(Table, { rows: is?.hosts ?? [], id: (host) => host.name, texts: true, empty: "No host has reported its hardware.", columns: [
                     { title: "Host", by: (host) => host.name },
                     { title: "Guests", by: (host) => (!host.qemu ? "no QEMU" : host.kvm ? "KVM" : "emulated") },

@@ -6,16 +6,16 @@ import { actions, startAction, creations, offered } from "./actions.js";
 import { Icon } from "./icons.js";
 import { go } from "./place.js";
 import { PLACES } from "./places.js";
-import { all, readOnlyReason, may, nodeName } from "./store.js";
+import { all, readOnlyReason, may, hostName } from "./store.js";
 /** The palette's scope: everything or one object. Undefined while it is closed. */
 export const palette = signal(undefined);
 /** The icon, display name and page for each kind of object. */
 const THINGS = [
-    { type: "node", icon: "hosts", named: (it) => [it.name, `/hosts/${it.id}`] },
+    { type: "host", icon: "hosts", named: (it) => [it.name, `/hosts/${it.id}`] },
     { type: "vm", icon: "vms", named: (it) => [it.name, `/vms/${it.name}`] },
     { type: "volume", icon: "volumes", named: (it) => [it.name, `/volumes/${it.name}`] },
     { type: "alarm", icon: "alarms", named: (it) => [it.summary, "/alarms"] },
-    { type: "disk", icon: "hosts", named: (it) => [`disk ${it.path} of ${nodeName(it.node)}`, `/hosts/${it.node}`] },
+    { type: "disk", icon: "hosts", named: (it) => [`disk ${it.path} of ${hostName(it.host)}`, `/hosts/${it.host}`] },
     { type: "pool", icon: "volumes", named: (it) => [`pool ${it.name}`, "/"] },
     { type: "network", icon: "settings", named: (it) => [`network ${it.name}`, "/settings?tab=networks"] },
     { type: "image", icon: "settings", named: (it) => [`image ${it.name}`, "/settings?tab=images"] },

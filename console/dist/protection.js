@@ -41,7 +41,7 @@ const clone = (of, snapshot, missing = []) => openDialog({
     },
 });
 function rollBack(of, snapshot) {
-    const isRunning = of.type === "vm" && !!one("vm", of.name)?.node;
+    const isRunning = of.type === "vm" && !!one("vm", of.name)?.host;
     const field = isRunning
         ? { name: "restart", label: "Stop the running VM as if its power were cut, and start it afterwards", kind: "check", required: true }
         : { name: "force", label: "Even if initiators are connected or a host does not answer; their caches are then wrong", kind: "check" };
@@ -133,12 +133,12 @@ export const protections = (type, fits) => [
     { label: "Back up now…", role: "operator", part: "backups", fits, run: ({ name }) => void backUp({ type, name }).catch(showError) },
     { label: "Schedule backups…", role: "admin", part: "backups", fits, run: ({ name }) => void scheduleBackups({ type, name }).catch(showError) },
 ];
-const failedNodes = (failed) => Object.entries(failed).map(([node, reason]) => `Node ${node} could not open the target: ${reason}. `).join("");
-/** Returns the notification `done`, or shows the nodes that could not open a target. */
-function unlessNodesFailed(done, failed) {
-    if (!failedNodes(failed))
+const failedHosts = (failed) => Object.entries(failed).map(([host, reason]) => `Host ${host} could not open the target: ${reason}. `).join("");
+/** Returns the notification `done`, or shows the hosts that could not open a target. */
+function unlessHostsFailed(done, failed) {
+    if (!failedHosts(failed))
         return done;
-    openDialog({ title: "Backups will fail on some nodes", about: `${done}. ${failedNodes(failed)}`, verb: "Done", act: async () => done });
+    openDialog({ title: "Backups will fail on some hosts", about: `${done}. ${failedHosts(failed)}`, verb: "Done", act: async () => done });
 }
 const targetOptions = (target) => [
     { name: "append_only", label: "Append-only", kind: "check", value: target?.append_only, hint: "the cluster deletes nothing; another computer prunes" },
@@ -155,7 +155,7 @@ export const changeTarget = {
             { name: "password", label: "Password of the repository", kind: "secret", isRare: true }, ...targetOptions(target),
         ],
         verb: "Save",
-        ...backupChange(({ location, password, append_only, bytes_per_second = 0, check_bytes = 0, ...credentials }) => ["PATCH", targetPath(target.name), { location, password, append_only, bytes_per_second, check_bytes, credentials }], (changed) => unlessNodesFailed(`Backup target ${target.name} is saved`, changed.failed_nodes)),
+        ...backupChange(({ location, password, append_only, bytes_per_second = 0, check_bytes = 0, ...credentials }) => ["PATCH", targetPath(target.name), { location, password, append_only, bytes_per_second, check_bytes, credentials }], (changed) => unlessHostsFailed(`Backup target ${target.name} is saved`, changed.failed_hosts)),
     }),
 };
 /** Shows the password of a target, and asks to confirm that it is stored. `warning` follows it. */
@@ -189,8 +189,8 @@ const addTarget = (label, about, hint, credentials = []) => ({
         act: async ({ name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, ...credentials }) => {
             const added = await callApi("POST", "/backup-targets", { name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, credentials });
             if (!added.password_unconfirmed)
-                return unlessNodesFailed(`Backup target ${added.name} is added. Its repository was found, with ${count(added.backups, "backup")}`, added.failed_nodes);
-            showPassword(added.name, added.password ?? String(password), failedNodes(added.failed_nodes));
+                return unlessHostsFailed(`Backup target ${added.name} is added. Its repository was found, with ${count(added.backups, "backup")}`, added.failed_hosts);
+            showPassword(added.name, added.password ?? String(password), failedHosts(added.failed_hosts));
         },
     }),
 });

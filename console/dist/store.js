@@ -2,7 +2,7 @@
 import { batch, computed, signal } from "@preact/signals";
 import { Refused, callApi } from "./api.js";
 import { now } from "./format.js";
-const names = ["cluster", "node", "disk", "pool", "volume", "vm", "image", "network", "task", "alarm"];
+const names = ["cluster", "host", "disk", "pool", "volume", "vm", "image", "network", "task", "alarm"];
 const tables = Object.fromEntries(names.map((type) => [type, signal(new Map())]));
 export const all = (type) => [...tables[type].value.values()];
 export const one = (type, id) => tables[type].value.get(String(id));
@@ -11,18 +11,18 @@ export const cluster = computed(() => one("cluster", ""));
 export const lastTaskEnd = computed(() => all("task").reduce((last, task) => Math.max(last, task.ended_ms ?? 0), 0));
 /** State of the watch stream. The displayed data is current only while it is `live`. */
 export const link = signal("connecting");
-/** Time of the node's last message, by the node's clock. */
+/** Time of the host's last message, by the host's clock. */
 export const lastMessageAt = signal(0);
 export const me = signal(undefined);
 /** The reason why changes are impossible now. Empty if they are possible. */
 export const readOnlyReason = computed(() => {
     if (link.value !== "live")
-        return "the node does not answer, so this page may be out of date";
+        return "the host does not answer, so this page may be out of date";
     return cluster.value?.control_quorum === false ? "the control plane has no majority" : "";
 });
 /** Applies a batch of changes atomically, so that no page shows half of it. */
 function applyChanges(said, isFirst) {
-    // The cast is safe: the node sends each object under its own type.
+    // The cast is safe: the host sends each object under its own type.
     const known = tables;
     const fresh = new Map();
     if (isFirst)
@@ -41,7 +41,7 @@ function applyChanges(said, isFirst) {
     }
     batch(() => fresh.forEach((table, type) => (known[type].value = table)));
 }
-/** Timeout of the watch stream. The node sends a keepalive at least every 15 s. */
+/** Timeout of the watch stream. The host sends a keepalive at least every 15 s. */
 const STREAM_TIMEOUT_MS = 20_000;
 const RECONNECT_MS = 2000;
 /** Reloads the page if the daemon now serves another version of the console. */
@@ -89,4 +89,4 @@ export async function listen() {
 }
 const ROLES = ["viewer", "operator", "admin"];
 export const may = (role) => ROLES.indexOf(me.value?.role ?? "viewer") >= ROLES.indexOf(role);
-export const nodeName = (id) => (id == null ? "" : (one("node", id)?.name ?? `node ${id}`));
+export const hostName = (id) => (id == null ? "" : (one("host", id)?.name ?? `host ${id}`));

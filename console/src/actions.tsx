@@ -8,7 +8,7 @@ import { Text, outcome } from "./parts.js";
 import { go, place } from "./place.js";
 import { policyCreation } from "./policies.js";
 import { freedNote, protections, targetCreations } from "./protection.js";
-import { type ObjectType, type Objects, all, cluster, readOnlyReason, may, nodeName } from "./store.js";
+import { type ObjectType, type Objects, all, cluster, readOnlyReason, may, hostName } from "./store.js";
 import type { Deleted, Disk, Expulsion, HaStatus, Maintenance, NewApiToken, Pool, Rebalancing, Role, Task, Token, Vm, Volume } from "./types.js";
 import { NEW_SETTINGS, busField, changedSettings, modelField, settingFields, withSettings } from "./vm-settings.js";
 
@@ -59,15 +59,15 @@ const isOff = (vm: Vm) => vm.state === "stopped" || vm.state === "creating";
 const openWindow = (vm: Vm, which: string) =>
   void window.open(`/vms/${pathSegment(vm.name)}/${which}`, `${vm.name}-${which}`, "popup,width=1040,height=820");
 
-const upNodes = () => all("node").filter((node) => node.state === "up");
-const nodeChoices = (but?: number | null): [string, string][] =>
-  upNodes().filter((node) => node.id !== but).map((node) => [String(node.id), node.name]);
+const upHosts = () => all("host").filter((host) => host.state === "up");
+const hostChoices = (but?: number | null): [string, string][] =>
+  upHosts().filter((host) => host.id !== but).map((host) => [String(host.id), host.name]);
 const pools = () => all("pool").map((pool) => pool.name);
 export const poolField = (inherited?: string): Field[] =>
   pools().length > 1 ? [{ name: "pool", label: "Pool", kind: "choice", value: inherited ? "" : "default", options: inherited ? [["", inherited], ...pools()] : pools() }] : [];
 export const copies = (): Field => ({
-  name: "copies", label: "Copies", kind: "choice", value: String(Math.min(3, upNodes().length)),
-  options: [1, 2, 3, 5].filter((n) => n <= Math.max(1, all("node").length)).map((n) => [String(n), n === 1 ? "1 – lost with its disk" : String(n)]),
+  name: "copies", label: "Copies", kind: "choice", value: String(Math.min(3, upHosts().length)),
+  options: [1, 2, 3, 5].filter((n) => n <= Math.max(1, all("host").length)).map((n) => [String(n), n === 1 ? "1 – lost with its disk" : String(n)]),
 });
 /** Converts the named values to numbers: a select element yields strings. */
 export const withNumbers = (values: Values, ...names: string[]): Values =>
@@ -98,7 +98,7 @@ const vmActions: Action<Vm>[] = [
       openDialog({
         title: `Migrate ${vm.name}`,
         about: "The VM moves to another host while it runs. The guest pauses for a fraction of a second.",
-        fields: [{ name: "node", label: "To", kind: "choice", options: [["", "the best host"], ...nodeChoices(vm.node)] }],
+        fields: [{ name: "host", label: "To", kind: "choice", options: [["", "the best host"], ...hostChoices(vm.host)] }],
         plan: (values) => planOfTask("POST", `${vmPath(vm)}/migrate`, values),
         verb: "Migrate",
         act: async (values) => void (await callApi("POST", `${vmPath(vm)}/migrate`, values)),
@@ -214,7 +214,7 @@ const volumeActions: Action<Volume>[] = [
       openDialog({
         title: `Choose a copy of ${volume.name}`,
         about: "Where the copies differ, the chosen host's copy stays. The others are discarded and rebuilt from it. Check the volume first: that lists the blocks, and repairs the copy that stays.",
-        fields: [{ name: "keep", label: "Keep the copy on", kind: "choice", options: nodeChoices() }],
+        fields: [{ name: "keep", label: "Keep the copy on", kind: "choice", options: hostChoices() }],
         typed: volume.name, verb: "Discard the others", isDangerous: true,
         act: async (values) => void (await callApi("POST", `${volumePath(volume)}/resolve`, values)),
       }),
@@ -252,7 +252,7 @@ const evacuationPlan = ({ vms, degraded_volumes, single_copy_volumes, stop_loses
     {vms.length === 0 && <p>No VMs run on this host.</p>}
     <ul>
       {vms.map(({ vm, to, reason }) => (
-        <li key={vm}>{to ? `${vm} migrates to ${nodeName(to)}` : <>{vm} stays: <Text of={reason ?? "no other host can run it"} /></>}</li>
+        <li key={vm}>{to ? `${vm} migrates to ${hostName(to)}` : <>{vm} stays: <Text of={reason ?? "no other host can run it"} /></>}</li>
       ))}
     </ul>
     {!!degraded_volumes?.length && <p class="wrong"><Icon of="warning" /> Do not stop this host yet. These volumes would wait for it, because too few of their other copies are in sync: {degraded_volumes.join(", ")}.</p>}
@@ -272,7 +272,7 @@ const rebalancingPath = (pool: Pool) => `/pools/${pathSegment(pool.name)}/rebala
 
 /** Says why the pool is in its state, and lists the next moves. */
 function rebalancingPlan({ reason, moves, excess }: Rebalancing) {
-  const disk = (d: Rebalancing["disks"][number]) => `${d.path} of ${nodeName(d.node)} (${Math.round((100 * d.used) / d.size)} % used)`;
+  const disk = (d: Rebalancing["disks"][number]) => `${d.path} of ${hostName(d.host)} (${Math.round((100 * d.used) / d.size)} % used)`;
   return (
     <>
       <p>Without a pause: <Text of={reason} />. {moves.length ? `Up to about ${bytes(excess)} would move, beginning with:` : "No copy would move."}</p>
@@ -318,87 +318,87 @@ function expulsionPlan(plan: Expulsion) {
 export const actions: { [N in ObjectType]?: Action<Objects[N]>[] } = {
   vm: vmActions,
   volume: volumeActions,
-  node: [
+  host: [
     {
-      label: "Begin maintenance…", role: "operator", fits: (node) => !node.maintenance && node.state === "up",
-      run: (node) =>
+      label: "Begin maintenance…", role: "operator", fits: (host) => !host.maintenance && host.state === "up",
+      run: (host) =>
         openDialog({
-          title: `Evacuate ${node.name} for maintenance?`, about: "Its VMs migrate to other hosts. No VM starts on it until you end maintenance.",
-          plan: async () => evacuationPlan(await dryRun<Maintenance>("PUT", `/nodes/${node.id}/maintenance`, { on: true })),
-          verb: "Begin", act: async () => void (await callApi("PUT", `/nodes/${node.id}/maintenance`, { on: true })),
+          title: `Evacuate ${host.name} for maintenance?`, about: "Its VMs migrate to other hosts. No VM starts on it until you end maintenance.",
+          plan: async () => evacuationPlan(await dryRun<Maintenance>("PUT", `/hosts/${host.id}/maintenance`, { on: true })),
+          verb: "Begin", act: async () => void (await callApi("PUT", `/hosts/${host.id}/maintenance`, { on: true })),
         }),
     },
     {
-      label: "End maintenance", role: "operator", fits: (node) => node.maintenance ?? false,
-      order: (node) => ["PUT", `/nodes/${node.id}/maintenance`, `${node.name} can run VMs again`, { on: false }],
+      label: "End maintenance", role: "operator", fits: (host) => host.maintenance ?? false,
+      order: (host) => ["PUT", `/hosts/${host.id}/maintenance`, `${host.name} can run VMs again`, { on: false }],
     },
     {
       label: "Rename…", role: "admin",
-      run: (node) =>
+      run: (host) =>
         openDialog({
-          title: `Rename ${node.name}`, about: "Nothing restarts. The node keeps its ID.",
-          fields: [{ name: "name", label: "Name", value: node.name, required: true }],
-          verb: "Rename", act: async (values) => void (await callApi("PUT", `/nodes/${node.id}/name`, values)),
+          title: `Rename ${host.name}`, about: "Nothing restarts. The host keeps its ID.",
+          fields: [{ name: "name", label: "Name", value: host.name, required: true }],
+          verb: "Rename", act: async (values) => void (await callApi("PUT", `/hosts/${host.id}/name`, values)),
         }),
     },
     {
       label: "Set failure domain…", role: "admin",
-      run: (node) =>
+      run: (host) =>
         openDialog({
-          title: `Failure domain of ${node.name}`, about: "The rack or room with which this host may fail. The control plane spreads its voters over them.",
-          fields: [{ name: "failure_domain", label: "Name", value: node.failure_domain ?? "" }],
-          verb: "Save", act: async (values) => void (await callApi("PATCH", `/nodes/${node.id}`, { failure_domain: values.failure_domain ?? "" })),
+          title: `Failure domain of ${host.name}`, about: "The rack or room with which this host may fail. The control plane spreads its voters over them.",
+          fields: [{ name: "failure_domain", label: "Name", value: host.failure_domain ?? "" }],
+          verb: "Save", act: async (values) => void (await callApi("PATCH", `/hosts/${host.id}`, { failure_domain: values.failure_domain ?? "" })),
         }),
     },
     {
-      label: "Stop daemon…", role: "admin", isDangerous: true, fits: (node) => node.state === "up",
-      run: (node) =>
+      label: "Stop daemon…", role: "admin", isDangerous: true, fits: (host) => host.state === "up",
+      run: (host) =>
         openDialog({
-          title: `Stop the daemon of ${node.name}?`,
+          title: `Stop the daemon of ${host.name}?`,
           about: "The daemon hands over its segments first. Its VMs restart elsewhere unless it returns soon. You can start it again only on its host.",
-          verb: "Stop", isDangerous: true, act: async () => void (await callApi("POST", `/nodes/${node.id}/stop`)),
+          verb: "Stop", isDangerous: true, act: async () => void (await callApi("POST", `/hosts/${host.id}/stop`)),
         }),
     },
     {
-      label: "End quarantine…", role: "operator", fits: (node) => Boolean(node.quarantine_reason),
-      run: (node) =>
+      label: "End quarantine…", role: "operator", fits: (host) => Boolean(host.quarantine_reason),
+      run: (host) =>
         openDialog({
-          title: `End the quarantine of ${node.name}?`, about: `The host is the last choice for VMs, because ${node.quarantine_reason}.`,
-          verb: "End quarantine", act: async () => void (await callApi("POST", `/nodes/${node.id}/end-quarantine`)),
+          title: `End the quarantine of ${host.name}?`, about: `The host is the last choice for VMs, because ${host.quarantine_reason}.`,
+          verb: "End quarantine", act: async () => void (await callApi("POST", `/hosts/${host.id}/end-quarantine`)),
         }),
     },
     {
-      label: "Confirm power off…", role: "admin", isDangerous: true, fits: (node) => ["down", "stopped", "expelled"].includes(node.state),
-      run: (node) =>
+      label: "Confirm power off…", role: "admin", isDangerous: true, fits: (host) => ["down", "stopped", "expelled"].includes(host.state),
+      run: (host) =>
         openDialog({
-          title: `Is ${node.name} powered off?`,
+          title: `Is ${host.name} powered off?`,
           about: "Its VMs may then start elsewhere at once. Look at the host or its BMC first: a guest that still runs there would be on the network twice.",
-          typed: node.name, verb: "It is off", isDangerous: true,
-          act: async () => void (await callApi("POST", `/nodes/${node.id}/confirm-off`)),
+          typed: host.name, verb: "It is off", isDangerous: true,
+          act: async () => void (await callApi("POST", `/hosts/${host.id}/confirm-off`)),
         }),
     },
     {
-      label: "Mark as lost…", role: "admin", isDangerous: true, fits: (node) => node.state === "down",
-      run: (node) => openDialog(giveUp(`${node.name} and its disks`, `/nodes/${node.id}`, node.name)),
+      label: "Mark as lost…", role: "admin", isDangerous: true, fits: (host) => host.state === "down",
+      run: (host) => openDialog(giveUp(`${host.name} and its disks`, `/hosts/${host.id}`, host.name)),
     },
     {
-      label: "Expel…", role: "admin", isDangerous: true, fits: (node) => node.state !== "expelled",
-      run: (node) =>
+      label: "Expel…", role: "admin", isDangerous: true, fits: (host) => host.state !== "expelled",
+      run: (host) =>
         openDialog({
-          title: `Expel ${node.name} after a break-in?`,
-          about: "The other nodes shut it out permanently. The admin token is replaced, and your session ends. Then disconnect the host, and run “holdfast trust reset” on another one.",
+          title: `Expel ${host.name} after a break-in?`,
+          about: "The other hosts shut it out permanently. The admin token is replaced, and your session ends. Then disconnect the host, and run “holdfast trust reset” on another one.",
           fields: [{ name: "accept_loss", label: "Even if acknowledged writes may be lost", kind: "check" }],
-          plan: async (values) => expulsionPlan(await dryRun<Expulsion>("POST", `/nodes/${node.id}/expel`, values)),
-          typed: node.name, verb: "Expel", isDangerous: true,
-          act: async (values) => void (await callApi("POST", `/nodes/${node.id}/expel`, values)),
+          plan: async (values) => expulsionPlan(await dryRun<Expulsion>("POST", `/hosts/${host.id}/expel`, values)),
+          typed: host.name, verb: "Expel", isDangerous: true,
+          act: async (values) => void (await callApi("POST", `/hosts/${host.id}/expel`, values)),
         }),
     },
     {
-      label: "Remove…", role: "admin", isDangerous: true, fits: (node) => (node.state === "down" || node.state === "expelled") && node.copies === 0,
-      run: (node) =>
+      label: "Remove…", role: "admin", isDangerous: true, fits: (host) => (host.state === "down" || host.state === "expelled") && host.copies === 0,
+      run: (host) =>
         openDialog({
-          title: `Remove ${node.name}?`, about: "The node leaves the cluster permanently. Its host can join again as a new node.", typed: node.name, verb: "Remove", isDangerous: true,
-          act: async () => void (await callApi("DELETE", `/nodes/${node.id}`)),
+          title: `Remove ${host.name}?`, about: "The host leaves the cluster permanently. Its host can join again as a new host.", typed: host.name, verb: "Remove", isDangerous: true,
+          act: async () => void (await callApi("DELETE", `/hosts/${host.id}`)),
         }),
     },
   ],
@@ -407,7 +407,7 @@ export const actions: { [N in ObjectType]?: Action<Objects[N]>[] } = {
       label: "Evacuate…", role: "admin", fits: (disk) => !disk.evacuation && ["ok", "nearly-full", "full", "slow"].includes(disk.state),
       run: (disk) =>
         openDialog({
-          title: `Evacuate disk ${disk.path} of ${nodeName(disk.node)}?`,
+          title: `Evacuate disk ${disk.path} of ${hostName(disk.host)}?`,
           about: "Each copy is rebuilt on another disk before it is dropped. The disk keeps serving and receives no new copies.",
           plan: async () => diskEvacuationPlan(await dryRun<Disk>("PUT", `/disks/${disk.id}/evacuation`, { on: true })),
           verb: "Evacuate", act: async () => void (await callApi("PUT", `/disks/${disk.id}/evacuation`, { on: true })),
@@ -419,7 +419,7 @@ export const actions: { [N in ObjectType]?: Action<Objects[N]>[] } = {
     },
     {
       label: "Mark as lost…", role: "admin", isDangerous: true, fits: (disk) => !["ok", "preparing", "nearly-full", "evacuating", "evacuated"].includes(disk.state),
-      run: (disk) => openDialog(giveUp(`disk ${disk.path} of ${nodeName(disk.node)}`, `/disks/${disk.id}`, disk.id.slice(0, 8))),
+      run: (disk) => openDialog(giveUp(`disk ${disk.path} of ${hostName(disk.host)}`, `/disks/${disk.id}`, disk.id.slice(0, 8))),
     },
     {
       label: "Remove", role: "admin", isDangerous: true, fits: (disk) => disk.copies === 0 && ["failed", "missing", "evacuated"].includes(disk.state),
@@ -579,7 +579,7 @@ export const creations: (Action<void> & { type: string })[] = [
     type: "disk", label: "Add disk…", role: "admin",
     run: () =>
       openDialog({
-        title: `Add a disk to ${nodeName(cluster.value?.answered_by)}`,
+        title: `Add a disk to ${hostName(cluster.value?.answered_by)}`,
         about: "The disk must be blank; only the command line on its host can erase one. To add a disk to another host, open that host's console.",
         fields: [
           { name: "path", label: "Device or file", required: true, hint: "like /dev/disk/by-id/…, or a file below paths.allowed of holdfast.toml" },
@@ -609,7 +609,7 @@ export const creations: (Action<void> & { type: string })[] = [
         title: "New image",
         fields: [
           { name: "name", label: "Name", required: true, hint: "debian-12, debian-13, ubuntu-2204 and ubuntu-2404 need no URL" },
-          { name: "source", label: "URL or file", hint: `a file on ${nodeName(cluster.value?.answered_by)}, below paths.allowed of its holdfast.toml` },
+          { name: "source", label: "URL or file", hint: `a file on ${hostName(cluster.value?.answered_by)}, below paths.allowed of its holdfast.toml` },
           { name: "checksum", label: "Checksum", hint: "sha256:…" }, ...poolField(),
         ],
         verb: "Create", act: async (values) => void (await callApi("POST", "/images", values)),
@@ -642,7 +642,7 @@ export const creations: (Action<void> & { type: string })[] = [
       }),
   },
   {
-    type: "node", label: "Add host…", role: "admin",
+    type: "host", label: "Add host…", role: "admin",
     run: () =>
       openDialog({
         title: "Add a host to the cluster", about: "You get a command to run on the new host. It is valid once, for one day. Install Holdfast there first.", verb: "Continue",

@@ -23,7 +23,7 @@ export const urgentAlarms = computed(() => alarms.value.filter((alarm) => !isMut
 
 const impacts = signal<Record<string, string>>({});
 
-/** Returns an alarm's impact on VMs and data. Falls back to the node's help page for the alarm code. */
+/** Returns an alarm's impact on VMs and data. Falls back to the host's help page for the alarm code. */
 export function impact(alarm: Alarm): string {
   if (alarm.impact !== undefined) return alarm.impact;
   const { code } = alarm;
@@ -41,16 +41,16 @@ export function impact(alarm: Alarm): string {
 /** Returns the path of the page that shows the subject. */
 export function pageOf({ type, id }: Subject): string {
   switch (type) {
-    case "node":
+    case "host":
       return `/hosts/${id}`;
     case "disk":
-      return `/hosts/${one("disk", id)?.node ?? ""}`;
+      return `/hosts/${one("disk", id)?.host ?? ""}`;
     case "path":
       return `/hosts/${id.split("-")[0]}`;
     case "link":
       return "/settings?tab=networks";
     case "finding":
-      return `/hosts/${all("node").find((node) => node.guard?.findings.some((finding) => finding.id === id))?.id ?? ""}`;
+      return `/hosts/${all("host").find((host) => host.guard?.findings.some((finding) => finding.id === id))?.id ?? ""}`;
     case "vm":
     case "volume":
       return `/${type}s/${id}`;

@@ -21,13 +21,13 @@ export interface Replies {
 
 const NEWLINE = 10;
 
-/** An open backup. The node keeps it open until the socket closes. */
+/** An open backup. The host keeps it open until the socket closes. */
 export class Session {
   private socket: WebSocket;
   private queue: Promise<unknown>;
   private received: Uint8Array<ArrayBuffer>[] = [];
   private wake = () => {};
-  private ending = "The backup could not be opened. The node may have too many open ones; `holdfast backup files` shows the reason.";
+  private ending = "The backup could not be opened. The host may have too many open ones; `holdfast backup files` shows the reason.";
 
   constructor(path: string) {
     this.socket = new WebSocket(`${location.origin.replace("http", "ws")}/v1${path}/files`);

@@ -4,7 +4,7 @@ import { useAnswer } from "./answer.js";
 import { bytes, now } from "./format.js";
 import { Section } from "./parts.js";
 import { param, setParam } from "./place.js";
-import { nodeName } from "./store.js";
+import { hostName } from "./store.js";
 import type { Chart, Stats, Unit } from "./types.js";
 
 /** Size of a chart's SVG view box, which is stretched to fit. Plain SVG uses the page's colours and needs no library. */
@@ -105,7 +105,7 @@ export function Charts({ of = "" }: { of?: string }) {
     <Section title="Statistics" tools={picker}>
       <div class="charts">{stats?.charts.map((chart) => <ChartView key={chart.title} of={chart} stats={stats} />)}</div>
       {wrong && <p class="dim">{wrong.message}</p>}
-      {!!stats?.unreachable_nodes.length && <p class="dim">Data from unreachable nodes is missing: {stats.unreachable_nodes.map(nodeName).join(", ")}.</p>}
+      {!!stats?.unreachable_hosts.length && <p class="dim">Data from unreachable hosts is missing: {stats.unreachable_hosts.map(hostName).join(", ")}.</p>}
     </Section>
   );
 }

@@ -24,7 +24,7 @@ export function exactBytes(count: number): string {
   return `${count / 1024 ** unit}${["", "K", "M", "G", "T"][unit]}`;
 }
 
-/** The node's current time, updated while the tab is visible. */
+/** The host's current time, updated while the tab is visible. */
 export const now = signal(Date.now());
 setInterval(() => {
   if (!document.hidden) now.value = Date.now() + clockOffsetMs;

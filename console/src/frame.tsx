@@ -11,7 +11,7 @@ import { Palette, palette } from "./palette.js";
 import { Text } from "./parts.js";
 import { place } from "./place.js";
 import { PLACES } from "./places.js";
-import { all, cluster, readOnlyReason, lastMessageAt, link, me, nodeName } from "./store.js";
+import { all, cluster, readOnlyReason, lastMessageAt, link, me, hostName } from "./store.js";
 import type { Task } from "./types.js";
 
 export function Frame({ children }: { children: ComponentChildren }) {
@@ -72,7 +72,7 @@ function shortcut(event: KeyboardEvent) {
 function Count({ of }: { of: string }) {
   const running = () => all("task").filter((task) => task.state === "running").length;
   const counts: Record<string, () => number> = {
-    "/hosts": () => all("node").length, "/vms": () => all("vm").length, "/volumes": () => all("volume").length,
+    "/hosts": () => all("host").length, "/vms": () => all("vm").length, "/volumes": () => all("volume").length,
     "/alarms": () => urgentAlarms.value.length, "/tasks": running,
   };
   const number = counts[of]?.();
@@ -101,7 +101,7 @@ function Banner() {
       <p class="banner" role="alert">
         <Icon of="unknown" />
         <span>
-          <b>{nodeName(cluster.value?.answered_by)} has not answered{age}.</b> This page may be out of date. Run <code>holdfast console</code> on another host to open the console there.
+          <b>{hostName(cluster.value?.answered_by)} has not answered{age}.</b> This page may be out of date. Run <code>holdfast console</code> on another host to open the console there.
         </span>
       </p>
     );

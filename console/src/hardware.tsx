@@ -10,7 +10,7 @@ import type { Cpus, Task, TestReport } from "./types.js";
 const TONES = { ok: "ok", skipped: "off", warning: "warning", failed: "critical" } as const;
 
 export function CpuModels() {
-  const { is } = useAnswer<Cpus>("/cpus", all("node").map((node) => node.incarnation));
+  const { is } = useAnswer<Cpus>("/cpus", all("host").map((host) => host.incarnation));
   return (
     <Section title="CPUs" tools={is?.baselines.some((it) => it.after_update) && <Creations of="cpu" />}>
       {is?.baselines.map(({ vendor, model, limited_by, after_update }) => (

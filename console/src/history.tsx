@@ -7,7 +7,7 @@ import type { Explanation, Events } from "./types.js";
 /** Number of events to fetch, and number to show after duplicates are dropped. */
 const [FETCHED, SHOWN] = [200, 12];
 
-export function History({ type, id, again }: { type: "vm" | "volume" | "node"; id: string; again?: unknown }) {
+export function History({ type, id, again }: { type: "vm" | "volume" | "host"; id: string; again?: unknown }) {
   const about = encodeURIComponent(`${type}:${id}`);
   const why = useAnswer<Explanation>(`/why/${about}`, again);
   const events = useAnswer<Events>(`/events?last=${FETCHED}&about=${about}`, again);
@@ -20,8 +20,8 @@ export function History({ type, id, again }: { type: "vm" | "volume" | "node"; i
     <Section title="What happened" tools={<a href={`/events?about=${about}`}>all events</a>}>
       {why.is?.headline && <p><Text of={why.is.headline} /></p>}
       <ol class="events">
-        {told.slice(-SHOWN).reverse().map(({ node, seq, time_ms, level, message, reason }) => (
-          <li key={`${node}.${seq}`}>
+        {told.slice(-SHOWN).reverse().map(({ host, seq, time_ms, level, message, reason }) => (
+          <li key={`${host}.${seq}`}>
             <time>{time(time_ms)}</time>
             <span>{level !== "info" && <State of={level}>{""}</State>}<Text of={message} />{reason && <small> – <Text of={reason} /></small>}</span>
           </li>

@@ -5,7 +5,7 @@ import { type Action, actions, startAction, creations, offered } from "./actions
 import { Icon, type Shape } from "./icons.js";
 import { go } from "./place.js";
 import { PLACES } from "./places.js";
-import { type ObjectType, type Objects, all, readOnlyReason, may, nodeName } from "./store.js";
+import { type ObjectType, type Objects, all, readOnlyReason, may, hostName } from "./store.js";
 
 interface Menu {
   name: string;
@@ -22,11 +22,11 @@ interface Item {
 
 /** The icon, display name and page for each kind of object. */
 const THINGS: { type: ObjectType; icon: Shape; named: (it: never) => [name: string, page: string] }[] = [
-  { type: "node", icon: "hosts", named: (it: Objects["node"]) => [it.name, `/hosts/${it.id}`] },
+  { type: "host", icon: "hosts", named: (it: Objects["host"]) => [it.name, `/hosts/${it.id}`] },
   { type: "vm", icon: "vms", named: (it: Objects["vm"]) => [it.name, `/vms/${it.name}`] },
   { type: "volume", icon: "volumes", named: (it: Objects["volume"]) => [it.name, `/volumes/${it.name}`] },
   { type: "alarm", icon: "alarms", named: (it: Objects["alarm"]) => [it.summary, "/alarms"] },
-  { type: "disk", icon: "hosts", named: (it: Objects["disk"]) => [`disk ${it.path} of ${nodeName(it.node)}`, `/hosts/${it.node}`] },
+  { type: "disk", icon: "hosts", named: (it: Objects["disk"]) => [`disk ${it.path} of ${hostName(it.host)}`, `/hosts/${it.host}`] },
   { type: "pool", icon: "volumes", named: (it: Objects["pool"]) => [`pool ${it.name}`, "/"] },
   { type: "network", icon: "settings", named: (it: Objects["network"]) => [`network ${it.name}`, "/settings?tab=networks"] },
   { type: "image", icon: "settings", named: (it: Objects["image"]) => [`image ${it.name}`, "/settings?tab=images"] },

@@ -61,7 +61,7 @@ const clone = (of: Named, snapshot?: string, missing: string[] = []) =>
   });
 
 function rollBack(of: Named, snapshot: Snapshot) {
-  const isRunning = of.type === "vm" && !!one("vm", of.name)?.node;
+  const isRunning = of.type === "vm" && !!one("vm", of.name)?.host;
   const field: Field = isRunning
     ? { name: "restart", label: "Stop the running VM as if its power were cut, and start it afterwards", kind: "check", required: true }
     : { name: "force", label: "Even if initiators are connected or a host does not answer; their caches are then wrong", kind: "check" };
@@ -166,13 +166,13 @@ export const protections = <T extends { name: string }>(type: SubjectType, fits?
   { label: "Schedule backups…", role: "admin", part: "backups", fits, run: ({ name }) => void scheduleBackups({ type, name }).catch(showError) },
 ];
 
-const failedNodes = (failed: NewBackupTarget["failed_nodes"]) =>
-  Object.entries(failed).map(([node, reason]) => `Node ${node} could not open the target: ${reason}. `).join("");
+const failedHosts = (failed: NewBackupTarget["failed_hosts"]) =>
+  Object.entries(failed).map(([host, reason]) => `Host ${host} could not open the target: ${reason}. `).join("");
 
-/** Returns the notification `done`, or shows the nodes that could not open a target. */
-function unlessNodesFailed(done: string, failed: NewBackupTarget["failed_nodes"]) {
-  if (!failedNodes(failed)) return done;
-  openDialog({ title: "Backups will fail on some nodes", about: `${done}. ${failedNodes(failed)}`, verb: "Done", act: async () => done });
+/** Returns the notification `done`, or shows the hosts that could not open a target. */
+function unlessHostsFailed(done: string, failed: NewBackupTarget["failed_hosts"]) {
+  if (!failedHosts(failed)) return done;
+  openDialog({ title: "Backups will fail on some hosts", about: `${done}. ${failedHosts(failed)}`, verb: "Done", act: async () => done });
 }
 
 const targetOptions = (target?: BackupTarget): Field[] => [
@@ -195,7 +195,7 @@ export const changeTarget: Action<BackupTarget> = {
       ...backupChange<ChangedBackupTarget>(
         ({ location, password, append_only, bytes_per_second = 0, check_bytes = 0, ...credentials }) =>
           ["PATCH", targetPath(target.name), { location, password, append_only, bytes_per_second, check_bytes, credentials }],
-        (changed) => unlessNodesFailed(`Backup target ${target.name} is saved`, changed.failed_nodes),
+        (changed) => unlessHostsFailed(`Backup target ${target.name} is saved`, changed.failed_hosts),
       ),
     }),
 };
@@ -240,8 +240,8 @@ const addTarget = (label: string, about: string, hint: string, credentials: Fiel
       verb: "Add",
       act: async ({ name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, ...credentials }) => {
         const added = await callApi<NewBackupTarget>("POST", "/backup-targets", { name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, credentials });
-        if (!added.password_unconfirmed) return unlessNodesFailed(`Backup target ${added.name} is added. Its repository was found, with ${count(added.backups, "backup")}`, added.failed_nodes);
-        showPassword(added.name, added.password ?? String(password), failedNodes(added.failed_nodes));
+        if (!added.password_unconfirmed) return unlessHostsFailed(`Backup target ${added.name} is added. Its repository was found, with ${count(added.backups, "backup")}`, added.failed_hosts);
+        showPassword(added.name, added.password ?? String(password), failedHosts(added.failed_hosts));
       },
     }),
 });

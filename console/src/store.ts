@@ -8,8 +8,8 @@ import { now } from "./format.js";
 export type Alarm = api.Problem & Partial<Omit<api.Alarm, keyof api.Problem>>;
 
 export interface Objects {
-  cluster: Omit<api.Status, "nodes" | "pools" | "volumes">;
-  node: api.Node;
+  cluster: Omit<api.Status, "hosts" | "pools" | "volumes">;
+  host: api.Host;
   disk: api.Disk;
   pool: api.Pool;
   volume: api.Volume;
@@ -22,7 +22,7 @@ export interface Objects {
 export type ObjectType = keyof Objects;
 
 type Tables = { [N in ObjectType]: Signal<Map<string, Objects[N]>> };
-const names: ObjectType[] = ["cluster", "node", "disk", "pool", "volume", "vm", "image", "network", "task", "alarm"];
+const names: ObjectType[] = ["cluster", "host", "disk", "pool", "volume", "vm", "image", "network", "task", "alarm"];
 const tables = Object.fromEntries(names.map((type) => [type, signal(new Map())])) as unknown as Tables;
 
 export const all = <N extends ObjectType>(type: N): Objects[N][] => [...tables[type].value.values()];
@@ -35,13 +35,13 @@ export const lastTaskEnd = computed(() => all("task").reduce((last, task) => Mat
 
 /** State of the watch stream. The displayed data is current only while it is `live`. */
 export const link = signal<"connecting" | "live" | "lost" | "logged-out">("connecting");
-/** Time of the node's last message, by the node's clock. */
+/** Time of the host's last message, by the host's clock. */
 export const lastMessageAt = signal(0);
 export const me = signal<api.Me | undefined>(undefined);
 
 /** The reason why changes are impossible now. Empty if they are possible. */
 export const readOnlyReason = computed(() => {
-  if (link.value !== "live") return "the node does not answer, so this page may be out of date";
+  if (link.value !== "live") return "the host does not answer, so this page may be out of date";
   return cluster.value?.control_quorum === false ? "the control plane has no majority" : "";
 });
 
@@ -53,7 +53,7 @@ interface WatchEvent {
 
 /** Applies a batch of changes atomically, so that no page shows half of it. */
 function applyChanges(said: WatchEvent[], isFirst: boolean) {
-  // The cast is safe: the node sends each object under its own type.
+  // The cast is safe: the host sends each object under its own type.
   const known = tables as unknown as Record<ObjectType, Signal<Map<string, object>>>;
   const fresh = new Map<ObjectType, Map<string, object>>();
   if (isFirst) names.forEach((type) => fresh.set(type, new Map()));
@@ -69,7 +69,7 @@ function applyChanges(said: WatchEvent[], isFirst: boolean) {
   batch(() => fresh.forEach((table, type) => (known[type].value = table)));
 }
 
-/** Timeout of the watch stream. The node sends a keepalive at least every 15 s. */
+/** Timeout of the watch stream. The host sends a keepalive at least every 15 s. */
 const STREAM_TIMEOUT_MS = 20_000;
 const RECONNECT_MS = 2000;
 
@@ -116,4 +116,4 @@ export async function listen(): Promise<void> {
 const ROLES: api.Role[] = ["viewer", "operator", "admin"];
 export const may = (role: api.Role) => ROLES.indexOf(me.value?.role ?? "viewer") >= ROLES.indexOf(role);
 
-export const nodeName = (id?: number | null) => (id == null ? "" : (one("node", id)?.name ?? `node ${id}`));
+export const hostName = (id?: number | null) => (id == null ? "" : (one("host", id)?.name ?? `host ${id}`));

@@ -108,8 +108,8 @@ export type ChangeHa = { takeover_seconds: number; };
 /** A request to change a network interface. Omitted fields stay unchanged. */
 export type ChangeInterface = { allow?: (Allowance)[]; deny?: (Allowance)[]; down?: boolean | null; model?: InterfaceModel | null; network?: string | null; rate?: number | null; };
 
-/** A change of a node's settings. */
-export type ChangeNode = { failure_domain: string; };
+/** A change of a host's settings. */
+export type ChangeHost = { failure_domain: string; };
 
 /** A request to reconfigure a virtual machine. Omitted fields stay unchanged. */
 export type ChangeVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | null; cpu?: string | null; cpus?: number | null; high_availability?: boolean | null; memory?: number | null; physical_block_size?: number | null; priority?: number | null; uefi?: boolean | null; upgrade_hardware?: boolean; windows?: boolean | null; };
@@ -118,7 +118,7 @@ export type ChangeVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | nul
 export type ChangeVmDisk = { boot_first?: boolean; bus?: DiskBus | null; };
 
 /** A changed backup target. */
-export type ChangedBackupTarget = { append_only: boolean; bytes_per_second?: number | null; check_bytes?: number | null; damage?: string | null; described?: BackupAttempt | null; failed_nodes: Record<string, string>; location: string; losses: (string)[]; name: string; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
+export type ChangedBackupTarget = { append_only: boolean; bytes_per_second?: number | null; check_bytes?: number | null; damage?: string | null; described?: BackupAttempt | null; failed_hosts: Record<string, string>; location: string; losses: (string)[]; name: string; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
 
 /** The result of [`SetCopies`]. Copies are built and freed in the background. */
 export type ChangedCopies = { volumes: (string)[]; };
@@ -133,7 +133,7 @@ export type Claim = { at_ms: number; evidence: (Evidence)[]; text: string; };
 export type CloudInit = { password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
-export type Code = "no-quorum" | "control-slow" | "node-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "node-down" | "node-stopping" | "node-stopped" | "node-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-password-unconfirmed" | "backup-description-failed" | "rehearsal-failed" | "rehearsal-overdue" | "backup-prune-failed" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-unusable" | "cpu-below-baseline" | "clock-unsynchronised" | "data-threads-missing" | "smart-unreadable" | "disk-hot" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "node-stuck" | "node-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "address-unusable" | "node-expelled" | "io-waiting" | "vm-frozen" | "vm-down" | "failover-unconfirmed" | "host-quarantined";
+export type Code = "no-quorum" | "control-slow" | "host-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "host-down" | "host-stopping" | "host-stopped" | "host-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-password-unconfirmed" | "backup-description-failed" | "rehearsal-failed" | "rehearsal-overdue" | "backup-prune-failed" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-unusable" | "cpu-below-baseline" | "clock-unsynchronised" | "data-threads-missing" | "smart-unreadable" | "disk-hot" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "host-stuck" | "host-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "address-unusable" | "host-expelled" | "io-waiting" | "vm-frozen" | "vm-down" | "failover-unconfirmed" | "host-quarantined";
 
 /** The move of a segment's copy to an emptier disk. */
 export type CopyMove = { from: DiskFill; max_bytes: number; running: boolean; segment: number; to: DiskFill; volume: string; };
@@ -180,7 +180,7 @@ export type CreateVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | nul
 /** A request to create a volume. */
 export type CreateVolume = { copies?: number | null; name: string; pool?: string | null; size: number; };
 
-/** A request to declare a node or disk permanently lost. */
+/** A request to declare a host or disk permanently lost. */
 export type DeclareLost = { accept_loss?: boolean; };
 
 /** The result of deleting a volume, a virtual machine, an image, a snapshot or an entry of the bin. */
@@ -189,8 +189,8 @@ export type Deleted = { bin_entry?: number | null; held_by: (Holder)[]; };
 /** A cause that a rule has found. */
 export type DiagnosedCause = { confidence: string; is_break_in: boolean; title: string; };
 
-/** The diagnosis of the logs of all nodes that answer. */
-export type Diagnosis = { causes: (DiagnosedCause)[]; conclusion?: Explanation | null; lines: (QuotedLine)[]; missing_evidence: (MissingFile)[]; other_moments: (OtherMoment)[]; recommendations: (Recommendation)[]; silent_nodes?: (string)[]; summary: DiagnosisSummary; };
+/** The diagnosis of the logs of all hosts that answer. */
+export type Diagnosis = { causes: (DiagnosedCause)[]; conclusion?: Explanation | null; lines: (QuotedLine)[]; missing_evidence: (MissingFile)[]; other_moments: (OtherMoment)[]; recommendations: (Recommendation)[]; silent_hosts?: (string)[]; summary: DiagnosisSummary; };
 
 /** The verdict of a diagnosis. */
 export type DiagnosisSummary = { headline: string; lines: number; main_cause?: number | null; outcome?: string | null; verdict: string; };
@@ -199,13 +199,13 @@ export type DiagnosisSummary = { headline: string; lines: number; main_cause?: n
 export type Disarm = { seconds: number; };
 
 /** A disk. */
-export type Disk = { copies: number; evacuation?: Evacuation | null; free: number; id: string; incarnation: number; node: number; path: string; pool: string; size: number; smart?: Smart | null; state: DiskState; };
+export type Disk = { copies: number; evacuation?: Evacuation | null; free: number; id: string; incarnation: number; host: number; path: string; pool: string; size: number; smart?: Smart | null; state: DiskState; };
 
 /** The bus through which a guest sees a disk. */
 export type DiskBus = "virtio" | "sata";
 
 /** The usage of a disk. */
-export type DiskFill = { id: string; node: number; path: string; size: number; used: number; };
+export type DiskFill = { id: string; host: number; path: string; size: number; used: number; };
 
 /** A page of a list. */
 export type DiskList = { items: (Disk)[]; next?: string | null; revision: number; total: number; };
@@ -222,26 +222,26 @@ export type ErrorKind = "invalid" | "not-found" | "conflict" | "changed" | "refu
 /** The state of a disk's evacuation. */
 export type Evacuation = { available_bytes: number; unmovable_bytes: number; unmovable_copies: number; };
 
-/** An entry in a node's event log. */
-export type Event = { actor: string; clue?: unknown; kind: string; level: EventLevel; message: string; node: number; node_name?: string; reason?: string; seq: number; subjects?: Record<string, string>; time_ms: number; };
+/** An entry in a host's event log. */
+export type Event = { actor: string; clue?: unknown; kind: string; level: EventLevel; message: string; host: number; host_name?: string; reason?: string; seq: number; subjects?: Record<string, string>; time_ms: number; };
 
 /** The severity level of an event. */
 export type EventLevel = "info" | "warning" | "error";
 
-/** Events from several nodes, oldest first. */
-export type Events = { items: (Event)[]; next: string; unreachable_nodes: (number)[]; };
+/** Events from several hosts, oldest first. */
+export type Events = { items: (Event)[]; next: string; unreachable_hosts: (number)[]; };
 
 /** A record from one host. */
-export type Evidence = { at_ms: number; node: number; node_name: string; source: Source; text: string; };
+export type Evidence = { at_ms: number; host: number; host_name: string; source: Source; text: string; };
 
-/** An explanation of what happened to a virtual machine, volume, node or cluster, and why. The field names match the report of `holdfast diagnose`. */
+/** An explanation of what happened to a virtual machine, volume, host or cluster, and why. The field names match the report of `holdfast diagnose`. */
 export type Explanation = { advice: (string)[]; at_ms?: number | null; causes: (Claim)[]; contradictions: (Claim)[]; headline: string; missing_evidence: (MissingEvidence)[]; other_faults: (string)[]; timeline: (Claim)[]; verdict: Verdict2; };
 
 /** A secret that the operator must change. */
 export type ExposedSecret = { advice: string; what: string; };
 
-/** The effects of expelling a node. */
-export type Expulsion = { id: number; lost_volumes: (string)[]; name: string; needs_host: boolean; revoked_tokens: (string)[]; unconfirmed_nodes: (string)[]; vms: (string)[]; waiting_volumes: (string)[]; };
+/** The effects of expelling a host. */
+export type Expulsion = { id: number; lost_volumes: (string)[]; name: string; needs_host: boolean; revoked_tokens: (string)[]; unconfirmed_hosts: (string)[]; vms: (string)[]; waiting_volumes: (string)[]; };
 
 /** A request to freeze the file systems of a guest. */
 export type FreezeVm = { seconds: number; };
@@ -280,10 +280,10 @@ export type HostFinding = { advice: string; id: string; severity: Severity; sinc
 export type HostHardware = { below_baseline?: string | null; cpus: number; kvm: boolean; memory: number; models: (string)[]; name: string; processor: string; qemu: string; };
 
 /** The predicted effect of a host failure. */
-export type HostLoss = { node: number; vms: (VmRelocation)[]; };
+export type HostLoss = { host: number; vms: (VmRelocation)[]; };
 
 /** The state of one host's networks. */
-export type HostNetworks = { name: string; networks: (NetworkResult)[]; node: number; storage: NetworkResult; };
+export type HostNetworks = { name: string; networks: (NetworkResult)[]; host: number; storage: NetworkResult; };
 
 /** A disk image from which virtual machines can be created. */
 export type Image = { checksum?: string | null; created_ms: number; name: string; size: number; source: string; task?: number | null; volume: string; };
@@ -294,11 +294,11 @@ export type ImageList = { items: (Image)[]; next?: string | null; revision: numb
 /** The network adapter model that a guest sees. */
 export type InterfaceModel = "virtio" | "e1000e";
 
-/** The identity and credentials issued to a newly admitted node. */
-export type JoinAnswer = { admin_token: string; authority: string; authority_key: string; certificate: string; cluster: string; cluster_name: string; format: number; map_version?: number; node: number; peers: Record<string, unknown>; };
+/** The identity and credentials issued to a newly admitted host. */
+export type JoinAnswer = { admin_token: string; authority: string; authority_key: string; certificate: string; cluster: string; cluster_name: string; format: number; map_version?: number; host: number; peers: Record<string, unknown>; };
 
-/** A node's request to join the cluster, authorised by the secret of a join token. */
-export type JoinRequest = { address: string; disks_to_wipe?: (string)[]; name: string; node_port: number; public_key: string; rejoin?: Rejoin | null; secret: string; };
+/** A host's request to join the cluster, authorised by the secret of a join token. */
+export type JoinRequest = { address: string; disks_to_wipe?: (string)[]; name: string; host_port: number; public_key: string; rejoin?: Rejoin | null; secret: string; };
 
 /** A line of a chart. */
 export type Line = { name: string; points: (number | null)[]; };
@@ -312,17 +312,17 @@ export type LogBundle = { base64: string; };
 /** A single-use login link to the web console. */
 export type LoginLink = { direct_url?: string | null; expires_ms: number; role: Role; url: string; };
 
-/** The maintenance state of a node. For a dry run, this is a prediction. */
-export type Maintenance = { degraded_volumes: (string)[]; node: number; since_ms?: number | null; single_copy_volumes: (string)[]; stop_blocks_writes: boolean; stop_loses_majority: boolean; vms: (VmRelocation)[]; };
+/** The maintenance state of a host. For a dry run, this is a prediction. */
+export type Maintenance = { degraded_volumes: (string)[]; host: number; since_ms?: number | null; single_copy_volumes: (string)[]; stop_blocks_writes: boolean; stop_loses_majority: boolean; vms: (VmRelocation)[]; };
 
 /** The identity of the caller. */
 export type Me = { actor: string; role: Role; session_user?: string | null; until_ms?: number | null; };
 
 /** A request to live-migrate a virtual machine. */
-export type MigrateVm = { node?: string | null; };
+export type MigrateVm = { host?: string | null; };
 
 /** A host that lacks the bridge of a network. */
-export type MissingBridge = { node: number; reason: string; };
+export type MissingBridge = { host: number; reason: string; };
 
 /** Evidence that is not available. */
 export type MissingEvidence = { description: string; would_show: string; };
@@ -337,7 +337,7 @@ export type Mute = { actor: string; code?: Code | null; id: number; reason: stri
 export type MuteList = { items: (Mute)[]; next?: string | null; revision: number; total: number; };
 
 /** A network for virtual machines. */
-export type Network = { bridge: string; created_ms: number; missing: (MissingBridge)[]; name: string; nodes: (number)[]; trunk?: string | null; uplink?: string | null; vlan?: number | null; vms: (string)[]; };
+export type Network = { bridge: string; created_ms: number; missing: (MissingBridge)[]; name: string; hosts: (number)[]; trunk?: string | null; uplink?: string | null; vlan?: number | null; vms: (string)[]; };
 
 /** The latest results of the network checks, which run all the time. */
 export type NetworkCheck = { faults: (Problem)[]; hosts: (HostNetworks)[]; networks: (string)[]; round: number; };
@@ -355,33 +355,33 @@ export type NetworkState = "ok" | "checking" | "untested" | "missing" | "faulty"
 export type NewApiToken = { created_ms: number; expires_ms?: number | null; last_used_ms?: number | null; name: string; role: Role; token: string; };
 
 /** A new backup target. */
-export type NewBackupTarget = { append_only: boolean; backups: number; bytes_per_second?: number | null; check_bytes?: number | null; created: boolean; damage?: string | null; described?: BackupAttempt | null; failed_nodes: Record<string, string>; location: string; name: string; password?: string | null; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
+export type NewBackupTarget = { append_only: boolean; backups: number; bytes_per_second?: number | null; check_bytes?: number | null; created: boolean; damage?: string | null; described?: BackupAttempt | null; failed_hosts: Record<string, string>; location: string; name: string; password?: string | null; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
 
 /** A member of the cluster. */
-export type Node = { address: string; copies: number; disks: number; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; id: number; incarnation: number; leader: boolean; maintenance: boolean; name: string; owned_segments: number; quarantine_reason?: string | null; state: NodeState; voter: boolean; };
+export type Host = { address: string; copies: number; disks: number; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; id: number; incarnation: number; leader: boolean; maintenance: boolean; name: string; owned_segments: number; quarantine_reason?: string | null; state: HostState; voter: boolean; };
 
-/** A node with its disks. */
-export type NodeDetail = { address: string; api?: string | null; attached: (Disk)[]; copies: number; disks: number; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; hardware?: HostHardware | null; id: number; incarnation: number; iscsi?: string | null; leader: boolean; maintenance: boolean; name: string; nbd?: string | null; owned_segments: number; quarantine_reason?: string | null; sessions: (Session)[]; state: NodeState; voter: boolean; };
+/** A host with its disks. */
+export type HostDetail = { address: string; api?: string | null; attached: (Disk)[]; copies: number; disks: number; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; hardware?: HostHardware | null; id: number; incarnation: number; iscsi?: string | null; leader: boolean; maintenance: boolean; name: string; nbd?: string | null; owned_segments: number; quarantine_reason?: string | null; sessions: (Session)[]; state: HostState; voter: boolean; };
 
 /** A page of a list. */
-export type NodeList = { items: (Node)[]; next?: string | null; revision: number; total: number; };
+export type HostList = { items: (Host)[]; next?: string | null; revision: number; total: number; };
 
-/** The facts that show whether a node ran in a fork of its cluster. */
-export type NodePast = { boot_nonce: number; incarnation: number; incarnations: Record<string, unknown>; };
+/** The facts that show whether a host ran in a fork of its cluster. */
+export type HostPast = { boot_nonce: number; incarnation: number; incarnations: Record<string, unknown>; };
 
-/** State of a node. */
-export type NodeState = "up" | "down" | "stopping" | "stopped" | "expelled";
+/** State of a host. */
+export type HostState = "up" | "down" | "stopping" | "stopped" | "expelled";
 
-/** A node's key. */
-export type NodeTrust = { id: number; key?: string | null; name: string; state: TrustState; };
+/** A host's key. */
+export type HostTrust = { id: number; key?: string | null; name: string; state: TrustState; };
 
 /** The type of an object in the cluster. */
-export type ObjectType = "cluster" | "node" | "disk" | "pool" | "volume" | "vm" | "image" | "network" | "task" | "path" | "alarm" | "finding" | "link" | "snapshot" | "interface" | "api-token" | "alarm-target" | "mute" | "backup" | "backup-target" | "bin-entry" | "backup-policy";
+export type ObjectType = "cluster" | "host" | "disk" | "pool" | "volume" | "vm" | "image" | "network" | "task" | "path" | "alarm" | "finding" | "link" | "snapshot" | "interface" | "api-token" | "alarm-target" | "mute" | "backup" | "backup-target" | "bin-entry" | "backup-policy";
 
 /** A moment that a diagnosis is not about. */
 export type OtherMoment = { lines: (QuotedLine)[]; };
 
-/** The address and identity of a node. */
+/** The address and identity of a host. */
 export type Peer = { address: string; key: string; };
 
 /** A group of disks on which volumes are placed. */
@@ -426,11 +426,11 @@ export type RehearsalStatus = { last?: Rehearsal | null; passed?: Rehearsal | nu
 /** A request to rehearse the last backup of a virtual machine. */
 export type Rehearse = { wait_seconds?: number | null; };
 
-/** A node that has missed a trust reset. */
-export type Rejoin = { cluster: string; node: number; past?: NodePast | null; };
+/** A host that has missed a trust reset. */
+export type Rejoin = { cluster: string; host: number; past?: HostPast | null; };
 
-/** A request to rename a node. */
-export type RenameNode = { name: string; };
+/** A request to rename a host. */
+export type RenameHost = { name: string; };
 
 /** A request to reset the cluster's trust. */
 export type ResetTrust = { lock_out?: (string)[]; since_ms?: number | null; };
@@ -475,15 +475,15 @@ export type Schedule = { every_seconds: number; keep?: number; keep_daily?: numb
 export type Segment = { active_epoch: number; copies: (SegmentCopy)[]; granted_epoch: number; index: number; owner: number; };
 
 /** A copy of a segment. */
-export type SegmentCopy = { disk: string; node: number; resync?: ResyncProgress | null; state: CopyState; };
+export type SegmentCopy = { disk: string; host: number; resync?: ResyncProgress | null; state: CopyState; };
 
 /** Number of segments in each state. */
 export type SegmentCounts = { degraded: number; healthy: number; resyncing: number; stalled: number; total: number; };
 
 /** An initiator's session. */
-export type Session = { initiator: string; node: number; protocol: string; volume?: string | null; };
+export type Session = { initiator: string; host: number; protocol: string; volume?: string | null; };
 
-/** A request to install or replace the certificate on all nodes. */
+/** A request to install or replace the certificate on all hosts. */
 export type SetCertificate = { chain: string; key: string; name: string; };
 
 /** A request to require CHAP for iSCSI logins. The API never returns the secret. */
@@ -537,11 +537,11 @@ export type Source = "event" | "recorder" | "kernel" | "map";
 /** The space that a state of a volume takes, for one copy. Blocks that a clone inherits count only for its origin. */
 export type SpaceUsage = { exclusive: number; shared: number; total: number; };
 
-/** Load charts for the cluster, a node, a virtual machine or a volume. All charts share a time axis. */
-export type Stats = { charts: (Chart)[]; from_ms: number; step_ms: number; unreachable_nodes: (number)[]; };
+/** Load charts for the cluster, a host, a virtual machine or a volume. All charts share a time axis. */
+export type Stats = { charts: (Chart)[]; from_ms: number; step_ms: number; unreachable_hosts: (number)[]; };
 
-/** The state of the cluster, including its nodes, pools and volumes. */
-export type Status = { answered_by: number; cluster: string; control_quorum: boolean; health: Health; leader?: number | null; map_age_ms?: number | null; map_version: number; name: string; nodes: (Node)[]; pools: (Pool)[]; problems: (Problem)[]; segments: SegmentCounts; unreachable_nodes: (number)[]; version: string; volumes: (Volume)[]; };
+/** The state of the cluster, including its hosts, pools and volumes. */
+export type Status = { answered_by: number; cluster: string; control_quorum: boolean; health: Health; leader?: number | null; map_age_ms?: number | null; map_version: number; name: string; hosts: (Host)[]; pools: (Pool)[]; problems: (Problem)[]; segments: SegmentCounts; unreachable_hosts: (number)[]; version: string; volumes: (Volume)[]; };
 
 /** The object that a problem affects. */
 export type Subject = { id: string; type: ObjectType; };
@@ -553,7 +553,7 @@ export type SubjectType = "volume" | "vm";
 export type TableEntry = { check: string; meaning: string; name: string; other_meaning?: string | null; };
 
 /** A long-running operation. */
-export type Task = { actor?: string | null; description: string; ended_ms?: number | null; error?: string | null; id: number; node: number; progress?: Progress | null; result?: unknown; started_ms: number; state: TaskState; };
+export type Task = { actor?: string | null; description: string; ended_ms?: number | null; error?: string | null; id: number; host: number; progress?: Progress | null; result?: unknown; started_ms: number; state: TaskState; };
 
 /** A page of a list. */
 export type TaskList = { items: (Task)[]; next?: string | null; revision: number; total: number; };
@@ -577,13 +577,13 @@ export type Token = { command: string; expires_ms: number; token: string; };
 export type TrustPhase = "creating-keys" | "learning-keys" | "switching-keys" | "replacing-authority";
 
 /** The state of a reset, and the work that it leaves to the operator. */
-export type TrustReport = { absent_nodes?: (string)[]; review: (ReviewItem)[]; secrets: (ExposedSecret)[]; status: TrustStatus; waiting_volumes: (string)[]; };
+export type TrustReport = { absent_hosts?: (string)[]; review: (ReviewItem)[]; secrets: (ExposedSecret)[]; status: TrustStatus; waiting_volumes: (string)[]; };
 
-/** A node's standing with the other nodes. */
+/** A host's standing with the other hosts. */
 export type TrustState = "trusted" | "awaited" | "locked-out" | "expelled";
 
 /** The fingerprints that the cluster trusts, and the progress of a reset. */
-export type TrustStatus = { authority?: string | null; cluster_name: string; nodes: (NodeTrust)[]; phase?: TrustPhase | null; reset_ms?: number | null; };
+export type TrustStatus = { authority?: string | null; cluster_name: string; hosts: (HostTrust)[]; phase?: TrustPhase | null; reset_ms?: number | null; };
 
 /** The unit of a chart's data points. */
 export type Unit = "per-second" | "bytes-per-second" | "bytes" | "milliseconds" | "percent";
@@ -601,16 +601,16 @@ export type VerifyBackup = { backup?: string | null; };
 export type Via = { mail: { from: string; password?: string; server: string; to: (string)[]; user?: string; }; } | { webhook: { secret?: string; url: string; }; } | { chat: { url: string; }; } | { alertmanager: { url: string; }; };
 
 /** A virtual machine. */
-export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cpu?: string; cpus: number; created_ms: number; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; generation: number; generation_id: string; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; node?: number | null; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; start_failed?: boolean; starts_on?: number | null; state: VmState; task?: number | null; uefi: boolean; uuid: string; windows: boolean; };
+export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cpu?: string; cpus: number; created_ms: number; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; generation: number; generation_id: string; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; host?: number | null; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; start_failed?: boolean; starts_on?: number | null; state: VmState; task?: number | null; uefi: boolean; uuid: string; windows: boolean; };
 
 /** A virtual machine after one of its disks was detached. */
-export type VmAfterDetach = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cpu?: string; cpus: number; created_ms: number; deleted?: Deleted | null; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; generation: number; generation_id: string; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; node?: number | null; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; start_failed?: boolean; starts_on?: number | null; state: VmState; task?: number | null; uefi: boolean; uuid: string; windows: boolean; };
+export type VmAfterDetach = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cpu?: string; cpus: number; created_ms: number; deleted?: Deleted | null; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; generation: number; generation_id: string; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; host?: number | null; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; start_failed?: boolean; starts_on?: number | null; state: VmState; task?: number | null; uefi: boolean; uuid: string; windows: boolean; };
 
 /** A disk of a virtual machine. */
 export type VmDisk = { attaching: boolean; bus: DiskBus; detaching: boolean; outlives_vm: boolean; pending_bus?: DiskBus | null; read_only: boolean; size: number; volume: string; };
 
 /** Details of how a virtual machine stopped. */
-export type VmEnded = { at_ms: number; cause: string; node: number; reason: string; };
+export type VmEnded = { at_ms: number; cause: string; host: number; reason: string; };
 
 /** A network interface of a virtual machine. */
 export type VmInterface = { addresses: (string)[]; allowed: (Allowance)[]; attaching: boolean; detaching: boolean; down: boolean; dropped_frames?: Record<string, number>; mac: string; model: InterfaceModel; network: string; pending_model?: InterfaceModel | null; rate?: number | null; };
@@ -618,7 +618,7 @@ export type VmInterface = { addresses: (string)[]; allowed: (Allowance)[]; attac
 /** A page of a list. */
 export type VmList = { items: (Vm)[]; next?: string | null; revision: number; total: number; };
 
-/** The planned destination of a virtual machine that has to leave its node. */
+/** The planned destination of a virtual machine that has to leave its host. */
 export type VmRelocation = { reason?: string | null; task?: number | null; to?: number | null; vm: string; };
 
 /** The settings of a virtual machine. */
@@ -636,8 +636,8 @@ export type VolumeDetail = { copies: number; created_ms: number; health: Health;
 /** A page of a list. */
 export type VolumeList = { items: (Volume)[]; next?: string | null; revision: number; total: number; };
 
-/** The URLs at which a node serves a volume. */
-export type VolumeUrls = { iscsi: string; nbd: string; node: number; };
+/** The URLs at which a host serves a volume. */
+export type VolumeUrls = { iscsi: string; nbd: string; host: number; };
 
 /** A message in the watch stream. */
 export type WatchEvent = { set: { id: string; object: unknown; type: ObjectType; }; } | { removed: { id: string; type: ObjectType; }; } | { current: { revision: number; }; };

@@ -19,7 +19,7 @@ groups:
         annotations:
           summary: "{{ $labels.code }}: {{ $labels.object }}"
           description: "`holdfast alarm show {{ $labels.code }}` explains the alarm and what to do."
-      - alert: HoldfastNodeNotScraped
+      - alert: HoldfastHostNotScraped
         expr: up{job="holdfast"} == 0
         for: 5m
         labels:
@@ -33,7 +33,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "No Holdfast node is reporting metrics"
+          summary: "No Holdfast host is reporting metrics"
           description: "The health of the cluster is unknown. Run `holdfast status` on a host."
       - alert: HoldfastFillsUp
         expr: predict_linear(holdfast_disk_free_bytes[6h], 7 * 86400) < 0

@@ -3,12 +3,12 @@ rule_files:
   - alerts.yml
 evaluation_interval: 1m
 tests:
-  - name: what the cluster says is passed on once, however many nodes say it
+  - name: what the cluster says is passed on once, however many hosts say it
     interval: 1m
     input_series:
-      - series: holdfast_alarm{code="node-down",severity="critical",object="node 2",instance="a"}
+      - series: holdfast_alarm{code="host-down",severity="critical",object="host 2",instance="a"}
         values: "1x10 stale"
-      - series: holdfast_alarm{code="node-down",severity="critical",object="node 2",instance="b"}
+      - series: holdfast_alarm{code="host-down",severity="critical",object="host 2",instance="b"}
         values: "1x10 stale"
       - series: holdfast_alarms{severity="critical",instance="a"}
         values: "1x30"
@@ -19,10 +19,10 @@ tests:
       - eval_time: 5m
         alertname: HoldfastCritical
         exp_alerts:
-          - exp_labels: {code: node-down, object: node 2, severity: critical}
+          - exp_labels: {code: host-down, object: host 2, severity: critical}
             exp_annotations:
-              summary: "node-down: node 2"
-              description: "`holdfast alarm show node-down` explains the alarm and what to do."
+              summary: "host-down: host 2"
+              description: "`holdfast alarm show host-down` explains the alarm and what to do."
       - eval_time: 15m
         alertname: HoldfastCritical
         exp_alerts: []
@@ -37,10 +37,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical}
             exp_annotations:
-              summary: No Holdfast node is reporting metrics
+              summary: No Holdfast host is reporting metrics
               description: The health of the cluster is unknown. Run `holdfast status` on a host.
       - eval_time: 10m
-        alertname: HoldfastNodeNotScraped
+        alertname: HoldfastHostNotScraped
         exp_alerts:
           - exp_labels: {severity: warning, instance: a, job: holdfast}
             exp_annotations:

@@ -1,4 +1,4 @@
-# Example Prometheus configuration: scrapes each node and loads the rules next to this file.
+# Example Prometheus configuration: scrapes each host and loads the rules next to this file.
 rule_files:
   - alerts.yml
 scrape_configs:

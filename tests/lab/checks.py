@@ -65,7 +65,7 @@ def wait_until_healthy():
 def after_step(known, expected):
     """Checks health, units and guards, and that no notification has arrived but those with the `expected` codes."""
     def guards():
-        reports = {node["name"]: node.get("guard") for node in wait_until_healthy()["nodes"]}
+        reports = {host["name"]: host.get("guard") for host in wait_until_healthy()["hosts"]}
         return all(guard and guard["running"] for guard in reports.values()) and reports
 
     # A guard answers only after its first scan.

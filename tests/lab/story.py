@@ -34,7 +34,7 @@ def accept_finding(place):
 
 def host_of(name):
     vm = until(f"{name} runs", lambda: (vm := ALPHA.ask(f"vm show {name}"))["state"] == "running" and vm)
-    return SERVERS[vm["node"] - 1]
+    return SERVERS[vm["host"] - 1]
 
 
 def last_block(server, volume):
@@ -72,7 +72,7 @@ def install():
         manual(server, START)
         status = manual(server, "holdfast status")
         require(re.match(rf"cluster +lab .* {server.name} ", status, re.DOTALL) and "has joined" not in status, f"the first status is wrong:\n{status}")
-        until("the node votes", lambda: server.ask(f"node show {server.name}")["voter"])
+        until("the host votes", lambda: server.ask(f"host show {server.name}")["voter"])
     manual(ALPHA, "holdfast ha set --takeover 45s")
     accept_finding("authorized_keys")
 
@@ -139,16 +139,16 @@ def upgrade():
 def maintenance():
     """The guest's host is drained, and reboots with its disks in another order."""
     before, host = last_block(ALPHA, "web"), host_of("web")
-    disks = lambda: {it["id"]: it for it in ALPHA.ask("disk ls") if it["node"] == host.number}
+    disks = lambda: {it["id"]: it for it in ALPHA.ask("disk ls") if it["host"] == host.number}
     old = disks()
-    manual(ALPHA, "holdfast node maintenance on beta", {"beta": host.name})
+    manual(ALPHA, "holdfast host maintenance on beta", {"beta": host.name})
     require(host_of("web") is not host, "the guest has not left")
     manual(host, "systemctl stop holdfast")
     host.run("systemd-run --on-active=1 --timer-property=AccuracySec=1 systemctl reboot")
     until("the host has shut down", lambda: not host.pid())
     host.power_on(disks="ba")
     host.wait_until_booted()
-    manual(ALPHA, "holdfast node maintenance off beta", {"beta": host.name})
+    manual(ALPHA, "holdfast host maintenance off beta", {"beta": host.name})
     wait_until_healthy()
     for disk, now in disks().items():
         require(now["path"] != old[disk]["path"] and now["incarnation"] == old[disk]["incarnation"], f"{old[disk]} is now {now}")
@@ -161,13 +161,13 @@ def power_cut():
     other = SERVERS[host.number % 3]
     on_all(lambda server: server.run(HANG_MNT))
     host.power_off()
-    wait_until_told(known, "node-down")
+    wait_until_told(known, "host-down")
     goes_on(before, booted_again=True, asked=other)
     require(host.name in manual(other, "holdfast why web"), "`why` does not name the host")
     on_all(lambda server: server is host or server.run("kill $(cat hung.pid); umount --lazy --no-canonicalize /mnt"))
     host.power_on()
     host.wait_until_booted()
-    return {"node-down", "vm-down"}
+    return {"host-down", "vm-down"}
 
 
 def blackout():
@@ -178,7 +178,7 @@ def blackout():
     on_all(lambda server: server.wait_until_booted())
     goes_on(before, booted_again=True)
     # The servers boot at different speeds, so each of these can be true for a while.
-    return {"node-down", "vm-down", "no-quorum", "writes-blocked"}
+    return {"host-down", "vm-down", "no-quorum", "writes-blocked"}
 
 
 def backup():
@@ -243,7 +243,7 @@ def debian_guest():
 
 def failing_disk():
     """An NVMe disk warns that its reliability is degraded, and is evacuated."""
-    known, disk = len(messages()), max((it for it in ALPHA.ask("disk ls") if it["node"] == BETA.number), key=lambda it: it["copies"])
+    known, disk = len(messages()), max((it for it in ALPHA.ask("disk ls") if it["host"] == BETA.number), key=lambda it: it["copies"])
     serial = disk["smart"]["serial"]
     BETA.monitor("qom-set", path=f"/machine/peripheral/nvme-{serial[-1]}", property="smart_critical_warning", value=4)
     summary = wait_until_told(known, "disk-failing")
@@ -255,7 +255,7 @@ def failing_disk():
 
 
 def removal():
-    """Removing the package leaves no device, filter, port or unit. The node returns with its data."""
+    """Removing the package leaves no device, filter, port or unit. The host returns with its data."""
     manual(GAMMA, "apt remove holdfast", stdin="y\n")
     left = GAMMA.run("ip -brief link; nft list tables; ovs-vsctl show; systemctl list-units --no-legend --type=service,socket,scope 'holdfast*'")
     require(not re.search(r"hf[btvp]|holdfast", left), left)

@@ -1,7 +1,7 @@
 //! A cluster of real daemons in a temporary directory, each with its own loopback address. Several clusters
 //! can run concurrently.
 
-use crate::hosts::{self, Hosts};
+use crate::namespaces::{self, Namespaces};
 use crate::nbd::Client;
 use crate::pattern::BLOCK;
 use crate::process::{Daemon, Signal, Usage, binary, clusters_dir};
@@ -24,37 +24,37 @@ const LOG_LINES: usize = 25;
 /// Configuration of a test cluster.
 #[derive(Clone, Debug)]
 pub struct Options {
-    pub nodes: usize,
-    /// Size of each node's disk, in command-line syntax.
+    pub hosts: usize,
+    /// Size of each host's disk, in command-line syntax.
     pub disk: String,
     /// Size of the volume, in command-line syntax.
     pub volume: String,
-    /// Number of copies of the volume. Defaults to `min(3, nodes)`.
+    /// Number of copies of the volume. Defaults to `min(3, hosts)`.
     pub copies: Option<usize>,
-    /// Directory for each node's disk file. A node without an entry uses its data directory.
+    /// Directory for each host's disk file. A host without an entry uses its data directory.
     pub disk_dirs: Vec<PathBuf>,
     /// Path of the daemon executable.
     pub program: PathBuf,
     /// Environment variables for the daemons.
     pub environment: Vec<(String, String)>,
-    /// True if each node gets its own network namespace. The test must then run inside `hosts::isolated`.
+    /// True if each host gets its own network namespace. The test must then run inside `namespaces::isolated`.
     pub hosts: bool,
     /// True if each daemon gets a fake clock, set with [`Cluster::set_clock`]. Other programs use the real
     /// clock.
     pub clocks: bool,
     /// True if host N gets the management address 192.0.2.N on `lo`, where no other host reaches it.
     pub management: bool,
-    /// Number of shards of each node, repeated for further nodes. The default is `HOLDFAST_TEST_SHARDS`, and without
+    /// Number of shards of each host, repeated for further hosts. The default is `HOLDFAST_TEST_SHARDS`, and without
     /// it the daemon's choice.
     pub shards: Vec<u8>,
 }
 
 impl Options {
-    /// Returns options for `nodes` nodes with 1 GiB disks and a 1 GiB volume.
-    pub fn new(nodes: usize) -> Self {
+    /// Returns options for `hosts` hosts with 1 GiB disks and a 1 GiB volume.
+    pub fn new(members: usize) -> Self {
         let text = |s: &str| s.to_owned();
         Options {
-            nodes,
+            hosts: members,
             disk: text("1G"),
             volume: text("1G"),
             copies: None,
@@ -81,7 +81,7 @@ impl Options {
     }
 }
 
-struct Node {
+struct Host {
     dir: PathBuf,
     address: String,
     disk: PathBuf,
@@ -89,28 +89,28 @@ struct Node {
     daemon: Option<Daemon>,
 }
 
-/// A running test cluster. Nodes are numbered from 1, as in the product.
+/// A running test cluster. Hosts are numbered from 1, as in the product.
 pub struct Cluster {
-    nodes: Vec<Node>,
-    /// Daemon executable for newly added nodes.
+    hosts: Vec<Host>,
+    /// Daemon executable for newly added hosts.
     program: PathBuf,
     environment: Vec<(String, String)>,
     net: String,
-    /// The network namespaces of the nodes, if `Options::hosts` is set.
-    hosts: Option<Hosts>,
+    /// The network namespaces of the hosts, if `Options::hosts` is set.
+    hosts: Option<Namespaces>,
     clocks: bool,
     management: bool,
     shards: Vec<u8>,
     init_token: Option<String>,
-    /// The node that `query_any` tries first.
+    /// The host that `query_any` tries first.
     asked_first: usize,
     folder: Option<TempDir>,
 }
 
 impl Cluster {
     /// Starts a cluster, creates its volume and waits until every copy is in sync.
-    pub fn start(nodes: usize) -> Cluster {
-        Cluster::with(Options::new(nodes))
+    pub fn start(hosts: usize) -> Cluster {
+        Cluster::with(Options::new(hosts))
     }
 
     /// Starts a cluster with the given options.
@@ -121,11 +121,11 @@ impl Cluster {
         let pid = std::process::id();
         let net = format!("127.{}.{}", 16 + pid / 250 % 200, 1 + pid % 250);
         let mut cluster = Cluster {
-            nodes: Vec::new(),
+            hosts: Vec::new(),
             program: options.program.clone(),
             environment: options.environment.clone(),
             net,
-            hosts: options.hosts.then(Hosts::default),
+            hosts: options.hosts.then(Namespaces::default),
             clocks: options.clocks,
             management: options.management,
             shards: options.shards.clone(),
@@ -133,11 +133,11 @@ impl Cluster {
             asked_first: 1,
             folder: Some(folder),
         };
-        for i in 0..options.nodes {
-            cluster.set_up_node(&options.disk, options.disk_dirs.get(i).map(PathBuf::as_path));
+        for i in 0..options.hosts {
+            cluster.set_up_host(&options.disk, options.disk_dirs.get(i).map(PathBuf::as_path));
         }
-        (1..=options.nodes).for_each(|n| cluster.wait_joined(n));
-        let copies = options.copies.unwrap_or(options.nodes.min(3)).to_string();
+        (1..=options.hosts).for_each(|n| cluster.wait_joined(n));
+        let copies = options.copies.unwrap_or(options.hosts.min(3)).to_string();
         let create = ["volume", "create", VOLUME, "--size", &options.volume, "--copies", &copies];
         // If the test host stalls for seconds, the request times out with an unknown outcome. Retry in that
         // case.
@@ -147,40 +147,40 @@ impl Cluster {
             Ok(_) => true,
         });
         cluster.wait_healthy();
-        // Also wait until every node has opened its disk. The cluster is already healthy and writable with
+        // Also wait until every host has opened its disk. The cluster is already healthy and writable with
         // two of three copies, so the third disk may not be formatted yet.
         until("every disk is open", LIMIT, || {
             let opened = cluster.events("disk-opened");
-            (1..=options.nodes).all(|n| opened.iter().any(|e| e["node"] == n))
+            (1..=options.hosts).all(|n| opened.iter().any(|e| e["host"] == n))
         });
         cluster
     }
 
-    /// Adds and starts a node, and returns its ID. The first node runs `init`, the others `join`.
-    pub fn add_node(&mut self, size: &str, disk_dir: Option<&Path>) -> usize {
-        let n = self.set_up_node(size, disk_dir);
+    /// Adds and starts a host, and returns its ID. The first host runs `init`, the others `join`.
+    pub fn add_host(&mut self, size: &str, disk_dir: Option<&Path>) -> usize {
+        let n = self.set_up_host(size, disk_dir);
         self.wait_joined(n);
         n
     }
 
-    /// Waits until a new node has its disk, and reports its hardware. It votes by then, if a vote is free.
+    /// Waits until a new host has its disk, and reports its hardware. It votes by then, if a vote is free.
     fn wait_joined(&self, n: usize) {
-        let has_joined = |node: Value| node["hardware"].is_object() && node["disks"] == 1;
-        until("the node has joined", LIMIT, || {
-            self.try_json(n, &["node", "show", &format!("node-{n}")]).is_some_and(has_joined)
+        let has_joined = |host: Value| host["hardware"].is_object() && host["disks"] == 1;
+        until("the host has joined", LIMIT, || {
+            self.try_json(n, &["host", "show", &format!("host-{n}")]).is_some_and(has_joined)
         });
     }
 
-    fn set_up_node(&mut self, size: &str, disk_dir: Option<&Path>) -> usize {
-        let n = self.nodes.len() + 1;
-        let dir = self.folder.as_ref().expect("taken in drop only").path().join(format!("node{n}"));
+    fn set_up_host(&mut self, size: &str, disk_dir: Option<&Path>) -> usize {
+        let n = self.hosts.len() + 1;
+        let dir = self.folder.as_ref().expect("taken in drop only").path().join(format!("host{n}"));
         let disk = disk_dir.unwrap_or(&dir).join(format!("disk{n}.img"));
         let (address, reached_at) = match &mut self.hosts {
-            Some(hosts) => (hosts::loopback(hosts.add()), hosts::address(n)),
+            Some(hosts) => (namespaces::loopback(hosts.add()), namespaces::address(n)),
             None => (format!("{}.{n}", self.net), format!("{}.{n}", self.net)),
         };
         let spec = format!("{}:{size}", disk.display());
-        // The second node joins with the token that `init` printed, as in a real installation.
+        // The second host joins with the token that `init` printed, as in a real installation.
         let token = (n > 1).then(|| match self.init_token.take() {
             Some(token) => token,
             None => text(&self.json(self.first_running(), &["token", "create"])["token"]),
@@ -190,12 +190,12 @@ impl Cluster {
             Some(token) => vec!["join", token],
         };
         let program = self.program.clone();
-        self.nodes.push(Node { dir, address, disk, program, daemon: None });
-        let name = format!("node-{n}");
-        let mut made = [&verb[..], &["--addr", &reached_at, "--disk", &spec, "--node-name", &name]].concat();
+        self.hosts.push(Host { dir, address, disk, program, daemon: None });
+        let name = format!("host-{n}");
+        let mut made = [&verb[..], &["--addr", &reached_at, "--disk", &spec, "--host-name", &name]].concat();
         let management = format!("192.0.2.{n}");
         if self.management {
-            self.hosts().ip(n, &["address", "add", &management, "dev", "lo"]);
+            self.namespaces().ip(n, &["address", "add", &management, "dev", "lo"]);
             made.extend(["--management-addr", &management]);
         }
         let made = self.json(n, &made);
@@ -205,58 +205,58 @@ impl Cluster {
         if let Some(count) = self.shards.iter().cycle().nth(n - 1) {
             self.set_shards(n, *count);
         }
-        self.start_node(n);
+        self.start_host(n);
         n
     }
 
-    /// Sets the number of a node's shards from its next start.
+    /// Sets the number of a host's shards from its next start.
     pub fn set_shards(&self, n: usize, count: u8) {
         let file = self.dir(n).join("holdfast.toml");
-        let text = std::fs::read_to_string(&file).expect("the node is set up");
+        let text = std::fs::read_to_string(&file).expect("the host is set up");
         let rest: String = text.split_inclusive('\n').filter(|line| !line.starts_with("shards")).collect();
         std::fs::write(&file, format!("shards = {count}\n{rest}")).expect("the file can be written");
     }
 
-    /// Returns the number of nodes.
+    /// Returns the number of hosts.
     pub fn size(&self) -> usize {
-        self.nodes.len()
+        self.hosts.len()
     }
 
-    fn node(&self, n: usize) -> &Node {
-        &self.nodes[n - 1]
+    fn host(&self, n: usize) -> &Host {
+        &self.hosts[n - 1]
     }
 
     /// Returns the simulated hosts. Panics unless `Options::hosts` was set.
-    pub fn hosts(&self) -> &Hosts {
+    pub fn namespaces(&self) -> &Namespaces {
         self.hosts.as_ref().expect("the options asked for hosts")
     }
 
-    /// Adds a host without a node, and returns its number. Panics unless `Options::hosts` was set.
-    pub(crate) fn add_host(&mut self) -> usize {
+    /// Adds a host without a host, and returns its number. Panics unless `Options::hosts` was set.
+    pub(crate) fn add_namespace(&mut self) -> usize {
         self.hosts.as_mut().expect("the options asked for hosts").add()
     }
 
-    /// Returns the address at which initiators reach a node.
+    /// Returns the address at which initiators reach a host.
     pub fn address(&self, n: usize) -> &str {
-        &self.node(n).address
+        &self.host(n).address
     }
 
-    /// Returns a node's data directory.
+    /// Returns a host's data directory.
     pub fn dir(&self, n: usize) -> &Path {
-        &self.node(n).dir
+        &self.host(n).dir
     }
 
-    /// Returns the path of a node's disk file.
+    /// Returns the path of a host's disk file.
     pub fn disk(&self, n: usize) -> &Path {
-        &self.node(n).disk
+        &self.host(n).disk
     }
 
-    /// Returns the NBD URL of the volume on node `n`.
+    /// Returns the NBD URL of the volume on host `n`.
     pub fn nbd(&self, n: usize) -> String {
         format!("nbd://{}:10809/{VOLUME}", self.address(n))
     }
 
-    /// Returns the iSCSI URL of the volume on node `n`.
+    /// Returns the iSCSI URL of the volume on host `n`.
     pub fn iscsi(&self, n: usize) -> String {
         format!("iscsi://{}:3260/iqn.2026-11.io.holdfast:{VOLUME}/0", self.address(n))
     }
@@ -270,11 +270,11 @@ impl Cluster {
 
     /// Returns the path of the file that receives a daemon's standard error.
     pub fn log(&self, n: usize) -> PathBuf {
-        self.folder().join(format!("node{n}.log"))
+        self.folder().join(format!("host{n}.log"))
     }
 
     fn clock(&self, n: usize) -> PathBuf {
-        self.folder().join(format!("node{n}.clock"))
+        self.folder().join(format!("host{n}.clock"))
     }
 
     /// Sets the offset of a daemon's clock from real time, such as `+1h` or `+0`. The daemon need not be
@@ -286,59 +286,59 @@ impl Cluster {
         set.expect("the clock can be set");
     }
 
-    /// Starts a node's daemon and waits until it responds.
-    pub fn start_node(&mut self, n: usize) {
+    /// Starts a host's daemon and waits until it responds.
+    pub fn start_host(&mut self, n: usize) {
         self.spawn(n);
         self.wait_responsive(n);
     }
 
-    /// Starts a node's daemon without waiting for it to respond.
+    /// Starts a host's daemon without waiting for it to respond.
     pub fn spawn(&mut self, n: usize) {
         let host = self.hosts.as_ref().map(|_| n);
         let mut environment = self.environment.clone();
         if self.clocks {
             environment.extend(preload::clock(&self.clock(n)));
         }
-        let daemon = Daemon::start(&self.node(n).program, self.dir(n), &self.log(n), &environment, host);
-        self.nodes[n - 1].daemon = Some(daemon);
+        let daemon = Daemon::start(&self.host(n).program, self.dir(n), &self.log(n), &environment, host);
+        self.hosts[n - 1].daemon = Some(daemon);
     }
 
-    /// Gives a stopped node another loopback address, and appends `more` to its configuration.
+    /// Gives a stopped host another loopback address, and appends `more` to its configuration.
     pub fn readdress(&mut self, n: usize, address: String, more: &str) {
         let file = self.dir(n).join("holdfast.toml");
-        let old = std::mem::replace(&mut self.nodes[n - 1].address, address);
-        let text = std::fs::read_to_string(&file).expect("the node is set up");
+        let old = std::mem::replace(&mut self.hosts[n - 1].address, address);
+        let text = std::fs::read_to_string(&file).expect("the host is set up");
         let text = text.replace(&format!("\"{old}\""), &format!("\"{}\"", self.address(n)));
         std::fs::write(&file, text + more).expect("the file can be written");
     }
 
-    /// Replaces a node's executable. Takes effect at the next daemon start.
+    /// Replaces a host's executable. Takes effect at the next daemon start.
     pub fn install(&mut self, n: usize, program: &Path) {
-        self.nodes[n - 1].program = program.to_owned();
+        self.hosts[n - 1].program = program.to_owned();
     }
 
-    /// Waits until a node responds to `status`. Panics if its daemon exits.
+    /// Waits until a host responds to `status`. Panics if its daemon exits.
     pub fn wait_responsive(&mut self, n: usize) {
-        until(&format!("node {n} answers"), LIMIT, || {
-            assert!(self.is_running(n), "node {n}'s daemon ended:\n{}", self.log_tail(n));
+        until(&format!("host {n} answers"), LIMIT, || {
+            assert!(self.is_running(n), "host {n}'s daemon ended:\n{}", self.log_tail(n));
             self.try_json(n, &["status"]).is_some()
         });
     }
 
-    /// Returns true if the node's daemon is running.
+    /// Returns true if the host's daemon is running.
     pub fn is_running(&mut self, n: usize) -> bool {
-        self.nodes[n - 1].daemon.as_mut().is_some_and(Daemon::is_running)
+        self.hosts[n - 1].daemon.as_mut().is_some_and(Daemon::is_running)
     }
 
-    /// Waits for a node's daemon to exit on its own.
+    /// Waits for a host's daemon to exit on its own.
     pub fn wait_exit(&mut self, n: usize) -> ExitStatus {
-        let daemon = self.nodes[n - 1].daemon.as_mut().expect("the daemon was started");
-        wait_for(&format!("node {n}'s daemon ends"), LIMIT, || daemon.exit_status())
+        let daemon = self.hosts[n - 1].daemon.as_mut().expect("the daemon was started");
+        wait_for(&format!("host {n}'s daemon ends"), LIMIT, || daemon.exit_status())
     }
 
-    /// Kills a node's daemon with SIGKILL.
+    /// Kills a host's daemon with SIGKILL.
     pub fn kill(&mut self, n: usize) {
-        if let Some(mut daemon) = self.nodes[n - 1].daemon.take() {
+        if let Some(mut daemon) = self.hosts[n - 1].daemon.take() {
             daemon.kill();
         }
     }
@@ -346,7 +346,7 @@ impl Cluster {
     /// Kills all daemons simultaneously with SIGKILL.
     pub fn kill_all(&mut self) {
         let living: Vec<String> =
-            self.nodes.iter().flat_map(|n| &n.daemon).map(|d| d.pid().to_string()).collect();
+            self.hosts.iter().flat_map(|n| &n.daemon).map(|d| d.pid().to_string()).collect();
         let pids: Vec<&str> = ["-s", "KILL"].into_iter().chain(living.iter().map(String::as_str)).collect();
         if !living.is_empty() {
             let _ = command::run("kill", &pids);
@@ -354,24 +354,24 @@ impl Cluster {
         (1..=self.size()).for_each(|n| self.kill(n));
     }
 
-    /// Sends a signal to a node's daemon, which must be running.
+    /// Sends a signal to a host's daemon, which must be running.
     pub fn signal(&mut self, n: usize, signal: Signal) {
-        self.nodes[n - 1].daemon.as_mut().expect("the daemon was started").signal(signal);
+        self.hosts[n - 1].daemon.as_mut().expect("the daemon was started").signal(signal);
     }
 
-    /// Stops a node in good order, and waits until its daemon has ended.
-    pub fn stop_node(&mut self, node: usize) {
-        self.cli(node, &["node", "stop"]);
-        self.wait_exit(node);
+    /// Stops a host in good order, and waits until its daemon has ended.
+    pub fn stop_host(&mut self, host: usize) {
+        self.cli(host, &["host", "stop"]);
+        self.wait_exit(host);
     }
 
     pub fn pid(&self, n: usize) -> u32 {
-        self.node(n).daemon.as_ref().expect("the daemon was started").pid()
+        self.host(n).daemon.as_ref().expect("the daemon was started").pid()
     }
 
     /// Returns the total resource usage of all daemons, and the largest resident memory size among them.
     pub fn usage(&self) -> (Usage, u64) {
-        let each: Vec<Usage> = self.nodes.iter().flat_map(|n| &n.daemon).map(Daemon::usage).collect();
+        let each: Vec<Usage> = self.hosts.iter().flat_map(|n| &n.daemon).map(Daemon::usage).collect();
         let sum =
             Usage { cpu: each.iter().map(|u| u.cpu).sum(), resident: each.iter().map(|u| u.resident).sum() };
         (sum, each.iter().map(|u| u.resident).max().unwrap_or(0))
@@ -379,17 +379,17 @@ impl Cluster {
 
     // ---- the command line -----------------------------------------------------------------------------
 
-    /// Runs `holdfast` against a node. Returns stdout on success and all output on failure.
+    /// Runs `holdfast` against a host. Returns stdout on success and all output on failure.
     pub fn try_cli(&self, n: usize, arguments: &[&str]) -> Result<String, String> {
         let dir = self.dir(n).to_string_lossy();
         let program = binary().to_string_lossy();
-        let host = hosts::name(n);
+        let host = namespaces::name(n);
         let of_host = ["ip", "netns", "exec", &host, &program];
         let line = if self.hosts.is_some() { &of_host[..] } else { &of_host[4..] };
         command::run(line[0], &[&line[1..], arguments, &["--dir", &dir]].concat())
     }
 
-    /// Runs `holdfast` against a node. Panics on failure.
+    /// Runs `holdfast` against a host. Panics on failure.
     pub fn cli(&self, n: usize, arguments: &[&str]) -> String {
         self.try_cli(n, arguments).unwrap_or_else(|said| panic!("{said}"))
     }
@@ -407,7 +407,7 @@ impl Cluster {
         })
     }
 
-    /// Returns what `holdfast --json` prints for a node, if it succeeds. The most frequent queries go to the
+    /// Returns what `holdfast --json` prints for a host, if it succeeds. The most frequent queries go to the
     /// API directly.
     pub fn try_json(&self, n: usize, arguments: &[&str]) -> Option<Value> {
         if let Some(path) = socket::path_of(arguments) {
@@ -417,37 +417,37 @@ impl Cluster {
         Some(command::parse_json(arguments, &said))
     }
 
-    /// Sends a request without a body to a node's API, and returns the answer if it succeeds.
+    /// Sends a request without a body to a host's API, and returns the answer if it succeeds.
     pub fn request(&self, n: usize, method: &str, path: &str) -> Option<Value> {
         socket::request(self.dir(n), method, path, "")
     }
 
-    /// Sends a POST request to a node's API, and returns the answer if it succeeds.
+    /// Sends a POST request to a host's API, and returns the answer if it succeeds.
     pub fn post(&self, n: usize, path: &str, body: &Value) -> Option<Value> {
         socket::request(self.dir(n), "POST", path, &body.to_string())
     }
 
-    /// Runs `holdfast --json` against a node. Panics on failure.
+    /// Runs `holdfast --json` against a host. Panics on failure.
     pub fn json(&self, n: usize, arguments: &[&str]) -> Value {
         command::parse_json(arguments, &self.cli(n, &[arguments, &["--json"]].concat()))
     }
 
-    /// Returns the JSON response of the first node that answers the query.
+    /// Returns the JSON response of the first host that answers the query.
     pub fn query_any(&self, arguments: &[&str]) -> Value {
         wait_for(&format!("an answer to {arguments:?}"), LIMIT, || {
             (self.asked_first..=self.size())
                 .chain(1..self.asked_first)
-                .filter(|n| self.node(*n).daemon.is_some())
+                .filter(|n| self.host(*n).daemon.is_some())
                 .find_map(|n| self.try_json(n, arguments))
         })
     }
 
-    /// Sends general queries to this node first. An expelled node still answers, but from an old map.
+    /// Sends general queries to this host first. An expelled host still answers, but from an old map.
     pub fn ask_first(&mut self, n: usize) {
         self.asked_first = n;
     }
 
-    /// Waits until a node lists an alarm with this code, whose text has `words`.
+    /// Waits until a host lists an alarm with this code, whose text has `words`.
     pub fn wait_alarm(&self, asked: usize, code: &str, words: &str) {
         until(&format!("the alarm {code} says {words:?}"), LIMIT, || {
             let alarms = self.json(asked, &["alarm", "ls"]);
@@ -459,36 +459,36 @@ impl Cluster {
         });
     }
 
-    /// Returns the node that owns the given segment of the volume.
+    /// Returns the host that owns the given segment of the volume.
     pub fn owner(&self, segment: usize) -> usize {
         number(&self.query_any(&["volume", "show", VOLUME])["segments"][segment]["owner"])
     }
 
-    /// Makes `node` the owner of the first segment. Ownership moves to the node that issues a segment's I/O,
-    /// so this repeatedly reads the segment's last block through `node`.
-    pub fn make_owner(&self, node: usize) {
-        let mut client = Client::connect(self.address(node), VOLUME, LIMIT).expect("the export opens");
+    /// Makes `host` the owner of the first segment. Ownership moves to the host that issues a segment's I/O,
+    /// so this repeatedly reads the segment's last block through `host`.
+    pub fn make_owner(&self, host: usize) {
+        let mut client = Client::connect(self.address(host), VOLUME, LIMIT).expect("the export opens");
         let last = SEGMENT.min(client.size()) - BLOCK as u64;
-        until(&format!("node {node} owns"), LIMIT, || {
+        until(&format!("host {host} owns"), LIMIT, || {
             // Send enough reads to trigger a handover of ownership. The pause between polls gives the current
             // owner time to evaluate its request counts.
             (0..10).for_each(|_| _ = client.read(last, BLOCK).expect("a read"));
-            self.owner(0) == node
+            self.owner(0) == host
         });
     }
 
-    /// Waits until node `asked` lists `node` as down.
-    pub fn wait_down(&self, asked: usize, node: usize) {
-        until(&format!("node {node} is marked as down"), LIMIT, || {
-            let nodes = self.json(asked, &["node", "ls"]);
-            nodes.as_array().expect("a list").iter().any(|n| n["id"] == node && n["state"] == "down")
+    /// Waits until host `asked` lists `host` as down.
+    pub fn wait_down(&self, asked: usize, host: usize) {
+        until(&format!("host {host} is marked as down"), LIMIT, || {
+            let hosts = self.json(asked, &["host", "ls"]);
+            hosts.as_array().expect("a list").iter().any(|n| n["id"] == host && n["state"] == "down")
         });
     }
 
-    /// Waits until the node's copy of the first segment has left the in-sync set.
-    pub fn wait_behind(&self, node: usize) {
-        until(&format!("the copy on node {node} has left its set"), LIMIT, || {
-            self.first_copies().iter().any(|c| c["node"] == node && c["state"] == "behind")
+    /// Waits until the host's copy of the first segment has left the in-sync set.
+    pub fn wait_behind(&self, host: usize) {
+        until(&format!("the copy on host {host} has left its set"), LIMIT, || {
+            self.first_copies().iter().any(|c| c["host"] == host && c["state"] == "behind")
         });
     }
 
@@ -505,23 +505,23 @@ impl Cluster {
         detail["segments"][0]["copies"].as_array().cloned().unwrap_or_default()
     }
 
-    /// Returns the nodes with a copy of the first segment, and whether all these copies are in sync.
+    /// Returns the hosts with a copy of the first segment, and whether all these copies are in sync.
     pub fn copies(&self) -> (Vec<usize>, bool) {
         let copies = self.first_copies();
         let in_sync = copies.iter().all(|c| c["state"] == "in-sync");
-        (copies.iter().map(|c| number(&c["node"])).collect(), in_sync)
+        (copies.iter().map(|c| number(&c["host"])).collect(), in_sync)
     }
 
-    /// Returns true if every node is up and every copy is in sync, according to the first node that responds.
+    /// Returns true if every host is up and every copy is in sync, according to the first host that responds.
     /// A problem of something else, such as a pending VM or a full disk, may still lower the cluster's health.
     pub fn is_healthy(&self) -> bool {
         use holdfast_alarm::Code::{self, *};
-        let nodes = [NodeDown, NodeRejected, NodeStopping, NodeStopped, NodeStuck, AddressDuplicate];
+        let hosts = [HostDown, HostRejected, HostStopping, HostStopped, HostStuck, AddressDuplicate];
         let control = [ControlSlow, ControlStateLost, ControlWriteFailed, ControlWritesSlow];
         let links = [MtuMismatch, PacketsLost, PathBroken, PathOneWay];
         let copies = [BlocksUnreadable, CopiesDamaged, CopiesDiffer, CopiesMissing, DataLost];
         let writes = [DiskSlow, IoWaiting, WritesBlocked, WritesInDoubt];
-        let faults = [&nodes[..], &control, &links, &copies, &writes].concat();
+        let faults = [&hosts[..], &control, &links, &copies, &writes].concat();
         let is_fault = |word| Code::named(word).is_some_and(|code| faults.contains(&code));
         let status = self.query_any(&["status"]);
         let mut codes =
@@ -551,7 +551,7 @@ impl Cluster {
         self.wait_healthy_for(LIMIT);
     }
 
-    /// Returns true if every node reports a problem that contains the given text.
+    /// Returns true if every host reports a problem that contains the given text.
     pub fn all_report_problem(&self, of: &str) -> bool {
         (1..=self.size()).all(|n| self.json(n, &["status"])["problems"].to_string().contains(of))
     }
@@ -560,9 +560,9 @@ impl Cluster {
         until("the cluster is healthy", limit, || self.is_healthy());
     }
 
-    /// Returns the events of the given kind from all running nodes.
+    /// Returns the events of the given kind from all running hosts.
     pub fn events(&self, kind: &str) -> Vec<Value> {
-        let living = (1..=self.size()).filter(|n| self.node(*n).daemon.is_some());
+        let living = (1..=self.size()).filter(|n| self.host(*n).daemon.is_some());
         let all = living
             .filter_map(|n| self.try_json(n, &["events", "--last", "1000", "--recorded-by", &n.to_string()]));
         all.flat_map(|v| v.as_array().cloned().unwrap_or_default()).filter(|e| e["kind"] == kind).collect()
@@ -578,7 +578,7 @@ impl Cluster {
         });
     }
 
-    /// Returns the text of all replication events that contain `words`, from all running nodes.
+    /// Returns the text of all replication events that contain `words`, from all running hosts.
     pub fn replication_events(&self, words: &str) -> Vec<String> {
         let events =
             self.events("replication").into_iter().filter_map(|e| e["message"].as_str().map(str::to_owned));
@@ -590,7 +590,7 @@ impl Cluster {
         wait_for("a report of `volume check`", LIMIT, || self.try_check())
     }
 
-    /// Returns `None` if a node or the control plane answered too late.
+    /// Returns `None` if a host or the control plane answered too late.
     fn try_check(&self) -> Option<Value> {
         let dir = self.dir(self.first_running()).to_string_lossy().into_owned();
         let bin = binary().to_string_lossy();
@@ -605,7 +605,7 @@ impl Cluster {
         report
     }
 
-    /// Retries `volume check` until no in-sync copy is skipped. A node that has just restarted may not respond at
+    /// Retries `volume check` until no in-sync copy is skipped. A host that has just restarted may not respond at
     /// first.
     pub fn full_check(&self) -> Value {
         wait_for("a check that leaves no copy out", LIMIT, || {
@@ -628,7 +628,7 @@ impl Cluster {
     }
 
     fn first_running(&self) -> usize {
-        (1..=self.size()).find(|n| self.node(*n).daemon.is_some()).expect("a daemon runs")
+        (1..=self.size()).find(|n| self.host(*n).daemon.is_some()).expect("a daemon runs")
     }
 
     /// Returns the value of a daemon's metric, summed over all labels.
@@ -639,7 +639,7 @@ impl Cluster {
     /// Fetches a daemon's `/metrics` page.
     pub fn metrics_page(&self, n: usize) -> String {
         use std::io::{Read, Write};
-        let mut stream = std::net::TcpStream::connect((hosts::enter(self.address(n)), 7403))
+        let mut stream = std::net::TcpStream::connect((namespaces::enter(self.address(n)), 7403))
             .expect("the metrics port listens");
         let request =
             format!("GET /metrics HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", self.address(n));
@@ -679,20 +679,20 @@ impl Drop for Cluster {
         let failed = std::thread::panicking();
         if failed {
             for n in 1..=self.size() {
-                eprintln!("---- the end of node {n}'s log ----\n{}", self.log_tail(n));
+                eprintln!("---- the end of host {n}'s log ----\n{}", self.log_tail(n));
                 // A daemon's panic often makes the test time out. A retry must not hide it.
                 let log = std::fs::read_to_string(self.log(n)).unwrap_or_default();
                 if let Some(line) = log.lines().find(|line| line.contains(" panicked at ")) {
-                    record_violation(format!("node {n}'s daemon panicked: {line}"));
+                    record_violation(format!("host {n}'s daemon panicked: {line}"));
                 }
             }
         }
-        self.nodes.iter_mut().for_each(|n| n.daemon = None);
+        self.hosts.iter_mut().for_each(|n| n.daemon = None);
         vms::send(&vms::pids_below(self.folder()), Signal::Kill);
         if let (true, Some(folder)) = (failed, self.folder.take()) {
             // Disk files are large and rarely help with debugging. Keep only the logs and data directories.
-            for node in &self.nodes {
-                let _ = std::fs::remove_file(&node.disk);
+            for host in &self.hosts {
+                let _ = std::fs::remove_file(&host.disk);
             }
             eprintln!("---- everything else of this cluster is kept in {} ----", folder.keep().display());
         }

@@ -30,7 +30,7 @@ pub const LIMIT_SECONDS: u32 = 540;
 const LATE: &[&str] = &[
     "the control plane did not answer in time",
     "the control plane has no majority at present",
-    "timed out adding node",
+    "timed out adding host",
     "no answer within",
     "no answer in time",
     "try again in a moment",

@@ -1,4 +1,4 @@
-//! Finds the times when one node took another for dead, and tells false deaths from a lack of CPU time.
+//! Finds the times when one host took another for dead, and tells false deaths from a lack of CPU time.
 
 use crate::process::CpuWaits;
 use crate::wait::{LIMIT, assert_in_time};
@@ -7,21 +7,21 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Silence after which a node is declared dead.
+/// Silence after which a host is declared dead.
 const DEAD_AFTER: Duration = Duration::from_secs(1);
 
-/// A period in which a failure detector took a node for dead.
+/// A period in which a failure detector took a host for dead.
 #[derive(Clone, Copy, Debug)]
 pub struct Death {
-    pub node: usize,
+    pub host: usize,
     /// The time of the verdict.
     pub declared: SystemTime,
-    /// The time when the node was heard again. `None` if it is still taken for dead.
+    /// The time when the host was heard again. `None` if it is still taken for dead.
     pub ended: Option<SystemTime>,
 }
 
 impl Death {
-    /// Returns the start and the end of the node's silence.
+    /// Returns the start and the end of the host's silence.
     pub fn silence(&self) -> (SystemTime, SystemTime) {
         (self.declared - DEAD_AFTER, self.ended.unwrap_or_else(SystemTime::now))
     }
@@ -46,32 +46,32 @@ impl Cluster {
             self.json(observer, &["events", "--last", "1000", "--recorded-by", &observer.to_string()]);
         let (mut deaths, mut open) = (Vec::<Death>::new(), BTreeMap::new());
         for event in events.as_array().expect("a list").iter().filter(|event| event["kind"] == "liveness") {
-            let node = event["subjects"]["node"].as_str().and_then(|node| node.parse().ok()).expect("a node");
+            let host = event["subjects"]["host"].as_str().and_then(|host| host.parse().ok()).expect("a host");
             if event["subjects"]["liveness"] == "dead" {
-                open.insert(node, deaths.len());
-                deaths.push(Death { node, declared: time_of(event), ended: None });
-            } else if let Some(at) = open.remove(&node) {
+                open.insert(host, deaths.len());
+                deaths.push(Death { host, declared: time_of(event), ended: None });
+            } else if let Some(at) = open.remove(&host) {
                 deaths[at].ended = Some(time_of(event));
             }
         }
         deaths
     }
 
-    /// Asserts that `observer` has not declared `node` dead since `waits` began.
+    /// Asserts that `observer` has not declared `host` dead since `waits` began.
     ///
     /// A busy host also delays heartbeats. The time that the daemons waited for a CPU is therefore subtracted
     /// from each silence. Other delays, such as paging, are not measured, so a failure permits a retry.
-    pub fn assert_not_declared_dead(&self, observer: usize, node: usize, waits: &CpuWaits) {
-        let deaths = wait_for(&format!("node {observer} takes node {node} for alive"), LIMIT, || {
+    pub fn assert_not_declared_dead(&self, observer: usize, host: usize, waits: &CpuWaits) {
+        let deaths = wait_for(&format!("host {observer} takes host {host} for alive"), LIMIT, || {
             let mut deaths = self.deaths_seen_by(observer);
-            deaths.retain(|death| death.node == node && death.declared >= waits.began());
+            deaths.retain(|death| death.host == host && death.declared >= waits.began());
             deaths.iter().all(|death| death.ended.is_some()).then_some(deaths)
         });
         for death in deaths {
             let (from, to) = death.silence();
             let (silent, waited) = (to.duration_since(from).unwrap_or_default(), waits.between(from, to));
             let what =
-                format!("node {observer} did not hear node {node} for {silent:?}; CPU waits were {waited:?}");
+                format!("host {observer} did not hear host {host} for {silent:?}; CPU waits were {waited:?}");
             println!("{what}");
             assert_in_time(death.is_explained_by(waited), what);
         }

@@ -21,7 +21,7 @@ const SIGNS_OF_LOAD: [&[&str]; 5] = [
 ];
 
 impl Cluster {
-    /// Waits until node `asked` concludes with all of `words`, and checks that a diagnosis begins with them.
+    /// Waits until host `asked` concludes with all of `words`, and checks that a diagnosis begins with them.
     #[track_caller]
     pub fn wait_diagnosed(&self, asked: usize, words: &[&str]) {
         self.wait_diagnosed_since(asked, UNIX_EPOCH, words);

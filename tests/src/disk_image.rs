@@ -1,4 +1,4 @@
-//! Deliberately corrupts a node's disk file. Blocks are found by their content, so the module needs little
+//! Deliberately corrupts a host's disk file. Blocks are found by their content, so the module needs little
 //! knowledge of the disk format. It knows only where the journal ends, and the header layout of an extent's
 //! metadata page.
 
@@ -18,7 +18,7 @@ const JOURNAL_MIN: u64 = 64 << 20;
 const JOURNAL_MAX: u64 = 4 << 30;
 const STEP: u64 = 1 << 20;
 
-/// An open disk file of a node.
+/// An open disk file of a host.
 pub struct DiskImage {
     file: File,
     size: u64,

@@ -37,10 +37,10 @@ impl GuardedTree {
         tree
     }
 
-    /// Makes a tree whose guard reports to a node of the cluster. The guard is not started.
-    pub fn of_node(cluster: &Cluster, node: usize) -> GuardedTree {
+    /// Makes a tree whose guard reports to a host of the cluster. The guard is not started.
+    pub fn of_host(cluster: &Cluster, host: usize) -> GuardedTree {
         let mut tree = GuardedTree::new();
-        tree.socket = cluster.dir(node).join("guard.sock");
+        tree.socket = cluster.dir(host).join("guard.sock");
         tree
     }
 

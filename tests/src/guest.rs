@@ -19,11 +19,11 @@ use std::time::{Duration, Instant};
 const GUEST_TIMEOUT: Duration = Duration::from_secs(400);
 const MARK: &str = "-- ended with ";
 
-/// Runs `test` as [`hosts::isolated`] does, but under Debian's kernel, which has VLANs, bonds and Open vSwitch. The
+/// Runs `test` as [`namespaces::isolated`] does, but under Debian's kernel, which has VLANs, bonds and Open vSwitch. The
 /// guest sees this machine's files read-only, and has its own temporary directories.
 pub fn in_debian_kernel(test: impl FnOnce()) {
-    if std::env::var_os(hosts::ISOLATED).is_some() {
-        return hosts::isolated(test);
+    if std::env::var_os(namespaces::ISOLATED).is_some() {
+        return namespaces::isolated(test);
     }
     let folder = tempfile::tempdir().expect("a temporary directory");
     let record = std::env::var("HOLDFAST_RECORD").unwrap_or_else(|_| folder.path().display().to_string());
@@ -39,7 +39,7 @@ pub fn in_debian_kernel(test: impl FnOnce()) {
         std::env::var("HOLDFAST_BIN").map(|path| format!("HOLDFAST_BIN='{path}'")).unwrap_or_default();
     let said = guest.run(&format!(
         "{program} {}=1 /on-host-files '{}' '{}' --exact {} --nocapture --include-ignored",
-        hosts::ISOLATED,
+        namespaces::ISOLATED,
         clusters_dir().display(),
         me.display(),
         test_name()
@@ -59,7 +59,7 @@ impl Guest {
     /// first guest listens on that socket.
     pub fn start(host: usize, folder: &Path) -> Guest {
         let mut command = Command::new("ip");
-        command.args(["netns", "exec", &hosts::name(host), "qemu-system-x86_64", "-m", "256"]);
+        command.args(["netns", "exec", &namespaces::name(host), "qemu-system-x86_64", "-m", "256"]);
         Guest::start_with(command, host, folder)
     }
 

@@ -49,7 +49,7 @@ impl Initiator {
                 let isid = NEXT_ISID.fetch_add(1, Ordering::Relaxed);
                 let session = Session::login_with(
                     name,
-                    &format!("{}:3260", hosts::enter(address)),
+                    &format!("{}:3260", namespaces::enter(address)),
                     &target,
                     Some(isid),
                 );

@@ -68,7 +68,7 @@ impl Client {
 
     /// Asks for an export, and does not wait for the answer.
     pub fn begin_login(address: &str, export: &str, limit: Duration) -> io::Result<Client> {
-        let stream = TcpStream::connect((hosts::enter(address), 10809))?;
+        let stream = TcpStream::connect((namespaces::enter(address), 10809))?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(limit))?;
         let mut client = Client { stream, cookie: 0, size: 0 };

@@ -1,4 +1,4 @@
-//! Runs a real Open vSwitch. Use it inside [`crate::hosts::isolated`], which provides a private `/run`.
+//! Runs a real Open vSwitch. Use it inside [`crate::namespaces::isolated`], which provides a private `/run`.
 
 use crate::process::{ChildGuard, Signal};
 use crate::wait::LIMIT;
@@ -24,7 +24,7 @@ impl OpenVswitch {
     /// Starts it on one of the simulated hosts. Its database and logs are kept below `folder`.
     pub fn start(host: usize, folder: &Path) -> Self {
         Self::new(
-            &["ip", "netns", "exec", &hosts::name(host)],
+            &["ip", "netns", "exec", &namespaces::name(host)],
             &run_dir(host),
             folder.join(format!("ovs{host}")),
         )

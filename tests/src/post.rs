@@ -67,13 +67,14 @@ pub struct Post {
 }
 
 impl WebServer {
-    /// Starts a server on `ip`, which may include a namespace as returned by [`crate::hosts::loopback`].
+    /// Starts a server on `ip`, which may include a namespace as returned by [`crate::namespaces::loopback`].
     pub fn start(ip: &str) -> Self {
         let posts = Arc::<Mutex<Vec<Post>>>::default();
         let (kept, ip) = (posts.clone(), ip.to_owned());
         let (tell, told) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
-            let listener = TcpListener::bind((crate::hosts::enter(&ip), 0)).expect("the address is ours");
+            let listener =
+                TcpListener::bind((crate::namespaces::enter(&ip), 0)).expect("the address is ours");
             tell.send(listener.local_addr().expect("it listens").to_string()).expect("somebody waits for it");
             for stream in listener.incoming().flatten() {
                 let post = receive_post(stream);

@@ -1,4 +1,4 @@
-//! Disk fault injection for a three-node test cluster. Each disk file is on its own FUSE file system, which
+//! Disk fault injection for a three-host test cluster. Each disk file is on its own FUSE file system, which
 //! can lose power, hang or slow down. The file systems must stay mounted for as long as the cluster runs.
 
 use crate::cluster::Options;
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 /// probability 1/3, so some are almost certainly lost.
 const MIN_UNFLUSHED: usize = 16;
 
-/// Three fault-injecting file systems, one for each node's disk.
+/// Three fault-injecting file systems, one for each host's disk.
 pub struct FaultyDisks {
     powers: Vec<PowerCut>,
     folder: TempDir,
@@ -74,23 +74,23 @@ impl FaultyDisks {
         self.powers.iter().for_each(PowerCut::power_on);
     }
 
-    /// Returns the path of the file that holds the durable content of node `n`'s disk.
+    /// Returns the path of the file that holds the durable content of host `n`'s disk.
     pub fn backing(&self, n: usize, disk: &Path) -> PathBuf {
         self.folder.path().join(format!("backing{n}")).join(disk.file_name().expect("a disk is a file"))
     }
 
-    /// Makes the sector at byte `offset` of node `n`'s disk unreadable until it is rewritten.
+    /// Makes the sector at byte `offset` of host `n`'s disk unreadable until it is rewritten.
     pub fn lose_sector(&self, n: usize, disk: &Path, offset: u64) {
         let name = disk.file_name().expect("a disk is a file");
         assert!(self.powers[n - 1].lose_sector(name, offset), "{} is not there", disk.display());
     }
 
-    /// Adds latency to every subsequent request to node `n`'s disk.
+    /// Adds latency to every subsequent request to host `n`'s disk.
     pub fn slow_down(&self, n: usize, by: Duration) {
         self.powers[n - 1].slow_down(by);
     }
 
-    /// Blocks all requests to node `n`'s disk until the returned guard is dropped.
+    /// Blocks all requests to host `n`'s disk until the returned guard is dropped.
     pub fn hang(&self, n: usize) -> HangGuard<'_> {
         self.powers[n - 1].hang()
     }

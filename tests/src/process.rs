@@ -107,7 +107,7 @@ pub struct Usage {
 }
 
 impl Daemon {
-    /// Starts `program node run` on the data directory `dir`, appending its output to `log`. If `host` is
+    /// Starts `program host run` on the data directory `dir`, appending its output to `log`. If `host` is
     /// given, the daemon runs in that host's network namespace.
     pub fn start(
         program: &Path,
@@ -122,13 +122,13 @@ impl Daemon {
             // `ip` execs the daemon, so the PID stays the same.
             Some(host) => {
                 let mut command = Command::new("ip");
-                command.args(["netns", "exec", &hosts::name(host)]).arg(program);
+                command.args(["netns", "exec", &namespaces::name(host)]).arg(program);
                 command.env("OVS_RUNDIR", crate::ovs::run_dir(host));
                 command
             }
             None => Command::new(program),
         };
-        command.args(["node", "run", "--dir"]).arg(dir).stdin(Stdio::null()).stdout(log).stderr(errors);
+        command.args(["host", "run", "--dir"]).arg(dir).stdin(Stdio::null()).stdout(log).stderr(errors);
         command.env("HOLDFAST_DEMO", "true");
         // Turn off openraft's log. It reports every lost connection, and that noise hides the cause of a test
         // failure.

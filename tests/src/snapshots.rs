@@ -14,25 +14,25 @@ pub const EXTENT_BLOCKS: u64 = 256;
 
 impl Cluster {
     /// Runs a command line, given as words that spaces separate.
-    pub fn run(&self, node: usize, line: &str) -> String {
-        self.cli(node, &line.split(' ').collect::<Vec<_>>())
+    pub fn run(&self, host: usize, line: &str) -> String {
+        self.cli(host, &line.split(' ').collect::<Vec<_>>())
     }
 
-    /// Waits until the nodes have agreed on a format that has snapshots.
+    /// Waits until the hosts have agreed on a format that has snapshots.
     pub fn wait_for_snapshots(&self) {
         until("snapshots are supported", LIMIT, || {
             self.try_cli(1, &["volume", "schedule", VOLUME, "--off"]).is_ok()
         });
     }
 
-    /// Connects over NBD. Waits until the node knows the export.
-    pub fn open(&self, node: usize, export: &str) -> Client {
+    /// Connects over NBD. Waits until the host knows the export.
+    pub fn open(&self, host: usize, export: &str) -> Client {
         wait_for(&format!("{export} opens"), LIMIT, || {
-            Client::connect(self.address(node), export, LIMIT).ok()
+            Client::connect(self.address(host), export, LIMIT).ok()
         })
     }
 
-    /// Writes the pattern of `version` to a range of blocks, through node 1.
+    /// Writes the pattern of `version` to a range of blocks, through host 1.
     pub fn fill(&self, volume: &str, blocks: Range<u64>, version: u64) {
         let mut client = self.open(1, volume);
         for (first, count) in pieces(blocks) {
@@ -41,8 +41,8 @@ impl Cluster {
     }
 
     /// Fails the run unless each range of blocks has the pattern of its version. Version 0 means zeros.
-    pub fn assert_content(&self, node: usize, export: &str, ranges: &[(Range<u64>, u64)]) {
-        let mut client = self.open(node, export);
+    pub fn assert_content(&self, host: usize, export: &str, ranges: &[(Range<u64>, u64)]) {
+        let mut client = self.open(host, export);
         for (blocks, version) in ranges {
             for (first, count) in pieces(blocks.clone()) {
                 let found = client.read(first * BLOCK as u64, count as usize * BLOCK).expect("a read");
@@ -63,19 +63,19 @@ impl Cluster {
         names.map(String::from).collect()
     }
 
-    /// Stops a node's worker process with SIGSTOP as soon as it exists and `is_due` holds. Polls without pauses,
-    /// because a worker does not take long. The node must run no VM.
-    pub fn stop_worker(&self, node: usize, is_due: impl Fn() -> bool) {
+    /// Stops a host's worker process with SIGSTOP as soon as it exists and `is_due` holds. Polls without pauses,
+    /// because a worker does not take long. The host must run no VM.
+    pub fn stop_worker(&self, host: usize, is_due: impl Fn() -> bool) {
         let began = Instant::now();
-        while !is_due() || self.vm_pids(node).is_empty() {
+        while !is_due() || self.vm_pids(host).is_empty() {
             assert_in_time(began.elapsed() < LIMIT, "the worker was missed");
         }
-        self.signal_vms(node, Signal::Stop);
+        self.signal_vms(host, Signal::Stop);
     }
 
-    /// Returns the number of extents that a node has allocated.
-    pub fn allocated(&self, node: usize) -> u64 {
-        let page = self.metrics_page(node);
+    /// Returns the number of extents that a host has allocated.
+    pub fn allocated(&self, host: usize) -> u64 {
+        let page = self.metrics_page(host);
         let [total, free] = ["total", "free"]
             .map(|name| crate::cluster::metric_in(&page, &format!("holdfast_extents_{name}")));
         (total - free) as u64

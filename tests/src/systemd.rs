@@ -16,7 +16,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-/// The node's disk file in the container.
+/// The host's disk file in the container.
 const DISK: &str = "var/lib/holdfast/disk.img";
 /// Directories of `/usr/lib/systemd` that are hidden, so that this machine's services do not start.
 const HIDDEN: [&str; 4] = [
@@ -31,10 +31,10 @@ const IN_GROUP: &str = r#"echo $$ >"$0/cgroup.procs" &&
     exec unshare --cgroup --pid --fork --kill-child --mount-proc sh -c '
         umount --recursive --lazy /sys/fs/cgroup && mount -t cgroup2 cgroup2 /sys/fs/cgroup && exec "$@"' - "$@""#;
 
-/// A booted container with a node of the cluster. Killed when dropped.
+/// A booted container with a host of the cluster. Killed when dropped.
 pub struct SystemdHost {
-    /// The number of the host and of its node. The methods of [`Cluster`] cannot address this node.
-    pub node: usize,
+    /// The number of the host and of its host. The methods of [`Cluster`] cannot address this host.
+    pub host: usize,
     folder: PathBuf,
     group: PathBuf,
     container: ChildGuard,
@@ -45,19 +45,19 @@ impl SystemdHost {
     /// cluster needs `Options::hosts`.
     pub fn join(cluster: &mut Cluster) -> SystemdHost {
         succeed("systemd-nspawn", &["--version"]);
-        let node = cluster.add_host();
-        let folder = cluster.folder().join(hosts::name(node));
+        let host_id = cluster.add_namespace();
+        let folder = cluster.folder().join(namespaces::name(host_id));
         write_files(&folder).expect("the cluster's folder can be written");
-        let host = SystemdHost::boot(node, folder);
+        let host = SystemdHost::boot(host_id, folder);
         let token = cluster.json(1, &["token", "create"]);
         let token = token["token"].as_str().expect("a token is text");
-        let (address, disk) = (hosts::address(host.node), format!("/{DISK}:1G"));
+        let (address, disk) = (namespaces::address(host.host), format!("/{DISK}:1G"));
         host.succeed(&["holdfast", "join", token, "--addr", &address, "--disk", &disk]);
         host.succeed(&["systemctl", "enable", "--now", "holdfast.socket", "holdfast.service"]);
-        until("the new node has opened its disk", LIMIT, || {
+        until("the new host has opened its disk", LIMIT, || {
             let disks = cluster.query_any(&["disk", "ls"]);
             let mut disks = disks.as_array().into_iter().flatten();
-            disks.any(|disk| disk["node"] == host.node && disk["state"] != "preparing")
+            disks.any(|disk| disk["host"] == host.host && disk["state"] != "preparing")
         });
         cluster.wait_healthy();
         host
@@ -66,16 +66,16 @@ impl SystemdHost {
     /// Kills every process of the host, calls `meanwhile` with its root folder, and boots it again.
     #[must_use]
     pub fn crash(self, meanwhile: impl FnOnce(&Path)) -> SystemdHost {
-        let (node, folder) = (self.node, self.folder.clone());
+        let (host, folder) = (self.host, self.folder.clone());
         drop(self);
         meanwhile(&folder.join("root"));
         // The killed container has left its mounts' bookkeeping behind.
         let _ = std::fs::remove_dir_all("/run/systemd/nspawn");
-        SystemdHost::boot(node, folder)
+        SystemdHost::boot(host, folder)
     }
 
-    fn boot(node: usize, folder: PathBuf) -> SystemdHost {
-        let name = hosts::name(node);
+    fn boot(host_id: usize, folder: PathBuf) -> SystemdHost {
+        let name = namespaces::name(host_id);
         let group = own_group().join(format!("holdfast-test-{}-{name}", std::process::id()));
         std::fs::create_dir_all(&group)
             .unwrap_or_else(|e| panic!("cannot create {}: {e}; run this test as root", group.display()));
@@ -99,7 +99,7 @@ impl SystemdHost {
         command.args(["--boot", "--", "systemd.unit=basic.target", "systemd.journald.forward_to_console=1"]);
         command.stdin(Stdio::null()).stderr(log.try_clone().expect("a descriptor is left")).stdout(log);
         let container = ChildGuard(command.spawn().expect("sh(1) runs"));
-        let mut host = SystemdHost { node, folder, group, container };
+        let mut host = SystemdHost { host: host_id, folder, group, container };
         until("the container has booted", LIMIT, || {
             assert!(host.is_on(), "the container does not boot");
             host.run(&["systemctl", "is-active", "basic.target"]).is_ok()
@@ -153,7 +153,7 @@ impl Drop for SystemdHost {
         holds_within(LIMIT, || run("find", &[&group, "-depth", "-type", "d", "-delete"]).is_ok());
         if std::thread::panicking() {
             let console = std::fs::read_to_string(self.folder.join("console.log")).unwrap_or_default();
-            eprintln!("---- the console of host {} ----\n{console}", self.node);
+            eprintln!("---- the console of host {} ----\n{console}", self.host);
             // The cluster keeps its folder after a failure, but a disk file is too large for that.
             let _ = std::fs::remove_file(self.folder.join("root").join(DISK));
         }

@@ -42,10 +42,10 @@ impl GuestHeartbeat {
 pub struct HeartbeatReader(Client);
 
 impl HeartbeatReader {
-    /// Connects to the VM's disk through the given node.
-    pub fn connect(cluster: &Cluster, node: usize, vm: &str) -> HeartbeatReader {
+    /// Connects to the VM's disk through the given host.
+    pub fn connect(cluster: &Cluster, host: usize, vm: &str) -> HeartbeatReader {
         HeartbeatReader(
-            Client::connect(cluster.address(node), vm, LIMIT).expect("whoever has no name may read"),
+            Client::connect(cluster.address(host), vm, LIMIT).expect("whoever has no name may read"),
         )
     }
 
@@ -83,10 +83,10 @@ pub struct Console {
 }
 
 impl Console {
-    /// Opens the console through the given node and waits for a shell prompt.
-    pub fn open(cluster: &Cluster, node: usize, vm: &str) -> Console {
+    /// Opens the console through the given host and waits for a shell prompt.
+    pub fn open(cluster: &Cluster, host: usize, vm: &str) -> Console {
         let mut command = Command::new(binary());
-        command.args(["vm", "console", vm, "--dir"]).arg(cluster.dir(node));
+        command.args(["vm", "console", vm, "--dir"]).arg(cluster.dir(host));
         let mut process =
             ChildGuard(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it runs"));
         let mut output = process.0.stdout.take().expect("it is piped");
@@ -147,7 +147,7 @@ impl Cluster {
             file.display()
         );
         let file = file.to_string_lossy();
-        // Retry, because VM features become available only after every node has reported its capabilities.
+        // Retry, because VM features become available only after every host has reported its capabilities.
         until("the image is made", LIMIT, || match self.try_cli(1, &["image", "add", IMAGE, &file]) {
             Ok(_) => true,
             Err(said) => said.contains("there is an image named"),
@@ -159,11 +159,11 @@ impl Cluster {
         self.cli(1, &[&["vm", "run", IMAGE, name, "--memory", "128M"][..], options].concat());
     }
 
-    /// Types `lines` into a VM's console through the given node. Returns the shell's output for those lines.
-    pub fn type_into(&self, vm: &str, node: usize, lines: &str) -> String {
+    /// Types `lines` into a VM's console through the given host. Returns the shell's output for those lines.
+    pub fn type_into(&self, vm: &str, host: usize, lines: &str) -> String {
         static COUNT: AtomicU64 = AtomicU64::new(1);
         let number = COUNT.fetch_add(1, Ordering::Relaxed);
-        let mut console = Console::open(self, node, vm);
+        let mut console = Console::open(self, host, vm);
         console.type_text(&format!("echo \"begin\" of {number}\n{lines}echo \"end\" of {number}\n"));
         console.wait_for(&format!("begin of {number}"));
         let shown = console.wait_for(&format!("end of {number}"));
@@ -171,44 +171,44 @@ impl Cluster {
         shown
     }
 
-    /// Returns the `vm show` output of the first node that responds.
+    /// Returns the `vm show` output of the first host that responds.
     pub fn vm(&self, name: &str) -> Value {
         self.query_any(&["vm", "show", name])
     }
 
-    /// Waits until the VM is running on a node other than `not_on`, and returns that node.
+    /// Waits until the VM is running on a host other than `not_on`, and returns that host.
     pub fn wait_vm_runs(&self, name: &str, not_on: Option<usize>) -> usize {
         wait_for(&format!("{name} runs"), LIMIT, || {
             let vm = self.vm(name);
-            let node = vm["node"].as_u64().map(|node| node as usize)?;
-            (vm["state"] == "running" && Some(node) != not_on).then_some(node)
+            let host = vm["host"].as_u64().map(|host| host as usize)?;
+            (vm["state"] == "running" && Some(host) != not_on).then_some(host)
         })
     }
 
-    /// Returns the PIDs of a node's VMs, identified by their working directories under the node's data
+    /// Returns the PIDs of a host's VMs, identified by their working directories under the host's data
     /// directory.
-    pub fn vm_pids(&self, node: usize) -> Vec<String> {
-        pids_below(&self.dir(node).join("vms"))
+    pub fn vm_pids(&self, host: usize) -> Vec<String> {
+        pids_below(&self.dir(host).join("vms"))
     }
 
-    /// Returns true if a node has a VM process that is not frozen.
-    pub fn has_running_qemu(&self, node: usize) -> bool {
+    /// Returns true if a host has a VM process that is not frozen.
+    pub fn has_running_qemu(&self, host: usize) -> bool {
         let states = self
-            .vm_pids(node)
+            .vm_pids(host)
             .into_iter()
             .flat_map(|pid| std::fs::read_to_string(format!("/proc/{pid}/stat")));
         states.into_iter().any(|stat| !stat.contains(") T "))
     }
 
-    /// Sends a signal to all VMs of a node.
-    pub fn signal_vms(&self, node: usize, signal: Signal) {
-        send(&self.vm_pids(node), signal);
+    /// Sends a signal to all VMs of a host.
+    pub fn signal_vms(&self, host: usize, signal: Signal) {
+        send(&self.vm_pids(host), signal);
     }
 
-    /// Simulates a power failure by killing the node's VMs and daemon.
-    pub fn cut_power(&mut self, node: usize) {
-        self.signal_vms(node, Signal::Kill);
-        self.kill(node);
+    /// Simulates a power failure by killing the host's VMs and daemon.
+    pub fn cut_power(&mut self, host: usize) {
+        self.signal_vms(host, Signal::Kill);
+        self.kill(host);
     }
 }
 

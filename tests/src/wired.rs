@@ -1,4 +1,4 @@
-//! A cluster whose hosts have guest networks, for tests of the network checks. Use it inside [`hosts::isolated`].
+//! A cluster whose hosts have guest networks, for tests of the network checks. Use it inside [`namespaces::isolated`].
 
 use crate::cluster::{Cluster, Options};
 use crate::ovs::OpenVswitch;
@@ -12,7 +12,7 @@ const GOAL: Duration = Duration::from_secs(60);
 
 /// Runs a shell script on a host.
 pub fn on_host(host: usize, script: &str) -> String {
-    succeed("ip", &["netns", "exec", &hosts::name(host), "sh", "-ec", script])
+    succeed("ip", &["netns", "exec", &namespaces::name(host), "sh", "-ec", script])
 }
 
 /// Runs a shell script on the switch. A host's ports there are `port1` for the storage, and `DEVICE-1`.
@@ -37,7 +37,7 @@ impl Cluster {
     /// Open vSwitch bridge `vs0` over `eth2`. Waits until they are tested.
     pub fn add_guest_networks(&self) -> Vec<OpenVswitch> {
         let all = Vec::from_iter(1..=self.size());
-        ["eth1", "eth2"].iter().for_each(|device| self.hosts().plug(&all, device));
+        ["eth1", "eth2"].iter().for_each(|device| self.namespaces().plug(&all, device));
         let switches = Vec::from_iter(all.iter().map(|host| OpenVswitch::start(*host, self.folder())));
         switches.iter().for_each(|switch| switch.add_bridge("vs0", "eth2"));
         self.cli(1, &["network", "add", "lan", "--uplink", "eth1"]);
@@ -47,9 +47,9 @@ impl Cluster {
         switches
     }
 
-    /// Returns the last results of the network checks, from the first node that has them.
+    /// Returns the last results of the network checks, from the first host that has them.
     pub fn network_check(&self) -> Value {
-        let ask = |node| crate::socket::request(self.dir(node), "GET", "/v1/network-check", "");
+        let ask = |host| crate::socket::request(self.dir(host), "GET", "/v1/network-check", "");
         wait_for("the results of the network checks", LIMIT, || (1..=self.size()).find_map(ask))
     }
 
@@ -106,7 +106,7 @@ impl Cluster {
             seen.iter().any(|summary| summary.contains(words))
         });
         record_measurement(format!("until the alarm {code} says {words:?}"), began.elapsed(), GOAL);
-        let account = self.query_any(&["why", &format!("node:{host}")]).to_string();
+        let account = self.query_any(&["why", &format!("host:{host}")]).to_string();
         assert!(account.contains(words), "{account}");
     }
 }

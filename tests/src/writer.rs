@@ -58,10 +58,10 @@ pub struct WritePlan {
 }
 
 impl WritePlan {
-    /// Returns a plan that writes through one node and treats a broken connection as an error.
-    pub fn through(cluster: &Cluster, node: usize) -> WritePlan {
+    /// Returns a plan that writes through one host and treats a broken connection as an error.
+    pub fn through(cluster: &Cluster, host: usize) -> WritePlan {
         WritePlan {
-            addresses: vec![cluster.address(node).to_owned()],
+            addresses: vec![cluster.address(host).to_owned()],
             reconnect: false,
             first: 0,
             stride: 1,
@@ -71,9 +71,9 @@ impl WritePlan {
         }
     }
 
-    /// Returns a plan that fails over to the next of `nodes` whenever a connection breaks.
-    pub fn through_any(cluster: &Cluster, nodes: &[usize]) -> WritePlan {
-        let addresses = nodes.iter().map(|n| cluster.address(*n).to_owned()).collect();
+    /// Returns a plan that fails over to the next of `hosts` whenever a connection breaks.
+    pub fn through_any(cluster: &Cluster, hosts: &[usize]) -> WritePlan {
+        let addresses = hosts.iter().map(|n| cluster.address(*n).to_owned()).collect();
         WritePlan {
             addresses,
             reconnect: true,
@@ -151,7 +151,7 @@ impl Writer {
         Writer { workers: (0..WORKERS).map(spawn).collect(), shared, start: Instant::now() }
     }
 
-    /// Starts one writer on each of three nodes, with disjoint blocks. The writer on node 2 uses iSCSI.
+    /// Starts one writer on each of three hosts, with disjoint blocks. The writer on host 2 uses iSCSI.
     pub fn through_each(cluster: &Cluster) -> [(usize, Writer); 3] {
         [1, 2, 3].map(|through| {
             let mut plan = WritePlan::through(cluster, through);
@@ -335,7 +335,7 @@ impl Worker {
                 Some(client) => Ok(client),
                 None => {
                     let address = &self.plan.addresses[self.turn % self.plan.addresses.len()];
-                    // Each writer has its own name, like a host. If a name has sessions on two nodes, a node
+                    // Each writer has its own name, like a host. If a name has sessions on two hosts, a host
                     // that was briefly declared down closes its own (decision 0009).
                     let name = format!("iqn.2026-11.io.holdfast.writer:{}", self.plan.first);
                     Initiator::connect_as(&name, self.plan.protocol, address, REQUEST_TIMEOUT)
@@ -356,7 +356,7 @@ impl Worker {
                 return Err(Failure::Abandoned);
             }
             if start.elapsed() > REQUEST_TIMEOUT {
-                return Err(Failure::Error(format!("{TIMEOUT_MARK} no node served it: {error}")));
+                return Err(Failure::Error(format!("{TIMEOUT_MARK} no host served it: {error}")));
             }
             self.turn += 1;
             std::thread::sleep(RECONNECT_DELAY);
@@ -445,10 +445,10 @@ impl Report {
     }
 
     /// Asserts that no initiator saw an error and that every acknowledged write is readable through each of
-    /// `nodes`.
-    pub fn assert_intact(&self, cluster: &Cluster, nodes: &[usize]) {
+    /// `hosts`.
+    pub fn assert_intact(&self, cluster: &Cluster, hosts: &[usize]) {
         // Verify the data first, so that a request that timed out does not hide a lost write.
-        nodes.iter().for_each(|n| self.verify(cluster.address(*n)));
+        hosts.iter().for_each(|n| self.verify(cluster.address(*n)));
         assert_no_errors(&self.errors);
         assert!(self.answered() > 0, "nothing was written");
     }

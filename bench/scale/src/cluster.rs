@@ -2,14 +2,14 @@
 
 use crate::cpu_time;
 use holdfast_cluster::{
-    ClusterMap, Command, DesiredState, DiskCommand, HostCapabilities, Interface, Network, NetworkCommand,
-    NewDisk, NewNode, NewVm, NodeCommand, SingleCommand, UnixSeconds, VmCommand, VmExit, VmExitKind, VmSpec,
-    apply,
+    ClusterMap, Command, DesiredState, DiskCommand, HostCapabilities, HostCommand, Interface, Network,
+    NetworkCommand, NewDisk, NewHost, NewVm, SingleCommand, UnixSeconds, VmCommand, VmExit, VmExitKind,
+    VmSpec, apply,
 };
-use holdfast_director::{ACTIVATION_TIMEOUT, Decision, Leader, LeaderTimeouts, NodeObservation};
+use holdfast_director::{ACTIVATION_TIMEOUT, Decision, HostObservation, Leader, LeaderTimeouts};
 use holdfast_liveness::Liveness;
 use holdfast_types::{
-    ClusterId, DiskId, GrantReason, KeyHash, LogPosition, NodeId, SegmentCommand, SegmentInfo, Time,
+    ClusterId, DiskId, GrantReason, HostId, KeyHash, LogPosition, SegmentCommand, SegmentInfo, Time,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,8 +31,8 @@ const EPOCH: u64 = 1_800_000_000;
 pub struct Cluster {
     pub map: Arc<ClusterMap>,
     leader: Leader,
-    /// The node that sends no heartbeats.
-    dead: Option<NodeId>,
+    /// The host that sends no heartbeats.
+    dead: Option<HostId>,
     /// Time since the start. It advances by the CPU time of each step, and by a second if nothing is to do.
     pub now: Duration,
 }
@@ -42,10 +42,10 @@ impl Cluster {
     pub fn new(hosts: u16, vms: usize) -> Self {
         let mut map = ClusterMap::default();
         let mut change = |command| drop(apply(&mut map, command).expect("the command is valid"));
-        let node =
-            |n: u16| NewNode { name: format!("host{n}"), address: address(n), key: KeyHash([n as u8; 32]) };
-        change(Command::Bootstrap { cluster: ClusterId(1), name: "scale".into(), first: node(1) });
-        (2..=hosts).for_each(|n| change(Command::Node(NodeCommand::Add(node(n)))));
+        let host =
+            |n: u16| NewHost { name: format!("host{n}"), address: address(n), key: KeyHash([n as u8; 32]) };
+        change(Command::Bootstrap { cluster: ClusterId(1), name: "scale".into(), first: host(1) });
+        (2..=hosts).for_each(|n| change(Command::Host(HostCommand::Add(host(n)))));
         let network = Network { name: NETWORK.into(), bridge: BRIDGE.into(), ..Network::default() };
         change(Command::Network(NetworkCommand::Create(network.into())));
         let networks = vec![map.networks[NETWORK].id];
@@ -54,17 +54,17 @@ impl Cluster {
         let memory_mib = vms.div_ceil(hosts.into()) as u32 * VM_MEMORY_MIB * 5 / 3;
         let capabilities =
             HostCapabilities { cpus: 64, memory_mib, qemu: "7.2".into(), networks, ..Default::default() };
-        for node in (1..=hosts).map(NodeId) {
-            change(Command::Node(NodeCommand::Started { node, boot_nonce: 1, address: address(node.0) }));
-            change(Command::Node(NodeCommand::SetCapabilities { node, facts: capabilities.clone().into() }));
+        for host in (1..=hosts).map(HostId) {
+            change(Command::Host(HostCommand::Started { host, boot_nonce: 1, address: address(host.0) }));
+            change(Command::Host(HostCommand::SetCapabilities { host, facts: capabilities.clone().into() }));
             for n in 0..DISKS_PER_HOST {
                 let (disk, path) = (
-                    DiskId(u128::MAX / 1000 * u128::from(node.0) + u128::from(n)),
+                    DiskId(u128::MAX / 1000 * u128::from(host.0) + u128::from(n)),
                     format!("/dev/nvme{n}n1"),
                 );
                 change(Command::Disk(DiskCommand::Add {
                     disk,
-                    node,
+                    host,
                     size: DISK_BYTES,
                     path,
                     pool: POOL.into(),
@@ -95,10 +95,10 @@ impl Cluster {
 
     /// Returns the leader's next decision, without applying it.
     pub fn decide(&mut self) -> Decision {
-        let seen: BTreeMap<_, _> = (self.map.nodes.values())
-            .map(|node| {
-                let liveness = if self.dead == Some(node.id) { Liveness::Dead } else { Liveness::Alive };
-                (node.id, NodeObservation::new(liveness, node.incarnation))
+        let seen: BTreeMap<_, _> = (self.map.hosts.values())
+            .map(|host| {
+                let liveness = if self.dead == Some(host.id) { Liveness::Dead } else { Liveness::Alive };
+                (host.id, HostObservation::new(liveness, host.incarnation))
             })
             .collect();
         let now = Time(self.now.as_nanos() as u64);
@@ -137,13 +137,13 @@ impl Cluster {
 
     /// Returns true if every VM has a process on a live host.
     pub fn all_vms_run(&self) -> bool {
-        self.map.vms.values().all(|vm| vm.run.is_some_and(|run| Some(run.node) != self.dead))
+        self.map.vms.values().all(|vm| vm.run.is_some_and(|run| Some(run.host) != self.dead))
     }
 
     /// Returns true if every segment is granted to a daemon that still runs.
     pub fn all_segments_are_served(&self) -> bool {
         let mut owners = self.map.segments.count_by_owner().keys();
-        owners.all(|(node, run)| Some(*node) != self.dead && self.map.nodes[node].incarnation == *run)
+        owners.all(|(host, run)| Some(*host) != self.dead && self.map.hosts[host].incarnation == *run)
     }
 
     /// Reports all disks as half full, and adds an empty one.
@@ -156,16 +156,16 @@ impl Cluster {
                 .keys()
                 .map(|&disk| SingleCommand::Disk(DiskCommand::Free { disk, size, free })),
         );
-        let (disk, node, path, pool) = (DiskId(1), NodeId(1), "/dev/new".into(), POOL.into());
-        self.commit([SingleCommand::Disk(DiskCommand::Add { disk, node, size, path, pool, boot_nonce: 1 })]);
+        let (disk, host, path, pool) = (DiskId(1), HostId(1), "/dev/new".into(), POOL.into());
+        self.commit([SingleCommand::Disk(DiskCommand::Add { disk, host, size, path, pool, boot_nonce: 1 })]);
     }
 
-    /// Stops the heartbeats of a node.
-    pub fn kill(&mut self, node: NodeId) {
-        self.dead = Some(node);
+    /// Stops the heartbeats of a host.
+    pub fn kill(&mut self, host: HostId) {
+        self.dead = Some(host);
     }
 
-    /// Drops the dead node's copies from their in-sync sets, as the owners do when they write.
+    /// Drops the dead host's copies from their in-sync sets, as the owners do when they write.
     pub fn drop_dead_copies(&mut self) {
         let drop = |info: &Arc<SegmentInfo>| {
             SingleCommand::Segment(SegmentCommand::Grant {
@@ -173,12 +173,12 @@ impl Cluster {
                 expect: info.granted.epoch,
                 owner: info.granted.owner,
                 owner_incarnation: info.granted.owner_incarnation,
-                set: info.active.set.iter().filter(|copy| Some(copy.node) != self.dead).copied().collect(),
+                set: info.active.set.iter().filter(|copy| Some(copy.host) != self.dead).copied().collect(),
                 reason: GrantReason::Drop,
             })
         };
         let drops: Vec<_> =
-            self.dead.iter().flat_map(|node| self.map.segments.on_node(*node)).map(drop).collect();
+            self.dead.iter().flat_map(|host| self.map.segments.on_host(*host)).map(drop).collect();
         self.commit(drops);
         self.activate_grants();
     }
@@ -186,20 +186,20 @@ impl Cluster {
     /// Restarts all daemons, which then report that their VMs are gone.
     pub fn cut_power(&mut self) {
         let (map, at) = (self.map.clone(), self.clock());
-        let started = |node: &NodeId| {
-            SingleCommand::Node(NodeCommand::Started { node: *node, boot_nonce: 2, address: address(node.0) })
+        let started = |host: &HostId| {
+            SingleCommand::Host(HostCommand::Started { host: *host, boot_nonce: 2, address: address(host.0) })
         };
-        self.commit(map.nodes.keys().map(started));
+        self.commit(map.hosts.keys().map(started));
         self.commit(map.vms.values().filter_map(|vm| {
             let run = vm.run?;
-            let ended = VmExit { ending: VmExitKind::Crashed, node: run.node, at, ..VmExit::default() };
+            let ended = VmExit { ending: VmExitKind::Crashed, host: run.host, at, ..VmExit::default() };
             Some(SingleCommand::Vm(VmCommand::Ended { vm: vm.id, process: run.process, ended: ended.into() }))
         }));
     }
 }
 
-fn address(node: u16) -> String {
-    format!("192.0.2.{node}:7400")
+fn address(host: u16) -> String {
+    format!("192.0.2.{host}:7400")
 }
 
 pub fn new_vm(number: usize) -> NewVm {

@@ -7,7 +7,7 @@ mod work;
 
 use cluster::{Cluster, VOLUMES_PER_VM};
 use comfy_table::{CellAlignment, Table, presets};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use rustix::time::{ClockId, clock_gettime};
 use std::hint::black_box;
 use std::process::ExitCode;
@@ -68,7 +68,7 @@ fn table(header: &[&str]) -> Table {
 fn work_row(cluster: &Cluster, decision: Duration) -> Vec<String> {
     let others =
         [work::alarm_check, work::console_update, work::status, work::vm_run].map(|work| work(cluster));
-    let size = [cluster.map.nodes.len(), cluster.map.vms.len()].map(|n| n.to_string());
+    let size = [cluster.map.hosts.len(), cluster.map.vms.len()].map(|n| n.to_string());
     size.into_iter().chain([decision].into_iter().chain(others).map(milliseconds)).collect()
 }
 
@@ -78,7 +78,7 @@ fn milliseconds(time: Duration) -> String {
 
 /// Kills a host and runs until its segments and VMs have moved. Returns the cluster and the longest decision.
 fn lose_a_host(mut cluster: Cluster) -> (Cluster, Duration) {
-    cluster.kill(NodeId(2));
+    cluster.kill(HostId(2));
     let mut longest = Duration::ZERO;
     while !cluster.all_segments_are_served() {
         longest = longest.max(cluster.step());

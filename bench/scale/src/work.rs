@@ -1,4 +1,4 @@
-//! The work that a daemon does on a map, through the functions that the daemon calls. Waiting for other nodes
+//! The work that a daemon does on a map, through the functions that the daemon calls. Waiting for other hosts
 //! and for disks is not part of it.
 
 use crate::cluster::{Cluster, new_vm};
@@ -13,11 +13,11 @@ use holdfast_control::vms::{Plugged, ProcessReport, ProcessState};
 use holdfast_director::ha::has_failover_capacity_for;
 use holdfast_health::{HealthFacts, SegmentHealth, problems};
 use holdfast_server::handlers::watch::WatchedState;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-const ME: NodeId = NodeId(1);
+const ME: HostId = HostId(1);
 
 fn health(cluster: &Cluster) -> (SegmentHealth, Vec<Problem>) {
     let facts = HealthFacts { now: cluster.clock(), ..HealthFacts::from_map(&cluster.map, ME) };
@@ -47,7 +47,7 @@ pub fn console_update(cluster: &Cluster) -> Duration {
             interfaces: Vec::new(),
             drops: Vec::new(),
         };
-        reports.entry(run.node).or_default().push(report);
+        reports.entry(run.host).or_default().push(report);
     }
     let objects = || -> Objects {
         let ((segments, problems), leader) = (health(cluster), Some(ME));

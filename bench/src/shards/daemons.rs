@@ -1,4 +1,4 @@
-//! Two clusters of real daemons with several disks per node, and one fio job for each volume.
+//! Two clusters of real daemons with several disks per host, and one fio job for each volume.
 
 use super::report::{Comparison, Round};
 use super::{Plan, ROWS, Subject, VOLUMES, Volumes, WRITTEN_MIB, thread_time};
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// Space for a disk's journal, its metadata, and the extents that large writes are filling.
 const DISK_OVERHEAD_MIB: u64 = 112;
-/// Duration of the load that moves each segment's ownership to the node of its client.
+/// Duration of the load that moves each segment's ownership to the host of its client.
 const WARM_UP: Duration = Duration::from_secs(3);
 
 /// Compares `new` with `old`, or else with one shard of `new`.
@@ -20,21 +20,21 @@ pub fn measure(
     plan: Plan,
     old: Option<&Path>,
     new: &Path,
-    nodes: usize,
+    hosts: usize,
     folder: &Path,
 ) -> Result<Vec<Comparison>, BenchError> {
-    let copies = nodes.min(3);
+    let copies = hosts.min(3);
     let data_mib = (plan.volumes().len() * VOLUMES * copies) as u64 * WRITTEN_MIB;
-    sparse::check_space(folder, 2 * (data_mib + nodes as u64 * u64::from(plan.disks) * DISK_OVERHEAD_MIB))?;
+    sparse::check_space(folder, 2 * (data_mib + hosts as u64 * u64::from(plan.disks) * DISK_OVERHEAD_MIB))?;
     let start = |binary, network, shards| {
-        let cluster = Cluster::start_empty(binary, folder, network, nodes, Disks::Small(plan.disks), shards)?;
+        let cluster = Cluster::start_empty(binary, folder, network, hosts, Disks::Small(plan.disks), shards)?;
         Daemons::prepare(cluster, plan)
     };
     // An old program may not know the setting.
     let baseline = start(old.unwrap_or(new), NETWORKS[0], old.is_none().then_some(1))?;
     let mut sides = [baseline, start(new, NETWORKS[1], Some(plan.shards))?];
     sides.iter_mut().try_for_each(|side| side.cluster.wait_for_writeback())?;
-    plan.compare(&format!("nodes: {nodes}, copies: {copies}"), sides)
+    plan.compare(&format!("hosts: {hosts}, copies: {copies}"), sides)
 }
 
 struct Daemons {
@@ -66,15 +66,15 @@ impl Daemons {
         Ok(daemons)
     }
 
-    /// Runs a job on each volume, through the nodes in turn. A job goes to the next segment after `--zonesize` bytes.
+    /// Runs a job on each volume, through the hosts in turn. A job goes to the next segment after `--zonesize` bytes.
     fn fio(&mut self, volumes: Volumes, write: bool, job: &str) -> Result<Measurement, BenchError> {
         let (region, gap) = (volumes.region_bytes(), SEGMENT_BYTES - volumes.region_bytes());
         let job = format!(
             "{job} --size={} --zonemode=strided --zonerange={region} --zoneskip={gap}",
             volumes.size()
         );
-        let nodes = (1..=self.cluster.size()).cycle();
-        let urls = volumes.names().zip(nodes).map(|(name, node)| self.cluster.nbd_of(node, &name));
+        let hosts = (1..=self.cluster.size()).cycle();
+        let urls = volumes.names().zip(hosts).map(|(name, host)| self.cluster.nbd_of(host, &name));
         load::nbd_together(urls, write, &job)
             .map_err(|error| self.cluster.check_alive().err().unwrap_or(error))
     }

@@ -1,4 +1,4 @@
-//! `--in-process`: the engines of one node, each on a thread that also runs its clients and its disks.
+//! `--in-process`: the engines of one host, each on a thread that also runs its clients and its disks.
 //!
 //! The loop follows that of shell/data, without sockets and io_uring. A lock stands in for the control plane.
 
@@ -9,14 +9,14 @@ use super::{Plan, Subject, Volumes, thread_time};
 use crate::error::BenchError;
 use crate::row::{Row, row};
 use holdfast_cluster::{
-    ClusterMap, Command, DiskCommand, NewNode, NodeCommand, UnixSeconds, VolumeCommand, apply,
+    ClusterMap, Command, DiskCommand, HostCommand, NewHost, UnixSeconds, VolumeCommand, apply,
 };
 use holdfast_engine::shards::{Dispatcher, ShardId, ShardMessage};
 use holdfast_engine::{
     ClientKind, ConnectionInfo, DiskOpen, Engine, EngineConfig, FrontEndKind, Input, Output,
 };
 use holdfast_store::DiskIdentity;
-use holdfast_types::{ClusterId, ConnectionId, DiskId, KeyHash, NodeId, SegmentCommandResult, Time};
+use holdfast_types::{ClusterId, ConnectionId, DiskId, HostId, KeyHash, SegmentCommandResult, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -24,7 +24,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-const NODE: NodeId = NodeId(1);
+const HOST: HostId = HostId(1);
 const POOL: &str = "default";
 const FILL: Row = row("fill", "1 MiB seq. write, depth 1", true, false, 1024, 1);
 /// Longest sleep of an idle shard, after which it checks its timer and the end of the round.
@@ -34,7 +34,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Compares the planned number of shards with one.
 pub fn measure(plan: Plan) -> Result<Vec<Comparison>, BenchError> {
-    plan.compare("in process", [Node::start(Plan { shards: 1, ..plan })?, Node::start(plan)?])
+    plan.compare("in process", [Host::start(Plan { shards: 1, ..plan })?, Host::start(plan)?])
 }
 
 enum Mail {
@@ -61,16 +61,16 @@ impl Control {
     }
 
     fn post(&self, to: ShardId, input: Input) {
-        self.mailboxes[to.index()].send(Mail::Input(Box::new(input))).expect("the node keeps its shards");
+        self.mailboxes[to.index()].send(Mail::Input(Box::new(input))).expect("the host keeps its shards");
     }
 }
 
-struct Node {
+struct Host {
     control: Mutex<Control>,
     shards: Vec<Shard>,
 }
 
-impl Node {
+impl Host {
     fn start(plan: Plan) -> Result<Self, BenchError> {
         let (mailboxes, mail): (Vec<_>, Vec<_>) = (0..plan.shards).map(|_| channel()).unzip();
         let boot = Instant::now();
@@ -78,18 +78,18 @@ impl Node {
             .zip(mail)
             .map(|(id, mail)| Shard::new(id, boot, mail, &mailboxes))
             .collect();
-        let dispatcher = Dispatcher::new(NODE, plan.shards);
+        let dispatcher = Dispatcher::new(HOST, plan.shards);
         let mut control = Control { map: ClusterMap::default(), dispatcher, mailboxes };
-        let (cluster, node, boot_nonce, address) = (ClusterId(1), NODE, 1, "192.0.2.1:7400".to_owned());
-        let first = NewNode { name: "host".into(), address: address.clone(), key: KeyHash([1; 32]) };
+        let (cluster, host, boot_nonce, address) = (ClusterId(1), HOST, 1, "192.0.2.1:7400".to_owned());
+        let first = NewHost { name: "host".into(), address: address.clone(), key: KeyHash([1; 32]) };
         control.commit(Command::Bootstrap { cluster, name: "bench".into(), first })?;
-        control.commit(Command::Node(NodeCommand::Started { node, boot_nonce, address }))?;
-        control.dispatch(Input::Started(control.map.nodes[&node].incarnation));
+        control.commit(Command::Host(HostCommand::Started { host, boot_nonce, address }))?;
+        control.dispatch(Input::Started(control.map.hosts[&host].incarnation));
         for disk in (1..=plan.disks.into()).map(DiskId) {
             let (size, path, pool) = (DISK_BYTES, format!("/dev/null{}", disk.0), POOL.into());
-            control.commit(Command::Disk(DiskCommand::Add { disk, node, size, path, pool, boot_nonce }))?;
+            control.commit(Command::Disk(DiskCommand::Add { disk, host, size, path, pool, boot_nonce }))?;
             let incarnation = control.map.disks[&disk].incarnation;
-            let open = DiskOpen::Format(DiskIdentity { cluster, node, disk, incarnation, boot_nonce });
+            let open = DiskOpen::Format(DiskIdentity { cluster, host, disk, incarnation, boot_nonce });
             let shard = control.dispatcher.assign_disk(disk);
             control.post(shard, Input::DiskAttached { disk, size, open });
         }
@@ -99,11 +99,11 @@ impl Node {
             let shard = create_and_connect(&mut control, volumes, name, connection)?;
             shards[shard.index()].clients.insert(connection, Client::new(volumes));
         }
-        let mut node = Self { control: Mutex::new(control), shards };
+        let mut host = Self { control: Mutex::new(control), shards };
         for volumes in plan.volumes() {
-            node.round(volumes, FILL, Duration::ZERO)?;
+            host.round(volumes, FILL, Duration::ZERO)?;
         }
-        Ok(node)
+        Ok(host)
     }
 }
 
@@ -137,7 +137,7 @@ fn create_and_connect(
     Ok(shard)
 }
 
-impl Subject for Node {
+impl Subject for Host {
     fn round(&mut self, volumes: Volumes, row: Row, time: Duration) -> Result<Round, BenchError> {
         let (start, busy) = (Instant::now(), AtomicUsize::new(self.shards.len()));
         let load = &Load { volumes, row, end: start + time, busy, control: &self.control };
@@ -186,7 +186,7 @@ impl Shard {
         let shards = mailboxes.len() as u8;
         Self {
             engine: Engine::new(
-                EngineConfig { node: NODE, shards, owner, replica, store, iscsi_needs_chap: false },
+                EngineConfig { host: HOST, shards, owner, replica, store, iscsi_needs_chap: false },
                 id,
             ),
             boot,
@@ -225,7 +225,7 @@ impl Shard {
             self.engine.pump(now, &mut outputs);
             outputs.drain(..).try_for_each(|output| self.execute(output, load))?;
             for (mailbox, batch) in self.outbox.iter_mut().filter(|(_, batch)| !batch.is_empty()) {
-                mailbox.send(Mail::Messages(std::mem::take(batch))).expect("the node keeps its shards");
+                mailbox.send(Mail::Messages(std::mem::take(batch))).expect("the host keeps its shards");
             }
         }
         Ok((std::mem::take(&mut self.replies), thread_time(Path::new("/proc/thread-self"))?))

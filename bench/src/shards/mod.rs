@@ -1,4 +1,4 @@
-//! `--shards`: measures how a node's work divides among its data threads.
+//! `--shards`: measures how a host's work divides among its data threads.
 //!
 //! The busiest thread limits a host that has enough cores. Its CPU time per request can be measured on few cores too.
 
@@ -31,7 +31,7 @@ const ROWS: [Row; 3] = [
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
     pub shards: u8,
-    /// Disks per node.
+    /// Disks per host.
     pub disks: u8,
     pub rounds: u8,
     pub round_time: Duration,
@@ -72,7 +72,7 @@ impl Plan {
         ]
     }
 
-    /// Runs all rows on the baseline and on the node with shards, in alternating order.
+    /// Runs all rows on the baseline and on the host with shards, in alternating order.
     fn compare(self, setup: &str, mut sides: [impl Subject; 2]) -> Result<Vec<Comparison>, BenchError> {
         let mut all = Vec::new();
         let cases: Vec<_> = self.volumes().into_iter().flat_map(|v| ROWS.map(|row| (v, row))).collect();
@@ -84,7 +84,7 @@ impl Plan {
                 }
                 rounds[side].push(sides[side].round(volumes, row, self.round_time)?);
             }
-            let section = format!("{setup}, disks per node: {}, {}", self.disks, volumes.title);
+            let section = format!("{setup}, disks per host: {}, {}", self.disks, volumes.title);
             all.push(Comparison { section, row, rounds });
         }
         Ok(all)

@@ -11,7 +11,7 @@ use std::time::Duration;
 pub struct Round {
     pub requests: u64,
     pub iops: f64,
-    /// CPU time of each data thread of each node.
+    /// CPU time of each data thread of each host.
     pub threads: Vec<Duration>,
     /// CPU time including the daemons' other threads.
     pub total: Duration,

@@ -37,7 +37,7 @@ pub enum ApiToken {
     #[command(after_help = "Examples:
   holdfast api-token create graphs --days 365
   holdfast api-token create night-shift --role operator --json | jq -r .token > token
-  holdfast status --node 192.0.2.1 --token-file token
+  holdfast status --connect 192.0.2.1 --token-file token
   curl -k -H \"Authorization: Bearer $(cat token)\" https://192.0.2.1:7402/v1/vms
 
 Events record the token's name as the user who acted.")]

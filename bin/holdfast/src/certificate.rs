@@ -14,7 +14,7 @@ use std::path::PathBuf;
 /// Use your own certificate for the console and the API
 #[derive(Subcommand)]
 pub enum Certificate {
-    /// Install or renew the certificate on all nodes, without a restart
+    /// Install or renew the certificate on all hosts, without a restart
     #[command(after_help = "Examples:
   holdfast certificate set --name hf.example.org --cert chain.pem --key key.pem
   openssl pkey -in encrypted.pem | holdfast certificate set --name hf.example.org --cert chain.pem --key -")]
@@ -82,7 +82,7 @@ fn describe(status: &CertificateStatus) -> String {
     output::fields(14, &rows)
 }
 
-/// Reads one byte more than the limit, so that the node refuses a long file and does not accept a part of it.
+/// Reads one byte more than the limit, so that the host refuses a long file and does not accept a part of it.
 fn read_pem(path: PathBuf) -> Result<String, Failure> {
     let (mut bytes, limit) = (Vec::new(), MAX_PEM_BYTES as u64 + 1);
     let read = match path.as_os_str() == "-" {

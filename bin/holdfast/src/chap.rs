@@ -22,11 +22,11 @@ pub enum Chap {
         /// File with the secret (12 to 255 characters), or - for standard input
         #[arg(long, value_name = "FILE")]
         secret_file: PathBuf,
-        /// End the iSCSI sessions on all nodes, so that every initiator must log in with this secret
+        /// End the iSCSI sessions on all hosts, so that every initiator must log in with this secret
         #[arg(long)]
         disconnect: bool,
     },
-    /// Disable CHAP. Remote access requires CHAP, so nodes that serve iSCSI to other hosts then reject every
+    /// Disable CHAP. Remote access requires CHAP, so hosts that serve iSCSI to other hosts then reject every
     /// login
     #[command(after_help = "Examples:
   holdfast chap clear")]
@@ -49,7 +49,7 @@ impl Chap {
                 let done = context.send(&SET_CHAP, (), &chap)?;
                 match disconnect {
                     true => {
-                        (done, "iSCSI logins require CHAP. Each node ends its sessions as it learns this.")
+                        (done, "iSCSI logins require CHAP. Each host ends its sessions as it learns this.")
                     }
                     false => (done, "New iSCSI logins require CHAP. Existing sessions stay connected."),
                 }

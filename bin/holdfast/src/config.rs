@@ -6,7 +6,7 @@ use crate::output;
 use clap::Subcommand;
 use holdfast_control::config::{EXPLANATION, render};
 
-/// Explain and check the configuration of a node
+/// Explain and check the configuration of a host
 #[derive(Subcommand)]
 pub enum ConfigCommand {
     /// Print every option of holdfast.toml with its meaning and default

@@ -17,7 +17,7 @@ use qrcode::render::unicode::Dense1x2;
   holdfast console --role viewer
   holdfast console --json | jq -r .url
 
-Every node serves the console on its API port. The cluster signs the certificate itself, so a
+Every host serves the console on its API port. The cluster signs the certificate itself, so a
 browser warns about it once, unless you install your own with `holdfast certificate set`.")]
 pub struct Console {
     /// Role of the console session [default: your own role]

@@ -1,4 +1,4 @@
-//! `holdfast diagnose --cluster`: fetches the conclusion of `why` and the nodes' logs, and runs the analyser on them.
+//! `holdfast diagnose --cluster`: fetches the conclusion of `why` and the hosts' logs, and runs the analyser on them.
 
 use crate::failure::Failure;
 use crate::global::Context;
@@ -7,22 +7,22 @@ use crate::{forward, value};
 use clap::{ArgMatches, Command, value_parser};
 use futures::StreamExt;
 use holdfast_api::diagnosis::{IncidentQuery, LOGS};
-use holdfast_api::nodes::NODES;
+use holdfast_api::hosts::HOSTS;
 use holdfast_api::why::{ClusterWhyQuery, WHY_CLUSTER};
 use holdfast_control::diagnose::{ClusterLogs, time_argument};
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-/// Number of nodes that are asked at once.
-const NODES_AT_ONCE: usize = 16;
+/// Number of hosts that are asked at once.
+const HOSTS_AT_ONCE: usize = 16;
 
 /// Gives the options of `diagnose` the meaning that they have in other commands for a cluster.
 pub fn for_cluster(command: Command) -> Command {
     command
         .mut_arg("dir", |dir| dir.value_parser(value_parser!(PathBuf)))
         .mut_arg("token_file", |file| file.value_parser(value_parser!(PathBuf)))
-        .mut_arg("node", |node| node.value_parser(Remote::parse))
+        .mut_arg("host", |host| host.value_parser(Remote::parse))
         .mut_arg("at", |at| at.value_parser(value::time))
         .mut_arg("since", |since| since.value_parser(time_or_day))
         .mut_arg("until", |until| until.value_parser(time_or_day))
@@ -38,12 +38,12 @@ pub fn run(context: &Context, arguments: &ArgMatches) -> Result<ExitCode, Failur
         ["at", "since", "until"].map(|name| arguments.get_one::<u64>(name).copied());
     let client = context.client()?;
     let logs = context.block_on(async {
-        let nodes = client.all_pages(&NODES, ()).await?;
-        let answers = futures::stream::iter(&nodes).map(|node| async {
-            (&node.name, client.query(&LOGS, &node.id.to_string(), &IncidentQuery { at_ms }).await)
+        let hosts = client.all_pages(&HOSTS, ()).await?;
+        let answers = futures::stream::iter(&hosts).map(|host| async {
+            (&host.name, client.query(&LOGS, &host.id.to_string(), &IncidentQuery { at_ms }).await)
         });
         let (mut answers, mut logs) =
-            (answers.buffer_unordered(NODES_AT_ONCE).enumerate(), ClusterLogs::default());
+            (answers.buffer_unordered(HOSTS_AT_ONCE).enumerate(), ClusterLogs::default());
         let mut errors = Vec::new();
         // The conclusion is about all hosts. If it fails, the logs are still worth reading.
         if !arguments.contains_id("host") {
@@ -52,10 +52,10 @@ pub fn run(context: &Context, arguments: &ArgMatches) -> Result<ExitCode, Failur
                 Err(error) => errors.push(error),
             }
         }
-        progress(&format!("Collecting the logs of {} nodes", nodes.len()));
+        progress(&format!("Collecting the logs of {} hosts", hosts.len()));
         while let Some((done, (name, bundle))) = answers.next().await {
             logs.add(name, bundle.map_err(|error| errors.push(error)).ok()).map_err(Failure::Runtime)?;
-            progress(&format!("Collecting the logs: {} of {} nodes", done + 1, nodes.len()));
+            progress(&format!("Collecting the logs: {} of {} hosts", done + 1, hosts.len()));
         }
         progress("");
         if logs.is_empty() && !errors.is_empty() {

@@ -7,19 +7,19 @@ use clap::Subcommand;
 use holdfast_api::disks::{
     self, ADD_DISK, AddDisk, DISK, DISKS, DiskState, EVACUATE_DISK, LOSE_DISK, REMOVE_DISK, SetEvacuation,
 };
-use holdfast_api::nodes::DeclareLost;
+use holdfast_api::hosts::DeclareLost;
 use holdfast_api::size::show;
 use holdfast_control::new_disk::{DiskSpec, DiskSpecError};
 
 /// Add, remove and inspect disks
 #[derive(Subcommand)]
 pub enum Disk {
-    /// Add a disk to the local node, or to the node selected with --node
+    /// Add a disk to the local host, or to the host selected with --connect
     #[command(after_help = "Examples:
   holdfast disk add /dev/sdc
   holdfast disk add /srv/disk1:100G --pool default
 
-If the device or file is a missing disk of this node, the node takes it back with its data.")]
+If the device or file is a missing disk of this host, the host takes it back with its data.")]
     Add {
         /// A block device, or a file and the size to create it with
         #[arg(value_name = "PATH[:SIZE]", value_parser = disk)]
@@ -55,7 +55,7 @@ is dropped, so no volume has fewer copies meanwhile. The command returns at once
   holdfast disk lost 3fa2
   holdfast disk lost /dev/sdb --accept-loss
 
-Use this for a disk that is missing, silent or slow, that has a damaged copy, or whose node does not
+Use this for a disk that is missing, silent or slow, that has a damaged copy, or whose host does not
 answer. A failed disk already counts as lost. If the disk comes back, it starts empty.
 
 The command refuses if a segment would have too few in-sync copies left, because its last writes
@@ -75,13 +75,13 @@ may exist nowhere else. With --accept-loss, that segment waits for `holdfast vol
   holdfast disk rm 3fa2
   holdfast disk rm /dev/sdb
 
-The disk must be evacuated, failed or missing, or its node must be down. Its copies must already be
+The disk must be evacuated, failed or missing, or its host must be down. Its copies must already be
 on other disks, so no data is lost. A removed disk is not opened if it comes back.")]
     Rm {
         /// Disk ID, ID prefix or path
         disk: String,
     },
-    /// List the disks of all nodes
+    /// List the disks of all hosts
     #[command(after_help = "Examples:
   holdfast disk ls
   holdfast --json disk ls | jq '.[] | select(.state != \"ok\")'")]
@@ -104,7 +104,7 @@ impl Disk {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Disk::Add { disk, pool, wipe_disk } => {
-                context.require_specific_node()?;
+                context.require_specific_host()?;
                 let path = std::path::absolute(&disk.path)
                     .map_err(|source| Failure::File { path: disk.path.clone(), source })?;
                 let path = path.display().to_string();
@@ -180,17 +180,17 @@ fn unmovable_text(d: &disks::Disk) -> String {
     let Some(evacuation) = d.evacuation.filter(|e| e.unmovable_copies > 0) else { return String::new() };
     format!(
         "\nNo other disk can take {} of its copies. They hold about {}, and {} are available. A copy needs a disk \
-         in pool {}, on node {} or on a running node without a copy of its segment. Free space on such a disk, or \
+         in pool {}, on host {} or on a running host without a copy of its segment. Free space on such a disk, or \
          add one with `holdfast disk add`; the evacuation then continues by itself.",
         evacuation.unmovable_copies,
         show(evacuation.unmovable_bytes),
         show(evacuation.available_bytes),
         d.pool,
-        d.node
+        d.host
     )
 }
 
-pub const COLUMNS: [&str; 8] = ["DISK", "NODE", "STATE", "POOL", "SIZE", "FREE", "COPIES", "PATH"];
+pub const COLUMNS: [&str; 8] = ["DISK", "HOST", "STATE", "POOL", "SIZE", "FREE", "COPIES", "PATH"];
 
 pub fn rows(disks: &[disks::Disk]) -> Vec<[String; 8]> {
     let row = |d: &disks::Disk| {
@@ -199,7 +199,7 @@ pub fn rows(disks: &[disks::Disk]) -> Vec<[String; 8]> {
         let [size, free, copies] = [show(d.size), show(d.free), d.copies.to_string()].map(known);
         [
             id,
-            d.node.to_string(),
+            d.host.to_string(),
             output::api_name(&d.state),
             d.pool.clone(),
             size,
@@ -214,7 +214,7 @@ pub fn rows(disks: &[disks::Disk]) -> Vec<[String; 8]> {
 fn text(d: &disks::Disk) -> String {
     let mut rows = vec![
         ("disk", d.id.clone()),
-        ("node", d.node.to_string()),
+        ("host", d.host.to_string()),
         ("path", d.path.clone()),
         ("state", output::api_name(&d.state)),
         ("incarnation", d.incarnation.to_string()),

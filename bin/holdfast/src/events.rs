@@ -18,7 +18,7 @@ use holdfast_api::vms::VM;
   holdfast events --follow
   holdfast --json events --follow | jq -r 'select(.level == \"error\").message'
 
-Each node keeps its own event log. This command merges them, ordered by the nodes' clocks.")]
+Each host keeps its own event log. This command merges them, ordered by the hosts' clocks.")]
 pub struct Events {
     /// Keep printing new events until interrupted
     #[arg(long, short)]
@@ -29,8 +29,8 @@ pub struct Events {
     /// Show only events since this time: 90s, 30m, 2h, 1d, 03:12 or '2026-12-20 03:12' in UTC
     #[arg(long, value_name = "TIME", value_parser = value::since)]
     since: Option<u64>,
-    /// Show only events recorded by the node with this ID
-    #[arg(long, value_name = "NODE")]
+    /// Show only events recorded by the host with this ID
+    #[arg(long, value_name = "HOST")]
     recorded_by: Option<u16>,
     /// Show only the history of this virtual machine, which may have been deleted
     #[arg(long, value_name = "VM")]
@@ -51,12 +51,12 @@ impl Events {
             after: None,
             since_ms: self.since,
             last: Some(self.last),
-            node: self.recorded_by,
+            host: self.recorded_by,
             about,
         };
         if !self.follow {
             let events = context.query(&EVENTS, (), &query)?;
-            let has_no_history = events.items.is_empty() && events.unreachable_nodes.is_empty();
+            let has_no_history = events.items.is_empty() && events.unreachable_hosts.is_empty();
             if let Some(name) = self.vm.as_ref().filter(|_| has_no_history) {
                 // Fail for an unknown name.
                 context.ask(&VM, name)?;
@@ -65,11 +65,11 @@ impl Events {
                 return output::json(&events.items);
             }
             events.items.iter().try_for_each(|e| output::line(&text(e)))?;
-            let silent: Vec<String> = events.unreachable_nodes.iter().map(ToString::to_string).collect();
+            let silent: Vec<String> = events.unreachable_hosts.iter().map(ToString::to_string).collect();
             return match silent.len() {
                 0 => Ok(()),
                 _ => {
-                    output::line(&format!("Events of unreachable nodes are missing: {}.", silent.join(", ")))
+                    output::line(&format!("Events of unreachable hosts are missing: {}.", silent.join(", ")))
                 }
             };
         }
@@ -91,7 +91,7 @@ impl Events {
 fn text(e: &Event) -> String {
     let why = if e.reason.is_empty() { String::new() } else { format!(" ({})", e.reason) };
     let (time, level) = (fixed_width_time(e.time_ms), output::api_name(&e.level));
-    output::printable(&format!("{time}  {}  {level:7}  {}: {}{why}", e.node_name, e.actor, e.message))
+    output::printable(&format!("{time}  {}  {level:7}  {}: {}{why}", e.host_name, e.actor, e.message))
 }
 
 fn fixed_width_time(ms: u64) -> String {

@@ -3,8 +3,8 @@
 use clap::error::ErrorKind as ClapKind;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_control::config::ConfigError;
-use holdfast_node::recover::RecoverError;
-use holdfast_node::setup::SetupError;
+use holdfast_daemon::recover::RecoverError;
+use holdfast_daemon::setup::SetupError;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -19,7 +19,7 @@ pub enum Failure {
     /// The API returned an error or was unreachable.
     #[error(transparent)]
     Api(#[from] ApiError),
-    /// Node setup failed.
+    /// Host setup failed.
     #[error(transparent)]
     Setup(#[from] SetupError),
     /// Recovery of the control plane failed.
@@ -40,8 +40,8 @@ pub enum Failure {
     /// The `--token-file` does not contain a valid token.
     #[error("{path}: {source}")]
     TokenFile { path: PathBuf, source: holdfast_api::token::TokenError },
-    /// `--node` was given without `--token-file`.
-    #[error("--node needs --token-file: a copy of admin.token from a node's data directory")]
+    /// `--connect` was given without `--token-file`.
+    #[error("--connect needs --token-file: a copy of admin.token from a host's data directory")]
     NoTokenFile,
     /// `holdfast vm screen` could not listen or accept connections on its local VNC port.
     #[error("cannot listen for VNC viewers: {0}; choose another --port")]

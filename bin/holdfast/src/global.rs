@@ -1,4 +1,4 @@
-//! Global options, and the connection to the node that they select.
+//! Global options, and the connection to the host that they select.
 
 use crate::failure::Failure;
 use crate::remote::Remote;
@@ -27,13 +27,13 @@ const SERVICE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Options shared by all commands.
 #[derive(Args)]
 pub struct Global {
-    /// Data directory of the local node; commands connect to its socket
+    /// Data directory of the local host; commands connect to its socket
     #[arg(long, global = true, default_value = DEFAULT_DIR, env = DIR_VARIABLE, value_name = "DIR")]
     pub dir: PathBuf,
-    /// Connect over TLS to the node at this address, instead of to the local node
+    /// Connect over TLS to the host at this address, instead of to the local host
     #[arg(long, global = true, value_name = "HOST[:PORT]", value_parser = Remote::parse)]
-    pub node: Option<Remote>,
-    /// With --node: file with an API token, such as a copy of admin.token from a node's data directory
+    pub connect: Option<Remote>,
+    /// With --connect: file with an API token, such as a copy of admin.token from a host's data directory
     #[arg(long, global = true, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
     /// Print JSON
@@ -68,17 +68,17 @@ impl Context {
     pub fn is_for_unit(&self) -> bool {
         self.global.dir == Path::new(DEFAULT_DIR)
     }
-    /// Returns a client for the node that the options select.
+    /// Returns a client for the host that the options select.
     pub fn client(&self) -> Result<Client, Failure> {
         // A closed stream must not fail the command.
         let show = |text: &str| _ = writeln!(stderr(), "Still working: {}.", crate::output::printable(text));
-        let client = self.select_node()?;
+        let client = self.select_host()?;
         let client = if self.json() { client } else { client.with_progress(show) };
         Ok(if self.is_dry_run { client.dry_run() } else { client })
     }
 
-    fn select_node(&self) -> Result<Client, Failure> {
-        let Some(remote) = &self.global.node else {
+    fn select_host(&self) -> Result<Client, Failure> {
+        let Some(remote) = &self.global.connect else {
             let socket = self.dir().api_socket();
             if self.is_for_unit() && is_closed(&socket) {
                 // A daemon that waits for its address cannot say so itself.
@@ -93,9 +93,9 @@ impl Context {
         let token = text.parse().map_err(|source| Failure::TokenFile { path, source })?;
         Ok(Client::tls(remote.address()?, token))
     }
-    /// Fails if the options may select any of several nodes.
-    pub fn require_specific_node(&self) -> Result<(), Failure> {
-        Ok(self.global.node.as_ref().map_or(Ok(()), Remote::require_ip_address)?)
+    /// Fails if the options may select any of several hosts.
+    pub fn require_specific_host(&self) -> Result<(), Failure> {
+        Ok(self.global.connect.as_ref().map_or(Ok(()), Remote::require_ip_address)?)
     }
     /// Runs `work` to completion on a new single-threaded runtime.
     pub fn block_on<T>(&self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {

@@ -16,11 +16,11 @@ pub enum Ha {
   holdfast ha status
   holdfast --json ha status | jq '.unprotected_vms | length'")]
     Status,
-    /// Show what would happen to a node's virtual machines if it failed
+    /// Show what would happen to a host's virtual machines if it failed
     #[command(after_help = "Examples:
   holdfast ha what-if beta")]
     WhatIf {
-        /// Node ID or name
+        /// Host ID or name
         name: String,
     },
     /// Set how long a host may be down before its virtual machines restart elsewhere
@@ -64,7 +64,7 @@ impl Ha {
                 return output::table(
                     COLUMNS,
                     rows,
-                    &format!("Node {} runs no virtual machines.", loss.node),
+                    &format!("Host {} runs no virtual machines.", loss.host),
                 );
             }
             Ha::Status => context.ask(&HA, ())?,
@@ -81,29 +81,29 @@ impl Ha {
 const COLUMNS: [&str; 3] = ["VM", "RESTARTS", "REASON"];
 
 fn row(vm: &VmRelocation) -> [String; 3] {
-    let starts = vm.to.map_or_else(|| "no".to_owned(), |to| format!("on node {to}"));
+    let starts = vm.to.map_or_else(|| "no".to_owned(), |to| format!("on host {to}"));
     [vm.vm.clone(), starts, vm.reason.clone().unwrap_or_default()]
 }
 
 fn text(status: &HaStatus) -> String {
     let mut lines = vec![match status.disarmed_until_ms {
         Some(until) => {
-            format!("Disarmed until {}: VMs of a failed node are not restarted.", output::time(until))
+            format!("Disarmed until {}: VMs of a failed host are not restarted.", output::time(until))
         }
-        None => "Armed: VMs of a failed node restart on other nodes while the control plane has a majority."
+        None => "Armed: VMs of a failed host restart on other hosts while the control plane has a majority."
             .into(),
     }];
     lines.push(format!("The takeover time is {} s.", status.takeover_seconds));
     if status.failure_loses_majority {
-        lines.push("If a node fails now, the control plane has no majority, and no VM restarts.".into());
+        lines.push("If a host fails now, the control plane has no majority, and no VM restarts.".into());
     } else if status.unprotected_vms.is_empty() {
-        lines.push("There is capacity to restart the VMs of any one node.".into());
+        lines.push("There is capacity to restart the VMs of any one host.".into());
     }
     for loss in &status.unprotected_vms {
         let names: Vec<String> = loss.vms.iter().map(|vm| output::printable(&vm.vm)).collect();
-        let node = loss.node;
+        let host = loss.host;
         lines.push(format!(
-            "If node {node} fails, these VMs cannot restart: {} (`holdfast ha what-if {node}`)",
+            "If host {host} fails, these VMs cannot restart: {} (`holdfast ha what-if {host}`)",
             names.join(", ")
         ));
     }

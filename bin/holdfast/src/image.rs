@@ -35,7 +35,7 @@ can point to a raw or qcow2 image.")]
         /// Pool to store the image in [default: default]
         #[arg(long, value_parser = value::name)]
         pool: Option<String>,
-        /// Number of copies [default: 3, or the number of nodes if that is smaller]
+        /// Number of copies [default: 3, or the number of hosts if that is smaller]
         #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
         copies: Option<u8>,
     },

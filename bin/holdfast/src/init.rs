@@ -9,13 +9,13 @@ use holdfast_api::joining::{InitReport, Token};
 use holdfast_api::token::{JOIN_TOKEN_HOURS, JoinToken};
 use holdfast_control::config::Ports;
 use holdfast_control::new_disk::{DiskSpec, DiskSpecError};
-use holdfast_node::setup::{self, SetupOptions};
+use holdfast_daemon::setup::{self, SetupOptions};
 use std::net::IpAddr;
 
 /// Options that init and join have in common.
 #[derive(Args)]
 pub struct SetupArguments {
-    /// IP address at which other nodes reach this host
+    /// IP address at which other hosts reach this host
     #[arg(long, value_name = "IP")]
     pub addr: IpAddr,
     /// IP address of this host for the console and the API [default: --addr]
@@ -27,20 +27,20 @@ pub struct SetupArguments {
     /// Destroy any existing data on the disks
     #[arg(long)]
     pub wipe_disk: bool,
-    /// The name of this node [default: the name of the host]
+    /// The name of this host [default: the name of the host]
     #[arg(long, value_name = "NAME", value_parser = value::name)]
-    pub node_name: Option<String>,
+    pub host_name: Option<String>,
 }
 
 impl SetupArguments {
-    /// Converts the arguments into the node crate's setup options.
+    /// Converts the arguments into the host crate's setup options.
     pub fn options(&self, context: &Context) -> SetupOptions {
         SetupOptions {
             is_for_unit: context.is_for_unit(),
             dir: context.dir().path().to_owned(),
             address: self.addr,
             management_address: self.management_addr,
-            name: self.node_name.clone().unwrap_or_else(|| default_name(self.addr)),
+            name: self.host_name.clone().unwrap_or_else(|| default_name(self.addr)),
             ports: Ports::default(),
             disks: self.disk.clone(),
             wipe: self.wipe_disk,
@@ -52,18 +52,18 @@ fn disk(text: &str) -> Result<DiskSpec, String> {
     text.parse().map_err(|e: DiskSpecError| e.to_string())
 }
 
-/// Returns the default node name: the host name, reduced to the allowed characters. For an IPv4 loopback
-/// address, derives the name from the address instead, because several nodes may share the host.
+/// Returns the default host name: the host name, reduced to the allowed characters. For an IPv4 loopback
+/// address, derives the name from the address instead, because several hosts may share the host.
 fn default_name(address: IpAddr) -> String {
     if let (true, IpAddr::V4(v4)) = (address.is_loopback(), address) {
-        return format!("node-{}", v4.octets()[3]);
+        return format!("host-{}", v4.octets()[3]);
     }
     let uname = rustix::system::uname();
     let host = uname.nodename().to_string_lossy().to_lowercase();
     let host: String = host.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '-').take(63).collect();
     match value::name(&host) {
         Ok(name) => name,
-        Err(_) => "node".to_owned(),
+        Err(_) => "host".to_owned(),
     }
 }
 
@@ -72,7 +72,7 @@ pub fn join_command(token: &JoinToken) -> String {
     format!("holdfast join {token} --addr ADDRESS --disk PATH")
 }
 
-/// Create a cluster with this host as its first node
+/// Create a cluster with this host as its first host
 #[derive(Args)]
 #[command(after_help = "Examples:
   holdfast init --addr 192.0.2.1 --disk /dev/sdb --name lab
@@ -110,7 +110,7 @@ impl Init {
             });
         }
         output::line(&format!(
-            "Cluster {} is created; this host is node 1, {}.\n\n\
+            "Cluster {} is created; this host is host 1, {}.\n\n\
              {}\n\n\
              Then run this on the next host (valid once, for {JOIN_TOKEN_HOURS} hours; \
              `holdfast token create` prints another):\n  \

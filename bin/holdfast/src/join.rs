@@ -8,7 +8,7 @@ use crate::start_advice::start_advice;
 use clap::Args;
 use holdfast_api::joining::JoinReport;
 use holdfast_api::token::{JoinToken, TokenError};
-use holdfast_node::setup;
+use holdfast_daemon::setup;
 
 /// Add this host to a running cluster
 #[derive(Args)]
@@ -17,7 +17,7 @@ use holdfast_node::setup;
   holdfast join hf1… --dir ./two --addr 127.0.0.2 --disk ./two/disk0:6G
   holdfast join - --addr 192.0.2.2 --disk /dev/sdb < token
 
-`holdfast init` and `holdfast token create` print a token. It is valid for one node and one day.")]
+`holdfast init` and `holdfast token create` print a token. It is valid for one host and one day.")]
 pub struct Join {
     /// The join token, or - to read it from standard input and keep it out of the process list
     #[arg(value_parser = token)]
@@ -52,11 +52,11 @@ impl Join {
         let dir = options.dir.display().to_string();
         if context.json() {
             let (cluster, name) = (done.cluster.to_string(), done.cluster_name);
-            return output::json(&JoinReport { cluster, name, node: done.node.0, dir });
+            return output::json(&JoinReport { cluster, name, host: done.host.0, dir });
         }
         output::line(&format!(
-            "This host is node {} of cluster {}, {}.\n\n{}",
-            done.node,
+            "This host is host {} of cluster {}, {}.\n\n{}",
+            done.host,
             done.cluster_name,
             options.name,
             start_advice(context)

@@ -1,4 +1,4 @@
-//! The `holdfast` command. It parses arguments, calls or sets up a node, and prints the result. It makes no
+//! The `holdfast` command. It parses arguments, calls or sets up a host, and prints the result. It makes no
 //! decisions about the cluster.
 //!
 //! Every failure produces one line on stderr with the problem and the next step. The exit code is 1 for a
@@ -22,13 +22,13 @@ mod failure;
 mod forward;
 mod global;
 mod ha;
+mod host;
 mod image;
 mod init;
 mod join;
 mod log;
 mod maintenance;
 mod network;
-mod node;
 mod output;
 mod pool;
 mod recording;
@@ -66,7 +66,7 @@ Exit codes:
 
 Start here:
   holdfast init --addr 192.0.2.1 --disk /dev/sdb     a new cluster, on its first host
-  holdfast node run                                  its daemon
+  holdfast host run                                  its daemon
   holdfast token create                              the line by which another host joins
   holdfast volume create demo --size 4G              a volume, served over iSCSI and NBD
   holdfast vm run IMAGE NAME --console               a virtual machine that survives its host";
@@ -101,7 +101,7 @@ enum Command {
     #[command(subcommand)]
     Cpu(cpu::Cpu),
     #[command(subcommand)]
-    Node(node::Node),
+    Host(host::Host),
     #[command(subcommand)]
     Disk(disk::Disk),
     #[command(subcommand)]
@@ -154,7 +154,7 @@ enum Command {
     /// Freeze the guests whose virtual machines another host may restart; the daemon runs this
     #[command(hide = true, after_help = "Examples:\n  holdfast watchdog /var/lib/holdfast/vms")]
     Watchdog {
-        /// Directory of the node's virtual machines
+        /// Directory of the host's virtual machines
         folder: PathBuf,
     },
 }
@@ -200,11 +200,11 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
     let context = Context::new(arguments.global);
     match arguments.command {
         Command::Init(c) => {
-            holdfast_node::keep_files_private();
+            holdfast_daemon::keep_files_private();
             c.run(&context)
         }
         Command::Join(c) => {
-            holdfast_node::keep_files_private();
+            holdfast_daemon::keep_files_private();
             c.run(&context)
         }
         Command::Token(c) => c.run(&context),
@@ -215,7 +215,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Status(c) => c.run(&context),
         Command::Cluster(c) => c.run(&context),
         Command::Cpu(c) => c.run(&context),
-        Command::Node(c) => c.run(&context),
+        Command::Host(c) => c.run(&context),
         Command::Disk(c) => c.run(&context),
         Command::Pool(c) => c.run(&context),
         Command::Volume(c) => c.run(&context),
@@ -234,7 +234,7 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
         Command::Chap(c) => c.run(&context),
         Command::Config(c) => c.run(&context),
         Command::Recover(c) => {
-            holdfast_node::keep_files_private();
+            holdfast_daemon::keep_files_private();
             c.run(&context)
         }
         Command::Watchdog { folder } => {

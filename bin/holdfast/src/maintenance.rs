@@ -1,4 +1,4 @@
-//! `holdfast node maintenance`.
+//! `holdfast host maintenance`.
 
 use crate::failure::Failure;
 use crate::global::Context;
@@ -10,32 +10,32 @@ use tokio::time::sleep;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The requested maintenance state of a node.
+/// The requested maintenance state of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Switch {
-    /// Evacuate the node and start no virtual machines on it.
+    /// Evacuate the host and start no virtual machines on it.
     On,
-    /// Allow virtual machines on the node again.
+    /// Allow virtual machines on the host again.
     Off,
 }
 
 /// Enters or leaves maintenance mode. When entering, waits for the evacuation.
-pub fn run(context: &Context, node: &str, switch: Switch, dry_run: bool) -> Result<(), Failure> {
+pub fn run(context: &Context, host: &str, switch: Switch, dry_run: bool) -> Result<(), Failure> {
     let (client, on) = (context.client()?, switch == Switch::On);
     let client = if dry_run { client.dry_run() } else { client };
     context.block_on(async {
-        let mut now = client.send(&MAINTAIN, node, &SetMaintenance { on }).await?;
+        let mut now = client.send(&MAINTAIN, host, &SetMaintenance { on }).await?;
         if !on || dry_run {
             return print_result(&now, on, dry_run, context.json());
         }
         let bar = output::progress(now.vms.len() as u64, context.json());
-        // Wait until all VMs that can migrate have left the node. A VM with `reason` set cannot migrate and
+        // Wait until all VMs that can migrate have left the host. A VM with `reason` set cannot migrate and
         // needs an operator.
         while now.vms.iter().any(|vm| vm.reason.is_none()) {
             let left = now.vms.iter().filter(|vm| vm.reason.is_none()).map(|vm| vm.vm.as_str());
             bar.set_message(format!("migrating {}", left.collect::<Vec<_>>().join(", ")));
             sleep(POLL_INTERVAL).await;
-            now = client.ask(&MAINTENANCE, node).await?;
+            now = client.ask(&MAINTENANCE, host).await?;
         }
         bar.finish_and_clear();
         print_result(&now, on, dry_run, context.json())
@@ -51,10 +51,10 @@ fn print_result(now: &Maintenance, on: bool, dry_run: bool, json: bool) -> Resul
             true => "would leave maintenance. Nothing was changed",
             false => "is out of maintenance and can run VMs again",
         };
-        return output::line(&format!("Node {} {outcome}.", now.node));
+        return output::line(&format!("Host {} {outcome}.", now.host));
     }
     let row = |leaving: &VmRelocation| {
-        let to = leaving.to.map_or_else(|| "none".to_owned(), |to| format!("node {to}"));
+        let to = leaving.to.map_or_else(|| "none".to_owned(), |to| format!("host {to}"));
         [leaving.vm.clone(), to, leaving.reason.clone().unwrap_or_default()]
     };
     if !now.vms.is_empty() {
@@ -69,11 +69,11 @@ fn print_result(now: &Maintenance, on: bool, dry_run: bool, json: bool) -> Resul
         (false, true) => "is in maintenance and has no virtual machines",
         (false, false) => "is in maintenance; the VMs above cannot migrate and stay on it",
     };
-    output::line(&format!("Node {} {said}.", now.node))?;
+    output::line(&format!("Host {} {said}.", now.host))?;
     warnings(now).iter().try_for_each(|warning| output::line(warning))
 }
 
-/// Returns what the operator must know before stopping the node.
+/// Returns what the operator must know before stopping the host.
 fn warnings(now: &Maintenance) -> Vec<String> {
     let mut warnings = Vec::new();
     if !now.degraded_volumes.is_empty() {
@@ -85,13 +85,13 @@ fn warnings(now: &Maintenance) -> Vec<String> {
     }
     if !now.single_copy_volumes.is_empty() {
         warnings.push(format!(
-            "These volumes have their only copy on this node, and wait while it is stopped: {}.",
+            "These volumes have their only copy on this host, and wait while it is stopped: {}.",
             now.single_copy_volumes.join(", ")
         ));
     }
     if now.stop_loses_majority {
         warnings.push(
-            "The control plane has no majority while this node is stopped: nothing can be changed, and nothing \
+            "The control plane has no majority while this host is stopped: nothing can be changed, and nothing \
              fails over."
                 .into(),
         );

@@ -86,7 +86,7 @@ impl Network {
                 }
                 let name = &network.name;
                 output::line(&format!(
-                    "Network {name} is added; `holdfast network show {name}` lists the nodes that have it."
+                    "Network {name} is added; `holdfast network show {name}` lists the hosts that have it."
                 ))
             }
             Network::Check(check) => check.run(context),
@@ -96,12 +96,12 @@ impl Network {
                     return output::json(&all);
                 }
                 let row = |network: &networks::Network| {
-                    let hosts = network.nodes.len();
+                    let hosts = network.hosts.len();
                     let hosts = format!("{hosts} of {}", hosts + network.missing.len());
                     [network.name.clone(), network.device(), hosts, network.vms.len().to_string()]
                 };
                 let empty = "No networks; `holdfast network add NAME --bridge BRIDGE` adds one.";
-                output::table(["NETWORK", "DEVICE", "NODES", "VMS"], all.iter().map(row).collect(), empty)
+                output::table(["NETWORK", "DEVICE", "HOSTS", "VMS"], all.iter().map(row).collect(), empty)
             }
             Network::Show { name } => {
                 let network = context.ask(&NETWORK, &name)?;
@@ -119,8 +119,8 @@ impl Network {
 fn text(network: &networks::Network) -> String {
     let mut rows = vec![("name", network.name.clone()), ("device", network.device())];
     rows.extend(network.uplink.iter().map(|_| ("bridge", network.bridge.clone())));
-    rows.extend(network.nodes.iter().map(|node| ("ready", format!("node {node}"))));
-    rows.extend(network.missing.iter().map(|m| ("missing", format!("node {}: {}", m.node, m.reason))));
+    rows.extend(network.hosts.iter().map(|host| ("ready", format!("host {host}"))));
+    rows.extend(network.missing.iter().map(|m| ("missing", format!("host {}: {}", m.host, m.reason))));
     rows.extend(network.vms.iter().map(|vm| ("vm", vm.clone())));
     rows.push(("added", output::time(network.created_ms)));
     output::fields(10, &rows)

@@ -24,7 +24,7 @@ pub enum Pool {
   holdfast disk add /dev/nvme1n1 --pool fast
   holdfast volume create db --size 100G --pool fast
 
-A volume with three copies needs a disk of its pool on three nodes.")]
+A volume with three copies needs a disk of its pool on three hosts.")]
     Create {
         /// Pool name
         #[arg(value_parser = value::name)]
@@ -150,10 +150,10 @@ fn state_text(plan: &Rebalancing) -> String {
 fn plan_text(plan: &Rebalancing) -> String {
     let id = |d: &DiskFill| d.id.chars().take(8).collect::<String>();
     let used = |d: &DiskFill| format!("{:.0}%", 100.0 * d.used as f64 / d.size.max(1) as f64);
-    let disk = |d: &DiskFill| [id(d), d.node.to_string(), show(d.size), used(d), d.path.clone()];
+    let disk = |d: &DiskFill| [id(d), d.host.to_string(), show(d.size), used(d), d.path.clone()];
     let disks = plan.disks.iter().map(disk).collect();
-    let disks = output::table_text(["DISK", "NODE", "SIZE", "USED", "PATH"], disks);
-    let place = |d: &DiskFill| format!("{} on node {}", id(d), d.node);
+    let disks = output::table_text(["DISK", "HOST", "SIZE", "USED", "PATH"], disks);
+    let place = |d: &DiskFill| format!("{} on host {}", id(d), d.host);
     let copy = |m: &CopyMove| {
         let state = if m.running { "moving" } else { "planned" };
         let why = format!("{} used, target {}", used(&m.from), used(&m.to));

@@ -20,7 +20,7 @@ const WINDOW_MS: u64 = 60_000;
 
 Shows the last recorded minute, or one minute before and after the given time.")]
 pub struct Recording {
-    /// The `recorder.ring` file in a node's data directory, or a copy of it
+    /// The `recorder.ring` file in a host's data directory, or a copy of it
     file: PathBuf,
     /// Show records around this time, in UTC
     #[arg(long, value_name = "TIME", value_parser = value::time)]

@@ -1,6 +1,6 @@
-//! The value of `--node`: an IP address or a DNS name, with an optional port.
+//! The value of `--connect`: an IP address or a DNS name, with an optional port.
 //!
-//! A name only locates the node. The pin in the token verifies it, so an expired or untrusted console certificate
+//! A name only locates the host. The pin in the token verifies it, so an expired or untrusted console certificate
 //! never locks the operator out.
 
 use holdfast_api::{ApiError, ErrorKind};
@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Time after which the next address of a name is tried.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A node that is reached over the network.
+/// A host that is reached over the network.
 #[derive(Clone)]
 pub struct Remote {
     host: String,
@@ -33,7 +33,7 @@ impl Remote {
         let (host, port) = text
             .split_once(':')
             .map_or((text, Ok(Ports::default().api)), |(host, port)| (host, port.parse()));
-        // The resolver would read a node ID such as `2` as the address 0.0.0.2.
+        // The resolver would read a host ID such as `2` as the address 0.0.0.2.
         let is_name = host.bytes().any(|b| b.is_ascii_alphabetic())
             && host.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b));
         match port {
@@ -52,19 +52,19 @@ impl Remote {
         self.chosen.get_or_init(choose).clone()
     }
 
-    /// Fails unless the node was given by its IP address. A name may lead to any node of the cluster.
+    /// Fails unless the host was given by its IP address. A name may lead to any host of the cluster.
     pub fn require_ip_address(&self) -> Result<(), ApiError> {
         self.host.parse::<IpAddr>().map(drop).map_err(|_| {
             let what =
-                format!("this command acts on the node that answers, and {} may be any node", self.host);
-            ApiError::new(ErrorKind::Invalid, what).hint("give --node the IP address of the node")
+                format!("this command acts on the host that answers, and {} may be any host", self.host);
+            ApiError::new(ErrorKind::Invalid, what).hint("give --connect the IP address of the host")
         })
     }
 
     fn resolve(&self) -> Result<(Vec<SocketAddr>, SocketAddr), ApiError> {
         let unknown = |reason: String| {
             ApiError::new(ErrorKind::Unreachable, format!("cannot resolve {}: {reason}", self.host))
-                .hint("check the name, or use the node's IP address")
+                .hint("check the name, or use the host's IP address")
         };
         let addresses = (self.host.as_str(), self.port).to_socket_addrs();
         let mut addresses = Vec::from_iter(addresses.map_err(|error| unknown(error.to_string()))?);

@@ -122,7 +122,7 @@ pub struct Rollback {
     /// The snapshot to return to
     #[arg(value_parser = value::name)]
     snapshot: String,
-    /// Proceed even if initiators are connected or a node does not answer; their caches are then wrong
+    /// Proceed even if initiators are connected or a host does not answer; their caches are then wrong
     #[arg(long)]
     force: bool,
 }

@@ -11,7 +11,7 @@ use holdfast_api::stats::{CLUSTER_STATS, Line, OBJECT_STATS, Stats as Answer, St
 const WIDTH: usize = 30;
 const HEIGHTS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
-/// Show the recent load of the cluster, a node, a virtual machine or a volume
+/// Show the recent load of the cluster, a host, a virtual machine or a volume
 #[derive(Args)]
 #[command(after_help = "Examples:
   holdfast stats
@@ -21,8 +21,8 @@ const HEIGHTS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '�
 Each line is scaled from zero to its maximum. A virtual machine and its disk have the same name;
 `volume:web` selects the volume.")]
 pub struct Stats {
-    /// Name of the node, virtual machine or volume [default: the cluster]
-    #[arg(value_name = "NODE|VM|VOLUME")]
+    /// Name of the host, virtual machine or volume [default: the cluster]
+    #[arg(value_name = "HOST|VM|VOLUME")]
     object: Option<String>,
     /// Number of hours to show, up to 24
     #[arg(long, value_name = "HOURS", default_value_t = 1)]
@@ -58,8 +58,8 @@ fn text(answer: &Answer) -> String {
         ]
     });
     let mut text = output::table_text(["METRIC", "LAST", "MEAN", "MAX", "OVER TIME"], rows.collect());
-    for node in &answer.unreachable_nodes {
-        text += &format!("\nNode {node} did not answer, so its data is missing.");
+    for host in &answer.unreachable_hosts {
+        text += &format!("\nHost {host} did not answer, so its data is missing.");
     }
     text
 }

@@ -2,7 +2,7 @@
 
 use crate::failure::Failure;
 use crate::global::Context;
-use crate::{node, output, pool, volume};
+use crate::{host, output, pool, volume};
 use clap::Args;
 use holdfast_api::cluster::{self, STATUS, Severity};
 
@@ -10,7 +10,7 @@ use holdfast_api::cluster::{self, STATUS, Severity};
 #[derive(Args)]
 #[command(after_help = "Examples:
   holdfast status
-  holdfast status --node 192.0.2.1 --token-file admin.token
+  holdfast status --connect 192.0.2.1 --token-file admin.token
   holdfast --json status | jq -r .health
 
 Problems are listed with advice, most severe first:
@@ -19,9 +19,9 @@ Problems are listed with advice, most severe first:
     -   intended, or ends without help
     so  follows from the problem above it
 
-The exit code is 0 if a node answered, even with problems, and 1 if none did. Without a control
-plane majority, the node reports its last known state, the age of that state (map_age_ms), and the
-nodes it cannot reach (silent).")]
+The exit code is 0 if a host answered, even with problems, and 1 if none did. Without a control
+plane majority, the host reports its last known state, the age of that state (map_age_ms), and the
+hosts it cannot reach (silent).")]
 pub struct Status {}
 
 impl Status {
@@ -38,7 +38,7 @@ impl Status {
 fn text(status: &cluster::Status) -> String {
     let whole = &status.whole;
     let leader = match whole.leader {
-        Some(node) => format!("led by node {node}"),
+        Some(host) => format!("led by host {host}"),
         None if whole.control_quorum => "electing a leader".to_owned(),
         None => "without a majority; I/O continues where possible, changes are blocked".to_owned(),
     };
@@ -67,7 +67,7 @@ fn text(status: &cluster::Status) -> String {
             text.push_str(&format!("      so {}\n", output::printable(&effect.summary)));
         }
     }
-    text.push_str(&format!("\n{}\n", output::table_text(node::COLUMNS, node::rows(&status.nodes))));
+    text.push_str(&format!("\n{}\n", output::table_text(host::COLUMNS, host::rows(&status.hosts))));
     text.push_str(&format!("\n{}\n", output::table_text(pool::COLUMNS, pool::rows(&status.pools))));
     if status.volumes.is_empty() {
         text.push_str("\nNo volumes; `holdfast volume create demo --size 4G` creates one.");

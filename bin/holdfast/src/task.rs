@@ -25,7 +25,7 @@ pub enum Task {
         /// Task ID
         id: u64,
     },
-    /// Cancel a task; partial results are deleted, and a migrating virtual machine stays on its node
+    /// Cancel a task; partial results are deleted, and a migrating virtual machine stays on its host
     #[command(after_help = "Examples:
   holdfast task cancel 7")]
     Cancel {
@@ -54,13 +54,13 @@ impl Task {
                     [
                         task.id.to_string(),
                         output::time(task.started_ms),
-                        task.node.to_string(),
+                        task.host.to_string(),
                         output::or_dash(task.actor.as_ref()),
                         task.description.clone(),
                         state,
                     ]
                 };
-                let head = ["TASK", "STARTED", "NODE", "ACTOR", "DESCRIPTION", "STATE"];
+                let head = ["TASK", "STARTED", "HOST", "ACTOR", "DESCRIPTION", "STATE"];
                 output::table(head, all.iter().map(row).collect(), "No tasks.")
             }
             Task::Wait { id } => {
@@ -91,7 +91,7 @@ pub async fn poll(client: &Client, id: u64) -> Result<tasks::Task, ApiError> {
     let task = client.query(&TASK, id, &Wait { wait_ms: POLL_INTERVAL_MS }).await;
     task.map_err(|error| match error.kind {
         ErrorKind::Unknown | ErrorKind::Unreachable => {
-            error.hint(format!("task {id} may continue; run `holdfast task wait {id}` on any node"))
+            error.hint(format!("task {id} may continue; run `holdfast task wait {id}` on any host"))
         }
         _ => error,
     })

@@ -15,14 +15,14 @@ pub enum Token {
   holdfast token create
   holdfast --json token create | jq -r .token")]
     Create,
-    /// Replace the admin token on every node and revoke unused join tokens
+    /// Replace the admin token on every host and revoke unused join tokens
     #[command(after_help = "Examples:
   holdfast token rotate
   holdfast token rotate --all
 
 The admin token gives full access to the API. Rotate it after you remove a host or lose a copy of
-admin.token. Named tokens stay valid without --all, and are listed. Each node stores the new
-token in admin.token. A node that is down receives it when it returns.")]
+admin.token. Named tokens stay valid without --all, and are listed. Each host stores the new
+token in admin.token. A host that is down receives it when it returns.")]
     Rotate {
         /// Also revoke all named tokens
         #[arg(long)]

@@ -11,7 +11,7 @@ use holdfast_api::trust::{
     HostFingerprints, RESET_TRUST, ResetTrust, TRUST, TrustReport, TrustState, TrustStatus,
 };
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_node::setup;
+use holdfast_daemon::setup;
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -21,30 +21,30 @@ const RESET_TIMEOUT: Duration = Duration::from_secs(120);
 /// Show the cluster's keys, and replace them after a break-in
 #[derive(Subcommand)]
 pub enum Trust {
-    /// Show the fingerprints of the authority and the nodes, and the progress of a reset
+    /// Show the fingerprints of the authority and the hosts, and the progress of a reset
     #[command(after_help = "Examples:
   holdfast trust status
   holdfast trust status --local")]
     Status {
         /// Read this host's own fingerprints from its files, to compare them with the cluster's
-        #[arg(long, conflicts_with = "node")]
+        #[arg(long, conflicts_with = "host")]
         local: bool,
     },
-    /// Replace the authority and all node keys, and end all tokens, links and sessions
+    /// Replace the authority and all host keys, and end all tokens, links and sessions
     #[command(after_help = "Examples:
   holdfast trust reset --dry-run
   holdfast trust reset --since 3d --yes
   holdfast trust reset --lock-out gamma
 
-Run it on a host that you trust, after `holdfast node expel` for every compromised one. VMs keep
-running. A node that does not answer has ten minutes, during which the old keys stay valid. It is
+Run it on a host that you trust, after `holdfast host expel` for every compromised one. VMs keep
+running. A host that does not answer has ten minutes, during which the old keys stay valid. It is
 then locked out until `holdfast trust rejoin`.")]
     Reset {
         /// List what was added since this time: 2h, 3d or '2026-12-20 03:12' in UTC [default: everything]
         #[arg(long, value_name = "TIME", value_parser = value::since)]
         since: Option<u64>,
-        /// Lock out these nodes, which must be down, instead of waiting for them
-        #[arg(long, value_name = "NODE", value_delimiter = ',')]
+        /// Lock out these hosts, which must be down, instead of waiting for them
+        #[arg(long, value_name = "HOST", value_delimiter = ',')]
         lock_out: Vec<String>,
         /// Only list what to review and which secrets to change
         #[arg(long)]
@@ -57,10 +57,10 @@ then locked out until `holdfast trust rejoin`.")]
     #[command(after_help = "Examples:
   holdfast trust rejoin hf1…
 
-Stop this host's daemon first. `holdfast token create` on a running node prints a token.")]
+Stop this host's daemon first. `holdfast token create` on a running host prints a token.")]
     Rejoin {
         /// A join token, or - to read it from standard input
-        #[arg(value_parser = join::token, conflicts_with = "node")]
+        #[arg(value_parser = join::token, conflicts_with = "host")]
         token: JoinToken,
     },
 }
@@ -120,7 +120,7 @@ fn reset(context: &Context, request: &ResetTrust) -> Result<(), Failure> {
     };
     let text = format!(
         "{}\n\nThe trust is reset. Compare each key with `holdfast trust status --local` on its host.\n\
-         Then copy the new admin.token, create new API tokens, and back up each node again.",
+         Then copy the new admin.token, create new API tokens, and back up each host again.",
         status_text(&report.status)
     );
     output::done(context.json(), &report, &text)
@@ -150,30 +150,30 @@ fn locked_out(status: &TrustStatus) -> Option<String> {
 }
 
 fn names(status: &TrustStatus, states: &[TrustState]) -> Option<String> {
-    let nodes = status.nodes.iter().filter(|node| states.contains(&node.state));
-    let names = Vec::from_iter(nodes.map(|node| output::printable(&node.name)));
+    let hosts = status.hosts.iter().filter(|host| states.contains(&host.state));
+    let names = Vec::from_iter(hosts.map(|host| output::printable(&host.name)));
     (!names.is_empty()).then(|| names.join(", "))
 }
 
 fn effect_text(report: &TrustReport) -> String {
     let mut text = format!(
         "A reset ends all tokens, links and sessions.\n\
-         These nodes get the new authority's key and admin token: {}.\n\
-         If you do not know one of them, expel it with `holdfast node expel`, then reset again.",
+         These hosts get the new authority's key and admin token: {}.\n\
+         If you do not know one of them, expel it with `holdfast host expel`, then reset again.",
         names(&report.status, &[TrustState::Trusted, TrustState::Awaited]).unwrap_or_default()
     );
     if let Some(names) = locked_out(&report.status) {
-        text += &format!("\nThe reset locks out the nodes that are down: {names}.");
+        text += &format!("\nThe reset locks out the hosts that are down: {names}.");
     }
-    if !report.absent_nodes.is_empty() {
-        let names = output::printable(&report.absent_nodes.join(", "));
+    if !report.absent_hosts.is_empty() {
+        let names = output::printable(&report.absent_hosts.join(", "));
         text += &format!(
-            "\nThe reset waits up to ten minutes for: {names}. --lock-out NODE gives a node up at once."
+            "\nThe reset waits up to ten minutes for: {names}. --lock-out HOST gives a host up at once."
         );
     }
     if !report.waiting_volumes.is_empty() {
         let volumes = output::printable(&report.waiting_volumes.join(", "));
-        text += &format!("\nThese volumes wait for the locked-out nodes to rejoin: {volumes}.");
+        text += &format!("\nThese volumes wait for the locked-out hosts to rejoin: {volumes}.");
     }
     text
 }
@@ -187,10 +187,10 @@ fn status_text(status: &TrustStatus) -> String {
     let head =
         output::fields(11, &[("authority", output::or_dash(status.authority.as_ref())), ("reset", reset)]);
     let rows = status
-        .nodes
+        .hosts
         .iter()
         .map(|it| [it.name.clone(), output::api_name(&it.state), output::or_dash(it.key.as_ref())]);
-    let mut text = format!("{head}\n\n{}", output::table_text(["NODE", "STATE", "KEY"], rows.collect()));
+    let mut text = format!("{head}\n\n{}", output::table_text(["HOST", "STATE", "KEY"], rows.collect()));
     if let Some(names) = locked_out(status) {
         text += &format!(
             "\n\nLocked out: {names}. For each, run `holdfast token create` here.\n\

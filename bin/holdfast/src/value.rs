@@ -12,7 +12,7 @@ const BLOCK: u64 = 4096;
 /// Granularity of VM memory sizes, in bytes.
 const MEBIBYTE: u64 = 1 << 20;
 
-/// Validates the name of a volume, pool, node or cluster.
+/// Validates the name of a volume, pool, host or cluster.
 pub fn name(text: &str) -> Result<String, String> {
     match is_valid_name(text) {
         true => Ok(text.to_owned()),

@@ -9,8 +9,8 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, snapshot, task, terminal, value};
 use clap::{Args, Subcommand};
+use holdfast_api::hosts::HOSTS;
 use holdfast_api::images::{ADD_IMAGE, AddImage, IMAGES};
-use holdfast_api::nodes::NODES;
 use holdfast_api::size::show;
 use holdfast_api::snapshots::{CLONE_VM, SubjectType};
 use holdfast_api::vms::{
@@ -28,11 +28,11 @@ use tokio::time::sleep;
 /// current state, and the cluster keeps trying to start the VM.
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time after which these commands stop waiting for a blocked VM. Some obstacles clear quickly, such as a new
-/// network that the nodes have not reported yet.
+/// network that the hosts have not reported yet.
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Manage virtual machines, which restart on another node when their node fails
+/// Manage virtual machines, which restart on another host when their host fails
 #[derive(Subcommand)]
 pub enum Vm {
     /// Create a virtual machine from an image and start it
@@ -68,7 +68,7 @@ be on the host that receives the request. The machine keeps its name, MAC addres
     /// Show one virtual machine
     #[command(after_help = "Examples:
   holdfast vm show web
-  holdfast --json vm show web | jq .node")]
+  holdfast --json vm show web | jq .host")]
     Show {
         /// Name of the virtual machine
         #[arg(value_parser = value::name)]
@@ -120,19 +120,19 @@ The machine stays off until you start it. A guest may be slow or ignore the requ
         #[arg(value_parser = value::name)]
         name: String,
     },
-    /// Live-migrate a running virtual machine to another node; the guest pauses only briefly
+    /// Live-migrate a running virtual machine to another host; the guest pauses only briefly
     #[command(after_help = "Examples:
   holdfast vm migrate web
   holdfast vm migrate web --to beta
 
-If the migration fails, the machine keeps running on its old node. `holdfast task cancel` cancels
+If the migration fails, the machine keeps running on its old host. `holdfast task cancel` cancels
 the migration.")]
     Migrate {
         /// Name of the virtual machine
         #[arg(value_parser = value::name)]
         name: String,
-        /// Destination node, by ID or name [default: the most suitable node]
-        #[arg(long, value_name = "NODE")]
+        /// Destination host, by ID or name [default: the most suitable host]
+        #[arg(long, value_name = "HOST")]
         to: Option<String>,
     },
     /// Change a virtual machine's settings; CPU, memory, firmware and boot order changes take effect at the
@@ -248,7 +248,7 @@ Volumes that existed before they were attached to the virtual machine are kept."
         /// Skip the confirmation prompt; required without a terminal
         #[arg(long, short)]
         yes: bool,
-        /// Delete the virtual machine even if it is running, its disks have other clients, or a node does not
+        /// Delete the virtual machine even if it is running, its disks have other clients, or a host does not
         /// answer
         #[arg(long)]
         force: bool,
@@ -263,7 +263,7 @@ Volumes that existed before they were attached to the virtual machine are kept."
 pub struct NewVmOptions {
     #[command(flatten)]
     settings: settings::SettingFlags,
-    /// Number of copies of each disk, on separate nodes [default: 3, or the number of nodes if smaller]
+    /// Number of copies of each disk, on separate hosts [default: 3, or the number of hosts if smaller]
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
     copies: Option<u8>,
     /// Pool for the disks [default: default]
@@ -382,7 +382,7 @@ impl Vm {
             }),
             Vm::Reset { name } => act(context, &name, VmAction::Reset),
             Vm::Migrate { name, to } => context.block_on(async {
-                let task = client.send(&MIGRATE_VM, &name, &MigrateVm { node: to }).await?;
+                let task = client.send(&MIGRATE_VM, &name, &MigrateVm { host: to }).await?;
                 task::follow(&client, task.id, context.json()).await?;
                 print_state(&until_running(&client, &name).await?, context.json())
             }),
@@ -561,7 +561,7 @@ fn print_state(vm: &vms::Vm, json: bool) -> Result<(), Failure> {
     if json {
         return output::json(vm);
     }
-    let on = vm.node.map(|node| format!(" on node {node}")).unwrap_or_default();
+    let on = vm.host.map(|host| format!(" on host {host}")).unwrap_or_default();
     let why = vm.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
     let is_slow = vm.emulated && vm.state == vms::VmState::Running;
     let slow = if is_slow { " That host has no KVM, so the guest is emulated and slow." } else { "" };
@@ -573,14 +573,14 @@ fn state_text(state: VmState) -> String {
     output::api_name(&state).replace('-', " ")
 }
 
-const COLUMNS: [&str; 6] = ["NAME", "STATE", "NODE", "CPUS", "MEMORY", "REASON"];
+const COLUMNS: [&str; 6] = ["NAME", "STATE", "HOST", "CPUS", "MEMORY", "REASON"];
 
 fn row(vm: &vms::Vm) -> [String; 6] {
     let why = vm.reason.clone().unwrap_or_default();
     [
         vm.name.clone(),
         state_text(vm.state),
-        output::or_dash(vm.node),
+        output::or_dash(vm.host),
         vm.settings.cpus.to_string(),
         show(vm.settings.memory),
         why,
@@ -592,19 +592,19 @@ fn pending_text(next: Option<impl serde::Serialize>) -> String {
     next.map(|next| format!(", {} at the next start", output::api_name(&next))).unwrap_or_default()
 }
 
-/// Names a node, or gives only its ID if the cluster does not answer.
+/// Names a host, or gives only its ID if the cluster does not answer.
 fn host_text(context: &Context, id: u16) -> String {
-    let nodes = context.all_pages(&NODES, ()).unwrap_or_default();
-    nodes
+    let hosts = context.all_pages(&HOSTS, ()).unwrap_or_default();
+    hosts
         .iter()
-        .find(|node| node.id == id)
-        .map_or_else(|| id.to_string(), |node| format!("{} (ID {id})", node.name))
+        .find(|host| host.id == id)
+        .map_or_else(|| id.to_string(), |host| format!("{} (ID {id})", host.name))
 }
 
 fn text(context: &Context, vm: &vms::Vm) -> String {
     let mut rows = vec![("name", format!("{} (ID {})", vm.name, vm.id)), ("state", state_text(vm.state))];
     rows.extend(vm.reason.clone().map(|reason| ("reason", reason)));
-    rows.extend(vm.node.map(|node| ("node", host_text(context, node))));
+    rows.extend(vm.host.map(|host| ("host", host_text(context, host))));
     rows.extend(vm.image.clone().map(|image| ("image", image)));
     rows.extend(settings::rows(vm));
     rows.extend(
@@ -655,7 +655,7 @@ fn text(context: &Context, vm: &vms::Vm) -> String {
         let when = output::time(ended.at_ms);
         (
             "ended",
-            format!("{when} on node {}: {} ({})", ended.node, ended.cause.replace('-', " "), ended.reason),
+            format!("{when} on host {}: {} ({})", ended.host, ended.cause.replace('-', " "), ended.reason),
         )
     }));
     rows.push(("created", output::time(vm.created_ms)));

@@ -4,7 +4,7 @@ mod check;
 
 use crate::failure::Failure;
 use crate::global::Context;
-use crate::{bin, node, output, snapshot, value};
+use crate::{bin, host, output, snapshot, value};
 use clap::Subcommand;
 use holdfast_api::size::show;
 use holdfast_api::snapshots::{CLONE_VOLUME, SubjectType};
@@ -19,7 +19,7 @@ use std::io::{self, BufRead, IsTerminal, Write};
 /// Create, resize, snapshot, check and delete volumes
 #[derive(Subcommand)]
 pub enum Volume {
-    /// Create a thin volume; every node immediately serves it over iSCSI and NBD
+    /// Create a thin volume; every host immediately serves it over iSCSI and NBD
     #[command(after_help = "Examples:
   holdfast volume create demo --size 4G
   holdfast volume create scratch --size 512MiB --copies 2")]
@@ -30,7 +30,7 @@ pub enum Volume {
         /// Volume size: a whole number with K, M, G, T or P (or KiB, MiB …)
         #[arg(long, value_parser = value::volume_size)]
         size: u64,
-        /// Number of copies, on separate nodes [default: 3, or the number of nodes if smaller]
+        /// Number of copies, on separate hosts [default: 3, or the number of hosts if smaller]
         #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
         copies: Option<u8>,
         /// Pool to store the volume in [default: default]
@@ -74,7 +74,7 @@ first checks them, which reads the whole volume.")]
         /// Volume name
         #[arg(value_parser = value::stored_volume)]
         name: String,
-        /// Number of copies, on separate nodes
+        /// Number of copies, on separate hosts
         #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
         copies: u8,
         /// Lower the number without the confirmation prompt; required without a terminal
@@ -87,7 +87,7 @@ first checks them, which reads the whole volume.")]
   holdfast volume snapshot demo v2 --description 'Old database'
   holdfast volume snapshot demo before-update --rm
 
-Every node serves the snapshot read-only, as demo@before-update over NBD and as demo.before-update
+Every host serves the snapshot read-only, as demo@before-update over NBD and as demo.before-update
 over iSCSI.")]
     Snapshot(snapshot::Take),
     /// List the snapshots of a volume, and the space that each takes
@@ -134,7 +134,7 @@ Exit code 1 when copies differ or a checksum is wrong.")]
     },
     /// Choose between copies that hold different data; the other copies are discarded and rebuilt
     #[command(after_help = "Examples:
-  holdfast volume resolve demo --keep node-2
+  holdfast volume resolve demo --keep host-2
 
 Use this when the alarm copies-differ is open. It affects only the segments (1 GiB each) whose
 copies differ. `holdfast volume check` lists their blocks. Afterwards, check the guest's file
@@ -144,8 +144,8 @@ repair the one that stays.")]
         /// Volume name
         #[arg(value_parser = value::stored_volume)]
         name: String,
-        /// The node whose copies stay, by ID or name
-        #[arg(long, value_name = "NODE")]
+        /// The host whose copies stay, by ID or name
+        #[arg(long, value_name = "HOST")]
         keep: String,
         /// Skip the confirmation prompt; required without a terminal
         #[arg(long, short)]
@@ -158,8 +158,8 @@ repair the one that stays.")]
   holdfast volume salvage demo --yes
 
 Use this for segments that wait because too many of their in-sync copies were on failed disks or
-lost nodes. The last writes may be missing afterwards: check the file systems, or restore a
-backup. Holdfast keeps waiting for copies that are only unreachable; see `holdfast node lost`.
+lost hosts. The last writes may be missing afterwards: check the file systems, or restore a
+backup. Holdfast keeps waiting for copies that are only unreachable; see `holdfast host lost`.
 
 If a segment has only copies with damaged metadata, it continues with the most recent of them. The
 damaged parts (1 MiB each) may then read as zeros. If all its copies are older than the cluster
@@ -178,7 +178,7 @@ map, it also continues with the most recent one, which may be empty.")]
   holdfast volume rm scratch --now --yes
 
 The command refuses while initiators are connected, and lists them, as `holdfast volume show`
-does. It also refuses while a node is down or does not answer, because that node may have clients.")]
+does. It also refuses while a host is down or does not answer, because that host may have clients.")]
     Rm {
         /// Volume name
         #[arg(value_parser = value::stored_volume)]
@@ -186,7 +186,7 @@ does. It also refuses while a node is down or does not answer, because that node
         /// Skip the confirmation prompt; required without a terminal
         #[arg(long, short)]
         yes: bool,
-        /// Delete the volume even if initiators are connected or a node does not respond; all its sessions
+        /// Delete the volume even if initiators are connected or a host does not respond; all its sessions
         /// are closed
         #[arg(long)]
         disconnect: bool,
@@ -359,13 +359,13 @@ fn text(detail: &volumes::VolumeDetail) -> String {
     );
     text.extend(v.origin.iter().map(|origin| format!("clone of {origin}\n")));
     text.push('\n');
-    let urls = detail.urls.iter().map(|u| [u.node.to_string(), u.iscsi.clone(), u.nbd.clone()]).collect();
-    text.push_str(&format!("{}\n\n", output::table_text(["NODE", "ISCSI", "NBD"], urls)));
+    let urls = detail.urls.iter().map(|u| [u.host.to_string(), u.iscsi.clone(), u.nbd.clone()]).collect();
+    text.push_str(&format!("{}\n\n", output::table_text(["HOST", "ISCSI", "NBD"], urls)));
     let segments = detail.segments.iter().map(segment_row).collect();
     text.push_str(&output::table_text(["SEGMENT", "OWNER", "EPOCH", "COPIES"], segments));
     if !detail.sessions.is_empty() {
-        let sessions = node::session_rows(&detail.sessions);
-        text.push_str(&format!("\n\n{}", output::table_text(node::SESSION_COLUMNS, sessions)));
+        let sessions = host::session_rows(&detail.sessions);
+        text.push_str(&format!("\n\n{}", output::table_text(host::SESSION_COLUMNS, sessions)));
     }
     text
 }
@@ -383,12 +383,12 @@ fn copy_text(copy: &volumes::SegmentCopy) -> String {
     let state = output::api_name(&copy.state);
     match &copy.resync {
         Some(r) => format!(
-            "node {} {state} ({}, {} of {})",
-            copy.node,
+            "host {} {state} ({}, {} of {})",
+            copy.host,
             r.kind,
             show(r.done_bytes),
             show(r.total_bytes)
         ),
-        None => format!("node {} {state}", copy.node),
+        None => format!("host {} {state}", copy.host),
     }
 }

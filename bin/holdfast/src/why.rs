@@ -8,20 +8,20 @@ use holdfast_api::why::{
     Claim, ClusterWhyQuery, Evidence, Explanation, WHY, WHY_CLUSTER, WhyQuery, format_utc,
 };
 
-/// Explain what happened to the cluster, a virtual machine, a node or a volume, and why
+/// Explain what happened to the cluster, a virtual machine, a host or a volume, and why
 #[derive(Args)]
 #[command(after_help = "Examples:
   holdfast why
   holdfast why web
   holdfast why web --at 03:12
-  holdfast why node:2 --at '2026-12-20 03:12'
+  holdfast why host:2 --at '2026-12-20 03:12'
   holdfast --json why volume:web | jq -r .headline
 
 A virtual machine and its disk have the same name; `volume:web` selects the volume. Times are in
 UTC.")]
 pub struct Why {
-    /// Name of the node, virtual machine or volume [default: the cluster's most important fault]
-    #[arg(value_name = "NODE|VM|VOLUME")]
+    /// Name of the host, virtual machine or volume [default: the cluster's most important fault]
+    #[arg(value_name = "HOST|VM|VOLUME")]
     object: Option<String>,
     /// Time of the incident [default: the latest significant event]
     #[arg(long, value_name = "TIME", value_parser = value::time)]
@@ -63,7 +63,7 @@ fn text(account: &Explanation) -> String {
 /// `above`.
 fn claims(claims: &[Claim], above: &[Claim]) -> Vec<String> {
     let evidence = |e: &Evidence| {
-        format!("    [{}, {}, {}] {}", e.node_name, output::api_name(&e.source), format_utc(e.at_ms), e.text)
+        format!("    [{}, {}, {}] {}", e.host_name, output::api_name(&e.source), format_utc(e.at_ms), e.text)
     };
     let mut lines = Vec::new();
     for claim in claims {

@@ -1,4 +1,4 @@
-//! Runs the `holdfast` binary against recorded responses or a real node. The tests check its output and its
+//! Runs the `holdfast` binary against recorded responses or a real host. The tests check its output and its
 //! messages for invalid input.
 
 mod cluster;
@@ -51,15 +51,15 @@ fn tables_match_their_snapshot() {
         "volume show demo",
         "volume check demo",
         "status",
-        "node ls",
-        "node show",
+        "host ls",
+        "host show",
         "disk ls",
         "disk show 3fa2",
         "disk add /srv/disk1:2G",
         "disk rm 3fa2",
-        "node rm beta",
-        "node lost beta --dry-run",
-        "node lost beta",
+        "host rm beta",
+        "host lost beta --dry-run",
+        "host lost beta",
         "disk lost 3fa2",
         "volume salvage demo --yes",
         "pool ls",
@@ -107,9 +107,9 @@ fn tables_match_their_snapshot() {
         "ha status",
         "ha what-if beta",
         "ha disarm --for 2h",
-        "node maintenance on beta --dry-run",
-        "node maintenance on beta",
-        "node maintenance off beta",
+        "host maintenance on beta --dry-run",
+        "host maintenance on beta",
+        "host maintenance off beta",
         "pool rebalance --dry-run",
         "pool rebalance --pause",
         "pool rebalance default --resume",
@@ -129,7 +129,7 @@ fn tables_match_their_snapshot() {
     ] {
         assert_eq!(cluster.sent(request, field), [value], "{request}");
     }
-    assert_eq!(cluster.sent("PUT /v1/nodes/beta/maintenance", "on"), [true, false]);
+    assert_eq!(cluster.sent("PUT /v1/hosts/beta/maintenance", "on"), [true, false]);
     assert_eq!(cluster.sent("PUT /v1/pools/default/rebalancing", "paused"), [true, false]);
 }
 
@@ -137,9 +137,9 @@ fn tables_match_their_snapshot() {
 fn dry_runs_say_that_nothing_was_changed() {
     let cluster = Cluster::recorded("dry runs");
     for line in [
-        "node maintenance on beta",
-        "node maintenance off beta",
-        "node lost beta",
+        "host maintenance on beta",
+        "host maintenance off beta",
+        "host lost beta",
         "disk lost 3fa2",
         "disk evacuate 3fa2",
         "disk evacuate 3fa2 --cancel",
@@ -166,7 +166,7 @@ fn json_output_equals_the_api_response() {
     let cluster = Cluster::recorded("JSON");
     let value = |line: &str| serde_json::from_str::<serde_json::Value>(&cluster.ok(line)).unwrap();
     assert_eq!(value("--json status")["leader"], 1);
-    assert_eq!(value("node ls --json")[1]["state"], "down");
+    assert_eq!(value("host ls --json")[1]["state"], "down");
     assert_eq!(value("volume show demo --json")["segments"][0]["copies"][1]["state"], "resyncing");
     assert_eq!(value("volume check demo --json")["findings"], json!([]));
     assert_eq!(value("volume rm demo --yes --json"), json!({ "bin_entry": 41, "held_by": [] }));
@@ -183,7 +183,7 @@ fn json_output_equals_the_api_response() {
 }
 
 #[test]
-fn the_console_is_opened_by_a_link_of_this_node() {
+fn the_console_is_opened_by_a_link_of_this_host() {
     let cluster = Cluster::real();
     let said = cluster.ok("console --role viewer");
     assert!(said.starts_with(&format!("https://{}/login?code=", cluster.address())), "{said}");
@@ -213,11 +213,11 @@ fn bad_input_is_answered_with_one_line_and_a_code() {
         "volume rm demo",
         "volume rm busy --yes",
         "volume check nosuch",
-        "node show 77",
-        "node rm 77",
-        "node rm alpha",
-        "node rm",
-        "node lost",
+        "host show 77",
+        "host rm 77",
+        "host rm alpha",
+        "host rm",
+        "host lost",
         "volume salvage demo",
         "recover --lost",
         "recover --follow nonsense",
@@ -230,9 +230,9 @@ fn bad_input_is_answered_with_one_line_and_a_code() {
         "join hf100 --addr 127.0.0.1",
         "init --addr localhost",
         "init --addr 127.0.0.1 --name Big!",
-        "status --node 127.0.0.1",
-        "status --node some/where --token-file x",
-        "status --node 127.0.0.1 --token-file /dev/null",
+        "status --connect 127.0.0.1",
+        "status --connect some/where --token-file x",
+        "status --connect 127.0.0.1 --token-file /dev/null",
         "chap set --user u --secret-file /dev/null",
         "network add lan",
         "network add lan --bridge br0 --uplink eth0",
@@ -258,50 +258,50 @@ fn without_a_daemon_every_command_says_so() {
         "status",
         "volume ls",
         "volume rm x --yes",
-        "node stop",
+        "host stop",
         "events --follow",
         "token create",
         "chap clear",
     ] {
         let (code, err) = fails(folder.path(), line);
         assert_eq!(code, 1, "{line}");
-        assert!(err.contains("no daemon answers at") && err.contains("holdfast node run"), "{line}: {err}");
+        assert!(err.contains("no daemon answers at") && err.contains("holdfast host run"), "{line}: {err}");
     }
 }
 
 #[test]
 fn a_daemon_that_cannot_start_says_why_in_one_line() {
     let folder = tempfile::tempdir().unwrap();
-    let (code, err) = fails(folder.path(), "node run");
+    let (code, err) = fails(folder.path(), "host run");
     assert!(
         code == 1 && err.contains("set up this host with `holdfast init` or `holdfast join`"),
         "{code} {err}"
     );
     std::fs::write(folder.path().join("holdfast.toml"), "# A comment.\naddress = 'b'\n").unwrap();
-    let (code, err) = fails(folder.path(), "node run --log-format json");
+    let (code, err) = fails(folder.path(), "host run --log-format json");
     assert!(
         code == 2 && err.contains("holdfast.toml, line 2: address \"b\" is not an IP address"),
         "{code} {err}"
     );
-    let output = command(folder.path(), "node run").env("HOLDFAST_LOG", "=loud=").output().unwrap();
+    let output = command(folder.path(), "host run").env("HOLDFAST_LOG", "=loud=").output().unwrap();
     let err = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.code() == Some(2) && err.starts_with("holdfast: HOLDFAST_LOG: "), "{err}");
 }
 
 #[test]
-fn another_node_is_asked_over_tls_with_the_token() {
+fn another_host_is_asked_over_tls_with_the_token() {
     let cluster = Cluster::real();
     let token = cluster.dir().join("admin.token");
     let nowhere = tempfile::tempdir().unwrap();
-    let options = format!("--node {} --token-file {}", cluster.address(), token.display());
-    let output = run(nowhere.path(), &format!("node ls {options}"));
+    let options = format!("--connect {} --token-file {}", cluster.address(), token.display());
+    let output = run(nowhere.path(), &format!("host ls {options}"));
     assert!(String::from_utf8_lossy(&output.stdout).contains("alpha"), "{output:?}");
     let other = holdfast_api::token::AdminToken {
         secret: holdfast_api::token::Secret::generate(),
         ..std::fs::read_to_string(&token).unwrap().parse().unwrap()
     };
     std::fs::write(&token, other.to_string()).unwrap();
-    let (code, err) = fails(nowhere.path(), &format!("node ls {options}"));
+    let (code, err) = fails(nowhere.path(), &format!("host ls {options}"));
     assert_eq!(code, 1);
     assert!(err.contains("the token is unknown or has been revoked; use admin.token"), "{err}");
 }
@@ -328,32 +328,32 @@ fn a_check_reports_blocks_that_were_written_too_often_to_be_compared() {
 }
 
 #[test]
-fn node_stop_without_a_name_stops_the_node_that_is_asked() {
-    let cluster = Cluster::recorded("node stop");
-    cluster.ok("node stop");
-    cluster.ok("node stop beta");
-    assert_eq!(cluster.requests(), ["GET /v1/status", "POST /v1/nodes/1/stop", "POST /v1/nodes/beta/stop"]);
+fn host_stop_without_a_name_stops_the_host_that_is_asked() {
+    let cluster = Cluster::recorded("host stop");
+    cluster.ok("host stop");
+    cluster.ok("host stop beta");
+    assert_eq!(cluster.requests(), ["GET /v1/status", "POST /v1/hosts/1/stop", "POST /v1/hosts/beta/stop"]);
 }
 
 #[test]
 fn removal_commands_pass_their_arguments_to_the_api() {
     let cluster = Cluster::recorded("removals");
-    cluster.ok("node rm beta");
+    cluster.ok("host rm beta");
     cluster.ok("disk rm /dev/disk/by-id/a:1");
-    cluster.ok("node lost beta");
-    cluster.ok("node lost beta --accept-loss");
+    cluster.ok("host lost beta");
+    cluster.ok("host lost beta --accept-loss");
     cluster.ok("disk lost 3fa2 --accept-loss");
     cluster.ok("volume salvage demo --yes");
     let expected = [
-        "DELETE /v1/nodes/beta",
+        "DELETE /v1/hosts/beta",
         "DELETE /v1/disks/%2Fdev%2Fdisk%2Fby-id%2Fa%3A1",
-        "POST /v1/nodes/beta/lost",
-        "POST /v1/nodes/beta/lost",
+        "POST /v1/hosts/beta/lost",
+        "POST /v1/hosts/beta/lost",
         "POST /v1/disks/3fa2/lost",
         "POST /v1/volumes/demo/salvage",
     ];
     assert_eq!(cluster.requests(), expected);
-    assert_eq!(cluster.sent("POST /v1/nodes/beta/lost", "accept_loss"), [false, true]);
+    assert_eq!(cluster.sent("POST /v1/hosts/beta/lost", "accept_loss"), [false, true]);
     assert_eq!(cluster.sent("POST /v1/disks/3fa2/lost", "accept_loss"), [true]);
 }
 
@@ -374,7 +374,7 @@ fn a_chap_secret_comes_from_standard_input_and_is_never_printed() {
     assert_eq!(cluster.requests(), ["PUT /v1/chap", "DELETE /v1/chap"]);
 }
 
-/// Makes the node log an event that ends with `text`.
+/// Makes the host log an event that ends with `text`.
 fn log(cluster: &Cluster, text: &str) {
     let output = command(&cluster.dir(), "alarm mute --for 1h --reason").arg(text).output().unwrap();
     assert!(output.status.success(), "{output:?}");
@@ -417,12 +417,12 @@ fn a_second_host_joins_with_the_printed_token() {
     let two = cluster.dir().join("two");
     let output = run(&two, &format!("join {token} --addr 127.0.0.2"));
     let out = String::from_utf8(output.stdout).unwrap();
-    assert!(out.starts_with("This host is node 2 of cluster lab, node-2."), "{out}");
+    assert!(out.starts_with("This host is host 2 of cluster lab, host-2."), "{out}");
     let (code, err) = fails(&cluster.dir().join("three"), &format!("join {token} --addr 127.0.0.3"));
     assert_eq!(code, 1);
-    assert!(err.contains("already used by node 2; create a new token with `holdfast token create`"), "{err}");
+    assert!(err.contains("already used by host 2; create a new token with `holdfast token create`"), "{err}");
     let (code, err) = fails(&two, &format!("join {token} --addr 127.0.0.2"));
-    assert!(code == 1 && err.contains("is already the data directory of a node"), "{err}");
+    assert!(code == 1 && err.contains("is already the data directory of a host"), "{err}");
     let checked = run(&two, "config check");
     assert_eq!(
         String::from_utf8(checked.stdout).unwrap().lines().skip(1).collect::<Vec<_>>(),

@@ -5,7 +5,7 @@ import { Refused, callApi } from "../api.js";
 import { time } from "../format.js";
 import { State, Text } from "../parts.js";
 import { param } from "../place.js";
-import { nodeName } from "../store.js";
+import { hostName } from "../store.js";
 import { Table } from "../table.js";
 /** Maximum number of events shown. The newest are kept. */
 const MAX_EVENTS = 400;
@@ -22,7 +22,7 @@ export function Events() {
             try {
                 const told = await callApi("GET", `/events?last=${MAX_EVENTS}${filter}`);
                 setEvents(told.items.slice(-MAX_EVENTS));
-                setSilent(told.unreachable_nodes);
+                setSilent(told.unreachable_hosts);
                 stream = new EventSource(`/v1/events/follow?after=${told.next}${filter}`);
                 stream.onmessage = ({ data }) => setEvents((known = []) => [...known.slice(1 - MAX_EVENTS), JSON.parse(data)]);
                 stream.onerror = again;
@@ -42,11 +42,11 @@ export function Events() {
             clearTimeout(timer);
         };
     }, [about]);
-    return (_jsx(Table, { title: about ? `Events of ${about}` : "Events", rows: events ?? [], id: (event) => `${event.node}.${event.seq}`, sort: "-time", texts: true, empty: events ? "No events yet." : "Loading…", tools: silent.length > 0 && _jsxs(State, { of: "warning", children: [silent.map((node) => nodeName(node)).join(", "), " did not answer"] }), columns: [
+    return (_jsx(Table, { title: about ? `Events of ${about}` : "Events", rows: events ?? [], id: (event) => `${event.host}.${event.seq}`, sort: "-time", texts: true, empty: events ? "No events yet." : "Loading…", tools: silent.length > 0 && _jsxs(State, { of: "warning", children: [silent.map((host) => hostName(host)).join(", "), " did not answer"] }), columns: [
             { title: "Time", by: (event) => event.time_ms, show: (event) => _jsx("time", { children: time(event.time_ms) }) },
             { title: "Level", by: (event) => event.level, show: (event) => _jsx(State, { of: event.level }), pick: true },
             { title: "Message", by: (event) => `${event.message} ${event.reason ?? ""} ${event.kind}`, show: (event) => _jsxs(_Fragment, { children: [_jsx(Text, { of: event.message }), event.reason && _jsxs("small", { children: [" \u2013 ", _jsx(Text, { of: event.reason })] })] }) },
             { title: "Actor", by: (event) => event.actor, wide: true },
-            { title: "Host", by: (event) => nodeName(event.node), wide: true },
+            { title: "Host", by: (event) => hostName(event.host), wide: true },
         ] }));
 }

@@ -10,25 +10,25 @@ import { Age, Facts, NotFound, Section, SeverityMark, State, Text, UsageBar } fr
 import { all, cluster, one } from "../store.js";
 import { Table } from "../table.js";
 import { hostColumn, machineColumns } from "./vms.js";
-export const hostState = (node) => (_jsxs(_Fragment, { children: [_jsx(State, { of: node.state }), node.maintenance && _jsx(State, { of: "maintenance" }), node.leader && _jsx("small", { class: "tag", title: "Control plane leader", children: "leader" })] }));
+export const hostState = (host) => (_jsxs(_Fragment, { children: [_jsx(State, { of: host.state }), host.maintenance && _jsx(State, { of: "maintenance" }), host.leader && _jsx("small", { class: "tag", title: "Control plane leader", children: "leader" })] }));
 const file = (path) => path.split("/").at(-1) ?? path;
 /** Returns a disk's last reported state, or "unknown" while its host is down. */
-const diskState = (disk) => (one("node", disk.node)?.state === "down" ? "unknown" : disk.state);
+const diskState = (disk) => (one("host", disk.host)?.state === "down" ? "unknown" : disk.state);
 /** Shows a disk's usage and state in its host's row. */
 export const DiskMark = ({ of: disk }) => (_jsxs("span", { class: `disk ${diskState(disk)}`, title: `${disk.path}: ${diskState(disk)}, ${bytes(disk.free)} of ${bytes(disk.size)} free`, children: [diskState(disk) !== "ok" && _jsx(State, { of: diskState(disk) }), file(disk.path), " ", _jsx(UsageBar, { free: disk.free, size: disk.size })] }));
 /** Describes a drive from its SMART data. */
 const drive = ({ smart }) => !smart ? "" : [`${smart.model} ${smart.serial}`, smart.wear_percent != null && `${smart.wear_percent} % worn`, smart.celsius != null && `${smart.celsius} °C`, ...smart.warnings].filter(Boolean).join(", ");
-const memory = (node) => all("vm").filter((vm) => vm.node === node.id).reduce((sum, vm) => sum + vm.memory, 0);
+const memory = (host) => all("vm").filter((vm) => vm.host === host.id).reduce((sum, vm) => sum + vm.memory, 0);
 export const Hosts = () => _jsxs(_Fragment, { children: [_jsx(HostTable, {}), _jsx(CpuModels, {}), _jsx(ClusterTest, {})] });
-const HostTable = () => (_jsx(Table, { title: "Hosts", rows: all("node"), id: (node) => node.id, sort: "host", empty: "No hosts.", tools: _jsx(Creations, { of: "node" }), many: (nodes) => _jsx(BulkActions, { of: "node", them: nodes, name: (node) => node.name }), act: (node) => _jsx(ActionMenu, { of: "node", it: node, name: node.name }), columns: [
-        { title: "Host", by: (node) => node.name, show: (node) => _jsx("a", { href: `/hosts/${node.id}`, children: node.name }) },
-        { title: "State", by: (node) => node.state, show: hostState, pick: true },
-        { title: "VMs", by: (node) => all("vm").filter((vm) => vm.node === node.id).length, right: true, wide: true },
-        { title: "VM memory", by: memory, show: (node) => bytes(memory(node)), right: true, wide: true },
-        { title: "Disks", by: (node) => node.disks, show: (node) => _jsx("span", { class: "disks", children: all("disk").filter((disk) => disk.node === node.id).map((disk) => _jsx(DiskMark, { of: disk }, disk.id)) }), grow: true },
-        { title: "Owned segments", by: (node) => node.owned_segments, right: true, wide: true },
-        { title: "Copies", by: (node) => node.copies, right: true, wide: true },
-        { title: "Address", by: (node) => node.address, wide: true },
+const HostTable = () => (_jsx(Table, { title: "Hosts", rows: all("host"), id: (host) => host.id, sort: "host", empty: "No hosts.", tools: _jsx(Creations, { of: "host" }), many: (hosts) => _jsx(BulkActions, { of: "host", them: hosts, name: (host) => host.name }), act: (host) => _jsx(ActionMenu, { of: "host", it: host, name: host.name }), columns: [
+        { title: "Host", by: (host) => host.name, show: (host) => _jsx("a", { href: `/hosts/${host.id}`, children: host.name }) },
+        { title: "State", by: (host) => host.state, show: hostState, pick: true },
+        { title: "VMs", by: (host) => all("vm").filter((vm) => vm.host === host.id).length, right: true, wide: true },
+        { title: "VM memory", by: memory, show: (host) => bytes(memory(host)), right: true, wide: true },
+        { title: "Disks", by: (host) => host.disks, show: (host) => _jsx("span", { class: "disks", children: all("disk").filter((disk) => disk.host === host.id).map((disk) => _jsx(DiskMark, { of: disk }, disk.id)) }), grow: true },
+        { title: "Owned segments", by: (host) => host.owned_segments, right: true, wide: true },
+        { title: "Copies", by: (host) => host.copies, right: true, wide: true },
+        { title: "Address", by: (host) => host.address, wide: true },
     ] }));
 /** Says how many of a host's VMs would restart if it failed, and why the first of the others would not. */
 function failover({ vms }) {
@@ -40,24 +40,24 @@ function Guard({ of: { guard, name } }) {
     if (!guard)
         return _jsx("p", { class: "dim", children: _jsx(Text, { of: "No guard has run on this host. Start it there with `systemctl start holdfast-guard`." }) });
     const unlisted = guard.total - guard.findings.length;
-    const witnesses = guard.witnesses.map((id) => all("node").find((node) => node.id === id)?.name ?? `node ${id}`);
+    const witnesses = guard.witnesses.map((id) => all("host").find((host) => host.id === id)?.name ?? `host ${id}`);
     return (_jsxs(_Fragment, { children: [!guard.running && _jsx("p", { children: _jsx(State, { of: "silent", children: "The guard is not running. This is its last report." }) }), guard.total === 0 && _jsx("p", { class: "dim", children: "No open findings." }), guard.total > 0 && (_jsx("ul", { class: "alarms", children: guard.findings.map(({ id, severity, text, advice, since_ms }) => (_jsxs("li", { class: severity, children: [_jsx(SeverityMark, { of: severity }), _jsxs("div", { children: [_jsx("p", { children: text }), _jsxs("p", { class: "advice", children: [_jsx("b", { children: "To do" }), " ", _jsx(Text, { of: `on this host, ${advice}` })] })] }), _jsxs("span", { class: "since", children: [_jsx(Age, { at: since_ms, isOngoing: true }), _jsx("code", { children: id })] })] }, id))) })), unlisted > 0 && _jsx("p", { class: "dim", children: _jsx(Text, { of: `${unlisted} more: run \`holdfast guard check\` on this host.` }) }), guard.approvals.map(({ id, text, until_ms }) => _jsxs("p", { children: [_jsx("b", { children: "Planned work" }), " is approved until ", time(until_ms), " for ", text, " ", _jsx("code", { children: id })] }, id)), guard.not_checked.map((what) => _jsxs("p", { class: "dim", children: ["Not checked: ", what] }, what)), _jsx("p", { class: "dim", children: _jsx(Text, { of: `Witnessed by ${witnesses.join(" and ") || "nobody"}. To read this host's journal there, run \`holdfast guard changes --host ${name}\`.` }) })] }));
 }
 export function Host({ id }) {
-    const node = all("node").find((node) => String(node.id) === id || node.name === id);
-    const detail = useAnswer(`/nodes/${encodeURIComponent(id)}`, `${node?.state} ${node?.incarnation}`);
-    const placement = [...all("node").map((node) => node.state), ...all("vm").map((vm) => vm.node)];
+    const host = all("host").find((host) => String(host.id) === id || host.name === id);
+    const detail = useAnswer(`/hosts/${encodeURIComponent(id)}`, `${host?.state} ${host?.incarnation}`);
+    const placement = [...all("host").map((host) => host.state), ...all("vm").map((vm) => vm.host)];
     const loss = useAnswer(`/ha/what-if/${encodeURIComponent(id)}`, placement);
-    if (!node)
+    if (!host)
         return _jsx(NotFound, { what: "host", name: id, list: "/hosts" });
-    const disks = all("disk").filter((disk) => disk.node === node.id);
-    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: node.name }), hostState(node), _jsx(Buttons, { of: "node", it: node })] }), _jsx(Facts, { of: [
-                    ["Node ID", node.id], ["Address", node.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
-                    ["Owns", `${node.owned_segments} segments`], ["Copies", node.copies], ["Initiators", detail.is?.sessions.length],
-                    ["Votes", node.voter ? "yes" : "no"], ["Failure domain", node.failure_domain], ["Fault", node.fault],
+    const disks = all("disk").filter((disk) => disk.host === host.id);
+    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: host.name }), hostState(host), _jsx(Buttons, { of: "host", it: host })] }), _jsx(Facts, { of: [
+                    ["Host ID", host.id], ["Address", host.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
+                    ["Owns", `${host.owned_segments} segments`], ["Copies", host.copies], ["Initiators", detail.is?.sessions.length],
+                    ["Votes", host.voter ? "yes" : "no"], ["Failure domain", host.failure_domain], ["Fault", host.fault],
                     ["Processor", detail.is?.hardware?.processor], ["CPU models", detail.is?.hardware?.models.join(", ")],
-                    ["If it fails", node.state === "up" && loss.is && failover(loss.is)],
-                ] }), _jsx(Section, { title: "Disks", tools: cluster.value?.answered_by === node.id && _jsx(Creations, { of: "disk" }), children: _jsx(Table, { rows: disks, id: (disk) => disk.id, empty: "No disks.", sort: "path", act: (disk) => _jsx(ActionMenu, { of: "disk", it: disk, name: file(disk.path) }), columns: [
+                    ["If it fails", host.state === "up" && loss.is && failover(loss.is)],
+                ] }), _jsx(Section, { title: "Disks", tools: cluster.value?.answered_by === host.id && _jsx(Creations, { of: "disk" }), children: _jsx(Table, { rows: disks, id: (disk) => disk.id, empty: "No disks.", sort: "path", act: (disk) => _jsx(ActionMenu, { of: "disk", it: disk, name: file(disk.path) }), columns: [
                         { title: "Path", by: (disk) => disk.path },
                         { title: "State", by: diskState, show: (disk) => _jsx(State, { of: diskState(disk) }) },
                         { title: "Used", by: (disk) => disk.free, show: (disk) => _jsx(UsageBar, { free: disk.free, size: disk.size }) },
@@ -67,5 +67,5 @@ export function Host({ id }) {
                         { title: "Drive", by: drive, wide: true },
                         { title: "Pool", by: (disk) => disk.pool, wide: true },
                         { title: "ID", by: (disk) => disk.id, show: (disk) => _jsx("code", { children: disk.id.slice(0, 8) }), wide: true },
-                    ] }) }), _jsx(Section, { title: "Guard", children: _jsx(Guard, { of: node }) }), _jsx(Section, { title: "VMs", children: _jsx(Table, { rows: all("vm").filter((vm) => vm.node === node.id), id: (vm) => vm.name, empty: "No VMs run on this host.", sort: "vm", columns: machineColumns.filter((column) => column !== hostColumn), act: (vm) => _jsx(ActionMenu, { of: "vm", it: vm, name: vm.name }) }) }), _jsx(Charts, { of: `node:${node.id}` }), _jsx(History, { type: "node", id: String(node.id), again: node.state })] }));
+                    ] }) }), _jsx(Section, { title: "Guard", children: _jsx(Guard, { of: host }) }), _jsx(Section, { title: "VMs", children: _jsx(Table, { rows: all("vm").filter((vm) => vm.host === host.id), id: (vm) => vm.name, empty: "No VMs run on this host.", sort: "vm", columns: machineColumns.filter((column) => column !== hostColumn), act: (vm) => _jsx(ActionMenu, { of: "vm", it: vm, name: vm.name }) }) }), _jsx(Charts, { of: `host:${host.id}` }), _jsx(History, { type: "host", id: String(host.id), again: host.state })] }));
 }

@@ -28,7 +28,7 @@ function verdict() {
 }
 export function Overview() {
     const [shape, headline, served] = verdict();
-    const [nodes, vms, volumes] = [all("node"), all("vm"), all("volume")];
+    const [hosts, vms, volumes] = [all("host"), all("vm"), all("volume")];
     const share = (part, of, noun) => (part === of ? "" : `${part} of `) + count(of, noun);
     const running = vms.filter((vm) => vm.state === "running").length;
     const wanted = vms.filter((vm) => vm.state !== "stopped").length;
@@ -36,11 +36,11 @@ export function Overview() {
     const forecasts = useList("/pools", minute.value).is;
     const fullAt = (pool) => forecasts?.find(({ name }) => name === pool.name)?.full_ms ?? 0;
     const tasks = all("task").sort((a, b) => b.id - a.id).slice(0, 6);
-    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: `verdict ${shape}`, children: [_jsx(Icon, { of: shape }), _jsxs("div", { children: [_jsx("h1", { children: headline }), _jsxs("p", { children: [served, " \u00B7 ", _jsxs("a", { href: "/hosts", children: [share(nodes.filter((node) => node.state === "up").length, nodes.length, "host"), " up"] }), " \u00B7", " ", _jsxs("a", { href: "/vms", children: [share(running, wanted, "VM"), " running"] }), " \u00B7", " ", _jsxs("a", { href: "/volumes", children: [share(volumes.filter((volume) => volume.health === "healthy").length, volumes.length, "volume"), " healthy"] })] })] })] }), alarms.value.length > 0 && _jsx(AlarmList, { of: alarms.value }), _jsx(Section, { title: "Hosts and disks", children: _jsx(Table, { rows: nodes, id: (node) => node.id, empty: "", sort: "host", columns: [
-                        { title: "Host", by: (node) => node.name, show: (node) => _jsx("a", { href: `/hosts/${node.id}`, children: node.name }) },
-                        { title: "State", by: (node) => node.state, show: hostState },
-                        { title: "VMs", by: (node) => vms.filter((vm) => vm.node === node.id).length, right: true, wide: true },
-                        { title: "Disks", by: () => "", show: (node) => _jsx("span", { class: "disks", children: all("disk").filter((disk) => disk.node === node.id).map((disk) => _jsx(DiskMark, { of: disk }, disk.id)) }), grow: true },
+    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: `verdict ${shape}`, children: [_jsx(Icon, { of: shape }), _jsxs("div", { children: [_jsx("h1", { children: headline }), _jsxs("p", { children: [served, " \u00B7 ", _jsxs("a", { href: "/hosts", children: [share(hosts.filter((host) => host.state === "up").length, hosts.length, "host"), " up"] }), " \u00B7", " ", _jsxs("a", { href: "/vms", children: [share(running, wanted, "VM"), " running"] }), " \u00B7", " ", _jsxs("a", { href: "/volumes", children: [share(volumes.filter((volume) => volume.health === "healthy").length, volumes.length, "volume"), " healthy"] })] })] })] }), alarms.value.length > 0 && _jsx(AlarmList, { of: alarms.value }), _jsx(Section, { title: "Hosts and disks", children: _jsx(Table, { rows: hosts, id: (host) => host.id, empty: "", sort: "host", columns: [
+                        { title: "Host", by: (host) => host.name, show: (host) => _jsx("a", { href: `/hosts/${host.id}`, children: host.name }) },
+                        { title: "State", by: (host) => host.state, show: hostState },
+                        { title: "VMs", by: (host) => vms.filter((vm) => vm.host === host.id).length, right: true, wide: true },
+                        { title: "Disks", by: () => "", show: (host) => _jsx("span", { class: "disks", children: all("disk").filter((disk) => disk.host === host.id).map((disk) => _jsx(DiskMark, { of: disk }, disk.id)) }), grow: true },
                     ] }) }), _jsx(Charts, {}), _jsx(Section, { title: "Space", tools: _jsx(Creations, { of: "pool" }), children: _jsx(Table, { rows: all("pool"), id: (pool) => pool.name, empty: "No pools.", sort: "pool", texts: true, act: (pool) => _jsx(ActionMenu, { of: "pool", it: pool, name: pool.name }), columns: [
                         { title: "Pool", by: (pool) => pool.name },
                         { title: "Usage", by: (pool) => pool.free, show: (pool) => _jsx(UsageBar, { free: pool.free, size: pool.size }) },

@@ -8,7 +8,7 @@ import { bytes } from "../format.js";
 import { NetworkChecks } from "../network-check.js";
 import { Age, SeverityMark, State, Tabs, Text } from "../parts.js";
 import { param } from "../place.js";
-import { all, may, nodeName } from "../store.js";
+import { all, may, hostName } from "../store.js";
 import { Table } from "../table.js";
 import { Certificate } from "./certificate.js";
 import { Trust } from "./trust.js";
@@ -29,10 +29,10 @@ const Networks = () => (_jsx(Table, { title: "Networks", rows: all("network"), i
         { title: "Device", by: (network) => network.uplink ?? network.bridge },
         { title: "VLAN", by: (network) => (network.trunk ? `trunk ${network.trunk}` : String(network.vlan ?? "untagged")) },
         { title: "VMs", by: (network) => network.vms.length, right: true },
-        { title: "Hosts", by: (network) => network.nodes.map(nodeName).join(", "), wide: true },
+        { title: "Hosts", by: (network) => network.hosts.map(hostName).join(", "), wide: true },
         {
             title: "Missing", by: (network) => network.missing.length,
-            show: ({ missing }) => missing.map(({ node, reason }) => _jsx("p", { children: _jsxs(State, { of: "warning", children: [nodeName(node), ": ", _jsx(Text, { of: reason })] }) }, node)),
+            show: ({ missing }) => missing.map(({ host, reason }) => _jsx("p", { children: _jsxs(State, { of: "warning", children: [hostName(host), ": ", _jsx(Text, { of: reason })] }) }, host)),
         },
     ] }));
 function Targets() {
@@ -52,7 +52,7 @@ function Tokens() {
         title: `Delete token ${name}?`, about: "Requests with this token will be refused.", verb: "Delete", isDangerous: true,
         act: async () => void (await callApi("DELETE", `/api-tokens/${encodeURIComponent(name)}`)),
     });
-    return (_jsx(Table, { title: "API tokens", rows: tokens.is?.items ?? [], id: (token) => token.name, sort: "token", tools: _jsx(Creations, { of: "token" }), empty: tokens.wrong?.message ?? "No named tokens. The admin token is in each node's data directory.", act: (token) => _jsx("button", { class: "risky", onClick: () => remove(token), children: "Delete\u2026" }), columns: [
+    return (_jsx(Table, { title: "API tokens", rows: tokens.is?.items ?? [], id: (token) => token.name, sort: "token", tools: _jsx(Creations, { of: "token" }), empty: tokens.wrong?.message ?? "No named tokens. The admin token is in each host's data directory.", act: (token) => _jsx("button", { class: "risky", onClick: () => remove(token), children: "Delete\u2026" }), columns: [
             { title: "Token", by: (token) => token.name },
             { title: "Role", by: (token) => token.role, pick: true },
             { title: "Created", by: (token) => token.created_ms, show: (token) => _jsx(Age, { at: token.created_ms }), right: true, wide: true },

@@ -1,5 +1,5 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
-// The settings tab with the fingerprints of the authority and the nodes.
+// The settings tab with the fingerprints of the authority and the hosts.
 import { useAnswer } from "../answer.js";
 import { Age, Facts, Section, State, Text } from "../parts.js";
 import { Table } from "../table.js";
@@ -7,13 +7,13 @@ import { Table } from "../table.js";
 const grouped = (hash) => hash?.match(/.{8}/g)?.join(" ") ?? "none";
 export function Trust() {
     const { is: status, wrong } = useAnswer("/trust");
-    const nodes = status?.nodes ?? [];
+    const hosts = status?.hosts ?? [];
     return (_jsxs(_Fragment, { children: [_jsxs(Section, { title: "Trust", children: [wrong && _jsx("p", { class: "wrong", children: wrong.message }), status && _jsx(Facts, { of: [
                             ["Authority", grouped(status.authority)],
                             ["Last reset", status.phase ? `in progress: ${status.phase}` : status.reset_ms ? _jsx(Age, { at: status.reset_ms }) : "never"],
-                        ] }), _jsx("p", { children: _jsx(Text, { of: "Compare with `holdfast trust status --local` on each host. After a break-in, run `holdfast trust reset` on a host." }) }), nodes.some((node) => node.state === "locked-out") && _jsx("p", { children: _jsx(Text, { of: "A host that is locked out needs `holdfast trust rejoin` with a join token." }) })] }), _jsx(Table, { title: "Host keys", rows: nodes, id: (node) => node.name, sort: "host", texts: true, empty: "No keys are known.", columns: [
-                    { title: "Host", by: (node) => node.name },
-                    { title: "State", by: (node) => node.state, show: (node) => (node.state === "trusted" ? node.state : _jsx(State, { of: "warning", children: node.state })) },
-                    { title: "SHA-256", by: (node) => grouped(node.key) },
+                        ] }), _jsx("p", { children: _jsx(Text, { of: "Compare with `holdfast trust status --local` on each host. After a break-in, run `holdfast trust reset` on a host." }) }), hosts.some((host) => host.state === "locked-out") && _jsx("p", { children: _jsx(Text, { of: "A host that is locked out needs `holdfast trust rejoin` with a join token." }) })] }), _jsx(Table, { title: "Host keys", rows: hosts, id: (host) => host.name, sort: "host", texts: true, empty: "No keys are known.", columns: [
+                    { title: "Host", by: (host) => host.name },
+                    { title: "State", by: (host) => host.state, show: (host) => (host.state === "trusted" ? host.state : _jsx(State, { of: "warning", children: host.state })) },
+                    { title: "SHA-256", by: (host) => grouped(host.key) },
                 ] })] }));
 }

@@ -9,16 +9,16 @@ import { History } from "../history.js";
 import { Icon } from "../icons.js";
 import { Age, Facts, NotFound, Section, State, Text } from "../parts.js";
 import { BackupSummary, Origin, Snapshots } from "../snapshots.js";
-import { all, readOnlyReason, may, nodeName, one } from "../store.js";
+import { all, readOnlyReason, may, hostName, one } from "../store.js";
 import { Table } from "../table.js";
 import { busField, modelField, pendingText, settingFacts } from "../vm-settings.js";
 const diskSize = (vm) => vm.disks.reduce((sum, disk) => sum + disk.size, 0);
 const addresses = (vm) => vm.interfaces.flatMap((one) => one.addresses).join(" ");
 const networks = (vm) => vm.interfaces.map((one) => one.network).join(" ");
-export const hostColumn = { title: "Host", by: (vm) => nodeName(vm.node), show: (vm) => vm.node && _jsx("a", { href: `/hosts/${vm.node}`, children: nodeName(vm.node) }) };
+export const hostColumn = { title: "Host", by: (vm) => hostName(vm.host), show: (vm) => vm.host && _jsx("a", { href: `/hosts/${vm.host}`, children: hostName(vm.host) }) };
 export const machineColumns = [
     { title: "VM", by: (vm) => vm.name, show: (vm) => _jsx("a", { href: `/vms/${vm.name}`, children: vm.name }) },
-    { title: "State", by: (vm) => vm.state, show: (vm) => _jsx(State, { of: vm.state, children: vm.migration_target ? `migrating to ${nodeName(vm.migration_target)}` : undefined }), pick: true },
+    { title: "State", by: (vm) => vm.state, show: (vm) => _jsx(State, { of: vm.state, children: vm.migration_target ? `migrating to ${hostName(vm.migration_target)}` : undefined }), pick: true },
     hostColumn,
     { title: "CPUs", by: (vm) => vm.cpus, right: true, wide: true },
     { title: "Memory", by: (vm) => vm.memory, show: (vm) => bytes(vm.memory), right: true, wide: true },
@@ -72,12 +72,12 @@ export function Machine({ name }) {
     const { pending_config: next, ended } = vm;
     const origins = vm.disks.flatMap((disk) => one("volume", disk.volume)?.origin ?? []);
     return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: vm.name }), _jsx(State, { of: vm.state }), _jsx(Buttons, { of: "vm", it: vm })] }), vm.reason && _jsx("p", { class: "reason", children: _jsx(Text, { of: vm.reason }) }), _jsx(Facts, { of: [
-                    ["Host", vm.node && _jsx("a", { href: `/hosts/${vm.node}`, children: nodeName(vm.node) })],
-                    ["Migrating to", vm.migration_target && nodeName(vm.migration_target)],
+                    ["Host", vm.host && _jsx("a", { href: `/hosts/${vm.host}`, children: hostName(vm.host) })],
+                    ["Migrating to", vm.migration_target && hostName(vm.migration_target)],
                     ...settingFacts(vm), ["Running CPU", vm.running_cpu && `${vm.running_cpu}${vm.emulated ? ", emulated without KVM" : ""}`], ["CD-ROM change", vm.changing_cdroms ? "not in effect yet" : undefined], ["At next start", next && pendingText(vm, next)], ["Image", vm.image],
                     ["Clone of", origins.length > 0 && origins.map((origin) => _jsx("div", { children: _jsx(Origin, { of: origin }) }, origin))],
                     ["Created", _jsx(Age, { at: vm.created_ms })],
-                    ["Last stopped", ended && `${time(ended.at_ms)} on ${nodeName(ended.node)}: ${ended.cause.replaceAll("-", " ")}${ended.reason && ended.reason !== ended.cause ? ` (${ended.reason})` : ""}`],
+                    ["Last stopped", ended && `${time(ended.at_ms)} on ${hostName(ended.host)}: ${ended.cause.replaceAll("-", " ")}${ended.reason && ended.reason !== ended.cause ? ` (${ended.reason})` : ""}`],
                 ] }), _jsxs("div", { class: "beside", children: [_jsx(Section, { title: "Disks", tools: _jsx(Buttons, { of: "vm", it: vm, part: "disks" }), children: _jsx(Table, { rows: vm.disks, id: (disk) => disk.volume, empty: "No disks.", act: (disk) => _jsxs(_Fragment, { children: [_jsx(ChangeDisk, { vm: vm, it: disk }), _jsx(Remove, { vm: vm, what: `disk ${disk.volume}`, path: `disks/${encodeURIComponent(disk.volume)}` })] }), columns: [
                                 { title: "Volume", by: (disk) => disk.volume, show: (disk) => _jsx("a", { href: `/volumes/${disk.volume}`, children: disk.volume }) },
                                 { title: "State", by: (disk) => one("volume", disk.volume)?.health ?? "", show: (disk) => _jsx(State, { of: disk.detaching ? "stopping" : (one("volume", disk.volume)?.health ?? "unknown"), children: disk.detaching ? "detaching" : undefined }) },
@@ -87,5 +87,5 @@ export function Machine({ name }) {
                                 { title: "Network", by: (one) => one.network, show: (one) => _jsxs(_Fragment, { children: [one.network, interfaceNotes(one).map((note) => _jsx("div", { class: "dim", children: note }))] }) },
                                 { title: "Addresses", by: (one) => one.addresses.join(" "), show: (one) => one.addresses.join(", ") || _jsx("span", { class: "dim", children: "not reported by a guest agent" }) },
                                 { title: "MAC address", by: (one) => one.mac, show: (one) => _jsx("code", { children: one.mac }), wide: true },
-                            ] }) })] }), _jsx(Snapshots, { of: { type: "vm", name }, volumes: vm.disks.map((disk) => disk.volume), tools: _jsx(Buttons, { of: "vm", it: vm, part: "snapshots" }) }), _jsx(BackupSummary, { of: { type: "vm", name }, tools: _jsx(Buttons, { of: "vm", it: vm, part: "backups" }) }), _jsx(Charts, { of: `vm:${vm.name}` }), _jsx(History, { type: "vm", id: vm.name, again: `${vm.state} ${vm.node}` })] }));
+                            ] }) })] }), _jsx(Snapshots, { of: { type: "vm", name }, volumes: vm.disks.map((disk) => disk.volume), tools: _jsx(Buttons, { of: "vm", it: vm, part: "snapshots" }) }), _jsx(BackupSummary, { of: { type: "vm", name }, tools: _jsx(Buttons, { of: "vm", it: vm, part: "backups" }) }), _jsx(Charts, { of: `vm:${vm.name}` }), _jsx(History, { type: "vm", id: vm.name, again: `${vm.state} ${vm.host}` })] }));
 }

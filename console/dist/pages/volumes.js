@@ -7,7 +7,7 @@ import { bytes } from "../format.js";
 import { History } from "../history.js";
 import { Age, Facts, NotFound, Section, State } from "../parts.js";
 import { BackupSummary, Origin, Snapshots } from "../snapshots.js";
-import { all, cluster, nodeName, one } from "../store.js";
+import { all, cluster, hostName, one } from "../store.js";
 import { Table } from "../table.js";
 /** Maps each volume to its VM or image, so that a list needs only one pass. */
 function owners() {
@@ -30,7 +30,7 @@ export function Volumes() {
             { title: "Created", by: (volume) => volume.created_ms, show: (volume) => _jsx(Age, { at: volume.created_ms }), right: true, wide: true },
         ] }));
 }
-const Copy = ({ of: { node, state, resync } }) => (_jsxs(State, { of: state, children: [nodeName(node), state !== "in-sync" && ` ${state}`, resync && resync.total_bytes > 0 && ` ${Math.floor((100 * resync.done_bytes) / resync.total_bytes)} %`] }));
+const Copy = ({ of: { host, state, resync } }) => (_jsxs(State, { of: state, children: [hostName(host), state !== "in-sync" && ` ${state}`, resync && resync.total_bytes > 0 && ` ${Math.floor((100 * resync.done_bytes) / resync.total_bytes)} %`] }));
 export function Volume({ name }) {
     const volume = one("volume", name);
     // Reload the segments when the cluster map changes, and poll while a copy resyncs.
@@ -47,15 +47,15 @@ export function Volume({ name }) {
                     ["Created", _jsx(Age, { at: volume.created_ms })],
                 ] }), _jsx(Snapshots, { of: { type: "volume", name }, volumes: [name], tools: _jsx(Buttons, { of: "volume", it: volume, part: "snapshots" }) }), _jsx(BackupSummary, { of: { type: "volume", name }, tools: _jsx(Buttons, { of: "volume", it: volume, part: "backups" }) }), _jsx(Section, { title: "Segments", children: _jsx(Table, { rows: segments, id: (segment) => segment.index, empty: "Loading\u2026", columns: [
                         { title: "Segment", by: (segment) => segment.index },
-                        { title: "Owner", by: (segment) => nodeName(segment.owner) },
+                        { title: "Owner", by: (segment) => hostName(segment.owner) },
                         { title: "Copies", by: () => "", show: (segment) => _jsx("span", { class: "copies", children: segment.copies.map((copy) => _jsx(Copy, { of: copy }, copy.disk)) }), grow: true },
                         { title: "Epoch", by: (segment) => segment.granted_epoch, show: (segment) => (segment.active_epoch === segment.granted_epoch ? segment.granted_epoch : `${segment.active_epoch} → ${segment.granted_epoch}`), right: true, wide: true },
-                    ] }) }), _jsx(Section, { title: "Initiators", children: _jsx(Table, { rows: sessions, id: (session) => `${session.node} ${session.initiator}`, empty: "No initiators are connected.", columns: [
+                    ] }) }), _jsx(Section, { title: "Initiators", children: _jsx(Table, { rows: sessions, id: (session) => `${session.host} ${session.initiator}`, empty: "No initiators are connected.", columns: [
                         { title: "Protocol", by: (session) => session.protocol },
-                        { title: "Host", by: (session) => nodeName(session.node) },
+                        { title: "Host", by: (session) => hostName(session.host) },
                         { title: "Initiator", by: (session) => session.initiator || "a client" },
-                    ] }) }), _jsx(Section, { title: "Addresses for initiators", children: _jsx(Table, { rows: urls, id: (url) => url.node, empty: "Loading\u2026", columns: [
-                        { title: "Host", by: (url) => nodeName(url.node) },
+                    ] }) }), _jsx(Section, { title: "Addresses for initiators", children: _jsx(Table, { rows: urls, id: (url) => url.host, empty: "Loading\u2026", columns: [
+                        { title: "Host", by: (url) => hostName(url.host) },
                         { title: "NBD", by: (url) => url.nbd, show: (url) => _jsx("code", { children: url.nbd }) },
                         { title: "iSCSI", by: (url) => url.iscsi, show: (url) => _jsx("code", { children: url.iscsi }), wide: true },
                     ] }) }), _jsx(Charts, { of: `volume:${volume.name}` }), _jsx(History, { type: "volume", id: volume.name, again: volume.health })] }));

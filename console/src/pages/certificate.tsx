@@ -6,13 +6,13 @@ import { Facts, Section } from "../parts.js";
 import { may } from "../store.js";
 import type { CertificateStatus } from "../types.js";
 
-/** More than a node accepts, so the node explains the limit, and the browser never reads a huge file. */
+/** More than a host accepts, so the host explains the limit, and the browser never reads a huge file. */
 const MAX_READ_BYTES = 64 << 10;
 const read = (file: unknown) => (file as File).slice(0, MAX_READ_BYTES).text();
 
 const install = (current?: string) =>
   openDialog({
-    title: "Install certificate", about: "All nodes use it for new connections, without a restart.", verb: "Install",
+    title: "Install certificate", about: "All hosts use it for new connections, without a restart.", verb: "Install",
     fields: [
       { name: "name", label: "DNS name", value: current, hint: "The name under which browsers reach the console.", required: true },
       { name: "chain", label: "Certificate", kind: "file", hint: "PEM, with the intermediate certificates.", required: true },

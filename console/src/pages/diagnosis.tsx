@@ -37,13 +37,13 @@ export function Diagnosis() {
         <span class="tools"><button disabled={!is && !wrong} onClick={() => setRun(run + 1)}>Collect again</button></span>
       </header>
       {wrong && <p class="empty" role="alert"><Text of={capitalised(wrong.message)} />{wrong.hint && <>; <Text of={wrong.hint} /></>}</p>}
-      {!is && !wrong && <p class="empty" role="status">Collecting and reading the logs of {count(all("node").length, "host")}…</p>}
+      {!is && !wrong && <p class="empty" role="status">Collecting and reading the logs of {count(all("host").length, "host")}…</p>}
       {is && <Report of={is} />}
     </>
   );
 }
 
-function Report({ of: { summary, conclusion, causes, lines, other_moments, missing_evidence, recommendations, silent_nodes = [] } }: { of: api.Diagnosis }) {
+function Report({ of: { summary, conclusion, causes, lines, other_moments, missing_evidence, recommendations, silent_hosts = [] } }: { of: api.Diagnosis }) {
   const shown = lines.filter((line) => line.rank <= SHOWN);
   const main = causes[(summary.main_cause ?? 0) - 1];
   return (
@@ -53,9 +53,9 @@ function Report({ of: { summary, conclusion, causes, lines, other_moments, missi
       {!main?.is_break_in && <h2>{main ? `Cause (${main.confidence}): ${main.title}` : capitalised(summary.headline)}</h2>}
       {conclusion?.other_faults.map((fault) => <p key={fault}>Also: <Text of={fault} /></p>)}
       {conclusion && causes.filter((cause) => !cause.is_break_in).slice(0, 2).map((cause) => <p key={cause.title}>In the logs ({cause.confidence}): {cause.title}</p>)}
-      {silent_nodes.length > 0 && <p><State of="warning">No logs came from {silent_nodes.join(", ")}</State></p>}
+      {silent_hosts.length > 0 && <p><State of="warning">No logs came from {silent_hosts.join(", ")}</State></p>}
       <p class="dim">{count(summary.lines, "line")} read</p>
-      <List title="Evidence" of={(conclusion?.causes ?? []).flatMap((claim) => claim.evidence).map((it) => <><time>{time(it.at_ms)}</time> {it.node_name} <samp>{it.text}</samp></>)} />
+      <List title="Evidence" of={(conclusion?.causes ?? []).flatMap((claim) => claim.evidence).map((it) => <><time>{time(it.at_ms)}</time> {it.host_name} <samp>{it.text}</samp></>)} />
       {shown.length > 0 && (
         <Section title="Timeline">
           <Lanes of={shown} />

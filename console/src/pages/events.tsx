@@ -4,7 +4,7 @@ import { Refused, callApi } from "../api.js";
 import { time } from "../format.js";
 import { State, Text } from "../parts.js";
 import { param } from "../place.js";
-import { nodeName } from "../store.js";
+import { hostName } from "../store.js";
 import { Table } from "../table.js";
 import type { Event, Events as Told } from "../types.js";
 
@@ -24,7 +24,7 @@ export function Events() {
       try {
         const told = await callApi<Told>("GET", `/events?last=${MAX_EVENTS}${filter}`);
         setEvents(told.items.slice(-MAX_EVENTS));
-        setSilent(told.unreachable_nodes);
+        setSilent(told.unreachable_hosts);
         stream = new EventSource(`/v1/events/follow?after=${told.next}${filter}`);
         stream.onmessage = ({ data }) => setEvents((known = []) => [...known.slice(1 - MAX_EVENTS), JSON.parse(data)]);
         stream.onerror = again;
@@ -43,15 +43,15 @@ export function Events() {
     };
   }, [about]);
   return (
-    <Table title={about ? `Events of ${about}` : "Events"} rows={events ?? []} id={(event) => `${event.node}.${event.seq}`} sort="-time" texts
+    <Table title={about ? `Events of ${about}` : "Events"} rows={events ?? []} id={(event) => `${event.host}.${event.seq}`} sort="-time" texts
       empty={events ? "No events yet." : "Loading…"}
-      tools={silent.length > 0 && <State of="warning">{silent.map((node) => nodeName(node)).join(", ")} did not answer</State>}
+      tools={silent.length > 0 && <State of="warning">{silent.map((host) => hostName(host)).join(", ")} did not answer</State>}
       columns={[
         { title: "Time", by: (event) => event.time_ms, show: (event) => <time>{time(event.time_ms)}</time> },
         { title: "Level", by: (event) => event.level, show: (event) => <State of={event.level} />, pick: true },
         { title: "Message", by: (event) => `${event.message} ${event.reason ?? ""} ${event.kind}`, show: (event) => <><Text of={event.message} />{event.reason && <small> – <Text of={event.reason} /></small>}</> },
         { title: "Actor", by: (event) => event.actor, wide: true },
-        { title: "Host", by: (event) => nodeName(event.node), wide: true },
+        { title: "Host", by: (event) => hostName(event.host), wide: true },
       ]} />
   );
 }

@@ -8,21 +8,21 @@ import { History } from "../history.js";
 import { Age, Facts, NotFound, Section, SeverityMark, State, Text, UsageBar } from "../parts.js";
 import { type Objects, all, cluster, one } from "../store.js";
 import { Table } from "../table.js";
-import type { Disk, HostLoss, Node, NodeDetail } from "../types.js";
+import type { Disk, HostLoss, Host, HostDetail } from "../types.js";
 import { hostColumn, machineColumns } from "./vms.js";
 
-export const hostState = (node: Node) => (
+export const hostState = (host: Host) => (
   <>
-    <State of={node.state} />
-    {node.maintenance && <State of="maintenance" />}
-    {node.leader && <small class="tag" title="Control plane leader">leader</small>}
+    <State of={host.state} />
+    {host.maintenance && <State of="maintenance" />}
+    {host.leader && <small class="tag" title="Control plane leader">leader</small>}
   </>
 );
 
 const file = (path: string) => path.split("/").at(-1) ?? path;
 
 /** Returns a disk's last reported state, or "unknown" while its host is down. */
-const diskState = (disk: Disk) => (one("node", disk.node)?.state === "down" ? "unknown" : disk.state);
+const diskState = (disk: Disk) => (one("host", disk.host)?.state === "down" ? "unknown" : disk.state);
 
 /** Shows a disk's usage and state in its host's row. */
 export const DiskMark = ({ of: disk }: { of: Disk }) => (
@@ -36,24 +36,24 @@ export const DiskMark = ({ of: disk }: { of: Disk }) => (
 const drive = ({ smart }: Disk) =>
   !smart ? "" : [`${smart.model} ${smart.serial}`, smart.wear_percent != null && `${smart.wear_percent} % worn`, smart.celsius != null && `${smart.celsius} °C`, ...smart.warnings].filter(Boolean).join(", ");
 
-const memory = (node: Node) => all("vm").filter((vm) => vm.node === node.id).reduce((sum, vm) => sum + vm.memory, 0);
+const memory = (host: Host) => all("vm").filter((vm) => vm.host === host.id).reduce((sum, vm) => sum + vm.memory, 0);
 
 export const Hosts = () => <><HostTable /><CpuModels /><ClusterTest /></>;
 
 const HostTable = () => (
-  <Table title="Hosts" rows={all("node")} id={(node) => node.id} sort="host" empty="No hosts."
-    tools={<Creations of="node" />}
-    many={(nodes) => <BulkActions of="node" them={nodes} name={(node) => node.name} />}
-    act={(node) => <ActionMenu of="node" it={node} name={node.name} />}
+  <Table title="Hosts" rows={all("host")} id={(host) => host.id} sort="host" empty="No hosts."
+    tools={<Creations of="host" />}
+    many={(hosts) => <BulkActions of="host" them={hosts} name={(host) => host.name} />}
+    act={(host) => <ActionMenu of="host" it={host} name={host.name} />}
     columns={[
-      { title: "Host", by: (node) => node.name, show: (node) => <a href={`/hosts/${node.id}`}>{node.name}</a> },
-      { title: "State", by: (node) => node.state, show: hostState, pick: true },
-      { title: "VMs", by: (node) => all("vm").filter((vm) => vm.node === node.id).length, right: true, wide: true },
-      { title: "VM memory", by: memory, show: (node) => bytes(memory(node)), right: true, wide: true },
-      { title: "Disks", by: (node) => node.disks, show: (node) => <span class="disks">{all("disk").filter((disk) => disk.node === node.id).map((disk) => <DiskMark key={disk.id} of={disk} />)}</span>, grow: true },
-      { title: "Owned segments", by: (node) => node.owned_segments, right: true, wide: true },
-      { title: "Copies", by: (node) => node.copies, right: true, wide: true },
-      { title: "Address", by: (node) => node.address, wide: true },
+      { title: "Host", by: (host) => host.name, show: (host) => <a href={`/hosts/${host.id}`}>{host.name}</a> },
+      { title: "State", by: (host) => host.state, show: hostState, pick: true },
+      { title: "VMs", by: (host) => all("vm").filter((vm) => vm.host === host.id).length, right: true, wide: true },
+      { title: "VM memory", by: memory, show: (host) => bytes(memory(host)), right: true, wide: true },
+      { title: "Disks", by: (host) => host.disks, show: (host) => <span class="disks">{all("disk").filter((disk) => disk.host === host.id).map((disk) => <DiskMark key={disk.id} of={disk} />)}</span>, grow: true },
+      { title: "Owned segments", by: (host) => host.owned_segments, right: true, wide: true },
+      { title: "Copies", by: (host) => host.copies, right: true, wide: true },
+      { title: "Address", by: (host) => host.address, wide: true },
     ]} />
 );
 
@@ -64,10 +64,10 @@ function failover({ vms }: HostLoss) {
 }
 
 /** Lists the open findings of a host's guard. */
-function Guard({ of: { guard, name } }: { of: Node }) {
+function Guard({ of: { guard, name } }: { of: Host }) {
   if (!guard) return <p class="dim"><Text of="No guard has run on this host. Start it there with `systemctl start holdfast-guard`." /></p>;
   const unlisted = guard.total - guard.findings.length;
-  const witnesses = guard.witnesses.map((id) => all("node").find((node) => node.id === id)?.name ?? `node ${id}`);
+  const witnesses = guard.witnesses.map((id) => all("host").find((host) => host.id === id)?.name ?? `host ${id}`);
   return (
     <>
       {!guard.running && <p><State of="silent">The guard is not running. This is its last report.</State></p>}
@@ -95,27 +95,27 @@ function Guard({ of: { guard, name } }: { of: Node }) {
 }
 
 export function Host({ id }: { id: string }) {
-  const node = all("node").find((node) => String(node.id) === id || node.name === id);
-  const detail = useAnswer<NodeDetail>(`/nodes/${encodeURIComponent(id)}`, `${node?.state} ${node?.incarnation}`);
-  const placement = [...all("node").map((node) => node.state), ...all("vm").map((vm) => vm.node)];
+  const host = all("host").find((host) => String(host.id) === id || host.name === id);
+  const detail = useAnswer<HostDetail>(`/hosts/${encodeURIComponent(id)}`, `${host?.state} ${host?.incarnation}`);
+  const placement = [...all("host").map((host) => host.state), ...all("vm").map((vm) => vm.host)];
   const loss = useAnswer<HostLoss>(`/ha/what-if/${encodeURIComponent(id)}`, placement);
-  if (!node) return <NotFound what="host" name={id} list="/hosts" />;
-  const disks = all("disk").filter((disk) => disk.node === node.id);
+  if (!host) return <NotFound what="host" name={id} list="/hosts" />;
+  const disks = all("disk").filter((disk) => disk.host === host.id);
   return (
     <>
       <header class="page one">
-        <h1>{node.name}</h1>
-        {hostState(node)}
-        <Buttons of="node" it={node} />
+        <h1>{host.name}</h1>
+        {hostState(host)}
+        <Buttons of="host" it={host} />
       </header>
       <Facts of={[
-        ["Node ID", node.id], ["Address", node.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
-        ["Owns", `${node.owned_segments} segments`], ["Copies", node.copies], ["Initiators", detail.is?.sessions.length],
-        ["Votes", node.voter ? "yes" : "no"], ["Failure domain", node.failure_domain], ["Fault", node.fault],
+        ["Host ID", host.id], ["Address", host.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
+        ["Owns", `${host.owned_segments} segments`], ["Copies", host.copies], ["Initiators", detail.is?.sessions.length],
+        ["Votes", host.voter ? "yes" : "no"], ["Failure domain", host.failure_domain], ["Fault", host.fault],
         ["Processor", detail.is?.hardware?.processor], ["CPU models", detail.is?.hardware?.models.join(", ")],
-        ["If it fails", node.state === "up" && loss.is && failover(loss.is)],
+        ["If it fails", host.state === "up" && loss.is && failover(loss.is)],
       ]} />
-      <Section title="Disks" tools={cluster.value?.answered_by === node.id && <Creations of="disk" />}>
+      <Section title="Disks" tools={cluster.value?.answered_by === host.id && <Creations of="disk" />}>
         <Table rows={disks} id={(disk) => disk.id} empty="No disks." sort="path"
           act={(disk: Objects["disk"]) => <ActionMenu of="disk" it={disk} name={file(disk.path)} />}
           columns={[
@@ -130,13 +130,13 @@ export function Host({ id }: { id: string }) {
             { title: "ID", by: (disk) => disk.id, show: (disk) => <code>{disk.id.slice(0, 8)}</code>, wide: true },
           ]} />
       </Section>
-      <Section title="Guard"><Guard of={node} /></Section>
+      <Section title="Guard"><Guard of={host} /></Section>
       <Section title="VMs">
-        <Table rows={all("vm").filter((vm) => vm.node === node.id)} id={(vm) => vm.name} empty="No VMs run on this host." sort="vm"
+        <Table rows={all("vm").filter((vm) => vm.host === host.id)} id={(vm) => vm.name} empty="No VMs run on this host." sort="vm"
           columns={machineColumns.filter((column) => column !== hostColumn)} act={(vm) => <ActionMenu of="vm" it={vm} name={vm.name} />} />
       </Section>
-      <Charts of={`node:${node.id}`} />
-      <History type="node" id={String(node.id)} again={node.state} />
+      <Charts of={`host:${host.id}`} />
+      <History type="host" id={String(host.id)} again={host.state} />
     </>
   );
 }

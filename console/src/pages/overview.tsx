@@ -27,7 +27,7 @@ function verdict(): [Shape, string, string] {
 
 export function Overview() {
   const [shape, headline, served] = verdict();
-  const [nodes, vms, volumes] = [all("node"), all("vm"), all("volume")];
+  const [hosts, vms, volumes] = [all("host"), all("vm"), all("volume")];
   const share = (part: number, of: number, noun: string) => (part === of ? "" : `${part} of `) + count(of, noun);
   const running = vms.filter((vm) => vm.state === "running").length;
   const wanted = vms.filter((vm) => vm.state !== "stopped").length;
@@ -42,7 +42,7 @@ export function Overview() {
         <div>
           <h1>{headline}</h1>
           <p>
-            {served} · <a href="/hosts">{share(nodes.filter((node) => node.state === "up").length, nodes.length, "host")} up</a> ·{" "}
+            {served} · <a href="/hosts">{share(hosts.filter((host) => host.state === "up").length, hosts.length, "host")} up</a> ·{" "}
             <a href="/vms">{share(running, wanted, "VM")} running</a> ·{" "}
             <a href="/volumes">{share(volumes.filter((volume) => volume.health === "healthy").length, volumes.length, "volume")} healthy</a>
           </p>
@@ -50,12 +50,12 @@ export function Overview() {
       </header>
       {alarms.value.length > 0 && <AlarmList of={alarms.value} />}
       <Section title="Hosts and disks">
-        <Table rows={nodes} id={(node) => node.id} empty="" sort="host"
+        <Table rows={hosts} id={(host) => host.id} empty="" sort="host"
           columns={[
-            { title: "Host", by: (node) => node.name, show: (node) => <a href={`/hosts/${node.id}`}>{node.name}</a> },
-            { title: "State", by: (node) => node.state, show: hostState },
-            { title: "VMs", by: (node) => vms.filter((vm) => vm.node === node.id).length, right: true, wide: true },
-            { title: "Disks", by: () => "", show: (node) => <span class="disks">{all("disk").filter((disk) => disk.node === node.id).map((disk) => <DiskMark key={disk.id} of={disk} />)}</span>, grow: true },
+            { title: "Host", by: (host) => host.name, show: (host) => <a href={`/hosts/${host.id}`}>{host.name}</a> },
+            { title: "State", by: (host) => host.state, show: hostState },
+            { title: "VMs", by: (host) => vms.filter((vm) => vm.host === host.id).length, right: true, wide: true },
+            { title: "Disks", by: () => "", show: (host) => <span class="disks">{all("disk").filter((disk) => disk.host === host.id).map((disk) => <DiskMark key={disk.id} of={disk} />)}</span>, grow: true },
           ]} />
       </Section>
       <Charts />

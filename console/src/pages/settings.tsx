@@ -7,7 +7,7 @@ import { bytes } from "../format.js";
 import { NetworkChecks } from "../network-check.js";
 import { Age, SeverityMark, State, Tabs, Text } from "../parts.js";
 import { param } from "../place.js";
-import { all, may, nodeName } from "../store.js";
+import { all, may, hostName } from "../store.js";
 import { Table } from "../table.js";
 import type { ApiToken, AlarmTarget } from "../types.js";
 import { Certificate } from "./certificate.js";
@@ -46,10 +46,10 @@ const Networks = () => (
       { title: "Device", by: (network) => network.uplink ?? network.bridge },
       { title: "VLAN", by: (network) => (network.trunk ? `trunk ${network.trunk}` : String(network.vlan ?? "untagged")) },
       { title: "VMs", by: (network) => network.vms.length, right: true },
-      { title: "Hosts", by: (network) => network.nodes.map(nodeName).join(", "), wide: true },
+      { title: "Hosts", by: (network) => network.hosts.map(hostName).join(", "), wide: true },
       {
         title: "Missing", by: (network) => network.missing.length,
-        show: ({ missing }) => missing.map(({ node, reason }) => <p key={node}><State of="warning">{nodeName(node)}: <Text of={reason} /></State></p>),
+        show: ({ missing }) => missing.map(({ host, reason }) => <p key={host}><State of="warning">{hostName(host)}: <Text of={reason} /></State></p>),
       },
     ]} />
 );
@@ -85,7 +85,7 @@ function Tokens() {
     });
   return (
     <Table title="API tokens" rows={tokens.is?.items ?? []} id={(token) => token.name} sort="token" tools={<Creations of="token" />}
-      empty={tokens.wrong?.message ?? "No named tokens. The admin token is in each node's data directory."}
+      empty={tokens.wrong?.message ?? "No named tokens. The admin token is in each host's data directory."}
       act={(token) => <button class="risky" onClick={() => remove(token)}>Delete…</button>}
       columns={[
         { title: "Token", by: (token) => token.name },

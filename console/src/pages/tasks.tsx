@@ -3,7 +3,7 @@ import { Buttons, BulkActions } from "../actions.js";
 import { span } from "../format.js";
 import { Progress } from "../frame.js";
 import { Age, State, Text, outcome } from "../parts.js";
-import { all, nodeName } from "../store.js";
+import { all, hostName } from "../store.js";
 import { Table } from "../table.js";
 
 export const Tasks = () => (
@@ -15,7 +15,7 @@ export const Tasks = () => (
       { title: "Description", by: (task) => task.description, show: (task) => <><Text of={task.description} />{outcome(task) && <small> – {outcome(task)}</small>}{task.error && <p class="wrong"><Text of={task.error} /></p>}</> },
       { title: "State", by: (task) => task.state, show: (task) => (task.state === "running" ? <Progress of={task} /> : <State of={task.state} />), pick: true },
       { title: "Actor", by: (task) => task.actor ?? "the cluster", wide: true },
-      { title: "Host", by: (task) => nodeName(task.node), wide: true },
+      { title: "Host", by: (task) => hostName(task.host), wide: true },
       { title: "Duration", by: (task) => (task.ended_ms ?? 0) - task.started_ms, show: (task) => task.ended_ms && span(task.ended_ms - task.started_ms), right: true, wide: true },
       { title: "Started", by: (task) => task.started_ms, show: (task) => <Age at={task.started_ms} />, right: true },
     ]} />

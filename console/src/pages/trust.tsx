@@ -1,4 +1,4 @@
-// The settings tab with the fingerprints of the authority and the nodes.
+// The settings tab with the fingerprints of the authority and the hosts.
 import { useAnswer } from "../answer.js";
 import { Age, Facts, Section, State, Text } from "../parts.js";
 import { Table } from "../table.js";
@@ -9,7 +9,7 @@ const grouped = (hash?: string | null) => hash?.match(/.{8}/g)?.join(" ") ?? "no
 
 export function Trust() {
   const { is: status, wrong } = useAnswer<TrustStatus>("/trust");
-  const nodes = status?.nodes ?? [];
+  const hosts = status?.hosts ?? [];
   return (
     <>
       <Section title="Trust">
@@ -19,13 +19,13 @@ export function Trust() {
           ["Last reset", status.phase ? `in progress: ${status.phase}` : status.reset_ms ? <Age at={status.reset_ms} /> : "never"],
         ]} />}
         <p><Text of="Compare with `holdfast trust status --local` on each host. After a break-in, run `holdfast trust reset` on a host." /></p>
-        {nodes.some((node) => node.state === "locked-out") && <p><Text of="A host that is locked out needs `holdfast trust rejoin` with a join token." /></p>}
+        {hosts.some((host) => host.state === "locked-out") && <p><Text of="A host that is locked out needs `holdfast trust rejoin` with a join token." /></p>}
       </Section>
-      <Table title="Host keys" rows={nodes} id={(node) => node.name} sort="host" texts empty="No keys are known."
+      <Table title="Host keys" rows={hosts} id={(host) => host.name} sort="host" texts empty="No keys are known."
         columns={[
-          { title: "Host", by: (node) => node.name },
-          { title: "State", by: (node) => node.state, show: (node) => (node.state === "trusted" ? node.state : <State of="warning">{node.state}</State>) },
-          { title: "SHA-256", by: (node) => grouped(node.key) },
+          { title: "Host", by: (host) => host.name },
+          { title: "State", by: (host) => host.state, show: (host) => (host.state === "trusted" ? host.state : <State of="warning">{host.state}</State>) },
+          { title: "SHA-256", by: (host) => grouped(host.key) },
         ]} />
     </>
   );

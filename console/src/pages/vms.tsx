@@ -8,7 +8,7 @@ import { History } from "../history.js";
 import { Icon } from "../icons.js";
 import { Age, Facts, NotFound, Section, State, Text } from "../parts.js";
 import { BackupSummary, Origin, Snapshots } from "../snapshots.js";
-import { all, readOnlyReason, may, nodeName, one } from "../store.js";
+import { all, readOnlyReason, may, hostName, one } from "../store.js";
 import { type Column, Table } from "../table.js";
 import type { Allowance, Vm, VmDisk, VmInterface } from "../types.js";
 import { busField, modelField, pendingText, settingFacts } from "../vm-settings.js";
@@ -17,11 +17,11 @@ const diskSize = (vm: Vm) => vm.disks.reduce((sum, disk) => sum + disk.size, 0);
 const addresses = (vm: Vm) => vm.interfaces.flatMap((one) => one.addresses).join(" ");
 const networks = (vm: Vm) => vm.interfaces.map((one) => one.network).join(" ");
 
-export const hostColumn: Column<Vm> = { title: "Host", by: (vm) => nodeName(vm.node), show: (vm) => vm.node && <a href={`/hosts/${vm.node}`}>{nodeName(vm.node)}</a> };
+export const hostColumn: Column<Vm> = { title: "Host", by: (vm) => hostName(vm.host), show: (vm) => vm.host && <a href={`/hosts/${vm.host}`}>{hostName(vm.host)}</a> };
 
 export const machineColumns: Column<Vm>[] = [
   { title: "VM", by: (vm) => vm.name, show: (vm) => <a href={`/vms/${vm.name}`}>{vm.name}</a> },
-  { title: "State", by: (vm) => vm.state, show: (vm) => <State of={vm.state}>{vm.migration_target ? `migrating to ${nodeName(vm.migration_target)}` : undefined}</State>, pick: true },
+  { title: "State", by: (vm) => vm.state, show: (vm) => <State of={vm.state}>{vm.migration_target ? `migrating to ${hostName(vm.migration_target)}` : undefined}</State>, pick: true },
   hostColumn,
   { title: "CPUs", by: (vm) => vm.cpus, right: true, wide: true },
   { title: "Memory", by: (vm) => vm.memory, show: (vm) => bytes(vm.memory), right: true, wide: true },
@@ -118,12 +118,12 @@ export function Machine({ name }: { name: string }) {
       </header>
       {vm.reason && <p class="reason"><Text of={vm.reason} /></p>}
       <Facts of={[
-        ["Host", vm.node && <a href={`/hosts/${vm.node}`}>{nodeName(vm.node)}</a>],
-        ["Migrating to", vm.migration_target && nodeName(vm.migration_target)],
+        ["Host", vm.host && <a href={`/hosts/${vm.host}`}>{hostName(vm.host)}</a>],
+        ["Migrating to", vm.migration_target && hostName(vm.migration_target)],
         ...settingFacts(vm), ["Running CPU", vm.running_cpu && `${vm.running_cpu}${vm.emulated ? ", emulated without KVM" : ""}`], ["CD-ROM change", vm.changing_cdroms ? "not in effect yet" : undefined], ["At next start", next && pendingText(vm, next)], ["Image", vm.image],
         ["Clone of", origins.length > 0 && origins.map((origin) => <div key={origin}><Origin of={origin} /></div>)],
         ["Created", <Age at={vm.created_ms} />],
-        ["Last stopped", ended && `${time(ended.at_ms)} on ${nodeName(ended.node)}: ${ended.cause.replaceAll("-", " ")}${ended.reason && ended.reason !== ended.cause ? ` (${ended.reason})` : ""}`],
+        ["Last stopped", ended && `${time(ended.at_ms)} on ${hostName(ended.host)}: ${ended.cause.replaceAll("-", " ")}${ended.reason && ended.reason !== ended.cause ? ` (${ended.reason})` : ""}`],
       ]} />
       <div class="beside">
         <Section title="Disks" tools={<Buttons of="vm" it={vm} part="disks" />}>
@@ -149,7 +149,7 @@ export function Machine({ name }: { name: string }) {
       <Snapshots of={{ type: "vm", name }} volumes={vm.disks.map((disk) => disk.volume)} tools={<Buttons of="vm" it={vm} part="snapshots" />} />
       <BackupSummary of={{ type: "vm", name }} tools={<Buttons of="vm" it={vm} part="backups" />} />
       <Charts of={`vm:${vm.name}`} />
-      <History type="vm" id={vm.name} again={`${vm.state} ${vm.node}`} />
+      <History type="vm" id={vm.name} again={`${vm.state} ${vm.host}`} />
     </>
   );
 }

@@ -6,7 +6,7 @@ import { bytes } from "../format.js";
 import { History } from "../history.js";
 import { Age, Facts, NotFound, Section, State } from "../parts.js";
 import { BackupSummary, Origin, Snapshots } from "../snapshots.js";
-import { all, cluster, nodeName, one } from "../store.js";
+import { all, cluster, hostName, one } from "../store.js";
 import { Table } from "../table.js";
 import type { SegmentCopy, VolumeDetail } from "../types.js";
 
@@ -36,9 +36,9 @@ export function Volumes() {
   );
 }
 
-const Copy = ({ of: { node, state, resync } }: { of: SegmentCopy }) => (
+const Copy = ({ of: { host, state, resync } }: { of: SegmentCopy }) => (
   <State of={state}>
-    {nodeName(node)}
+    {hostName(host)}
     {state !== "in-sync" && ` ${state}`}
     {resync && resync.total_bytes > 0 && ` ${Math.floor((100 * resync.done_bytes) / resync.total_bytes)} %`}
   </State>
@@ -71,23 +71,23 @@ export function Volume({ name }: { name: string }) {
         <Table rows={segments} id={(segment) => segment.index} empty="Loading…"
           columns={[
             { title: "Segment", by: (segment) => segment.index },
-            { title: "Owner", by: (segment) => nodeName(segment.owner) },
+            { title: "Owner", by: (segment) => hostName(segment.owner) },
             { title: "Copies", by: () => "", show: (segment) => <span class="copies">{segment.copies.map((copy) => <Copy key={copy.disk} of={copy} />)}</span>, grow: true },
             { title: "Epoch", by: (segment) => segment.granted_epoch, show: (segment) => (segment.active_epoch === segment.granted_epoch ? segment.granted_epoch : `${segment.active_epoch} → ${segment.granted_epoch}`), right: true, wide: true },
           ]} />
       </Section>
       <Section title="Initiators">
-        <Table rows={sessions} id={(session) => `${session.node} ${session.initiator}`} empty="No initiators are connected."
+        <Table rows={sessions} id={(session) => `${session.host} ${session.initiator}`} empty="No initiators are connected."
           columns={[
             { title: "Protocol", by: (session) => session.protocol },
-            { title: "Host", by: (session) => nodeName(session.node) },
+            { title: "Host", by: (session) => hostName(session.host) },
             { title: "Initiator", by: (session) => session.initiator || "a client" },
           ]} />
       </Section>
       <Section title="Addresses for initiators">
-        <Table rows={urls} id={(url) => url.node} empty="Loading…"
+        <Table rows={urls} id={(url) => url.host} empty="Loading…"
           columns={[
-            { title: "Host", by: (url) => nodeName(url.node) },
+            { title: "Host", by: (url) => hostName(url.host) },
             { title: "NBD", by: (url) => url.nbd, show: (url) => <code>{url.nbd}</code> },
             { title: "iSCSI", by: (url) => url.iscsi, show: (url) => <code>{url.iscsi}</code>, wide: true },
           ]} />

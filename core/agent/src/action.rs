@@ -2,7 +2,7 @@
 
 use alloc::{string::String, vec::Vec};
 use holdfast_cluster::{ClusterMap, Command, UnixSeconds, VmCommand, VmDevice, VmExit, VmExitKind, VmStall};
-use holdfast_types::{NodeId, ProcessId, VmId};
+use holdfast_types::{HostId, ProcessId, VmId};
 use holdfast_vm::DeviceChange;
 
 /// An action on one process.
@@ -58,7 +58,7 @@ pub struct Step {
 impl Step {
     /// Returns the command that a report proposes, or `None` for other actions. A report is done when the local map
     /// includes its command.
-    pub fn command(&self, node: NodeId, now: UnixSeconds) -> Option<Command> {
+    pub fn command(&self, host: HostId, now: UnixSeconds) -> Option<Command> {
         let (vm, process) = (self.vm?, self.process);
         Some(match self.action.clone() {
             Action::ReportDetached(device) => Command::Vm(VmCommand::DeviceGone { vm, device, process }),
@@ -67,7 +67,7 @@ impl Step {
             Action::ReportExit(ending, reason) => Command::Vm(VmCommand::Ended {
                 vm,
                 process,
-                ended: VmExit { ending, reason, node, at: now, crashes: 0 }.into(),
+                ended: VmExit { ending, reason, host, at: now, crashes: 0 }.into(),
             }),
             _ => return None,
         })

@@ -6,9 +6,9 @@ use crate::isolation::Isolation;
 use crate::{Action, Case, HostFeatures, Outcome, Role, Step, launch};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, sync::Arc, vec::Vec};
-use holdfast_cluster::{ClusterMap, DesiredState, NodeState, Vm, VmExitKind, VmStall};
+use holdfast_cluster::{ClusterMap, DesiredState, HostState, Vm, VmExitKind, VmStall};
 use holdfast_director::ha::{Contact, may_run_elsewhere};
-use holdfast_types::{Duration, NodeId, ProcessId, Time};
+use holdfast_types::{Duration, HostId, ProcessId, Time};
 use holdfast_vm::{Launch, Lifecycle, PauseReason};
 
 /// The longest time between two calls of [`Agent::plan`]. Also call it when the map or a process has changed, and
@@ -64,15 +64,15 @@ struct History {
 /// The decision state of one host's daemon.
 #[derive(Debug)]
 pub struct Agent {
-    node: NodeId,
+    host: HostId,
     host: HostFeatures,
     isolation: Isolation,
     histories: BTreeMap<ProcessId, History>,
 }
 
 impl Agent {
-    pub fn new(node: NodeId, host: HostFeatures) -> Self {
-        Self { node, host, isolation: Isolation::default(), histories: BTreeMap::new() }
+    pub fn new(host_id: HostId, host: HostFeatures) -> Self {
+        Self { host: host_id, host, isolation: Isolation::default(), histories: BTreeMap::new() }
     }
 
     pub fn host(&self) -> HostFeatures {
@@ -95,11 +95,11 @@ impl Agent {
         processes: &[LocalProcess],
         contact: &Contact,
     ) -> Vec<Step> {
-        let assigned = assigned_processes(map, self.node);
+        let assigned = assigned_processes(map, self.host);
         // The guests of a daemon that stops in good order run on under their leases.
-        let is_stopped = map.nodes.get(&self.node).is_some_and(|node| node.state == NodeState::Stopped);
+        let is_stopped = map.hosts.get(&self.host).is_some_and(|host| host.state == HostState::Stopped);
         let at_risk =
-            assigned.values().filter(|(_, vm)| !is_stopped && may_run_elsewhere(map, self.node, contact, vm));
+            assigned.values().filter(|(_, vm)| !is_stopped && may_run_elsewhere(map, self.host, contact, vm));
         self.isolation.update(now, at_risk.map(|(_, vm)| vm.id));
         let existing: BTreeMap<ProcessId, &LocalProcess> =
             processes.iter().map(|p| (ProcessId(p.launch.process), p)).collect();
@@ -113,7 +113,7 @@ impl Agent {
                 life: process.map(|process| &process.life),
                 wanted: vm.map_or(DesiredState::Stopped, Vm::wanted_of_process),
                 is_cut_off: vm
-                    .is_some_and(|vm| self.isolation.is_cut_off(now, vm.id, map.takeover_time_of(self.node))),
+                    .is_some_and(|vm| self.isolation.is_cut_off(now, vm.id, map.takeover_time_of(self.host))),
                 is_unresponsive: process.is_some_and(|process| process.is_unresponsive),
             };
             let history = self.histories.entry(id).or_default();
@@ -234,8 +234,8 @@ fn runs_undisturbed(case: &Case<'_>) -> bool {
     runs && case.wanted != DesiredState::Stopped && !case.is_cut_off && !case.is_unresponsive
 }
 
-/// Returns the processes that the map assigns to `node`, with their roles and VMs.
-pub(crate) fn assigned_processes(map: &ClusterMap, node: NodeId) -> BTreeMap<ProcessId, (Role, &Vm)> {
+/// Returns the processes that the map assigns to `host`, with their roles and VMs.
+pub(crate) fn assigned_processes(map: &ClusterMap, host: HostId) -> BTreeMap<ProcessId, (Role, &Vm)> {
     let mut assigned = BTreeMap::new();
     for vm in map.vms.values() {
         let Some(run) = vm.run else { continue };
@@ -244,10 +244,10 @@ pub(crate) fn assigned_processes(map: &ClusterMap, node: NodeId) -> BTreeMap<Pro
             (false, Some(_)) => (Role::Sending, Role::Incoming),
             (false, None) => (Role::Active, Role::Incoming),
         };
-        if run.node == node {
+        if run.host == host {
             assigned.insert(run.process, (role, &**vm));
         }
-        if let Some(other) = vm.migration.filter(|m| m.node == node && !m.has_exited) {
+        if let Some(other) = vm.migration.filter(|m| m.host == host && !m.has_exited) {
             assigned.insert(other.process, (other_role, vm));
         }
     }

@@ -8,7 +8,7 @@ use crate::PLAN_INTERVAL;
 use alloc::collections::BTreeMap;
 use holdfast_types::{Duration, Time, VmId};
 
-/// Time without a heartbeat after which a node counts as unreachable.
+/// Time without a heartbeat after which a host counts as unreachable.
 pub const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time before the takeover at which a guest is paused. Shorter outages have no effect.
 const PAUSE_AHEAD: Duration = Duration::from_secs(7);

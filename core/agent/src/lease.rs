@@ -7,9 +7,9 @@
 use crate::HEARTBEAT_TIMEOUT;
 use crate::agent::assigned_processes;
 use alloc::collections::BTreeMap;
-use holdfast_cluster::{ClusterMap, Command, NodeCommand, NodeState, RESTART_WITHIN, Vm};
+use holdfast_cluster::{ClusterMap, Command, HostCommand, HostState, RESTART_WITHIN, Vm};
 use holdfast_director::ha::{Contact, may_run_elsewhere};
-use holdfast_types::{Duration, NodeId, ProcessId, Time};
+use holdfast_types::{Duration, HostId, ProcessId, Time};
 
 /// Interval between calls of [`Leases::renew`].
 pub const RENEW_INTERVAL: Duration = Duration::from_millis(500);
@@ -24,15 +24,15 @@ pub fn lease_length(takeover_time: Duration) -> Duration {
 /// The daemon's record of the leases that have not ended.
 #[derive(Debug)]
 pub struct Leases {
-    node: NodeId,
+    host: HostId,
     ends: BTreeMap<ProcessId, Time>,
     /// The time until which a planned stop has extended the leases.
     extended_until: Time,
 }
 
 impl Leases {
-    pub fn new(node: NodeId) -> Self {
-        Self { node, ends: BTreeMap::new(), extended_until: Time(0) }
+    pub fn new(host: HostId) -> Self {
+        Self { host, ends: BTreeMap::new(), extended_until: Time(0) }
     }
 
     /// Returns the end of a process's lease, or `None` if this daemon has none for it.
@@ -47,13 +47,13 @@ impl Leases {
 
     /// Renews the leases that are safe. Returns true if a process needs [`Leases::grant`].
     pub fn renew(&mut self, now: Time, map: &ClusterMap, contact: &Contact) -> bool {
-        let assigned = assigned_processes(map, self.node);
+        let assigned = assigned_processes(map, self.host);
         self.ends.retain(|_, end| now < *end);
         let longest = (now + lease_length(map.takeover_time())).max(self.extended_until);
         for (process, end) in &mut self.ends {
             *end = match assigned.get(process) {
-                Some((_, vm)) if map.allows_endless_lease(self.node, vm) => Time::NEVER,
-                Some((_, vm)) if !may_run_elsewhere(map, self.node, contact, vm) => longest,
+                Some((_, vm)) if map.allows_endless_lease(self.host, vm) => Time::NEVER,
+                Some((_, vm)) if !may_run_elsewhere(map, self.host, contact, vm) => longest,
                 _ => longest.min(*end),
             };
         }
@@ -62,7 +62,7 @@ impl Leases {
 
     /// Begins the missing leases. `newest` must be at least as new as the control plane's map was at `asked_at`.
     pub fn grant(&mut self, asked_at: Time, newest: &ClusterMap) {
-        for (process, (_, vm)) in assigned_processes(newest, self.node) {
+        for (process, (_, vm)) in assigned_processes(newest, self.host) {
             if self.may_grant(newest, vm) {
                 self.ends.entry(process).or_insert(asked_at + lease_length(newest.takeover_time()));
             }
@@ -78,19 +78,19 @@ impl Leases {
     /// Returns the report that the former leases have ended, if the map waits for it. The watchdog must have the result
     /// of a renewal with this map. It keeps an earlier daemon's lease for each process that has none here.
     pub fn confirmation(&self, map: &ClusterMap) -> Option<Command> {
-        map.nodes
-            .get(&self.node)
-            .filter(|node| node.former_leases.is_some() && node.state == NodeState::Up)?;
+        map.hosts
+            .get(&self.host)
+            .filter(|host| host.former_leases.is_some() && host.state == HostState::Up)?;
         let has_all =
-            assigned_processes(map, self.node).keys().all(|process| self.ends.contains_key(process));
-        has_all.then_some(Command::Node(NodeCommand::ConfirmLeases {
-            node: self.node,
+            assigned_processes(map, self.host).keys().all(|process| self.ends.contains_key(process));
+        has_all.then_some(Command::Host(HostCommand::ConfirmLeases {
+            host: self.host,
             map_version: map.version,
         }))
     }
 
     fn may_grant(&self, map: &ClusterMap, vm: &Vm) -> bool {
-        map.allows_endless_lease(self.node, vm) || map.is_responsive(self.node)
+        map.allows_endless_lease(self.host, vm) || map.is_responsive(self.host)
     }
 }
 

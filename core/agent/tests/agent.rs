@@ -9,10 +9,10 @@ use holdfast_cluster::{
     ClusterMap, Command, DesiredState, Interface, VmCommand, VmExitKind, VmStall, VolumeCommand,
 };
 use holdfast_director::migration;
-use holdfast_types::{NodeId, VmId};
+use holdfast_types::{HostId, VmId};
 use holdfast_vm::{Lifecycle, PauseReason};
 
-const NODE: NodeId = NodeId(2);
+const HOST: HostId = HostId(2);
 const VM: VmId = VmId(1);
 
 /// A host with one running guest.
@@ -29,13 +29,13 @@ impl Host {
         vms(&mut map, &["a"], 400);
         // The VM's disk has one copy. Run it where that copy is not, so that it may be restarted elsewhere.
         let volume = map.vms[&VM].spec.disks[0].volume;
-        assert!(map.segments_of(volume).all(|segment| segment.members[0].node != NODE));
-        must_apply(&mut map, Command::Vm(VmCommand::Start { vm: VM, expect: None, node: NODE, now: CLOCK }));
+        assert!(map.segments_of(volume).all(|segment| segment.members[0].host != HOST));
+        must_apply(&mut map, Command::Vm(VmCommand::Start { vm: VM, expect: None, host: HOST, now: CLOCK }));
         let process = map.vms[&VM].run.expect("it was started").process;
         let launch = launch(&map, &HostFeatures::default(), &map.vms[&VM], process).into();
         let processes = vec![LocalProcess { launch, life: Lifecycle::Running, is_unresponsive: false }];
         let mut host =
-            Self { map, agent: Agent::new(NODE, HostFeatures::default()), processes, hears_others: true };
+            Self { map, agent: Agent::new(HOST, HostFeatures::default()), processes, hears_others: true };
         assert!(matches!(host.run(1..3, Outcome::Done)[..], [(1, Action::Grow(_))]));
         host
     }
@@ -55,7 +55,7 @@ impl Host {
     fn run(&mut self, seconds: std::ops::Range<u64>, outcome: Outcome) -> Vec<(u64, Action)> {
         let execute = |second| {
             let step = self.plan(second)?;
-            let command = step.command(NODE, CLOCK);
+            let command = step.command(HOST, CLOCK);
             self.agent.finish(
                 at(second),
                 &step,
@@ -103,7 +103,7 @@ fn a_stop_waits_for_no_other_action_and_is_not_undone_by_a_start() {
 #[test]
 fn a_process_that_cannot_start_is_reported_and_not_started_again() {
     let mut host = Host::new();
-    (host.agent, host.processes) = (Agent::new(NODE, HostFeatures::default()), Vec::new());
+    (host.agent, host.processes) = (Agent::new(HOST, HostFeatures::default()), Vec::new());
     let refused = Action::ReportExit(VmExitKind::Refused, "no firmware".into());
     assert_eq!(host.run(10..20, Outcome::Failed("no firmware".into())), [(10, Action::Start), (11, refused)]);
 }
@@ -150,7 +150,7 @@ fn a_short_pause_leaves_the_clock_alone() {
 #[test]
 fn a_vm_with_large_disks_gets_more_time_for_their_handover() {
     let mut host = Host::new();
-    let command = migration::command(&host.map, &host.map.vms[&VM], NodeId(3), CLOCK).expect("it runs");
+    let command = migration::command(&host.map, &host.map.vms[&VM], HostId(3), CLOCK).expect("it runs");
     must_apply(&mut host.map, command);
     let task = host.map.vms[&VM].migration.expect("it has begun").task;
     let migration = OutgoingMigration::of_task(&host.map, task).expect("it is the task's");
@@ -164,7 +164,7 @@ fn a_vm_with_large_disks_gets_more_time_for_their_handover() {
 #[test]
 fn a_lease_ends_without_its_daemon_unless_its_vm_is_pinned_and_heartbeats_do_not_revive_it() {
     let Host { mut map, .. } = Host::new();
-    let (mut leases, contact) = (holdfast_agent::Leases::new(NODE), common::contact(3, 1..=3));
+    let (mut leases, contact) = (holdfast_agent::Leases::new(HOST), common::contact(3, 1..=3));
     let process = map.vms[&VM].run.expect("it runs").process;
     leases.grant(at(0), &map);
     assert_eq!((leases.renew(at(1), &map, &contact), leases.end(process)), (false, Some(at(8))));

@@ -90,19 +90,19 @@ mod tests {
     fn effects_belong_under_the_first_alarm_of_their_chain() {
         use Code::*;
         assert_eq!(
-            causes(&[CopiesMissing, NodeDown, HaNoCapacity, ClockSkew]),
+            causes(&[CopiesMissing, HostDown, HaNoCapacity, ClockSkew]),
             [Some(2), None, Some(2), None]
         );
-        assert_eq!(causes(&[NodeDown, WritesBlocked, VmUnresponsive]), [None, Some(1), Some(1)]);
-        assert_eq!(causes(&[NodeStopped, WritesBlocked]), [None, None]);
+        assert_eq!(causes(&[HostDown, WritesBlocked, VmUnresponsive]), [None, Some(1), Some(1)]);
+        assert_eq!(causes(&[HostStopped, WritesBlocked]), [None, None]);
         assert!(causes(&Code::ALL).contains(&None), "every chain ends");
     }
 
     #[test]
     fn a_dead_host_explains_only_its_own_guests() {
-        let all = [(Code::NodeDown, 2), (Code::VmDown, 2), (Code::VmFrozen, 3)].map(|(code, node)| Problem {
+        let all = [(Code::HostDown, 2), (Code::VmDown, 2), (Code::VmFrozen, 3)].map(|(code, host)| Problem {
             severity: Severity::Critical,
-            ..Problem::new(code, Subject::new(ObjectType::Node, node), String::new())
+            ..Problem::new(code, Subject::new(ObjectType::Host, host), String::new())
         });
         assert_eq!([all[1].cause_in(&all), all[2].cause_in(&all)], [Some(&all[0]), None]);
     }

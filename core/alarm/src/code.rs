@@ -17,7 +17,7 @@ pub enum Health {
 /// The description and defaults of a problem code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CodeInfo<'a> {
-    /// The code as text, such as `node-down`.
+    /// The code as text, such as `host-down`.
     pub word: &'a str,
     /// Default severity.
     pub severity: Severity,
@@ -32,7 +32,7 @@ pub struct CodeInfo<'a> {
     pub hold_seconds: u64,
     /// The best health that a cluster with this problem can have.
     pub health: Health,
-    /// True if only the leader detects the problem. Other nodes take it from the active alarms.
+    /// True if only the leader detects the problem. Other hosts take it from the active alarms.
     pub is_leader_only: bool,
     pub(crate) family: Option<Family>,
     /// Lists of the codes that this problem alone can cause. They must form no cycle.
@@ -42,7 +42,7 @@ pub struct CodeInfo<'a> {
 /// A group of codes that share a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Family {
-    /// Nodes are absent, or do not serve.
+    /// Hosts are absent, or do not serve.
     Presence,
     /// The heartbeats reveal a network fault.
     Path,
@@ -105,7 +105,7 @@ impl<'a> CodeInfo<'a> {
             word,
             severity: Severity::Warning,
             title: "A later version of Holdfast found a problem",
-            impact: "This version of Holdfast does not know the problem. Ask an upgraded node.",
+            impact: "This version of Holdfast does not know the problem. Ask an upgraded host.",
             advice: "",
             hold_seconds: 0,
             health: Health::Healthy,

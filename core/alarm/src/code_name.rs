@@ -1,7 +1,7 @@
 //! The encoding of problem codes by name (docs/decisions/0036).
 //!
-//! During an upgrade, a node may receive a code that it does not know. It keeps the name and writes it back
-//! unchanged. The registry only compares codes for equality, so old and new nodes compute the same registry.
+//! During an upgrade, a host may receive a code that it does not know. It keeps the name and writes it back
+//! unchanged. The registry only compares codes for equality, so old and new hosts compute the same registry.
 
 use crate::Code;
 use alloc::string::String;

@@ -96,8 +96,8 @@ mod tests {
     use crate::ObjectType;
     use std::string::{String, ToString};
 
-    fn down(node: u16) -> Problem {
-        Problem::new(Code::NodeDown, Subject::new(ObjectType::Node, node), "node does not answer".to_string())
+    fn down(host: u16) -> Problem {
+        Problem::new(Code::HostDown, Subject::new(ObjectType::Host, host), "host does not answer".to_string())
     }
 
     /// Evaluates the problems once per second and applies the changes. Returns the times when alarms were

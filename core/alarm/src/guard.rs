@@ -1,11 +1,11 @@
-//! The summary that a host's guard gives to its node, and that the node stores in the cluster map.
+//! The summary that a host's guard gives to its host, and that the host stores in the cluster map.
 //!
 //! A summary holds no file content, because a command line may contain a secret.
 
 use crate::{Approval, Code, MAX_APPROVALS, Severity};
 use alloc::string::String;
 use alloc::vec::Vec;
-use holdfast_types::{NodeId, UnixSeconds};
+use holdfast_types::{HostId, UnixSeconds};
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of findings in a summary.
@@ -57,9 +57,9 @@ pub struct GuardFinding {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WitnessReport {
     /// The guards that do not answer. Only a running witness can keep this current.
-    pub stopped: Vec<(NodeId, GuardFinding)>,
+    pub stopped: Vec<(HostId, GuardFinding)>,
     /// The journals that were rewritten, or that the witness cannot keep.
-    pub journals: Vec<(NodeId, GuardFinding)>,
+    pub journals: Vec<(HostId, GuardFinding)>,
 }
 
 impl GuardSummary {

@@ -4,7 +4,7 @@
 //! The crate has three parts, all free of side effects:
 //!
 //! - [`Debouncer`] decides from the current problems which alarms begin and end.
-//! - [`AlarmRegistry`] stores the alarms, identically on every node.
+//! - [`AlarmRegistry`] stores the alarms, identically on every host.
 //! - [`due_messages`] returns the notifications to send, with one message per incident.
 //!
 //! This crate does not detect problems (see holdfast-health) or send messages (see shell/control).

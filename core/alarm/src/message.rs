@@ -14,7 +14,7 @@ pub const COLLECT_SECONDS: u64 = 10;
 /// The same delay for the guard's alarms. They have no effects to wait for, and an intruder may be at work.
 const GUARD_COLLECT_SECONDS: u64 = 2;
 /// Time for which an ended alarm still suppresses notifications for the alarms that it caused. For example,
-/// copies still need to resync after their node is back.
+/// copies still need to resync after their host is back.
 const EFFECT_GRACE_SECONDS: u64 = 600;
 /// Time for which a message covers the critical effects that follow it. Later ones mean that things have become worse.
 const INCIDENT_SECONDS: u64 = 60;
@@ -138,7 +138,7 @@ mod tests {
     use std::string::ToString;
 
     fn problem(code: Code, id: &str) -> Problem {
-        Problem::new(code, Subject::new(ObjectType::Node, id), code.entry().title.to_string())
+        Problem::new(code, Subject::new(ObjectType::Host, id), code.entry().title.to_string())
     }
 
     #[test]
@@ -197,22 +197,22 @@ mod tests {
     #[test]
     fn an_incident_is_one_message_and_one_more_when_it_is_over() {
         let mut book = AlarmRegistry::default();
-        raise(&mut book, 100, &[problem(Code::NodeDown, "2")]);
+        raise(&mut book, 100, &[problem(Code::HostDown, "2")]);
         raise(&mut book, 105, &[problem(Code::CopiesMissing, ""), problem(Code::WritesBlocked, "")]);
-        assert_eq!(deliver(&mut book, 100..400), [(MessageKind::Raised, Vec::from([Code::NodeDown]), 2)]);
+        assert_eq!(deliver(&mut book, 100..400), [(MessageKind::Raised, Vec::from([Code::HostDown]), 2)]);
         end(&mut book, 500);
-        assert_eq!(deliver(&mut book, 500..2000), [(MessageKind::Ended, Vec::from([Code::NodeDown]), 0)]);
+        assert_eq!(deliver(&mut book, 500..2000), [(MessageKind::Ended, Vec::from([Code::HostDown]), 0)]);
     }
 
     #[test]
     fn a_clock_that_is_set_back_neither_delays_nor_repeats_a_message() {
         let mut book = AlarmRegistry::default();
-        raise(&mut book, 5000, &[problem(Code::NodeDown, "2")]);
-        assert_eq!(deliver(&mut book, 5000..5100), [(MessageKind::Raised, Vec::from([Code::NodeDown]), 0)]);
+        raise(&mut book, 5000, &[problem(Code::HostDown, "2")]);
+        assert_eq!(deliver(&mut book, 5000..5100), [(MessageKind::Raised, Vec::from([Code::HostDown]), 0)]);
         end(&mut book, 1000);
-        assert_eq!(deliver(&mut book, 1000..2000), [(MessageKind::Ended, Vec::from([Code::NodeDown]), 0)]);
-        raise(&mut book, 5000, &[problem(Code::NodeDown, "3")]);
-        assert_eq!(deliver(&mut book, 2000..3000), [(MessageKind::Raised, Vec::from([Code::NodeDown]), 0)]);
+        assert_eq!(deliver(&mut book, 1000..2000), [(MessageKind::Ended, Vec::from([Code::HostDown]), 0)]);
+        raise(&mut book, 5000, &[problem(Code::HostDown, "3")]);
+        assert_eq!(deliver(&mut book, 2000..3000), [(MessageKind::Raised, Vec::from([Code::HostDown]), 0)]);
     }
 
     /// Returns the messages about a fault that is present and absent in turn, for these numbers of seconds.
@@ -234,7 +234,7 @@ mod tests {
     #[test]
     fn a_host_or_link_that_comes_and_goes_sends_one_message() {
         use MessageKind::{Ended, Raised};
-        for code in [Code::NodeDown, Code::BondDegraded] {
+        for code in [Code::HostDown, Code::BondDegraded] {
             assert_eq!(flap(code, &[45; 40]), [Raised]);
             assert_eq!(flap(code, &[45, 45, 45, 300, 45, 700]), [Raised, Ended]);
             assert_eq!(
@@ -249,22 +249,22 @@ mod tests {
     #[test]
     fn a_relapse_that_blocks_writes_is_sent_at_once() {
         let mut book = AlarmRegistry::default();
-        raise(&mut book, 100, &[problem(Code::NodeDown, "2")]);
+        raise(&mut book, 100, &[problem(Code::HostDown, "2")]);
         assert_eq!(deliver(&mut book, 100..150).len(), 1);
         let (raised, changed, now) = (Vec::new(), Vec::new(), UnixSeconds(150));
         book.apply(AlarmChange::Evaluated { raised, changed, ended: [1].into(), now }).unwrap();
-        raise(&mut book, 180, &[problem(Code::NodeDown, "2")]);
+        raise(&mut book, 180, &[problem(Code::HostDown, "2")]);
         assert_eq!(deliver(&mut book, 180..250), []);
         raise(&mut book, 250, &[problem(Code::WritesBlocked, "web")]);
-        assert_eq!(deliver(&mut book, 250..251), [(MessageKind::Raised, Vec::from([Code::NodeDown]), 1)]);
+        assert_eq!(deliver(&mut book, 250..251), [(MessageKind::Raised, Vec::from([Code::HostDown]), 1)]);
     }
 
     #[test]
     fn a_planned_restart_sends_no_notification() {
         let mut book = AlarmRegistry::default();
-        raise(&mut book, 100, &[problem(Code::NodeStopped, "2"), problem(Code::CopiesMissing, "")]);
+        raise(&mut book, 100, &[problem(Code::HostStopped, "2"), problem(Code::CopiesMissing, "")]);
         assert_eq!(deliver(&mut book, 100..400), []);
-        let stopped = book.active().find(|alarm| alarm.code == Code::NodeStopped).map(|alarm| alarm.id);
+        let stopped = book.active().find(|alarm| alarm.code == Code::HostStopped).map(|alarm| alarm.id);
         let ended = stopped.into_iter().collect();
         let change =
             AlarmChange::Evaluated { raised: Vec::new(), changed: Vec::new(), ended, now: UnixSeconds(400) };
@@ -307,8 +307,8 @@ mod tests {
     #[test]
     fn a_host_does_not_stand_for_the_guests_of_another() {
         let mut book = AlarmRegistry::default();
-        raise(&mut book, 100, &[problem(Code::NodeDown, "2"), problem(Code::VmDown, "2")]);
-        assert_eq!(deliver(&mut book, 100..120), [(MessageKind::Raised, Vec::from([Code::NodeDown]), 1)]);
+        raise(&mut book, 100, &[problem(Code::HostDown, "2"), problem(Code::VmDown, "2")]);
+        assert_eq!(deliver(&mut book, 100..120), [(MessageKind::Raised, Vec::from([Code::HostDown]), 1)]);
         raise(&mut book, 120, &[problem(Code::VmFrozen, "4")]);
         assert_eq!(deliver(&mut book, 120..140), [(MessageKind::Raised, Vec::from([Code::VmFrozen]), 0)]);
     }
@@ -316,7 +316,7 @@ mod tests {
     #[test]
     fn a_late_critical_effect_and_its_spread_are_sent() {
         let mut book = AlarmRegistry::default();
-        raise(&mut book, 100, &[problem(Code::NodeDown, "2")]);
+        raise(&mut book, 100, &[problem(Code::HostDown, "2")]);
         assert_eq!(deliver(&mut book, 100..400).len(), 1);
         let blocked = |volumes| problem(Code::WritesBlocked, "").affecting(volumes);
         raise(&mut book, 400, &[blocked(2)]);
@@ -334,10 +334,10 @@ mod tests {
     #[test]
     fn a_mute_expires_and_an_acknowledged_alarm_gets_no_reminder() {
         let mut book = AlarmRegistry::default();
-        raise(&mut book, 100, &[problem(Code::NodeDown, "2")]);
+        raise(&mut book, 100, &[problem(Code::HostDown, "2")]);
         let mute = Mute {
             id: 0,
-            code: Some(Code::NodeDown),
+            code: Some(Code::HostDown),
             subject: None,
             until: UnixSeconds(1000),
             reason: "a new power supply".into(),
@@ -349,7 +349,7 @@ mod tests {
         assert_eq!(deliver(&mut book, 1000..1100).len(), 1);
         assert_eq!(
             deliver(&mut book, 87_000..88_000),
-            [(MessageKind::Reminder, Vec::from([Code::NodeDown]), 0)]
+            [(MessageKind::Reminder, Vec::from([Code::HostDown]), 0)]
         );
         let (alarm, who) = (book.active().next().map_or(0, |alarm| alarm.id), "ops".to_string());
         assert_eq!(book.apply(AlarmChange::Acknowledge { alarm, who, now: UnixSeconds(88_000) }), Ok(true));

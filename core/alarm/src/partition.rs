@@ -1,6 +1,6 @@
-//! The alarms that a node raises by itself, because it has no quorum to update the cluster's registry.
+//! The alarms that a host raises by itself, because it has no quorum to update the cluster's registry.
 //!
-//! The node sees too little to end an alarm of the leader, so it tells only of its own.
+//! The host sees too little to end an alarm of the leader, so it tells only of its own.
 
 use crate::message::KnownCauses;
 use crate::{Alarm, AlarmChange, AlarmRegistry, Debouncer, Problem};
@@ -8,7 +8,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use holdfast_types::UnixSeconds;
 
-/// A node's own alarms. They outlast the outage, so that a host that comes and goes is recognised.
+/// A host's own alarms. They outlast the outage, so that a host that comes and goes is recognised.
 #[derive(Debug, Default)]
 pub struct PartitionAlarms {
     registry: AlarmRegistry,
@@ -28,7 +28,7 @@ impl PartitionAlarms {
             .any(|alarm| alarm.is_active() || alarm.was_sent() && !alarm.end_notified)
     }
 
-    /// Compares the problems with this node's alarms, and returns the change that it has applied. With a quorum,
+    /// Compares the problems with this host's alarms, and returns the change that it has applied. With a quorum,
     /// alarms only end, because the leader raises the new ones.
     pub fn evaluate(
         &mut self,
@@ -74,7 +74,7 @@ mod tests {
         let problem = |code| Problem::new(code, Subject::cluster(), "".into());
         let mut cluster = AlarmRegistry { last_id: 1, ..AlarmRegistry::default() };
         let down =
-            Alarm { notified: UnixSeconds(1), ..Alarm::new(1, problem(Code::NodeDown), UnixSeconds(1)) };
+            Alarm { notified: UnixSeconds(1), ..Alarm::new(1, problem(Code::HostDown), UnixSeconds(1)) };
         cluster.alarms.insert(1, down.into());
         let (mut own, mut told) = (PartitionAlarms::default(), Vec::new());
         for now in (2..3000).map(UnixSeconds) {

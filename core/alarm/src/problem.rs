@@ -3,7 +3,7 @@
 use crate::Code;
 use alloc::string::{String, ToString};
 use core::fmt;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use serde::{Deserialize, Serialize};
 
 /// The severity of a problem, based on its impact.
@@ -38,8 +38,8 @@ pub enum ObjectType {
     /// The cluster itself.
     #[default]
     Cluster,
-    /// A node, identified by its ID.
-    Node,
+    /// A host, identified by its ID.
+    Host,
     /// A disk, identified by its ID.
     Disk,
     /// A pool, identified by its name.
@@ -54,7 +54,7 @@ pub enum ObjectType {
     Network,
     /// A task, identified by its ID.
     Task,
-    /// The network path between two nodes, identified by both node IDs, such as `1-2`.
+    /// The network path between two hosts, identified by both host IDs, such as `1-2`.
     Path,
     /// An alarm, identified by its ID.
     Alarm,
@@ -87,7 +87,7 @@ impl ObjectType {
     pub const fn word(self) -> &'static str {
         match self {
             ObjectType::Cluster => "cluster",
-            ObjectType::Node => "node",
+            ObjectType::Host => "host",
             ObjectType::Disk => "disk",
             ObjectType::Pool => "pool",
             ObjectType::Volume => "volume",
@@ -154,20 +154,20 @@ impl Subject {
         Self { object_type, id: id.to_string() }
     }
     /// Returns the subject for a host's network device, or for its connection to a guest network.
-    pub fn link(node: NodeId, name: &str) -> Self {
-        Self::new(ObjectType::Link, format_args!("{node}/{name}"))
+    pub fn link(host: HostId, name: &str) -> Self {
+        Self::new(ObjectType::Link, format_args!("{host}/{name}"))
     }
-    pub fn path(from: NodeId, to: NodeId) -> Self {
+    pub fn path(from: HostId, to: HostId) -> Self {
         Self::new(ObjectType::Path, format_args!("{from}-{to}"))
     }
-    /// Returns the node itself, the host of a link, or both ends of a path.
-    pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
+    /// Returns the host itself, the host of a link, or both ends of a path.
+    pub fn hosts(&self) -> impl Iterator<Item = HostId> {
         let count = match self.object_type {
-            ObjectType::Node | ObjectType::Link => 1,
+            ObjectType::Host | ObjectType::Link => 1,
             ObjectType::Path => 2,
             _ => 0,
         };
-        self.id.split(['/', '-']).take(count).filter_map(|id| id.parse().ok().map(NodeId))
+        self.id.split(['/', '-']).take(count).filter_map(|id| id.parse().ok().map(HostId))
     }
     /// Returns the name of a link's device or network.
     pub fn link_name(&self) -> Option<&str> {
@@ -199,7 +199,7 @@ pub struct Problem {
     pub summary: String,
     /// The recommended action, in one line. Empty if there is none.
     pub advice: String,
-    /// The time when the problem began according to the responding node, in milliseconds since 1970.
+    /// The time when the problem began according to the responding host, in milliseconds since 1970.
     pub since_ms: Option<u64>,
     /// The number of volumes or VMs that the problem covers, or 0 if it counts none.
     #[serde(default)]

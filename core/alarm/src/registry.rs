@@ -1,5 +1,5 @@
 //! The alarm registry: active and ended alarms, mutes and notification targets. The registry is a plain value
-//! that is identical on every node.
+//! that is identical on every host.
 
 use crate::{Code, ObjectType, Problem, Severity, Subject};
 use alloc::collections::BTreeMap;

@@ -28,7 +28,7 @@ codes! {
         advice: "I/O continues where enough copies are reachable, but changes are blocked; bring back the \
             hosts or repair the network; if a majority is permanently lost, see `holdfast recover`",
         family: Presence,
-        explains: [&[NodeDown], HOST_EFFECTS],
+        explains: [&[HostDown], HOST_EFFECTS],
     }
     ControlSlow = "control-slow", Warning after 60 s, Degraded {
         title: "The control plane did not answer in time",
@@ -36,14 +36,14 @@ codes! {
         advice: "this status may be out of date; check the network and the disks that hold the data \
             directories",
     }
-    NodeRejected = "node-rejected", Critical after 0 s, Degraded {
-        title: "This node is no longer a member of the cluster",
-        impact: "The node serves no I/O. Clients that are connected to it are blocked.",
+    HostRejected = "host-rejected", Critical after 0 s, Degraded {
+        title: "This host is no longer a member of the cluster",
+        impact: "The host serves no I/O. Clients that are connected to it are blocked.",
         advice: "",
     }
     ControlStateLost = "control-state-lost", Critical after 10 s, Degraded {
-        title: "This node has lost its control plane state",
-        impact: "The node cannot vote until the other nodes readmit it. Its disks and their copies are not \
+        title: "This host has lost its control plane state",
+        impact: "The host cannot vote until the other hosts readmit it. Its disks and their copies are not \
             affected.",
         advice: "",
     }
@@ -68,29 +68,29 @@ codes! {
         explains: [&[IoWaiting]],
     }
     // Wait longer than a daemon restart takes, so that a restart raises no alarm.
-    NodeDown = "node-down", Critical after 20 s, Degraded {
-        title: "A node does not answer",
-        impact: "Its segments and VMs fail over to other nodes. Its copies are unavailable, so another fault \
+    HostDown = "host-down", Critical after 20 s, Degraded {
+        title: "A host does not answer",
+        impact: "Its segments and VMs fail over to other hosts. Its copies are unavailable, so another fault \
             may block writes.",
-        advice: "check its host; if it is permanently lost, `holdfast node lost NODE` starts rebuilding its \
+        advice: "check its host; if it is permanently lost, `holdfast host lost HOST` starts rebuilding its \
             copies immediately",
         family: Presence,
         explains: [HOST_EFFECTS],
     }
-    NodeStopping = "node-stopping", Info after 0 s, Degraded {
-        title: "A node is stopping",
-        impact: "The node is handing its segments over to other owners.",
+    HostStopping = "host-stopping", Info after 0 s, Degraded {
+        title: "A host is stopping",
+        impact: "The host is handing its segments over to other owners.",
         advice: "",
         explains: [HOST_EFFECTS],
     }
-    NodeStopped = "node-stopped", Info after 0 s, Degraded {
-        title: "A node is stopped",
-        impact: "The node was stopped on request. Its copies are unavailable until its daemon runs again.",
+    HostStopped = "host-stopped", Info after 0 s, Degraded {
+        title: "A host is stopped",
+        impact: "The host was stopped on request. Its copies are unavailable until its daemon runs again.",
         advice: "start its daemon when its host is ready",
         explains: [HOST_EFFECTS],
     }
-    NodeRemoved = "node-removed", Info after 300 s, Healthy {
-        title: "A removed node is still a voter",
+    HostRemoved = "host-removed", Info after 300 s, Healthy {
+        title: "A removed host is still a voter",
         impact: "None. The leader removes the vote as soon as it can.",
         advice: "",
     }
@@ -160,7 +160,7 @@ codes! {
     }
     // Wait longer than the detector remembers a single burst of losses.
     PacketsLost = "packets-lost", Warning after 35 s, Degraded {
-        title: "Packet loss between two nodes",
+        title: "Packet loss between two hosts",
         impact: "Each lost packet can delay a request by 200 ms or more. Traffic takes a better path if \
             there is one.",
         advice: "check the cables, transceivers and switch ports on this path",
@@ -168,22 +168,22 @@ codes! {
     }
     // A rolling restart must wait, because the next host may be relaying the traffic.
     PathBroken = "path-broken", Warning after 60 s, Degraded {
-        title: "Two nodes cannot reach each other",
-        impact: "Their traffic is relayed through another node. If that node stops, one of the two is cut \
+        title: "Two hosts cannot reach each other",
+        impact: "Their traffic is relayed through another host. If that host stops, one of the two is cut \
             off.",
-        advice: "check the network between these two nodes",
+        advice: "check the network between these two hosts",
         family: Path,
     }
     ControlWriteFailed = "control-write-failed", Warning after 30 s, Degraded {
-        title: "A node cannot write its control plane state",
-        impact: "The node still follows the leader, but does not count towards the control plane majority.",
+        title: "A host cannot write its control plane state",
+        impact: "The host still follows the leader, but does not count towards the control plane majority.",
         advice: "check whether its data directory is full, read-only or unresponsive; until it can write, \
-            the node does not count towards the majority",
+            the host does not count towards the majority",
     }
     // Allow time for the resync that follows every restart.
     ControlWritesSlow = "control-writes-slow", Warning after 120 s, Degraded {
-        title: "A node is slow to write its control plane state",
-        impact: "Another node becomes the leader if possible. Changes may take longer.",
+        title: "A host is slow to write its control plane state",
+        impact: "Another host becomes the leader if possible. Changes may take longer.",
         advice: "check the disk that holds its data directory",
     }
     VmCrashing = "vm-crashing", Critical after 0 s, Degraded {
@@ -215,9 +215,9 @@ codes! {
         is_leader_only: true,
     }
     CertificateExpiring = "certificate-expiring", Critical after 0 s, Degraded {
-        title: "A node's certificate expires soon",
-        impact: "After it expires, the other nodes reject this node and its copies are unavailable.",
-        advice: "a running node renews it automatically if its data directory is writable; check the node's \
+        title: "A host's certificate expires soon",
+        impact: "After it expires, the other hosts reject this host and its copies are unavailable.",
+        advice: "a running host renews it automatically if its data directory is writable; check the host's \
             log for the error",
         is_leader_only: true,
     }
@@ -262,7 +262,7 @@ codes! {
         impact: "Reads of some blocks may return wrong data. Lost copies of that part are not rebuilt, \
             because they could inherit it.",
         advice: "`holdfast volume check VOLUME` lists the blocks; choose the copy to keep with `holdfast \
-            volume resolve VOLUME --keep NODE`",
+            volume resolve VOLUME --keep HOST`",
     }
     DiskFailing = "disk-failing", Warning after 0 s, Healthy {
         title: "A disk seems about to fail",
@@ -359,8 +359,8 @@ codes! {
         is_leader_only: true,
     }
     DataThreadsMissing = "data-threads-missing", Warning after 60 s, Healthy {
-        title: "A node's new disks share the data threads of its older ones",
-        impact: "The disks work, but the node cannot use their full speed.",
+        title: "A host's new disks share the data threads of its older ones",
+        impact: "The disks work, but the host cannot use their full speed.",
         advice: "run `systemctl restart holdfast` on that host; its guests keep running",
         is_leader_only: true,
     }
@@ -389,8 +389,8 @@ codes! {
     HostSuspicious = "host-suspicious", Critical after 0 s, Degraded {
         title: "A host shows signs of a break-in",
         impact: "An intruder with root's rights on one host can read and change every volume.",
-        advice: "run `holdfast guard check` on that host; if you cannot explain it, run `holdfast node expel \
-            NODE` on another host, and follow \"After a break-in\" in the manual",
+        advice: "run `holdfast guard check` on that host; if you cannot explain it, run `holdfast host expel \
+            HOST` on another host, and follow \"After a break-in\" in the manual",
         family: Guard,
     }
     HostExposed = "host-exposed", Warning after 0 s, Healthy {
@@ -411,16 +411,16 @@ codes! {
         impact: "You are no longer told about it. This is a notice, and never an open alarm.",
         advice: "if none of your operators did this, treat it as a break-in",
     }
-    NodeStuck = "node-stuck", Critical after 5 s, Degraded {
-        title: "A node answers but does not serve",
-        impact: "Its segments and VMs fail over to other nodes, unless too few others are left.",
+    HostStuck = "host-stuck", Critical after 5 s, Degraded {
+        title: "A host answers but does not serve",
+        impact: "Its segments and VMs fail over to other hosts, unless too few others are left.",
         advice: "look for a hanging disk in `dmesg` on its host, keep `holdfast collect -o FILE`, and \
             restart its daemon",
         family: Presence,
         explains: [HOST_EFFECTS],
     }
-    NodeCrashing = "node-crashing", Critical after 5 s, Degraded {
-        title: "A node's daemon keeps restarting",
+    HostCrashing = "host-crashing", Critical after 5 s, Degraded {
+        title: "A host's daemon keeps restarting",
         impact: "Its VMs stall at each restart. They fail over if the daemon never gets to serve.",
         advice: "`journalctl -u holdfast` on its host shows why the daemon exits",
         explains: [HOST_EFFECTS],
@@ -434,14 +434,14 @@ codes! {
     }
     PathOneWay = "path-one-way", Warning after 5 s, Degraded {
         title: "A network path works in only one direction",
-        impact: "The traffic is relayed if a third node reaches both ends. Otherwise a node counts as \
+        impact: "The traffic is relayed if a third host reaches both ends. Otherwise a host counts as \
             down.",
         advice: "check the firewalls, fibres and switch ports on this path",
         family: NetworkCheck,
     }
     AddressDuplicate = "address-duplicate", Critical after 5 s, Degraded {
         title: "Another machine uses a host's address",
-        impact: "Traffic for the node reaches the other machine at times. The node may then count as down.",
+        impact: "Traffic for the host reaches the other machine at times. The host may then count as down.",
         advice: "find the MAC address in the switch's table, and give that machine another address",
         family: NetworkCheck,
     }
@@ -489,14 +489,14 @@ codes! {
         advice: "install a renewed certificate with `holdfast certificate set`",
     }
     AddressUnusable = "address-unusable", Warning after 60 s, Healthy {
-        title: "A node cannot listen on one of its addresses",
-        impact: "Clients of this address cannot reach the node. Its VMs and local clients are not affected.",
+        title: "A host cannot listen on one of its addresses",
+        impact: "Clients of this address cannot reach the host. Its VMs and local clients are not affected.",
         advice: "free the port, give the host this address, or correct `[listen]` in holdfast.toml",
         is_leader_only: true,
     }
-    NodeExpelled = "node-expelled", Warning after 0 s, Healthy {
-        title: "A node was expelled",
-        impact: "Its copies are rebuilt on other nodes, and its VMs restart there. Its host knows every \
+    HostExpelled = "host-expelled", Warning after 0 s, Healthy {
+        title: "A host was expelled",
+        impact: "Its copies are rebuilt on other hosts, and its VMs restart there. Its host knows every \
             secret that the cluster had at that time.",
         advice: "follow \"After a break-in\" in the manual",
         explains: [&[CopiesMissing, PathBroken, PacketsLost]],
@@ -511,7 +511,7 @@ codes! {
     VmFrozen = "vm-frozen", Critical after 15 s, Stalled {
         title: "Guests are frozen",
         impact: "The guests stand still, because their host cannot rule out that they are started elsewhere.",
-        advice: "they continue when their node reaches a majority; check the network and the other hosts",
+        advice: "they continue when their host reaches a majority; check the network and the other hosts",
         explains: [&[VmUnresponsive]],
     }
     // Wait longer than a failover takes by default.
@@ -523,12 +523,12 @@ codes! {
     FailoverUnconfirmed = "failover-unconfirmed", Critical after 25 s, Degraded {
         title: "A failover waits for an operator",
         impact: "The guests may still run on their silent host, so they are not started elsewhere.",
-        advice: "restart that host's daemon, or power the host off and run `holdfast node confirm-off NODE`",
+        advice: "restart that host's daemon, or power the host off and run `holdfast host confirm-off HOST`",
     }
     HostQuarantined = "host-quarantined", Warning after 60 s, Healthy {
         title: "A host was reset repeatedly",
         impact: "For 30 minutes, the host gets only the VMs that no other host can take.",
-        advice: "find the cause with `holdfast why node:NODE`; `holdfast node end-quarantine NODE` ends the \
+        advice: "find the cause with `holdfast why host:HOST`; `holdfast host end-quarantine HOST` ends the \
             quarantine early",
     }
 }

@@ -6,13 +6,13 @@
 //! The order of variants is part of the log format: append, never insert.
 
 use crate::{
-    AccessCommand, BackupCommand, BinCommand, CopyCommand, DiskCommand, FenceTarget, Format, ImageCommand,
-    NetworkCommand, NewNode, NodeCommand, PoolCommand, SessionCommand, SnapshotCommand, TaskCommand, TaskId,
+    AccessCommand, BackupCommand, BinCommand, CopyCommand, DiskCommand, FenceTarget, Format, HostCommand,
+    ImageCommand, NetworkCommand, NewHost, PoolCommand, SessionCommand, SnapshotCommand, TaskCommand, TaskId,
     VmCommand, VolumeCommand,
 };
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{
-    ClusterId, DiskIncarnation, Growing, NodeId, ProcessIncarnation, SegmentCommand, SegmentCommandResult,
+    ClusterId, DiskIncarnation, Growing, HostId, ProcessIncarnation, SegmentCommand, SegmentCommandResult,
     SnapshotId, Uptime, VmId, VolumeId,
 };
 use serde::{Deserialize, Serialize};
@@ -48,13 +48,13 @@ impl From<NoBatch> for Vec<SingleCommand> {
 /// In the docs of a variant, "Returns" names the [`ResultOf`] variant that it produces.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CommandOf<B> {
-    /// Names the cluster, admits its first node and creates the pool `default`. Returns `Node`.
+    /// Names the cluster, admits its first host and creates the pool `default`. Returns `Host`.
     Bootstrap {
         cluster: ClusterId,
         name: String,
-        first: NewNode,
+        first: NewHost,
     },
-    /// Records that every node supports the format version `to`. The commands that this version adds may then
+    /// Records that every host supports the format version `to`. The commands that this version adds may then
     /// be proposed.
     RaiseFormat {
         to: Format,
@@ -70,7 +70,7 @@ pub enum CommandOf<B> {
         version: u64,
         commands: B,
     },
-    Node(NodeCommand),
+    Host(HostCommand),
     Disk(DiskCommand),
     Pool(PoolCommand),
     Volume(VolumeCommand),
@@ -128,8 +128,8 @@ impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
 pub enum ResultOf<B> {
     /// The change was applied, or was already in effect.
     Done,
-    /// ID of the admitted node.
-    Node(NodeId),
+    /// ID of the admitted host.
+    Host(HostId),
     /// The incarnation assigned to the daemon or gateway.
     Incarnation(ProcessIncarnation),
     /// The disk's current incarnation.
@@ -153,7 +153,7 @@ impl From<SingleResult> for CommandResult {
     fn from(result: SingleResult) -> Self {
         match result {
             SingleResult::Done => Self::Done,
-            SingleResult::Node(node) => Self::Node(node),
+            SingleResult::Host(host) => Self::Host(host),
             SingleResult::Incarnation(run) => Self::Incarnation(run),
             SingleResult::DiskIncarnation(incarnation) => Self::DiskIncarnation(incarnation),
             SingleResult::Volume(volume) => Self::Volume(volume),
@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn a_nested_batch_is_not_decoded() {
         let done = SingleResult::Done;
-        let batch = Command::Batch(vec![SingleCommand::Node(NodeCommand::Remove { node: NodeId(1) })]);
+        let batch = Command::Batch(vec![SingleCommand::Host(HostCommand::Remove { host: HostId(1) })]);
         let bytes = postcard::to_allocvec(&batch).expect("it can be written");
         assert_eq!(postcard::from_bytes::<Command>(&bytes), Ok(batch));
         // Deeply nested batches must fail to decode. Build them by repeating a batch's first two bytes: the

@@ -3,7 +3,7 @@
 
 use crate::{ObjectType, Shortage, TaskId};
 use alloc::{boxed::Box, format, string::String};
-use holdfast_types::{ClusterId, DiskId, NodeId, SegmentKey, Size, VmId, VolumeId};
+use holdfast_types::{ClusterId, DiskId, HostId, SegmentKey, Size, VmId, VolumeId};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -42,28 +42,28 @@ pub enum CommandError {
     NameTaken { what: ObjectType, name: String },
     #[error("there is no {what} named '{name}'")]
     NoSuchName { what: ObjectType, name: String },
-    #[error("there is no node {0}")]
-    NoSuchNode(NodeId),
+    #[error("there is no host {0}")]
+    NoSuchHost(HostId),
     #[error("there is no disk {0}")]
     NoSuchDisk(DiskId),
     #[error("there is no volume {0}")]
     NoSuchVolume(VolumeId),
     #[error("segment {}, incarnation {}, is not being deleted", .0.segment, .0.incarnation.0)]
     NoSuchTombstone(SegmentKey),
-    #[error("the daemon of node {node} is in incarnation {current}, not {given}")]
-    StaleNode { node: NodeId, given: u64, current: u64 },
+    #[error("the daemon of host {host} is in incarnation {current}, not {given}")]
+    StaleHost { host: HostId, given: u64, current: u64 },
     #[error("disk {disk} is in incarnation {current}, not {given}")]
     StaleDisk { disk: DiskId, given: u32, current: u32 },
-    #[error("disk {disk} already belongs to node {node}")]
-    DiskTaken { disk: DiskId, node: NodeId },
-    #[error("node {node} still holds {copies} copies of segments on its disks")]
-    NodeInUse { node: NodeId, copies: usize },
-    #[error("node {node} is still running")]
-    NodeAnswers { node: NodeId },
-    #[error("node {node} answers, so its host is not off")]
-    HostIsOn { node: NodeId },
-    #[error("virtual machine {name} may still run on node {node}")]
-    GuestMayRun { name: String, node: NodeId },
+    #[error("disk {disk} already belongs to host {host}")]
+    DiskTaken { disk: DiskId, host: HostId },
+    #[error("host {host} still holds {copies} copies of segments on its disks")]
+    HostInUse { host: HostId, copies: usize },
+    #[error("host {host} is still running")]
+    HostAnswers { host: HostId },
+    #[error("host {host} answers, so its host is not off")]
+    HostIsOn { host: HostId },
+    #[error("virtual machine {name} may still run on host {host}")]
+    GuestMayRun { name: String, host: HostId },
     #[error("a takeover time of {seconds} s is not possible: {} to {} s are allowed", crate::TAKEOVER_SECONDS.start(), crate::TAKEOVER_SECONDS.end())]
     BadTakeoverTime { seconds: u64 },
     #[error("disk {disk} still holds {copies} copies of segments")]
@@ -75,7 +75,7 @@ pub enum CommandError {
     #[error("a volume has 1 to {max} copies, not {copies}")]
     BadCopies { copies: u8, max: u8 },
     #[error(
-        "too few nodes have a disk with free space in pool '{pool}': found {have} ({up} up), but a volume \
+        "too few hosts have a disk with free space in pool '{pool}': found {have} ({up} up), but a volume \
          with {} needs {need} ({need_up} up)",
         copies_text(*.copies)
     )]
@@ -90,12 +90,12 @@ pub enum CommandError {
     CannotShrink { name: String, current: u64, asked: u64 },
     #[error("this join token is not known to the cluster")]
     NoSuchToken,
-    #[error("this join token was already used by node {by}")]
-    TokenUsed { by: NodeId },
+    #[error("this join token was already used by host {by}")]
+    TokenUsed { by: HostId },
     #[error("this join token has expired")]
     TokenExpired,
-    #[error("the session {session} on node {node} is not the one registered")]
-    NoSuchSession { node: NodeId, session: u64 },
+    #[error("the session {session} on host {host} is not the one registered")]
+    NoSuchSession { host: HostId, session: u64 },
     #[error("the CHAP secret has {bytes} bytes; {min} to {max} are allowed")]
     BadChapSecret { bytes: usize, min: usize, max: usize },
     #[error("the {what} is {bytes} bytes long, at most {max} are allowed")]
@@ -179,24 +179,24 @@ pub enum CommandError {
     MacTaken { mac: String, network: String, vm: String },
     #[error("too little space: the job {0}")]
     NoSpace(Box<Shortage>),
-    #[error("the pool 'default' cannot be deleted, because the first disks of new nodes join it")]
+    #[error("the pool 'default' cannot be deleted, because the first disks of new hosts join it")]
     DefaultPool,
     #[error("pool '{name}' still holds volume '{volume}'")]
     PoolHasVolume { name: String, volume: String },
-    #[error("pool '{name}' still has disk {disk} of node {node}")]
-    PoolHasDisk { name: String, disk: DiskId, node: NodeId },
+    #[error("pool '{name}' still has disk {disk} of host {host}")]
+    PoolHasDisk { name: String, disk: DiskId, host: HostId },
     #[error("there is a virtual machine with the same UUID named '{name}' already")]
     UuidTaken { name: String },
-    #[error("node {0} was expelled")]
-    NodeExpelled(NodeId),
+    #[error("host {0} was expelled")]
+    HostExpelled(HostId),
     #[error("a trust reset is in progress")]
     TrustResetRuns,
-    #[error("a trust reset locks out the nodes that are down, and the others are no majority of the voters")]
+    #[error("a trust reset locks out the hosts that are down, and the others are no majority of the voters")]
     TrustNeedsMajority,
-    #[error("node {node} was expelled or removed, and cannot rejoin")]
-    CannotRejoin { node: NodeId },
-    #[error("node {node} keeps its key, because the other running nodes are no majority of the voters")]
-    RejoinNeedsMajority { node: NodeId },
+    #[error("host {host} was expelled or removed, and cannot rejoin")]
+    CannotRejoin { host: HostId },
+    #[error("host {host} keeps its key, because the other running hosts are no majority of the voters")]
+    RejoinNeedsMajority { host: HostId },
     #[error("task {} is restoring this backup", .0.0)]
     BackupIsRead(crate::TaskId),
     #[error("task {} is rehearsing a backup, and only one rehearsal runs at a time", .0.0)]
@@ -218,9 +218,9 @@ pub enum CommandError {
     #[error("the copies of volume '{name}' differ")]
     CopiesDiffer { name: String },
     #[error(
-        "node {node} is down, or has no in-sync copy of a segment of volume '{name}' whose copies differ"
+        "host {host} is down, or has no in-sync copy of a segment of volume '{name}' whose copies differ"
     )]
-    NothingToResolve { name: String, node: NodeId },
+    NothingToResolve { name: String, host: HostId },
     #[error("the copies of volume '{name}' are not known to differ")]
     CopiesAreEqual { name: String },
 }

@@ -1,7 +1,7 @@
 //! Format versions, which define the commands and map fields that a build of Holdfast supports.
 //!
 //! Hosts are upgraded one at a time, so the control plane temporarily runs two builds. Commands of a new
-//! format are proposed only after every node has reported support for it. The map then records the agreed
+//! format are proposed only after every host has reported support for it. The map then records the agreed
 //! format, and an older build rejects the map with an explicit error (docs/decisions/0036).
 
 use core::fmt;
@@ -13,7 +13,7 @@ pub struct Format(pub u8);
 
 impl Format {
     /// The format of a new cluster. Lower numbers mark the data of development builds, which is refused.
-    pub const FIRST: Format = Format(48);
+    pub const FIRST: Format = Format(49);
     /// The latest format that this build supports.
     pub const KNOWN: Format = Format::FIRST;
 
@@ -38,15 +38,15 @@ impl fmt::Display for Format {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::NodeCommand;
+    use crate::HostCommand;
     use crate::{Command, SingleCommand, UnixSeconds};
     use alloc::{vec, vec::Vec};
     use holdfast_alarm::{AlarmChange, AlarmRegistry, Code, Problem, Subject};
-    use holdfast_types::NodeId;
+    use holdfast_types::HostId;
 
     #[test]
     fn an_alarm_with_an_unknown_code_is_applied_and_stored_under_its_name() {
-        let problem = Problem::new(Code::NodeDown, Subject::cluster(), "a".into());
+        let problem = Problem::new(Code::HostDown, Subject::cluster(), "a".into());
         let change = AlarmChange::Evaluated {
             raised: vec![problem.clone(), problem],
             changed: vec![],
@@ -55,7 +55,7 @@ mod tests {
         };
         // Renaming the code in the encoded bytes gives what a later build would write.
         let renamed = |mut bytes: Vec<u8>| {
-            while let Some(at) = bytes.windows(9).position(|name| name == b"node-down") {
+            while let Some(at) = bytes.windows(9).position(|name| name == b"host-down") {
                 bytes[at..at + 9].copy_from_slice(b"fans-dead");
             }
             bytes
@@ -74,7 +74,7 @@ mod tests {
     #[test]
     fn raising_the_format_locks_out_builds_that_lack_it() {
         let (to, other) =
-            (Format(Format::KNOWN.0 + 1), SingleCommand::Node(NodeCommand::Remove { node: NodeId(1) }));
+            (Format(Format::KNOWN.0 + 1), SingleCommand::Host(HostCommand::Remove { host: HostId(1) }));
         assert_eq!(Command::Batch(vec![other.clone()]).format(), Format::FIRST);
         assert_eq!(Command::Batch(vec![other, SingleCommand::RaiseFormat { to }]).format(), to);
     }

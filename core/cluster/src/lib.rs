@@ -2,11 +2,11 @@
 //!
 //! Each kind of object has a folder, with its `record`, its `command`, their handlers in `apply`, and its queries.
 //!
-//! Promise: for the same command, [`apply`] produces the same map and the same result on every node. It
+//! Promise: for the same command, [`apply`] produces the same map and the same result on every host. It
 //! preserves the control plane's invariants from replication.md: granted epochs only rise, each segment has
 //! two configurations, and every deletion leaves a tombstone.
 //!
-//! This crate does not order commands (shell/consensus does), read a clock, or contact a node. Copy placement
+//! This crate does not order commands (shell/consensus does), read a clock, or contact a host. Copy placement
 //! is planned by holdfast-placement, which depends on neither the map nor the commands.
 #![no_std]
 #![forbid(unsafe_code)]
@@ -22,12 +22,12 @@ mod command;
 mod disks;
 mod error;
 mod format;
+mod hosts;
 mod images;
 mod limits;
 mod map;
 mod mix;
 mod networks;
-mod nodes;
 mod pools;
 mod recover;
 mod segments;
@@ -72,19 +72,19 @@ pub use holdfast_alarm::ObjectType;
 pub use holdfast_placement::BalanceMove;
 pub use holdfast_settings::{BootDevice, DiskBus, InterfaceModel, VmSettings, VmSettingsPatch};
 pub use holdfast_types::{UnixSeconds, Uptime};
+pub use hosts::command::*;
+pub use hosts::cpu::{GuestCpu, HostCpu};
+pub use hosts::leases::{FormerLeases, RESTART_WITHIN, TAKEOVER_SECONDS};
+pub use hosts::record::*;
+pub use hosts::service::{
+    CRASH_LOOP_STARTS, ClientReport, HostFault, HostService, ServicePhase, ServiceReport,
+};
 pub use images::command::*;
 pub use images::record::*;
 pub use limits::*;
 pub use map::ClusterMap;
 pub use networks::command::*;
 pub use networks::record::{MAX_DEVICE_BYTES, Network, USER_NETWORK};
-pub use nodes::command::*;
-pub use nodes::cpu::{GuestCpu, HostCpu};
-pub use nodes::leases::{FormerLeases, RESTART_WITHIN, TAKEOVER_SECONDS};
-pub use nodes::record::*;
-pub use nodes::service::{
-    CRASH_LOOP_STARTS, ClientReport, NodeFault, NodeService, ServicePhase, ServiceReport,
-};
 pub use pools::balance::{MoveObstacle, plan_balance, start_balancing};
 pub use pools::command::*;
 pub use pools::record::*;

@@ -1,6 +1,6 @@
 //! Limits of the cluster map. The user-visible limits are also listed in docs/manual/reference.md.
 
-/// Maximum length of a cluster, node, pool or volume name, in characters.
+/// Maximum length of a cluster, host, pool or volume name, in characters.
 pub const MAX_NAME_CHARS: usize = 63;
 /// Maximum size of a volume. This bounds the number of segments that one command creates.
 pub const MAX_VOLUME_BYTES: u64 = 64 << 40;
@@ -9,8 +9,8 @@ pub const MAX_COPIES: u8 = 5;
 /// Maximum ratio of a pool's provisioned size, counting all copies, to its raw size. Thin provisioning allows
 /// overcommitment, but a volume size that exceeds this ratio is probably a typing mistake.
 pub const OVERCOMMIT: u64 = 10;
-/// Maximum number of nodes ever admitted to a cluster, including removed nodes.
-pub const MAX_NODES: usize = 1024;
+/// Maximum number of hosts ever admitted to a cluster, including removed hosts.
+pub const MAX_HOSTS: usize = 1024;
 /// Maximum number of disks in a cluster.
 pub const MAX_DISKS: usize = 16_384;
 /// Maximum number of pools in a cluster.

@@ -2,15 +2,15 @@
 //! [`crate::apply`] changes.
 
 use crate::{
-    ApiToken, BackupState, BackupTarget, BinEntry, Chap, CopyReport, Disk, Format, IdempotentRequest, Image,
-    Network, Node, Pool, RequestKey, Rollback, Schedule, Segments, Session, SessionKey, Subject, Task,
+    ApiToken, BackupState, BackupTarget, BinEntry, Chap, CopyReport, Disk, Format, Host, IdempotentRequest,
+    Image, Network, Pool, RequestKey, Rollback, Schedule, Segments, Session, SessionKey, Subject, Task,
     TaskId, Token, TokenHash, Tombstone, Vm, Volume, VolumeWriter,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use holdfast_alarm::AlarmRegistry;
 use holdfast_types::{
-    ClusterId, DiskId, Growing, Lineage, NodeId, SegmentId, SegmentKey, UnixSeconds, Uptime, VmId, VolumeId,
+    ClusterId, DiskId, Growing, HostId, Lineage, SegmentId, SegmentKey, UnixSeconds, Uptime, VmId, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -28,9 +28,9 @@ pub struct ClusterMap {
     pub name: String,
     /// Number of applied commands that changed the map.
     pub version: u64,
-    /// Every node that was admitted and not removed.
+    /// Every host that was admitted and not removed.
     #[serde(with = "growing_values")]
-    pub nodes: BTreeMap<NodeId, Node>,
+    pub hosts: BTreeMap<HostId, Host>,
     /// Every disk that was added and not removed.
     #[serde(with = "growing_values")]
     pub disks: BTreeMap<DiskId, Disk>,
@@ -53,16 +53,16 @@ pub struct ClusterMap {
     pub sessions_forgotten: u64,
     /// The CHAP account that iSCSI logins must authenticate with, if set.
     pub chap: Option<Chap>,
-    /// Every node ends its iSCSI sessions when this number rises.
+    /// Every host ends its iSCSI sessions when this number rises.
     pub iscsi_disconnects: u64,
-    /// ID of the next node to be admitted. IDs are never reused.
-    pub next_node: u16,
+    /// ID of the next host to be admitted. IDs are never reused.
+    pub next_host: u16,
     /// ID of the next volume to be created. IDs are never reused.
     pub next_volume: u64,
     /// Hash of the API's admin token after a rotation. `None` means that the token created by `init` is still
     /// valid.
     pub admin_token: Option<TokenHash>,
-    /// The format version of commands and map that the cluster has agreed on. Every node supports it.
+    /// The format version of commands and map that the cluster has agreed on. Every host supports it.
     pub format: Format,
     /// The process that may write to each volume that backs a VM disk or an image.
     pub writers: BTreeMap<VolumeId, Growing<VolumeWriter>>,

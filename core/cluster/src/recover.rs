@@ -1,47 +1,47 @@
-//! Recovers the cluster map from one node's log after a majority of the control plane is permanently lost.
+//! Recovers the cluster map from one host's log after a majority of the control plane is permanently lost.
 //!
 //! The log may lack the last committed commands. To avoid reusing values that they assigned, recovery skips
-//! ahead in epochs, daemon incarnations, node IDs, volume IDs and the map version. The next epoch is thus
+//! ahead in epochs, daemon incarnations, host IDs, volume IDs and the map version. The next epoch is thus
 //! higher than any epoch that a copy has seen, and gateway IDs stay unique (replication.md, H4, H12). Join
 //! tokens are dropped, because they may have been used.
 //!
-//! The disks of lost nodes are marked as failed. They can only return empty and in a new incarnation (H21),
-//! even if the lost nodes kept writing to them.
+//! The disks of lost hosts are marked as failed. They can only return empty and in a new incarnation (H21),
+//! even if the lost hosts kept writing to them.
 //!
 //! If less than a seal quorum of the in-sync set S survives, the survivors become S, and acknowledged writes
 //! may be lost. [`crate::losses_without`] lists the affected volumes, so that the operator can decide
 //! beforehand. A segment with no surviving copy of S keeps its set and waits, because its other copies were
 //! not in sync.
 
-use crate::nodes::leases;
+use crate::hosts::leases;
 use crate::segments::loss::{continue_with, disown, is_exchanging, too_few_survivors};
 use crate::snapshots::mark_doubtful;
-use crate::{ClusterMap, DiskState, NodeState};
+use crate::{ClusterMap, DiskState, HostState};
 use alloc::{collections::BTreeSet, vec::Vec};
-use holdfast_types::{Generation, LogPosition, Lsn, NodeId, ProcessIncarnation, SnapshotNumber};
+use holdfast_types::{Generation, HostId, LogPosition, Lsn, ProcessIncarnation, SnapshotNumber};
 
 /// Amount by which recovery raises epochs, daemon incarnations and the map version. No cluster assigns this
 /// many values, so none from the lost part of the log is reused.
 const LEAP: u64 = 1 << 32;
 /// Number of volume IDs that recovery skips, because the lost part of the log may have assigned them.
 const VOLUME_LEAP: u64 = 1 << 20;
-/// Number of node IDs that recovery skips, for nodes that joined in the lost part of the log. It is small
-/// because node IDs are scarce.
-const NODE_LEAP: u16 = 16;
+/// Number of host IDs that recovery skips, for hosts that joined in the lost part of the log. It is small
+/// because host IDs are scarce.
+const HOST_LEAP: u16 = 16;
 /// Number of snapshot numbers that recovery skips in each volume.
 const SNAPSHOT_LEAP: u32 = 4096;
 
-/// Rewrites the map so that the cluster continues without the `lost` nodes and reuses no epoch, incarnation,
-/// node ID or volume ID.
-pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<NodeId>) {
+/// Rewrites the map so that the cluster continues without the `lost` hosts and reuses no epoch, incarnation,
+/// host ID or volume ID.
+pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<HostId>) {
     // The lost part of the log may have made any lease endless.
     leases::remember_endless(map, leases::guests(map, .., |_, _| true));
     map.version += LEAP;
     map.next_volume += VOLUME_LEAP;
-    map.next_node = map.next_node.saturating_add(NODE_LEAP);
+    map.next_host = map.next_host.saturating_add(HOST_LEAP);
     map.tokens.clear();
-    map.disks.values_mut().filter(|d| lost.contains(&d.node)).for_each(|d| d.state = DiskState::Failed);
-    // The lost part of the log may have repaired these copies. Nodes report again what is still true.
+    map.disks.values_mut().filter(|d| lost.contains(&d.host)).for_each(|d| d.state = DiskState::Failed);
+    // The lost part of the log may have repaired these copies. Hosts report again what is still true.
     map.copy_reports.clear();
     for segment in map.segments.values().map(|info| info.key.segment).collect::<Vec<_>>() {
         let info = &map.segments[&segment];
@@ -55,10 +55,10 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<NodeId>) {
         disown(map, segment, LEAP);
     }
     skip_snapshots(map);
-    for node in map.nodes.values_mut().filter(|n| n.incarnation != ProcessIncarnation(0)) {
-        node.highest_incarnation += LEAP;
-        node.incarnation = ProcessIncarnation(node.highest_incarnation);
-        node.state = NodeState::Down;
+    for host in map.hosts.values_mut().filter(|n| n.incarnation != ProcessIncarnation(0)) {
+        host.highest_incarnation += LEAP;
+        host.incarnation = ProcessIncarnation(host.highest_incarnation);
+        host.state = HostState::Down;
     }
     #[cfg(debug_assertions)]
     crate::apply::invariants::check(map);

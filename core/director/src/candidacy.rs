@@ -5,11 +5,11 @@
 //! leader.
 
 use alloc::collections::BTreeSet;
-use holdfast_types::{Duration, NodeId, Time};
+use holdfast_types::{Duration, HostId, Time};
 
 /// Number of flushes for which a leader may be silent, and that an election takes.
 const PATIENCE_FLUSHES: u64 = 4;
-/// Number of votes that a node stores in an election without a retry.
+/// Number of votes that a host stores in an election without a retry.
 const VOTES_PER_ELECTION: u64 = 3;
 /// Pause that each further vote adds before the next attempt, and its limit. The other voters may have slow disks.
 const BACKOFF_STEP: Duration = Duration::from_millis(100);
@@ -18,21 +18,21 @@ const MAX_BACKOFF: Duration = Duration::from_secs(3);
 /// A voter's knowledge of whether the group needs an election.
 #[derive(Clone, Debug, Default)]
 pub struct Candidacy {
-    /// The time until which this node counts on its leader.
+    /// The time until which this host counts on its leader.
     led_until: Time,
-    /// The time until which the leader may be silent because it waits for its disk, if that is as slow as this node's.
+    /// The time until which the leader may be silent because it waits for its disk, if that is as slow as this host's.
     leader_flushes_until: Time,
-    /// The time until which this node does not stand: it receives a snapshot, or an election may be under way.
+    /// The time until which this host does not stand: it receives a snapshot, or an election may be under way.
     waits_until: Time,
-    /// Number of votes that this node has stored since it last had a leader.
+    /// Number of votes that this host has stored since it last had a leader.
     votes: u64,
-    /// True if the leader is alive, and this node has not measured its own disk since it heard the leader.
+    /// True if the leader is alive, and this host has not measured its own disk since it heard the leader.
     must_probe_disk: bool,
     /// True if a majority had no leader in the latest pre-vote.
     has_won_pre_vote: bool,
     /// True if the failure detector has declared the leader dead.
     is_urgent: bool,
-    /// True while this node leaves elections to others, because it is deaf.
+    /// True while this host leaves elections to others, because it is deaf.
     abstains: bool,
 }
 
@@ -52,7 +52,7 @@ impl Candidacy {
         self.leader_flushes_until = self.led_until + Duration(PATIENCE_FLUSHES * flush.0);
     }
 
-    /// Returns true if this node must measure its disk before it stands. All disks may have just become slow.
+    /// Returns true if this host must measure its disk before it stands. All disks may have just become slow.
     pub fn must_probe_disk(&self) -> bool {
         self.must_probe_disk
     }
@@ -63,7 +63,7 @@ impl Candidacy {
         }
     }
 
-    /// Records that this node is storing a vote, and gives that election the time for its flushes. `is_new` is false
+    /// Records that this host is storing a vote, and gives that election the time for its flushes. `is_new` is false
     /// when the same vote is reported again.
     pub fn voted(&mut self, now: Time, flush: Duration, is_new: bool) {
         self.votes += u64::from(is_new);
@@ -76,13 +76,13 @@ impl Candidacy {
         self.has_won_pre_vote = false;
     }
 
-    /// Records that the leader sends nothing but the chunks of a snapshot, the next one within `timeout`. This node
+    /// Records that the leader sends nothing but the chunks of a snapshot, the next one within `timeout`. This host
     /// does not stand meanwhile, but it lets others replace a leader that has died.
     pub fn chunk_expected(&mut self, now: Time, timeout: Duration) {
         self.waits_until = now + timeout;
     }
 
-    /// Records that the leader is dead. The node that `is_first` in line need not wait for its random timeout.
+    /// Records that the leader is dead. The host that `is_first` in line need not wait for its random timeout.
     pub fn leader_died(&mut self, is_first: bool) {
         (self.is_urgent, self.leader_flushes_until, self.must_probe_disk) = (is_first, Time(0), false);
     }
@@ -91,7 +91,7 @@ impl Candidacy {
         self.abstains = abstains;
     }
 
-    /// Returns the time for which this node still counts on its leader. `None` means that it has none: it then
+    /// Returns the time for which this host still counts on its leader. `None` means that it has none: it then
     /// agrees to the pre-votes of others, and holds its own.
     pub fn remaining_lease(&self, now: Time) -> Option<Duration> {
         let until = if now < self.led_until { self.led_until } else { self.leader_flushes_until };
@@ -104,15 +104,15 @@ impl Candidacy {
         self.may_stand() && core::mem::take(&mut self.is_urgent)
     }
 
-    /// Returns true if this node may stand when its election timeout expires.
+    /// Returns true if this host may stand when its election timeout expires.
     pub fn may_stand(&self) -> bool {
         self.has_won_pre_vote && !self.abstains
     }
 }
 
-/// Returns true if the `agreeing` nodes are a majority of each set of voters. There are two sets while the voters
+/// Returns true if the `agreeing` hosts are a majority of each set of voters. There are two sets while the voters
 /// change (joint consensus).
-pub fn is_majority(agreeing: &BTreeSet<NodeId>, voter_sets: &[BTreeSet<NodeId>]) -> bool {
+pub fn is_majority(agreeing: &BTreeSet<HostId>, voter_sets: &[BTreeSet<HostId>]) -> bool {
     voter_sets.iter().all(|voters| 2 * voters.intersection(agreeing).count() > voters.len())
 }
 
@@ -128,44 +128,44 @@ mod tests {
 
     #[test]
     fn a_voter_is_a_candidate_only_between_a_won_pre_vote_and_the_next_leader_message() {
-        let mut node = Candidacy::default();
-        assert!(!node.may_stand());
-        node.pre_vote_ended(ms(0), true);
-        assert!(node.may_stand());
-        node.leader_heard(ms(100), LEASE);
-        assert!(!node.may_stand());
-        node.pre_vote_ended(ms(200), true);
-        assert!(!node.may_stand(), "the leader spoke during the pre-vote");
-        node.pre_vote_ended(ms(700), true);
-        node.set_abstains(true);
-        assert!(!node.may_stand());
+        let mut host = Candidacy::default();
+        assert!(!host.may_stand());
+        host.pre_vote_ended(ms(0), true);
+        assert!(host.may_stand());
+        host.leader_heard(ms(100), LEASE);
+        assert!(!host.may_stand());
+        host.pre_vote_ended(ms(200), true);
+        assert!(!host.may_stand(), "the leader spoke during the pre-vote");
+        host.pre_vote_ended(ms(700), true);
+        host.set_abstains(true);
+        assert!(!host.may_stand());
     }
 
     #[test]
     fn a_voter_that_receives_a_snapshot_votes_but_is_no_candidate() {
-        let mut node = Candidacy::default();
-        node.leader_heard(ms(0), LEASE);
-        node.chunk_expected(ms(0), Duration::from_secs(10));
-        node.pre_vote_ended(ms(5_000), true);
-        assert!(!node.may_stand() && node.remaining_lease(ms(5_000)).is_none());
+        let mut host = Candidacy::default();
+        host.leader_heard(ms(0), LEASE);
+        host.chunk_expected(ms(0), Duration::from_secs(10));
+        host.pre_vote_ended(ms(5_000), true);
+        assert!(!host.may_stand() && host.remaining_lease(ms(5_000)).is_none());
     }
 
     #[test]
     fn a_dead_leader_causes_one_early_election_after_a_won_pre_vote() {
-        let mut node = Candidacy::default();
-        node.leader_died(true);
+        let mut host = Candidacy::default();
+        host.leader_died(true);
         assert_eq!(
-            [false, true, true].map(|is_won| node.pre_vote_ended(ms(0), is_won)),
+            [false, true, true].map(|is_won| host.pre_vote_ended(ms(0), is_won)),
             [false, true, false]
         );
     }
 
     #[test]
     fn a_change_of_voters_needs_a_majority_of_the_old_and_of_the_new() {
-        let nodes = |ids: &[u16]| ids.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
-        let sets = [nodes(&[1, 2, 3]), nodes(&[1, 2, 3, 4])];
-        assert!(is_majority(&nodes(&[1, 2]), &sets[..1]));
-        assert!(!is_majority(&nodes(&[1, 2]), &sets));
-        assert!(is_majority(&nodes(&[1, 2, 4]), &sets));
+        let hosts = |ids: &[u16]| ids.iter().copied().map(HostId).collect::<BTreeSet<_>>();
+        let sets = [hosts(&[1, 2, 3]), hosts(&[1, 2, 3, 4])];
+        assert!(is_majority(&hosts(&[1, 2]), &sets[..1]));
+        assert!(!is_majority(&hosts(&[1, 2]), &sets));
+        assert!(is_majority(&hosts(&[1, 2, 4]), &sets));
     }
 }

@@ -5,19 +5,19 @@ use alloc::{string::String, vec::Vec};
 use holdfast_cluster::{
     BlockedSegment, CommandResult, Format, Replacement, SingleCommand, SingleResult, Unplaced, VmCommand,
 };
-use holdfast_types::{NodeId, SegmentCommandResult};
+use holdfast_types::{HostId, SegmentCommandResult};
 
 /// The commands for one batch, plus the problems that no command can currently solve.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
     /// The commands to propose, in order.
     pub commands: Vec<SingleCommand>,
-    /// Nodes that the batch marks as down.
-    pub down: Vec<NodeId>,
-    /// The nodes of `down` whose only fault is that they send no heartbeats.
-    pub silent: Vec<NodeId>,
-    /// Nodes that the batch marks as up.
-    pub up: Vec<NodeId>,
+    /// Hosts that the batch marks as down.
+    pub down: Vec<HostId>,
+    /// The hosts of `down` whose only fault is that they send no heartbeats.
+    pub silent: Vec<HostId>,
+    /// Hosts that the batch marks as up.
+    pub up: Vec<HostId>,
     /// Copies that the batch replaces or starts to move.
     pub replacements: Vec<Replacement>,
     /// Segments with too few reachable copies.

@@ -57,8 +57,8 @@ pub(crate) struct FailingDisks {
 
 impl FailingDisks {
     pub fn observe_map(&mut self, now: Time, map: &ClusterMap) {
-        // A node that is down cannot report that its disk has recovered.
-        let is_reported = |d: &Disk| map.is_responsive(d.node);
+        // A host that is down cannot report that its disk has recovered.
+        let is_reported = |d: &Disk| map.is_responsive(d.host);
         let slow = map.disks.values().filter(|d| d.slow && is_reported(d) && map.is_slow(d.id));
         self.slow_since = slow.map(|d| (d.id, self.slow_since.get(&d.id).copied().unwrap_or(now))).collect();
     }

@@ -12,28 +12,28 @@ use core::cmp::Reverse;
 use holdfast_cluster::{
     ClusterMap, Command, CommandResult, DesiredState, NewVm, UnixSeconds, Vm, VmCommand, VmRun, apply,
 };
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 
-/// Predicts where the VMs of `node` would restart if it died now. None restarts unless the other `voters`
+/// Predicts where the VMs of `host` would restart if it died now. None restarts unless the other `voters`
 /// keep a majority.
 pub fn predict_failover(
     map: &ClusterMap,
-    voters: &[NodeId],
-    node: NodeId,
+    voters: &[HostId],
+    host: HostId,
     clock: UnixSeconds,
 ) -> Vec<PlannedMigration> {
-    let vms = vms_by_host(map).remove(&node).unwrap_or_default();
-    let has_majority = has_majority_without(map, voters, node);
-    restart(HostIndex::new(map).without(node), &vms, has_majority, clock).map(planned).collect()
+    let vms = vms_by_host(map).remove(&host).unwrap_or_default();
+    let has_majority = has_majority_without(map, voters, host);
+    restart(HostIndex::new(map).without(host), &vms, has_majority, clock).map(planned).collect()
 }
 
 /// Returns each VM that would not restart if its host died, paired with that host. Pinned VMs are excluded.
 pub fn unprotected_vms(
     map: &ClusterMap,
-    voters: &[NodeId],
+    voters: &[HostId],
     clock: UnixSeconds,
-) -> Vec<(NodeId, PlannedMigration)> {
-    left_behind(map, |node| has_majority_without(map, voters, node), clock).collect()
+) -> Vec<(HostId, PlannedMigration)> {
+    left_behind(map, |host| has_majority_without(map, voters, host), clock).collect()
 }
 
 /// Returns the part of [`unprotected_vms`] that no other host has the capacity for. Hosts are examined in ID
@@ -41,36 +41,36 @@ pub fn unprotected_vms(
 pub fn vms_without_capacity(
     map: &ClusterMap,
     clock: UnixSeconds,
-) -> impl Iterator<Item = (NodeId, PlannedMigration)> {
+) -> impl Iterator<Item = (HostId, PlannedMigration)> {
     left_behind(map, |_| true, clock)
 }
 
 fn left_behind(
     map: &ClusterMap,
-    has_majority_without: impl Fn(NodeId) -> bool,
+    has_majority_without: impl Fn(HostId) -> bool,
     clock: UnixSeconds,
-) -> impl Iterator<Item = (NodeId, PlannedMigration)> {
+) -> impl Iterator<Item = (HostId, PlannedMigration)> {
     let hosts = HostIndex::new(map);
-    let is_running = |node: &NodeId| map.host(*node).is_some() && map.is_responsive(*node);
-    vms_by_host(map).into_iter().filter(move |(node, _)| is_running(node)).flat_map(move |(node, vms)| {
-        let restarts = restart(hosts.without(node), &vms, has_majority_without(node), clock);
+    let is_running = |host: &HostId| map.capabilities(*host).is_some() && map.is_responsive(*host);
+    vms_by_host(map).into_iter().filter(move |(host, _)| is_running(host)).flat_map(move |(host, vms)| {
+        let restarts = restart(hosts.without(host), &vms, has_majority_without(host), clock);
         let left = restarts.filter(|(vm, to)| to.is_err() && vm.spec.settings.high_availability);
-        left.map(|left| (node, planned(left))).collect::<Vec<_>>()
+        left.map(|left| (host, planned(left))).collect::<Vec<_>>()
     })
 }
 
 /// Returns the VMs that should keep running on each host, highest priority first.
-fn vms_by_host(map: &ClusterMap) -> BTreeMap<NodeId, Vec<&Vm>> {
-    let mut by_host: BTreeMap<NodeId, Vec<&Vm>> = BTreeMap::new();
+fn vms_by_host(map: &ClusterMap) -> BTreeMap<HostId, Vec<&Vm>> {
+    let mut by_host: BTreeMap<HostId, Vec<&Vm>> = BTreeMap::new();
     for vm in map.real_vms().filter(|vm| vm.wanted == DesiredState::Running) {
-        vm.run.into_iter().for_each(|run| by_host.entry(run.node).or_default().push(vm));
+        vm.run.into_iter().for_each(|run| by_host.entry(run.host).or_default().push(vm));
     }
     by_host.values_mut().for_each(|vms| vms.sort_by_key(|vm| Reverse(vm.spec.settings.priority)));
     by_host
 }
 
 /// A VM and the host on which it would restart, or the reason why it would not.
-type Restart<'a> = (&'a Vm, Result<NodeId, String>);
+type Restart<'a> = (&'a Vm, Result<HostId, String>);
 
 /// Places the VMs in order, each on the memory that the earlier ones left.
 fn restart<'a>(
@@ -81,9 +81,9 @@ fn restart<'a>(
 ) -> impl Iterator<Item = Restart<'a>> {
     vms.iter().map(move |vm| {
         if !has_majority {
-            return (*vm, Err("the control plane would have no majority without this node".to_string()));
+            return (*vm, Err("the control plane would have no majority without this host".to_string()));
         }
-        let to = hosts.place(vm, clock).inspect(|node| hosts.start(vm, *node));
+        let to = hosts.place(vm, clock).inspect(|host| hosts.start(vm, *host));
         (*vm, to.map_err(|reason| reason.describe(hosts.map)))
     })
 }
@@ -95,7 +95,7 @@ fn planned((vm, to): Restart<'_>) -> PlannedMigration {
 /// Returns true if adding `new` does not increase the number of VMs that could not restart after a host
 /// failure. VMs that are about to start count as running. Always returns true for a pinned VM or a single-host cluster, because neither can fail over.
 pub fn has_failover_capacity_for(map: &ClusterMap, new: &NewVm, clock: UnixSeconds) -> bool {
-    if map.hosts().count() < 2 || !new.spec.settings.high_availability {
+    if map.all_capabilities().count() < 2 || !new.spec.settings.high_availability {
         return true;
     }
     let map = &with_waiting_vms_started(map, clock);
@@ -104,12 +104,12 @@ pub fn has_failover_capacity_for(map: &ClusterMap, new: &NewVm, clock: UnixSecon
     let Ok(CommandResult::Vm(id)) = apply(&mut next, Command::Vm(VmCommand::Create(made.into()))) else {
         return true;
     };
-    let node = match next.vms.get(&id).map(|vm| HostIndex::new(&next).place(vm, clock)) {
-        Some(Ok(node)) => node,
+    let host = match next.vms.get(&id).map(|vm| HostIndex::new(&next).place(vm, clock)) {
+        Some(Ok(host)) => host,
         // The new VM cannot be placed at all. Return false only if the reason is a lack of memory.
         waits => return !matches!(waits, Some(Err(PendingReason::NoHost { lacks: None, .. }))),
     };
-    let start = Command::Vm(VmCommand::Start { vm: id, expect: None, node, now: clock });
+    let start = Command::Vm(VmCommand::Start { vm: id, expect: None, host, now: clock });
     if apply(&mut next, start).is_err() {
         return true;
     }
@@ -123,38 +123,38 @@ fn with_waiting_vms_started(map: &ClusterMap, clock: UnixSeconds) -> ClusterMap 
     for vm in map.real_vms().filter(|vm| vm.wanted == DesiredState::Running && vm.run.is_none()) {
         let mut ready = Vm { creation_task: None, ..Vm::clone(vm) };
         ready.ended.iter_mut().for_each(|ended| ended.crashes = 0);
-        if let Ok(node) = hosts.place(&ready, clock) {
-            hosts.start(&ready, node);
-            ready.run = Some(VmRun { node, ..VmRun::default() });
+        if let Ok(host) = hosts.place(&ready, clock) {
+            hosts.start(&ready, host);
+            ready.run = Some(VmRun { host, ..VmRun::default() });
             next.vms.insert(vm.id, ready.into());
         }
     }
     next
 }
 
-/// A node's knowledge of the others, from their recent heartbeats.
+/// A host's knowledge of the others, from their recent heartbeats.
 #[derive(Clone, Debug, Default)]
 pub struct Contact {
-    /// The voters. There are two sets while they change, and none if this node has lost its Raft state.
-    pub voter_sets: Vec<BTreeSet<NodeId>>,
-    /// The nodes that are heard. The value is true if that node's map has this one as responsive.
-    pub heard: BTreeMap<NodeId, bool>,
+    /// The voters. There are two sets while they change, and none if this host has lost its Raft state.
+    pub voter_sets: Vec<BTreeSet<HostId>>,
+    /// The hosts that are heard. The value is true if that host's map has this one as responsive.
+    pub heard: BTreeMap<HostId, bool>,
 }
 
-/// Returns true if other nodes may be about to restart this node's VM elsewhere.
+/// Returns true if other hosts may be about to restart this host's VM elsewhere.
 ///
-/// A restart needs a majority of the voters that takes this node for down. The leader also leaves a VM alone
-/// whose disks have their write quorums on this node's side of a partition.
-pub fn may_run_elsewhere(map: &ClusterMap, me: NodeId, contact: &Contact, vm: &Vm) -> bool {
+/// A restart needs a majority of the voters that takes this host for down. The leader also leaves a VM alone
+/// whose disks have their write quorums on this host's side of a partition.
+pub fn may_run_elsewhere(map: &ClusterMap, me: HostId, contact: &Contact, vm: &Vm) -> bool {
     if map.allows_endless_lease(me, vm) {
         return false;
     }
     if !map.is_responsive(me) {
         return true;
     }
-    let is_near = |node: NodeId| node == me || contact.heard.get(&node) == Some(&true);
+    let is_near = |host: HostId| host == me || contact.heard.get(&host) == Some(&true);
     let has_far_majority =
-        |voters: &BTreeSet<NodeId>| 2 * voters.iter().filter(|node| !is_near(**node)).count() > voters.len();
+        |voters: &BTreeSet<HostId>| 2 * voters.iter().filter(|host| !is_near(**host)).count() > voters.len();
     if !contact.voter_sets.is_empty() && !contact.voter_sets.iter().any(has_far_majority) {
         return false;
     }
@@ -165,17 +165,17 @@ pub fn may_run_elsewhere(map: &ClusterMap, me: NodeId, contact: &Contact, vm: &V
         || !segments.all(|segment| map.has_write_quorum_among(segment, is_near))
 }
 
-/// Returns true for a node that is down and not heard. A node with a fault is heard.
-pub fn is_silent(map: &ClusterMap, node: NodeId) -> bool {
-    map.nodes.get(&node).is_some_and(|node| !node.state.is_responsive() && node.service.fault.is_none())
+/// Returns true for a host that is down and not heard. A host with a fault is heard.
+pub fn is_silent(map: &ClusterMap, host: HostId) -> bool {
+    map.hosts.get(&host).is_some_and(|host| !host.state.is_responsive() && host.service.fault.is_none())
 }
 
 /// Returns true if the guest may still run on its absent host, so that its VM waits until that host returns or an
 /// operator confirms that it is off.
-pub fn needs_confirmation(map: &ClusterMap, node: NodeId, vm: &Vm) -> bool {
-    let is_away = |node| !map.is_responsive(node);
-    map.may_hold_endless_lease(node, vm)
-        || is_silent(map, node)
-            && !map.nodes[&node].is_confirmed_off
+pub fn needs_confirmation(map: &ClusterMap, host: HostId, vm: &Vm) -> bool {
+    let is_away = |host| !map.is_responsive(host);
+    map.may_hold_endless_lease(host, vm)
+        || is_silent(map, host)
+            && !map.hosts[&host].is_confirmed_off
             && map.may_run_beyond_partition(vm, is_away)
 }

@@ -1,265 +1,144 @@
-//! An index of the hosts and their free memory, from which VMs are placed.
-//!
-//! Building the index reads every VM once. Build it once per map, never once per VM or host. A plan records
-//! its own placements in the index, so that later VMs see the remaining memory.
+//! Marks hosts as down or up. A host is down if it is silent, and also if it answers but does not serve
+//! (docs/decisions/0072).
 
-use crate::migration::has_hardware;
-use crate::network_faults::NetworkFaults;
-use crate::vms::{PendingReason, restart_delay};
-use alloc::vec;
+use crate::Decision;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use holdfast_cluster::{ClusterMap, HostCapabilities, NodeState, UnixSeconds, Vm, VmExitKind};
-use holdfast_types::NodeId;
+use holdfast_cluster::{
+    ClusterMap, Format, Host, HostCommand, HostFault, HostService, HostState, ServicePhase, ServiceReport,
+    SingleCommand,
+};
+use holdfast_liveness::Liveness;
+use holdfast_types::{Duration, HostId, ProcessIncarnation, Time, UnixSeconds};
 
-/// Share of a host's memory that is left to its kernel, its daemon and its other programs.
-pub const HOST_RESERVE_PER_CENT: u64 = 10;
-/// The least memory that is left to a host, unless that is more than half of its memory.
-const MIN_HOST_RESERVE_MIB: u64 = 2048;
-/// Memory of a QEMU process besides its guest's. Page tables and similar structures add 1 % of the guest's memory.
-const QEMU_MIB: u64 = 128;
+/// Time for which a host's map may stand still behind the leader's. It covers the transfer of a large map.
+const OUTDATED_AFTER: Duration = Duration::from_secs(20);
 
-/// The hosts of one cluster map.
-#[derive(Clone, Debug)]
-pub struct HostIndex<'a> {
-    pub(crate) map: &'a ClusterMap,
-    /// The hosts, ordered by node ID.
-    hosts: Vec<HostLoad<'a>>,
-    /// A node that counts as down, whatever the map says.
-    failed: Option<NodeId>,
-    /// True if some host has KVM. Hosts without it then start no VMs.
-    requires_kvm: bool,
-    pub(crate) network_faults: NetworkFaults<'a>,
+/// The leader's local view of a host, which may be the leader itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HostObservation {
+    pub liveness: Liveness,
+    /// The daemon incarnation in the host's last heartbeat. Zero if no heartbeat was received.
+    pub run: ProcessIncarnation,
+    /// The latest format that this daemon incarnation supports.
+    pub max_format: Format,
+    pub service: ServiceReport,
+    /// The version of the host's map.
+    pub map_version: u64,
+    /// See [`crate::MajorityClock::awaited_since`].
+    pub awaited_since: Option<Time>,
 }
 
-/// A host and the memory that its VMs use.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct HostLoad<'a> {
-    pub node: NodeId,
-    pub capabilities: &'a HostCapabilities,
-    /// True if the node is up and not in maintenance.
-    is_available: bool,
-    is_quarantined: bool,
-    meets_cpu_baseline: bool,
-    /// Memory of the VMs that run on this host or are migrating to it.
-    assigned_mib: u64,
-}
-
-impl HostLoad<'_> {
-    pub fn free_mib(&self) -> u64 {
-        usable_mib(self.capabilities).saturating_sub(self.assigned_mib)
+impl HostObservation {
+    /// Returns the observation of a daemon of this build that has no fault.
+    pub fn new(liveness: Liveness, run: ProcessIncarnation) -> Self {
+        let service = ServiceReport { fault: None, phase: ServicePhase::Stable };
+        Self { liveness, run, max_format: Format::KNOWN, service, map_version: u64::MAX, awaited_since: None }
     }
 }
 
-impl<'a> HostIndex<'a> {
-    pub fn new(map: &'a ClusterMap) -> Self {
-        let mut index = Self {
-            map,
-            hosts: Vec::new(),
-            failed: None,
-            requires_kvm: has_kvm(map),
-            network_faults: NetworkFaults::new(map),
+/// The leader's memory of the hosts whose maps lag.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct HostJudge {
+    /// The version at which each map stands, and the time at which it counts as outdated.
+    behind: BTreeMap<HostId, (u64, Time)>,
+}
+
+impl HostJudge {
+    /// Gives each lagging host its full time again. A host that is already outdated stays so.
+    pub fn restart_timers(&mut self) {
+        self.behind.clear();
+    }
+
+    pub fn judge(
+        &mut self,
+        now: Time,
+        clock: UnixSeconds,
+        map: &ClusterMap,
+        seen: &BTreeMap<HostId, HostObservation>,
+    ) -> Decision {
+        let started = map.members().filter(|host| host.incarnation.0 > 0);
+        let hosts = Vec::from_iter(started.map(|host| (host, self.service(now, map, host, seen))));
+        let liveness = |host: &Host| seen.get(&host.id).map(|it| it.liveness);
+        let serves = |(host, service): &&(&Host, HostService)| {
+            liveness(host) != Some(Liveness::Dead) && service.fault.is_none_or(HostFault::is_minor)
         };
-        let hosts = map.hosts().map(|(node, capabilities)| HostLoad {
-            node: *node,
-            capabilities,
-            is_available: index.is_available(*node),
-            is_quarantined: map.quarantine_reason(*node).is_some(),
-            meets_cpu_baseline: map.meets_cpu_baseline(&capabilities.cpu).is_ok(),
-            assigned_mib: 0,
-        });
-        index.hosts = hosts.collect();
-        for vm in map.real_vms() {
-            vm.nodes().for_each(|node| index.assign(node, vm.spec.settings.memory_mib()));
-        }
-        index
-    }
-
-    /// Chooses a host for a VM that has no live process, or returns the reason why the VM is pending.
-    pub fn place(&self, vm: &Vm, clock: UnixSeconds) -> Result<NodeId, PendingReason> {
-        if let Some(task) = vm.creation_task {
-            return Err(PendingReason::Task(task));
-        }
-        if let Some(rollback) = self.map.rollback_of(vm) {
-            return Err(PendingReason::Rollback(rollback.task));
-        }
-        if let Some(delay) = restart_delay(vm, clock) {
-            return Err(delay);
-        }
-        let home = vm.run.map(|run| run.node).or(vm.ended.as_ref().map(|ended| ended.node));
-        // Without high availability, a VM starts only on its previous host, unless that host has left the cluster.
-        if let Some(home) =
-            home.filter(|home| !vm.spec.settings.high_availability && !self.map.is_former_member(*home))
-        {
-            let missing = || self.host(home).and_then(|host| self.obstacle_to_start(vm, host));
-            return match self.map.is_in_maintenance(home) {
-                true => Err(PendingReason::Maintenance(home)),
-                false if self.is_available(home) => missing().map_or(Ok(home), Err),
-                false => Err(PendingReason::HostDown(home)),
+        let most_serve = 2 * hosts.iter().filter(serves).count() > hosts.len();
+        let mut decision = Decision::default();
+        for (host, service) in hosts {
+            let (id, incarnation) = (host.id, host.incarnation);
+            if service != host.service {
+                decision.commands.push(SingleCommand::Host(HostCommand::SetService {
+                    host: id,
+                    incarnation,
+                    service,
+                }));
+            }
+            let has_failed = match service.fault {
+                Some(HostFault::CrashLoop | HostFault::DataThreadStuck | HostFault::LeaseThreadStuck) => true,
+                // A host with these faults still serves its copies. The cluster keeps them if it has few others, or
+                // would not restart its VMs.
+                Some(HostFault::ControlThreadStuck | HostFault::MapOutdated) => {
+                    most_serve && clock >= map.disarmed_until
+                }
+                Some(HostFault::CannotWrite | HostFault::WatchdogMissing) | None => false,
             };
-        }
-        let refused =
-            vm.ended.as_ref().filter(|ended| ended.ending == VmExitKind::Refused).map(|ended| ended.node);
-        let needed_mib = needed_mib(vm.memory_at_start());
-        let is_eligible = |host: &HostLoad| self.obstacle_to_start(vm, host).is_none();
-        let roomy = self.usable().filter(|host| host.free_mib() >= needed_mib);
-        self.best(vm, roomy, refused, is_eligible).ok_or_else(|| self.why_no_host(vm))
-    }
-
-    /// Returns the best of the `candidates` that is eligible. Avoids the host on which the last start was
-    /// `refused`. Then prefers a sound network, a host that is not quarantined, one that runs the CPU baseline, the most
-    /// copies of the VM's disks, and the most free memory.
-    pub(crate) fn best<'b>(
-        &self,
-        vm: &Vm,
-        candidates: impl Iterator<Item = &'b HostLoad<'b>>,
-        refused: Option<NodeId>,
-        is_eligible: impl Fn(&HostLoad) -> bool,
-    ) -> Option<NodeId> {
-        let mut copies = None;
-        let mut best = None;
-        let network = self.network_faults.ranking(self.map, vm);
-        for host in candidates {
-            let copies = copies.get_or_insert_with(|| self.copies_by_node(vm))[usize::from(host.node.0)];
-            let rank = Some((
-                Some(host.node) != refused,
-                network(host.node),
-                !host.is_quarantined,
-                host.meets_cpu_baseline,
-                copies,
-                host.free_mib(),
-                host.node,
-            ));
-            // Eligibility is the expensive check, so only a host that would win gets it.
-            if rank > best && is_eligible(host) {
-                best = rank;
+            let is_alive = current(host, seen).is_some_and(|it| it.liveness == Liveness::Alive);
+            if host.state.is_responsive() && (has_failed || liveness(host) == Some(Liveness::Dead)) {
+                decision.down.push(id);
+                decision.silent.extend((!has_failed).then_some(id));
+                decision.commands.push(SingleCommand::Host(HostCommand::Down { host: id, incarnation }));
+            } else if host.state == HostState::Down && is_alive && !has_failed {
+                decision.up.push(id);
+                decision.commands.push(SingleCommand::Host(HostCommand::Up { host: id, incarnation }));
             }
         }
-        best.map(|(.., node)| node)
+        decision
     }
 
-    pub(crate) fn why_no_host(&self, vm: &Vm) -> PendingReason {
-        let missing = || self.usable().map(|host| self.obstacle_to_start(vm, host));
-        let first_missing = missing().flatten().next();
-        let requirement = first_missing.as_ref().map(|missing| match missing {
-            PendingReason::Uefi { .. } => "UEFI",
-            PendingReason::NoKvm { .. } => "KVM",
-            PendingReason::OldQemu { .. } => "its virtual hardware",
-            PendingReason::CpuModel { .. } => "its CPU model",
-            _ => "its networks",
-        });
-        if let Some(requirement) = first_missing.filter(|_| missing().all(|missing| missing.is_some())) {
-            return requirement;
+    fn service(
+        &mut self,
+        now: Time,
+        map: &ClusterMap,
+        host: &Host,
+        seen: &BTreeMap<HostId, HostObservation>,
+    ) -> HostService {
+        let (known, behind) = (host.service, self.behind.remove(&host.id));
+        let crash_loop = known.fault.filter(|fault| *fault == HostFault::CrashLoop);
+        if seen.get(&host.id).is_some_and(|it| it.liveness == Liveness::Dead) {
+            return HostService { fault: crash_loop, ..known };
         }
-        let first =
-            self.hosts.iter().find(|host| host.is_available).filter(|_| self.usable().next().is_none());
-        let lacks = first.map(|host| host.capabilities.lacks.clone());
-        PendingReason::NoHost { memory_mib: needed_mib(vm.memory_at_start()), requirement, lacks }
-    }
-
-    /// Returns the first reason, other than memory, why the VM cannot start on the host.
-    pub(crate) fn obstacle_to_start(&self, vm: &Vm, host: &HostLoad) -> Option<PendingReason> {
-        let node = host.node;
-        if self.requires_kvm && !host.capabilities.kvm {
-            return Some(PendingReason::NoKvm { node });
+        let Some(HostObservation { service: report, map_version, .. }) = current(host, seen).copied() else {
+            return known;
+        };
+        let mut outdated = None;
+        if map_version < map.version {
+            let at = match behind {
+                Some((version, at)) if version == map_version => at,
+                // A new leader keeps the verdict of the last one.
+                None if known.fault == Some(HostFault::MapOutdated) => now,
+                _ => now + OUTDATED_AFTER,
+            };
+            self.behind.insert(host.id, (map_version, at));
+            outdated = (now >= at).then_some(HostFault::MapOutdated);
         }
-        if let Some(needs) = vm.kept_hardware().filter(|kept| !has_hardware(host.capabilities, kept)) {
-            return Some(PendingReason::OldQemu { node, needs: needs.into() });
+        let fault = report.fault.filter(|fault| !fault.is_minor()).or(outdated).or(report.fault);
+        match report.phase {
+            ServicePhase::Starting => HostService { fault: crash_loop.or(fault), ..known },
+            ServicePhase::Serving => HostService { fault, failed_starts: 0, ..known },
+            ServicePhase::Stable => HostService { fault, ..HostService::default() },
         }
-        let model = &vm.settings_at_start().cpu;
-        if !host.capabilities.cpu.offers(model) {
-            return Some(PendingReason::CpuModel { node, model: model.clone() });
-        }
-        self.missing_requirement(vm, host)
-    }
-
-    /// Checks the host for the UEFI firmware and networks that the VM needs. Returns the first missing
-    /// requirement.
-    pub(crate) fn missing_requirement(&self, vm: &Vm, host: &HostLoad) -> Option<PendingReason> {
-        let (node, high_availability) = (host.node, vm.spec.settings.high_availability);
-        if (vm.spec.settings.uefi || vm.settings_at_start().uefi) && !host.capabilities.uefi {
-            return Some(PendingReason::Uefi { high_availability, node });
-        }
-        let mut networks = vm.spec.interfaces.iter().filter_map(|i| self.map.networks.get(&i.network));
-        networks.find_map(|network| {
-            let why = host.capabilities.lacks_network(network)?;
-            Some(PendingReason::Network { name: network.name.clone(), high_availability, node, why })
-        })
-    }
-
-    /// Counts the segments of the VM's disks that have a copy on each host. The result is indexed by node ID.
-    fn copies_by_node(&self, vm: &Vm) -> Vec<u32> {
-        let mut copies = vec![0; self.hosts.last().map_or(0, |last| usize::from(last.node.0) + 1)];
-        for disk in &vm.spec.disks {
-            self.map.segments.nodes_of_volume(disk.volume).for_each(|node| {
-                copies.get_mut(usize::from(node.0)).into_iter().for_each(|count| *count += 1);
-            });
-        }
-        copies
-    }
-
-    /// Records that the VM starts on `node`, which frees the memory of its earlier processes.
-    pub(crate) fn start(&mut self, vm: &Vm, node: NodeId) {
-        for earlier in vm.nodes() {
-            if let Some(host) = self.host_mut(earlier) {
-                host.assigned_mib -= needed_mib(vm.spec.settings.memory_mib());
-            }
-        }
-        self.assign(node, vm.memory_at_start());
-    }
-
-    pub(crate) fn assign(&mut self, node: NodeId, memory_mib: u32) {
-        if let Some(host) = self.host_mut(node) {
-            host.assigned_mib += needed_mib(memory_mib);
-        }
-    }
-
-    /// Returns the index as it would be if `node` were down.
-    pub(crate) fn without(&self, node: NodeId) -> Self {
-        let mut index = Self { failed: Some(node), ..self.clone() };
-        index.host_mut(node).into_iter().for_each(|host| host.is_available = false);
-        index
-    }
-
-    pub(crate) fn all(&self) -> impl Iterator<Item = &HostLoad<'a>> {
-        self.hosts.iter()
-    }
-
-    /// Returns the hosts that can start VMs now.
-    pub(crate) fn usable(&self) -> impl Iterator<Item = &HostLoad<'a>> {
-        self.all().filter(|host| host.is_available && host.capabilities.lacks.is_empty())
-    }
-
-    pub(crate) fn host(&self, node: NodeId) -> Option<&HostLoad<'a>> {
-        self.hosts.get(self.position(node)?)
-    }
-
-    fn host_mut(&mut self, node: NodeId) -> Option<&mut HostLoad<'a>> {
-        self.position(node).map(|at| &mut self.hosts[at])
-    }
-
-    fn position(&self, node: NodeId) -> Option<usize> {
-        self.hosts.binary_search_by_key(&node, |host| host.node).ok()
-    }
-
-    fn is_available(&self, node: NodeId) -> bool {
-        let is_up =
-            self.map.nodes.get(&node).is_some_and(|n| n.state == NodeState::Up && n.service.fault.is_none());
-        is_up && self.failed != Some(node) && !self.map.is_in_maintenance(node)
     }
 }
 
-/// Returns the total memory that VMs may use on the host.
-pub fn usable_mib(host: &HostCapabilities) -> u64 {
-    let total = u64::from(host.memory_mib);
-    total - (total * HOST_RESERVE_PER_CENT / 100).max(MIN_HOST_RESERVE_MIB.min(total / 2))
+/// Returns the observation of the host, if it refers to the host's current daemon incarnation.
+fn current<'a>(host: &Host, seen: &'a BTreeMap<HostId, HostObservation>) -> Option<&'a HostObservation> {
+    seen.get(&host.id).filter(|s| s.run == host.incarnation && s.run.0 > 0)
 }
 
-/// Returns the host memory that a guest of this size needs together with its QEMU.
-pub fn needed_mib(guest_mib: u32) -> u64 {
-    u64::from(guest_mib) + u64::from(guest_mib) / 100 + QEMU_MIB
-}
-
-/// Returns true if some host runs VMs with KVM.
-pub fn has_kvm(map: &ClusterMap) -> bool {
-    map.hosts().any(|(_, host)| host.kvm && !host.qemu.is_empty())
+/// Returns the latest format that every host supports. A host without a heartbeat is assumed to run the
+/// oldest build.
+pub(crate) fn known_to_all(map: &ClusterMap, seen: &BTreeMap<HostId, HostObservation>) -> Format {
+    let known = map.members().map(|host| current(host, seen).map_or(Format::FIRST, |s| s.max_format));
+    known.min().unwrap_or_default()
 }

@@ -1,9 +1,9 @@
-//! The leader's decision state. Every node keeps this state up to date, so a new leader already knows how
-//! long a node has been down. A daemon restart resets all timers.
+//! The leader's decision state. Every host keeps this state up to date, so a new leader already knows how
+//! long a host has been down. A daemon restart resets all timers.
 
 use crate::Decision;
 use crate::disks::{Balancer, FailingDisks};
-use crate::nodes::{NodeJudge, NodeObservation, known_to_all};
+use crate::hosts::{HostJudge, HostObservation, known_to_all};
 use crate::protection::SnapshotKeeper;
 use crate::rehearsals::Rehearser;
 use crate::uptime::UptimeCounter;
@@ -13,7 +13,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use holdfast_cluster::{
     ClusterMap, OutageTracker, SingleCommand, UnixSeconds, apply, plan_grants, plan_replacements,
 };
-use holdfast_types::{Duration, Epoch, NodeId, SegmentId, Time};
+use holdfast_types::{Duration, Epoch, HostId, SegmentId, Time};
 
 /// Timeout for a new owner to activate its grant. After it, the segment gets another owner.
 pub const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(3);
@@ -23,7 +23,7 @@ pub const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct LeaderTimeouts {
     /// Time after which an unactivated grant goes to another owner, normally [`ACTIVATION_TIMEOUT`].
     pub stuck_after: Duration,
-    /// Grace period before replacing copies that are on a down node or silent disk, or that lack space.
+    /// Grace period before replacing copies that are on a down host or silent disk, or that lack space.
     pub replace_after: Duration,
     /// Pause between two rounds of balancing, normally [`crate::BALANCE_PAUSE`]. `None` disables balancing.
     pub balance_pause: Option<Duration>,
@@ -38,7 +38,7 @@ pub struct Leader {
     proposal_delay: Duration,
     /// The epoch of each unactivated grant, and the time when it was first seen.
     unactivated: BTreeMap<SegmentId, (Epoch, Time)>,
-    nodes: NodeJudge,
+    hosts: HostJudge,
     outages: OutageTracker,
     balancer: Balancer,
     failing: FailingDisks,
@@ -54,9 +54,9 @@ impl Leader {
     }
 
     /// Records that a decision was not committed in time. A leader that is too busy to reach the voters also leaves other
-    /// nodes without the map, so their lag is no sign of a fault.
+    /// hosts without the map, so their lag is no sign of a fault.
     pub fn observe_failed_proposal(&mut self) {
-        self.nodes.restart_timers();
+        self.hosts.restart_timers();
     }
 
     /// Records how much longer than usual a proposal may take, because the control plane's disks are slow.
@@ -64,7 +64,7 @@ impl Leader {
         self.proposal_delay = delay;
     }
 
-    /// Updates the timers from `map`. Call for every new map, on every node.
+    /// Updates the timers from `map`. Call for every new map, on every host.
     pub fn observe_map(&mut self, now: Time, map: &ClusterMap) {
         self.outages.observe_map(now, map);
         self.balancer.observe_map(now, map);
@@ -80,10 +80,10 @@ impl Leader {
         now: Time,
         clock: UnixSeconds,
         map: &ClusterMap,
-        seen: &BTreeMap<NodeId, NodeObservation>,
+        seen: &BTreeMap<HostId, HostObservation>,
     ) -> Decision {
-        let mut decision = self.nodes.judge(now, clock, map, seen);
-        self.hosts.observe_nodes(seen);
+        let mut decision = self.hosts.judge(now, clock, map, seen);
+        self.hosts.observe_hosts(seen);
         let mut next = Cow::Borrowed(map);
         for command in &decision.commands {
             // The commands were derived from this map, so they cannot fail.

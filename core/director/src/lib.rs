@@ -1,4 +1,4 @@
-//! The decision logic of the control plane's leader. It marks nodes down or up, reassigns segments that lost
+//! The decision logic of the control plane's leader. It marks hosts down or up, reassigns segments that lost
 //! their owner or write quorum, and replaces lost copies. It also balances disks, places VMs and raises the
 //! cluster's format.
 //!
@@ -17,12 +17,12 @@ mod decision;
 mod disks;
 pub mod ha;
 mod hearing;
+mod host_index;
 mod hosts;
 mod leader;
 mod majority;
 pub mod migration;
 mod network_faults;
-mod nodes;
 pub mod outage;
 pub mod protection;
 mod reclaim;
@@ -37,9 +37,9 @@ pub use candidacy::{Candidacy, is_majority};
 pub use decision::{Decision, DecisionOutcome};
 pub use disks::BALANCE_PAUSE;
 pub use hearing::{DeafnessTracker, LeaderSearch};
-pub use hosts::{HOST_RESERVE_PER_CENT, HostIndex, has_kvm, needed_mib, usable_mib};
+pub use host_index::{HOST_RESERVE_PER_CENT, HostIndex, has_kvm, needed_mib, usable_mib};
+pub use hosts::HostObservation;
 pub use leader::{ACTIVATION_TIMEOUT, Leader, LeaderTimeouts};
 pub use majority::MajorityClock;
-pub use nodes::NodeObservation;
 pub use service::{PROBE_INTERVAL, Probes, ServiceMonitor};
 pub use voters::{VoterPlanner, VoterSwap};

@@ -3,21 +3,21 @@
 
 use alloc::collections::BTreeSet;
 use holdfast_cluster::ClusterMap;
-use holdfast_types::{Duration, NodeId, Time};
+use holdfast_types::{Duration, HostId, Time};
 
 /// The shortest time without a majority that counts as an outage of the cluster. A few late heartbeats do not.
 const OUTAGE: Duration = Duration::from_secs(2);
 
-/// A node's count of the time with a majority. Its start counts as the end of an outage.
+/// A host's count of the time with a majority. Its start counts as the end of an outage.
 #[derive(Clone, Debug, Default)]
 pub struct MajorityClock {
     counted: Time,
     /// The real times of the last tick, and of the last one with a majority.
     ticked: Time,
     had_majority: Time,
-    /// The counted time at which the last outage ended, and the nodes that were heard since.
+    /// The counted time at which the last outage ended, and the hosts that were heard since.
     outage_ended: Time,
-    heard: BTreeSet<NodeId>,
+    heard: BTreeSet<HostId>,
 }
 
 impl MajorityClock {
@@ -36,15 +36,15 @@ impl MajorityClock {
         self.counted
     }
 
-    /// Records a heartbeat. A node that is still down stays awaited, because its takeover time may have passed.
-    pub fn note_heartbeat(&mut self, from: NodeId, map: &ClusterMap) {
+    /// Records a heartbeat. A host that is still down stays awaited, because its takeover time may have passed.
+    pub fn note_heartbeat(&mut self, from: HostId, map: &ClusterMap) {
         if map.is_responsive(from) {
             self.heard.insert(from);
         }
     }
 
-    /// Returns the reading at the end of the last outage, if the node has not been heard since.
-    pub fn awaited_since(&self, node: NodeId) -> Option<Time> {
-        (!self.heard.contains(&node)).then_some(self.outage_ended)
+    /// Returns the reading at the end of the last outage, if the host has not been heard since.
+    pub fn awaited_since(&self, host: HostId) -> Option<Time> {
+        (!self.heard.contains(&host)).then_some(self.outage_ended)
     }
 }

@@ -12,10 +12,10 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 use holdfast_cluster::{
-    ClusterMap, CommandOf, DesiredState, HostCapabilities, NewTask, NodeState, SingleCommand, UnixSeconds,
+    ClusterMap, CommandOf, DesiredState, HostCapabilities, HostState, NewTask, SingleCommand, UnixSeconds,
     Vm, VmCommand, VmExit, VmExitKind, VmRun, VmStall,
 };
-use holdfast_types::{NodeId, Time, VmId};
+use holdfast_types::{HostId, Time, VmId};
 
 /// Limit on concurrent migrations in the cluster when hosts are evacuated. More migrations at once would
 /// share the network and slow each other down.
@@ -78,16 +78,16 @@ impl fmt::Display for Obstacle {
 }
 
 impl HostIndex<'_> {
-    /// Checks that a running VM can migrate to `node`.
-    pub fn can_take(&self, vm: &Vm, node: NodeId) -> Result<(), Obstacle> {
-        let (map, source) = (self.map, vm.run.map(|run| run.node));
-        if source == Some(node) {
+    /// Checks that a running VM can migrate to `host`.
+    pub fn can_take(&self, vm: &Vm, host_id: HostId) -> Result<(), Obstacle> {
+        let (map, source) = (self.map, vm.run.map(|run| run.host));
+        if source == Some(host_id) {
             return Err(Obstacle::SameHost);
         }
-        let is_up = map.nodes.get(&node).is_some_and(|n| n.state == NodeState::Up);
-        let Some(load) = self.host(node).filter(|_| is_up) else { return Err(Obstacle::HostDown) };
+        let is_up = map.hosts.get(&host_id).is_some_and(|n| n.state == HostState::Up);
+        let Some(load) = self.host(host_id).filter(|_| is_up) else { return Err(Obstacle::HostDown) };
         let host = load.capabilities;
-        if map.is_in_maintenance(node) {
+        if map.is_in_maintenance(host_id) {
             return Err(Obstacle::Maintenance);
         }
         if !host.lacks.is_empty() {
@@ -101,7 +101,7 @@ impl HostIndex<'_> {
             None => {}
         }
         let rank = self.network_faults.ranking(map, vm);
-        if rank(node) == NetworkRank::Broken
+        if rank(host_id) == NetworkRank::Broken
             && source.is_some_and(|source| rank(source) != NetworkRank::Broken)
         {
             return Err(Obstacle::NetworkBroken);
@@ -118,12 +118,12 @@ impl HostIndex<'_> {
     }
 
     /// Returns the best migration target for the VM, or a message that explains why there is none.
-    pub fn migration_target(&self, vm: &Vm) -> Result<NodeId, String> {
+    pub fn migration_target(&self, vm: &Vm) -> Result<HostId, String> {
         check_can_leave(vm)?;
-        let others = || self.all().filter(|host| vm.run.is_none_or(|run| run.node != host.node));
-        self.best(vm, others(), None, |host| self.can_take(vm, host.node).is_ok()).ok_or_else(|| {
-            let why = |node| Some(format!("node {node}: {}", self.can_take(vm, node).err()?));
-            match others().filter_map(|host| why(host.node)).collect::<Vec<_>>() {
+        let others = || self.all().filter(|host| vm.run.is_none_or(|run| run.host != host.host));
+        self.best(vm, others(), None, |host| self.can_take(vm, host.host).is_ok()).ok_or_else(|| {
+            let why = |host_id| Some(format!("host {host_id}: {}", self.can_take(vm, host_id).err()?));
+            match others().filter_map(|host| why(host.host)).collect::<Vec<_>>() {
                 reasons if reasons.is_empty() => "there is no other host".to_string(),
                 reasons => reasons.join("; "),
             }
@@ -158,17 +158,17 @@ pub(crate) fn has_hardware(host: &HostCapabilities, hardware: &str) -> bool {
 }
 
 /// Builds the command that starts a migration. Returns `None` if the VM is not running.
-pub fn command<B>(map: &ClusterMap, vm: &Vm, to: NodeId, now: UnixSeconds) -> Option<CommandOf<B>> {
+pub fn command<B>(map: &ClusterMap, vm: &Vm, to: HostId, now: UnixSeconds) -> Option<CommandOf<B>> {
     let from = vm.run?;
-    let run = map.nodes.get(&from.node)?.incarnation;
+    let run = map.hosts.get(&from.host)?.incarnation;
     let what = format!(
         "move virtual machine {} from {} to {}",
         vm.name,
-        map.host_name(from.node),
+        map.host_name(from.host),
         map.host_name(to)
     );
-    let task = NewTask { description: what, node: from.node, run, ..NewTask::default() }.into();
-    Some(CommandOf::Vm(VmCommand::Migrate { vm: vm.id, expect: from.process, node: to, task, now }))
+    let task = NewTask { description: what, host: from.host, run, ..NewTask::default() }.into();
+    Some(CommandOf::Vm(VmCommand::Migrate { vm: vm.id, expect: from.process, host: to, task, now }))
 }
 
 /// The planned destination of a VM whose host is evacuated or fails.
@@ -177,13 +177,13 @@ pub struct PlannedMigration {
     pub vm: VmId,
     /// Name of the VM.
     pub name: String,
-    /// The target node, or the reason why there is none.
-    pub to: Result<NodeId, String>,
+    /// The target host, or the reason why there is none.
+    pub to: Result<HostId, String>,
 }
 
 /// Plans the evacuation of a host. Also serves as a dry run before the host enters maintenance.
-pub fn evacuation(map: &ClusterMap, node: NodeId) -> Vec<PlannedMigration> {
-    let is_here = |vm: &&Vm| vm.run.is_some_and(|run| run.node == node) && vm.migration.is_none();
+pub fn evacuation(map: &ClusterMap, host: HostId) -> Vec<PlannedMigration> {
+    let is_here = |vm: &&Vm| vm.run.is_some_and(|run| run.host == host) && vm.migration.is_none();
     let here = map.real_vms().map(|vm| &**vm).filter(is_here);
     let mut hosts = None;
     let plan = |vm: &Vm| {
@@ -208,7 +208,7 @@ impl VmScheduler {
             let to = planned.to.ok().filter(|_| !has_just_failed(vm, clock))?;
             command(map, vm, to, clock)
         };
-        let planned = map.in_maintenance().flat_map(|node| evacuation(map, node));
+        let planned = map.in_maintenance().flat_map(|host| evacuation(map, host));
         planned.filter_map(start).take(MAX_CONCURRENT_MIGRATIONS.saturating_sub(under_way)).collect()
     }
 
@@ -218,17 +218,17 @@ impl VmScheduler {
         let lost = map.vms.values().filter_map(|vm| {
             let moving = vm.migration?;
             let target =
-                vm.run.filter(|_| self.can_roll_back(now, map, vm)).map(|run| (run.process, run.node));
-            let other = (moving.process, moving.node);
+                vm.run.filter(|_| self.can_roll_back(now, map, vm)).map(|run| (run.process, run.host));
+            let other = (moving.process, moving.host);
             // A source whose handover has timed out resumes its guest, and may keep its lease beyond a partition.
             let is_gone = match vm.run.is_some_and(|run| run.loading_memory) {
-                true => self.is_guest_lost(now, map, vm, moving.node),
-                false => self.is_lost(now, map, moving.node),
+                true => self.is_guest_lost(now, map, vm, moving.host),
+                false => self.is_lost(now, map, moving.host),
             };
             let is_lost = !moving.has_exited && is_gone;
-            let (process, node) = target.or(is_lost.then_some(other))?;
-            let why = format!("{} does not answer", map.host_name(node));
-            let ended = VmExit { ending: VmExitKind::Stopped, reason: why, node, at: clock, crashes: 0 };
+            let (process, host) = target.or(is_lost.then_some(other))?;
+            let why = format!("{} does not answer", map.host_name(host));
+            let ended = VmExit { ending: VmExitKind::Stopped, reason: why, host, at: clock, crashes: 0 };
             Some(SingleCommand::Vm(VmCommand::Ended { vm: vm.id, process, ended: ended.into() }))
         });
         lost.collect()
@@ -237,9 +237,9 @@ impl VmScheduler {
     /// Returns true if the VM's migration target was lost while loading memory, and the source process can
     /// resume.
     pub(crate) fn can_roll_back(&self, now: Time, map: &ClusterMap, vm: &Vm) -> bool {
-        let is_lost = |run: VmRun| run.loading_memory && self.is_lost(now, map, run.node);
+        let is_lost = |run: VmRun| run.loading_memory && self.is_lost(now, map, run.host);
         let source = vm.migration.filter(|source| !source.has_exited);
         vm.run.is_some_and(is_lost)
-            && source.is_some_and(|source| !self.is_guest_lost(now, map, vm, source.node))
+            && source.is_some_and(|source| !self.is_guest_lost(now, map, vm, source.host))
     }
 }

@@ -6,7 +6,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType};
 use holdfast_cluster::{ClusterMap, Vm};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 
 /// The state of a host's network for one VM, from worst to best.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,8 +21,8 @@ pub(crate) enum NetworkRank {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NetworkFaults<'a> {
     /// The broken networks of each host, by their own names or those of their devices.
-    broken: BTreeSet<(NodeId, &'a str)>,
-    unreliable: BTreeSet<NodeId>,
+    broken: BTreeSet<(HostId, &'a str)>,
+    unreliable: BTreeSet<HostId>,
 }
 
 impl<'a> NetworkFaults<'a> {
@@ -30,25 +30,25 @@ impl<'a> NetworkFaults<'a> {
         let mut faults = Self::default();
         for alarm in map.alarms.iter().flat_map(|registry| registry.active()) {
             let (code, subject) = alarm.key();
-            let is_of_host = code.is_network_fault() && subject.object_type == ObjectType::Node;
+            let is_of_host = code.is_network_fault() && subject.object_type == ObjectType::Host;
             if is_of_host || code == Code::LinkFlapping {
-                faults.unreliable.extend(subject.nodes());
+                faults.unreliable.extend(subject.hosts());
             } else if matches!(code, Code::NetworkUnreachable | Code::MtuMismatch) {
-                faults.broken.extend(subject.nodes().zip(subject.link_name()));
+                faults.broken.extend(subject.hosts().zip(subject.link_name()));
             }
         }
         faults
     }
 
     /// Returns a function that ranks each host for this VM.
-    pub fn ranking(&self, map: &'a ClusterMap, vm: &Vm) -> impl Fn(NodeId) -> NetworkRank {
+    pub fn ranking(&self, map: &'a ClusterMap, vm: &Vm) -> impl Fn(HostId) -> NetworkRank {
         let interfaces = vm.spec.interfaces.iter().filter(|_| !self.broken.is_empty());
         let networks = interfaces.filter_map(|interface| map.networks.get(&interface.network));
         let names =
             Vec::from_iter(networks.flat_map(|it| [&it.name, it.uplink.as_ref().unwrap_or(&it.bridge)]));
-        move |node| match names.iter().any(|name| self.broken.contains(&(node, name.as_str()))) {
+        move |host| match names.iter().any(|name| self.broken.contains(&(host, name.as_str()))) {
             true => NetworkRank::Broken,
-            false if self.unreliable.contains(&node) => NetworkRank::Unreliable,
+            false if self.unreliable.contains(&host) => NetworkRank::Unreliable,
             false => NetworkRank::Sound,
         }
     }

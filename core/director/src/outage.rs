@@ -1,45 +1,45 @@
-//! Predicts what a node's absence means for the control plane and for the volumes.
+//! Predicts what a host's absence means for the control plane and for the volumes.
 
 use alloc::collections::BTreeSet;
-use holdfast_cluster::{ClusterMap, NodeFault};
-use holdfast_types::{NodeId, VolumeId, seal_quorum};
+use holdfast_cluster::{ClusterMap, HostFault};
+use holdfast_types::{HostId, VolumeId, seal_quorum};
 
-/// Returns true if more than half of the `voters` would still respond and write without `node`.
-pub fn has_majority_without(map: &ClusterMap, voters: &[NodeId], node: NodeId) -> bool {
-    hosts_needed_without(map, voters, node) == 0
+/// Returns true if more than half of the `voters` would still respond and write without `host`.
+pub fn has_majority_without(map: &ClusterMap, voters: &[HostId], host: HostId) -> bool {
+    hosts_needed_without(map, voters, host) == 0
 }
 
-/// Returns the number of new voters that give the running ones a majority without `node`.
-pub fn hosts_needed_without(map: &ClusterMap, voters: &[NodeId], node: NodeId) -> usize {
-    let responds = |voter: &&NodeId| {
-        map.nodes
+/// Returns the number of new voters that give the running ones a majority without `host`.
+pub fn hosts_needed_without(map: &ClusterMap, voters: &[HostId], host: HostId) -> usize {
+    let responds = |voter: &&HostId| {
+        map.hosts
             .get(voter)
-            .is_some_and(|n| n.state.is_responsive() && n.service.fault != Some(NodeFault::CannotWrite))
+            .is_some_and(|n| n.state.is_responsive() && n.service.fault != Some(HostFault::CannotWrite))
     };
-    let running = voters.iter().filter(|voter| **voter != node).filter(responds).count();
+    let running = voters.iter().filter(|voter| **voter != host).filter(responds).count();
     (voters.len() + 1).saturating_sub(2 * running)
 }
 
-/// Returns the volumes whose I/O waits, and which have a copy on `node` that cannot be reached.
-pub fn volumes_waiting_for(map: &ClusterMap, node: NodeId) -> BTreeSet<VolumeId> {
-    let waiting = map.segments.on_node(node).filter(|info| {
+/// Returns the volumes whose I/O waits, and which have a copy on `host` that cannot be reached.
+pub fn volumes_waiting_for(map: &ClusterMap, host: HostId) -> BTreeSet<VolumeId> {
+    let waiting = map.segments.on_host(host).filter(|info| {
         let set = &info.active.set;
         let needed = seal_quorum(set.len()).max(info.min_copies.into());
         set.iter().filter(|copy| map.reachable(copy)).count() < needed
-            && info.members.iter().any(|copy| copy.node == node && !map.reachable(copy))
+            && info.members.iter().any(|copy| copy.host == host && !map.reachable(copy))
     });
     waiting.map(|info| info.key.segment.volume).collect()
 }
 
-/// Returns the volumes whose I/O would wait for as long as `node` is stopped.
+/// Returns the volumes whose I/O would wait for as long as `host` is stopped.
 ///
 /// A segment continues if its other in-sync copies can activate a smaller set, and are enough for writes.
 /// Two copies therefore continue on one, although they lose their write quorum.
-pub fn volumes_blocked_without(map: &ClusterMap, node: NodeId) -> BTreeSet<VolumeId> {
-    let blocked = map.segments.on_node(node).filter(|info| {
+pub fn volumes_blocked_without(map: &ClusterMap, host: HostId) -> BTreeSet<VolumeId> {
+    let blocked = map.segments.on_host(host).filter(|info| {
         let reachable = || info.active.set.iter().filter(|copy| map.reachable(copy));
         let needed = seal_quorum(info.active.set.len()).max(info.min_copies.into());
-        reachable().any(|copy| copy.node == node) && reachable().count() <= needed
+        reachable().any(|copy| copy.host == host) && reachable().count() <= needed
     });
     blocked.map(|info| info.key.segment.volume).collect()
 }

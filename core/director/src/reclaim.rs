@@ -27,7 +27,7 @@ impl Reclaimer {
         let before = core::mem::take(&mut self.waits);
         let mut chosen: BTreeMap<&RecoveryPoint, &Disk> = BTreeMap::new();
         for disk in map.disks.values().filter(|disk| !disk.reclaimable.is_empty()) {
-            let is_current = map.is_responsive(disk.node);
+            let is_current = map.is_responsive(disk.host);
             let Some(seconds) = reclaim_after(map, &disk.pool).filter(|_| is_current) else { continue };
             let points = choose(map, disk);
             if points.is_empty() {
@@ -85,6 +85,6 @@ fn deletion(map: &ClusterMap, point: &RecoveryPoint, disk: &Disk) -> Option<(Sin
         RecoveryPoint::BinEntry(entry) => SingleCommand::Bin(BinCommand::Delete { entry: *entry }),
         _ => SingleCommand::Snapshot(SnapshotCommand::Delete { snapshots: map.snapshots_in(point) }),
     };
-    let (what, path, node) = (map.describe_point(point)?, &disk.path, disk.node);
-    Some((command, format!("{what} was deleted, because disk {path} of node {node} is short of space")))
+    let (what, path, host) = (map.describe_point(point)?, &disk.path, disk.host);
+    Some((command, format!("{what} was deleted, because disk {path} of host {host} is short of space")))
 }

@@ -1,7 +1,7 @@
 //! Decides when and where a backup is rehearsed, when the rehearsal gives way, and what it has proved
 //! (docs/decisions/0114). All intervals count the cluster's uptime, so a wrong clock changes nothing.
 
-use crate::hosts::HostLoad;
+use crate::host_index::HostLoad;
 use crate::vms::PlannedStart;
 use crate::{HostIndex, needed_mib};
 use alloc::{format, string::String, vec::Vec};
@@ -10,7 +10,7 @@ use holdfast_cluster::{
     RehearsalPlan, Rehearsals, Rehearsing, SingleCommand, SpaceNeed, Subject, Task, UnixSeconds, Vm,
     VmCommand, VmExitKind,
 };
-use holdfast_types::{Duration, NodeId, Size, Time};
+use holdfast_types::{Duration, HostId, Size, Time};
 
 /// The bytes that a guest has read when it loads a system. Firmware that finds none reads far less.
 pub const BOOT_BYTES: u64 = 4 << 20;
@@ -59,11 +59,11 @@ pub fn due(map: &ClusterMap) -> impl Iterator<Item = Due<'_>> {
 
 impl HostIndex<'_> {
     /// Returns the host with the most free memory that can run a copy of the VM, or says why there is none.
-    pub fn rehearsal_host(&self, original: &Vm) -> Result<NodeId, String> {
+    pub fn rehearsal_host(&self, original: &Vm) -> Result<HostId, String> {
         let mut copy = original.clone();
         copy.spec.make_mut().interfaces.clear();
         let best = self.usable().filter(|host| self.fits(&copy, host)).max_by_key(|host| host.free_mib());
-        best.map(|host| host.node).ok_or_else(|| self.why_no_host(&copy).describe(self.map))
+        best.map(|host| host.host).ok_or_else(|| self.why_no_host(&copy).describe(self.map))
     }
 
     fn fits(&self, copy: &Vm, host: &HostLoad) -> bool {
@@ -80,11 +80,11 @@ pub fn begin(
     asker: NewTask,
     now: UnixSeconds,
 ) -> Result<BackupCommand, String> {
-    let (map, node) = (hosts.map, hosts.rehearsal_host(vm)?);
+    let (map, host) = (hosts.map, hosts.rehearsal_host(vm)?);
     let planned = map.rehearsal_plan(Subject::Vm(vm.id), target).map(|plan| plan.wait_seconds);
     let wait_seconds = wait_seconds.or(planned).unwrap_or(RehearsalPlan::DEFAULT_WAIT_SECONDS);
     let description = format!("rehearse the backup of virtual machine {} in target {target}", vm.name);
-    let task = NewTask { description, node, run: map.nodes[&node].incarnation, ..asker }.into();
+    let task = NewTask { description, host, run: map.hosts[&host].incarnation, ..asker }.into();
     Ok(BackupCommand::Rehearsal(RehearsalCommand::Begin {
         vm: vm.id,
         target: target.into(),
@@ -144,13 +144,13 @@ fn obstacle(map: &ClusterMap, task: &Task, starts: &[PlannedStart]) -> Option<St
         return Some("the original was deleted".into());
     }
     let (copy, mut hosts, name) =
-        (map.rehearsal_copy(task.id)?, HostIndex::new(map), map.host_name(task.node));
+        (map.rehearsal_copy(task.id)?, HostIndex::new(map), map.host_name(task.host));
     for start in starts {
         if let SingleCommand::Vm(VmCommand::Start { vm, .. }) = &start.command {
-            hosts.start(&map.vms[vm], start.node);
+            hosts.start(&map.vms[vm], start.host);
         }
     }
-    match hosts.usable().find(|host| host.node == task.node) {
+    match hosts.usable().find(|host| host.host == task.host) {
         None => Some(format!("{name} is down, stopping or in maintenance")),
         Some(host) if !hosts.fits(copy, host) => Some(format!("{name} has no room for the copy")),
         Some(_) => map.rehearsal_shortage(task.id, &SpaceNeed::default()),

@@ -1,10 +1,10 @@
-//! Decides when scheduled snapshots, backups, verifications and prunings are due, and which node starts them.
+//! Decides when scheduled snapshots, backups, verifications and prunings are due, and which host starts them.
 
 use alloc::{string::String, vec::Vec};
 use holdfast_cluster::{
-    Attempt, BackupJob, BackupTarget, BackupWork, ClusterMap, NodeState, Subject, UnixSeconds,
+    Attempt, BackupJob, BackupTarget, BackupWork, ClusterMap, HostState, Subject, UnixSeconds,
 };
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 
 const HOUR_SECONDS: u64 = 3600;
 const PRUNE_SECONDS: u64 = 24 * HOUR_SECONDS;
@@ -13,26 +13,26 @@ const VERIFY_SECONDS: u64 = 24 * HOUR_SECONDS;
 const DESCRIBE_SECONDS: u64 = 5 * 60;
 /// Longest pause before a failed backup is tried again.
 const RETRY_SECONDS: u64 = 15 * 60;
-/// Number of a node's jobs in one target from which it starts no further ones there by itself.
-const MAX_JOBS_PER_NODE: usize = 2;
+/// Number of a host's jobs in one target from which it starts no further ones there by itself.
+const MAX_JOBS_PER_HOST: usize = 2;
 
-/// Returns the subjects of which `node` must take a snapshot now.
-pub fn due_snapshots(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Vec<Subject> {
-    let up = nodes_up(map);
+/// Returns the subjects of which `host` must take a snapshot now.
+pub fn due_snapshots(map: &ClusterMap, host: HostId, now: UnixSeconds) -> Vec<Subject> {
+    let up = hosts_up(map);
     let mine =
-        map.snapshot_schedules.iter().filter(|(subject, _)| node_for(map, **subject, &up) == Some(node));
+        map.snapshot_schedules.iter().filter(|(subject, _)| host_for(map, **subject, &up) == Some(host));
     mine.filter(|(_, schedule)| schedule.due(map.moment(now)) <= now).map(|(s, _)| *s).collect()
 }
 
-/// Returns the job that `node` must start now. The one that has been due longest comes first.
-pub fn due_backup_job(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Option<BackupJob> {
-    let open = targets_with_room(map, node);
+/// Returns the job that `host` must start now. The one that has been due longest comes first.
+pub fn due_backup_job(map: &ClusterMap, host: HostId, now: UnixSeconds) -> Option<BackupJob> {
+    let open = targets_with_room(map, host);
     if open.is_empty() {
         return None;
     }
-    let up = nodes_up(map);
+    let up = hosts_up(map);
     let mut all: Vec<(u64, BackupJob)> = Vec::new();
-    for subject in map.backup_subjects().filter(|subject| node_for(map, *subject, &up) == Some(node)) {
+    for subject in map.backup_subjects().filter(|subject| host_for(map, *subject, &up) == Some(host)) {
         for plan in map.backup_plans(subject).filter(|plan| open.contains(&plan.target)) {
             let attempt = plan.state.and_then(|state| state.attempt.as_deref());
             let retry = next(attempt, now, 0, RETRY_SECONDS.min(plan.schedule.every_seconds));
@@ -43,7 +43,7 @@ pub fn due_backup_job(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Optio
             }
         }
     }
-    for (name, target) in map.backup_targets.iter().filter(|_| up.first() == Some(&node)) {
+    for (name, target) in map.backup_targets.iter().filter(|_| up.first() == Some(&host)) {
         let job = |work| BackupJob { target: name.clone(), work };
         let first = after(target.created, HOUR_SECONDS, now);
         if target.is_used || target.had_backups || target.damage.is_some() {
@@ -65,12 +65,12 @@ pub fn due_backup_job(map: &ClusterMap, node: NodeId, now: UnixSeconds) -> Optio
     all.into_iter().map(|(_, job)| job).find(|job| map.conflicting_task(job).is_none())
 }
 
-/// Returns the targets in which `node` must store the cluster's description now. `digest` computes the current one.
+/// Returns the targets in which `host` must store the cluster's description now. `digest` computes the current one.
 ///
 /// A target gets none before this cluster has stored a backup there, because it may belong to another cluster.
 pub fn due_descriptions(
     map: &ClusterMap,
-    node: NodeId,
+    host: HostId,
     now: UnixSeconds,
     digest: impl Fn(&str) -> u64,
 ) -> Vec<&str> {
@@ -82,16 +82,16 @@ pub fn due_descriptions(
             // An unchanged description is looked for daily, because the target may have lost it.
             && (has_waited(VERIFY_SECONDS) || target.description_digest != digest(name))
     };
-    let all = map.backup_targets.iter().filter(|_| nodes_up(map).first() == Some(&node));
+    let all = map.backup_targets.iter().filter(|_| hosts_up(map).first() == Some(&host));
     all.filter(|(name, target)| is_due(name, target)).map(|(name, _)| name.as_str()).collect()
 }
 
-/// Returns the targets in which `node` may start a job. Each has its own slots, so a hung one delays no other.
-fn targets_with_room(map: &ClusterMap, node: NodeId) -> Vec<&str> {
+/// Returns the targets in which `host` may start a job. Each has its own slots, so a hung one delays no other.
+fn targets_with_room(map: &ClusterMap, host: HostId) -> Vec<&str> {
     let has_room = |target: &&str| {
         let running = || map.backup_jobs().filter(|(_, job)| job.target == *target);
-        let here = running().filter(|(id, _)| map.tasks.get(id).is_some_and(|task| task.node == node));
-        here.count() < MAX_JOBS_PER_NODE && running().count() < map.backup_slots()
+        let here = running().filter(|(id, _)| map.tasks.get(id).is_some_and(|task| task.host == host));
+        here.count() < MAX_JOBS_PER_HOST && running().count() < map.backup_slots()
     };
     map.backup_targets.keys().map(String::as_str).filter(has_room).collect()
 }
@@ -115,15 +115,15 @@ fn after(start: UnixSeconds, pause: u64, now: UnixSeconds) -> u64 {
     if start.0 > now.0 + pause { 0 } else { start.0 + pause }
 }
 
-fn nodes_up(map: &ClusterMap) -> Vec<NodeId> {
-    map.nodes.values().filter(|node| node.state == NodeState::Up).map(|node| node.id).collect()
+fn hosts_up(map: &ClusterMap) -> Vec<HostId> {
+    map.hosts.values().filter(|host| host.state == HostState::Up).map(|host| host.id).collect()
 }
 
-/// Returns the node that does a subject's scheduled work. A running VM's host does it, because it can freeze the
-/// guest. Other subjects are spread over the nodes that are up.
-fn node_for(map: &ClusterMap, subject: Subject, up: &[NodeId]) -> Option<NodeId> {
+/// Returns the host that does a subject's scheduled work. A running VM's host does it, because it can freeze the
+/// guest. Other subjects are spread over the hosts that are up.
+fn host_for(map: &ClusterMap, subject: Subject, up: &[HostId]) -> Option<HostId> {
     let (host, number) = match subject {
-        Subject::Vm(id) => (map.vms.get(&id)?.run.map(|run| run.node), id.0),
+        Subject::Vm(id) => (map.vms.get(&id)?.run.map(|run| run.host), id.0),
         Subject::Volume(id) => (None, id.0),
     };
     host.filter(|host| up.contains(host)).or_else(|| up.get(number as usize % up.len().max(1)).copied())

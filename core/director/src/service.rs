@@ -2,7 +2,7 @@
 //!
 //! The check counts its own rounds, not the time. Load or a pause that slows all threads alike is therefore no fault.
 
-use holdfast_cluster::{NodeFault, ServicePhase, ServiceReport};
+use holdfast_cluster::{HostFault, ServicePhase, ServiceReport};
 use holdfast_types::Duration;
 
 /// Interval between two rounds.
@@ -73,11 +73,11 @@ impl ServiceMonitor {
     pub fn record(&mut self, probes: Probes) -> ServiceReport {
         // The worst fault comes last.
         let results = [
-            (NodeFault::CannotWrite, probes.can_write),
-            (NodeFault::WatchdogMissing, probes.reaches_watchdog),
-            (NodeFault::ControlThreadStuck, probes.control_thread_answered),
-            (NodeFault::LeaseThreadStuck, probes.lease_thread_answered),
-            (NodeFault::DataThreadStuck, probes.data_thread_answered),
+            (HostFault::CannotWrite, probes.can_write),
+            (HostFault::WatchdogMissing, probes.reaches_watchdog),
+            (HostFault::ControlThreadStuck, probes.control_thread_answered),
+            (HostFault::LeaseThreadStuck, probes.lease_thread_answered),
+            (HostFault::DataThreadStuck, probes.data_thread_answered),
         ];
         let fault = self.parts.iter_mut().zip(results).fold(None, |worst, (part, (fault, works))| {
             part.is_stuck_after(works).then_some(fault).or(worst)

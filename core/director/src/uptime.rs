@@ -9,7 +9,7 @@ use holdfast_types::{Duration, Time};
 /// Longest delay of a step that the next step makes up for. Without that, the uptime would lag more with each step.
 const MAX_CARRY: Duration = Duration::from_secs(2);
 
-/// The timer for the next step. Every node keeps it, so that a new leader continues the step that has begun.
+/// The timer for the next step. Every host keeps it, so that a new leader continues the step that has begun.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct UptimeCounter {
     /// The map's uptime, and the time when the cluster reached it.

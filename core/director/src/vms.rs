@@ -3,9 +3,9 @@
 //!
 //! [`HostIndex::place`] also explains to users why a VM is pending.
 
-use crate::NodeObservation;
+use crate::HostObservation;
 use crate::ha::is_silent;
-use crate::hosts::{HostIndex, HostLoad};
+use crate::host_index::{HostIndex, HostLoad};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
@@ -15,7 +15,7 @@ use holdfast_cluster::{
     BackupCommand, CRASH_RESET_SECONDS, ClusterMap, DesiredState, RestoreCommand, SingleCommand, Task,
     TaskCommand, TaskId, UnixSeconds, Vm, VmCommand, VmExit, VmExitKind, VmRun,
 };
-use holdfast_types::{Duration, Growing, NodeId, Time, VmId};
+use holdfast_types::{Duration, Growing, HostId, Time, VmId};
 
 /// The least time that a host gets to return after an outage of the whole cluster. Switch ports and servers do not all
 /// come back at once.
@@ -44,9 +44,9 @@ pub enum PendingReason {
         until: UnixSeconds,
     },
     /// The VM is pinned to this host, which is down.
-    HostDown(NodeId),
+    HostDown(HostId),
     /// The VM is pinned to this host, which is in maintenance.
-    Maintenance(NodeId),
+    Maintenance(HostId),
     /// No host can run the VM.
     NoHost {
         /// Memory that the VM needs together with its QEMU.
@@ -64,8 +64,8 @@ pub enum PendingReason {
         /// False if the VM must stay on its host.
         high_availability: bool,
         /// The host that the VM is pinned to, or else the first eligible host.
-        node: NodeId,
-        /// The reason why `node` lacks the network.
+        host: HostId,
+        /// The reason why `host` lacks the network.
         why: String,
     },
     /// The VM boots with UEFI, and no eligible host has UEFI firmware for guests.
@@ -73,14 +73,14 @@ pub enum PendingReason {
         /// False if the VM must stay on its host.
         high_availability: bool,
         /// The host that the VM is pinned to, or else the first eligible host.
-        node: NodeId,
+        host: HostId,
     },
-    /// Some host has KVM, but no eligible host does. `node` is the first eligible host.
-    NoKvm { node: NodeId },
+    /// Some host has KVM, but no eligible host does. `host` is the first eligible host.
+    NoKvm { host: HostId },
     /// The VM keeps the virtual hardware of QEMU version `needs`, and all eligible hosts have an older version.
-    OldQemu { node: NodeId, needs: String },
+    OldQemu { host: HostId, needs: String },
     /// No eligible host can run the CPU model that the VM names.
-    CpuModel { node: NodeId, model: String },
+    CpuModel { host: HostId, model: String },
 }
 
 /// Message for a host without UEFI firmware for guests.
@@ -89,7 +89,7 @@ pub(crate) const NO_UEFI: &str = "it has no UEFI for guests: apt-get install ovm
 impl PendingReason {
     /// Words the reason, with the hosts' names from `map`.
     pub fn describe(&self, map: &ClusterMap) -> String {
-        let name_of = |node: &NodeId| map.host_name(*node);
+        let name_of = |host: &HostId| map.host_name(*host);
         match self {
             PendingReason::Task(task) => format!("its disks are being created by task {}", task.0),
             PendingReason::Rollback(Some(task)) => {
@@ -101,9 +101,9 @@ impl PendingReason {
                     "it exited {crashes} times in quick succession: the restart delay increases each time"
                 )
             }
-            PendingReason::HostDown(node) => format!("it stays on {}, which does not answer", name_of(node)),
-            PendingReason::Maintenance(node) => {
-                format!("it stays on {}, which is in maintenance", name_of(node))
+            PendingReason::HostDown(host) => format!("it stays on {}, which does not answer", name_of(host)),
+            PendingReason::Maintenance(host) => {
+                format!("it stays on {}, which is in maintenance", name_of(host))
             }
             PendingReason::NoHost { lacks: Some(lacks), .. } => {
                 format!("no host can run virtual machines: {lacks}")
@@ -112,29 +112,29 @@ impl PendingReason {
                 let with = requirement.map(|what| format!(" with {what}")).unwrap_or_default();
                 format!("no host{with} has {memory_mib} MiB of memory free for it and its QEMU")
             }
-            PendingReason::NoKvm { node } => {
-                format!("no host with KVM can take it, and {} would have to emulate it", name_of(node))
+            PendingReason::NoKvm { host } => {
+                format!("no host with KVM can take it, and {} would have to emulate it", name_of(host))
             }
-            PendingReason::CpuModel { node, model } => format!(
+            PendingReason::CpuModel { host, model } => format!(
                 "{} cannot run its CPU model {model}; `holdfast vm set VM --cpu cluster` lets it start",
-                name_of(node)
+                name_of(host)
             ),
-            PendingReason::OldQemu { node, needs } => format!(
+            PendingReason::OldQemu { host, needs } => format!(
                 "it keeps the virtual hardware of QEMU {needs}, but {} has an older QEMU: upgrade it, \
                  or run `holdfast vm set VM --upgrade-hardware`",
-                name_of(node)
+                name_of(host)
             ),
-            PendingReason::Network { name, high_availability: false, node, why } => {
-                format!("it stays on {}, which lacks network {name}: {why}", name_of(node))
+            PendingReason::Network { name, high_availability: false, host, why } => {
+                format!("it stays on {}, which lacks network {name}: {why}", name_of(host))
             }
-            PendingReason::Network { name, node, why, .. } => {
-                format!("no host has network {name}: on {} {why}", name_of(node))
+            PendingReason::Network { name, host, why, .. } => {
+                format!("no host has network {name}: on {} {why}", name_of(host))
             }
-            PendingReason::Uefi { high_availability: false, node } => {
-                format!("it stays on {}: {NO_UEFI}", name_of(node))
+            PendingReason::Uefi { high_availability: false, host } => {
+                format!("it stays on {}: {NO_UEFI}", name_of(host))
             }
-            PendingReason::Uefi { node, .. } => {
-                format!("no host can boot it; for example {}: {NO_UEFI}", name_of(node))
+            PendingReason::Uefi { host, .. } => {
+                format!("no host can boot it; for example {}: {NO_UEFI}", name_of(host))
             }
         }
     }
@@ -145,10 +145,10 @@ impl PendingReason {
 pub struct PlannedStart {
     /// Name of the VM.
     pub name: String,
-    /// The node on which the VM starts.
-    pub node: NodeId,
+    /// The host on which the VM starts.
+    pub host: HostId,
     /// The VM's previous host, if this start is a failover.
-    pub failed_host: Option<NodeId>,
+    pub failed_host: Option<HostId>,
     /// The command to propose.
     pub command: SingleCommand,
 }
@@ -166,52 +166,52 @@ struct Absence {
 /// The VM scheduler, which tracks how long each host has been down.
 #[derive(Clone, Debug, Default)]
 pub struct VmScheduler {
-    absences: BTreeMap<NodeId, Absence>,
-    /// See [`NodeObservation::awaited_since`].
-    awaited_since: BTreeMap<NodeId, Time>,
+    absences: BTreeMap<HostId, Absence>,
+    /// See [`HostObservation::awaited_since`].
+    awaited_since: BTreeMap<HostId, Time>,
     /// The time at which each host last became responsive again.
-    returned_at: BTreeMap<NodeId, Time>,
-    /// The time until which each node may hold a lease from beyond a partition. It may return with a fault, and stay down.
-    silent_until: BTreeMap<NodeId, Time>,
+    returned_at: BTreeMap<HostId, Time>,
+    /// The time until which each host may hold a lease from beyond a partition. It may return with a fault, and stay down.
+    silent_until: BTreeMap<HostId, Time>,
 }
 
 impl VmScheduler {
-    /// Records which hosts are down. Call for every new map, on every node.
+    /// Records which hosts are down. Call for every new map, on every host.
     pub fn observe_map(&mut self, now: Time, map: &ClusterMap) {
-        let has_returned = |id: &&NodeId| map.is_responsive(**id);
+        let has_returned = |id: &&HostId| map.is_responsive(**id);
         self.returned_at.extend(self.absences.keys().filter(has_returned).map(|id| (*id, now)));
         self.silent_until.retain(|id, until| {
             *until = (*until).min(now + map.takeover_time_of(*id));
             now < *until
         });
         self.silent_until
-            .extend(map.nodes.keys().filter(|id| is_silent(map, **id)).map(|id| (*id, Time::NEVER)));
-        // A removed node keeps its time, because its guests may still run.
+            .extend(map.hosts.keys().filter(|id| is_silent(map, **id)).map(|id| (*id, Time::NEVER)));
+        // A removed host keeps its time, because its guests may still run.
         self.absences.retain(|id, absence| {
-            map.nodes.get(id).map_or(now < absence.lost_at, |node| {
-                !node.state.is_responsive() && node.outages == absence.outage
+            map.hosts.get(id).map_or(now < absence.lost_at, |host| {
+                !host.state.is_responsive() && host.outages == absence.outage
             })
         });
-        for node in map.nodes.values().filter(|node| !node.state.is_responsive()) {
-            let absence = self.absences.entry(node.id).or_insert(Absence {
-                outage: node.outages,
+        for host in map.hosts.values().filter(|host| !host.state.is_responsive()) {
+            let absence = self.absences.entry(host.id).or_insert(Absence {
+                outage: host.outages,
                 since: now,
                 lost_at: now,
             });
-            absence.lost_at = absence.since + map.takeover_time_of(node.id);
+            absence.lost_at = absence.since + map.takeover_time_of(host.id);
         }
     }
 
-    pub(crate) fn observe_nodes(&mut self, seen: &BTreeMap<NodeId, NodeObservation>) {
-        self.awaited_since = seen.iter().filter_map(|(node, it)| Some((*node, it.awaited_since?))).collect();
+    pub(crate) fn observe_hosts(&mut self, seen: &BTreeMap<HostId, HostObservation>) {
+        self.awaited_since = seen.iter().filter_map(|(host, it)| Some((*host, it.awaited_since?))).collect();
     }
 
     /// Returns the VMs to start now. `now` must use the same clock as [`VmScheduler::observe_map`].
     pub fn plan(&self, now: Time, clock: UnixSeconds, map: &ClusterMap) -> Vec<PlannedStart> {
         let is_due = |vm: &Vm| {
             let has_host = vm.run.is_some_and(|run| {
-                !self.is_guest_lost(now, map, vm, run.node)
-                    || clock < map.disarmed_until && !map.is_former_member(run.node)
+                !self.is_guest_lost(now, map, vm, run.host)
+                    || clock < map.disarmed_until && !map.is_former_member(run.host)
             });
             vm.wanted_of_process() == DesiredState::Running && !has_host && !self.can_roll_back(now, map, vm)
         };
@@ -223,29 +223,29 @@ impl VmScheduler {
         let (mut hosts, mut just_started) = (HostIndex::new(map), just_started(map, clock));
         let mut starts = Vec::new();
         let is_open =
-            |host: &&HostLoad| just_started.get(&host.node).is_none_or(|n| *n < MAX_STARTS_PER_WINDOW);
-        let mut open: BTreeSet<NodeId> = hosts.usable().filter(is_open).map(|host| host.node).collect();
+            |host: &&HostLoad| just_started.get(&host.host).is_none_or(|n| *n < MAX_STARTS_PER_WINDOW);
+        let mut open: BTreeSet<HostId> = hosts.usable().filter(is_open).map(|host| host.host).collect();
         for vm in due {
             // After a power cut, thousands of VMs wait for their turn. Placing them would only take time.
             if open.is_empty() && vm.spec.settings.high_availability {
                 continue;
             }
-            let Ok(node) = hosts.place(vm, clock) else { continue };
-            let started = just_started.entry(node).or_default();
+            let Ok(host_id) = hosts.place(vm, clock) else { continue };
+            let started = just_started.entry(host_id).or_default();
             if *started >= MAX_STARTS_PER_WINDOW {
                 continue;
             }
             *started += 1;
             if *started == MAX_STARTS_PER_WINDOW {
-                open.remove(&node);
+                open.remove(&host_id);
             }
-            hosts.start(vm, node);
+            hosts.start(vm, host_id);
             let expect = vm.run.map(|run| run.process);
             starts.push(PlannedStart {
                 name: vm.name.clone(),
-                node,
-                failed_host: vm.run.map(|run| run.node),
-                command: SingleCommand::Vm(VmCommand::Start { vm: vm.id, expect, node, now: clock }),
+                host: host_id,
+                failed_host: vm.run.map(|run| run.host),
+                command: SingleCommand::Vm(VmCommand::Start { vm: vm.id, expect, host: host_id, now: clock }),
             });
         }
         starts
@@ -261,60 +261,60 @@ impl VmScheduler {
     ) -> Vec<SingleCommand> {
         let not_wanted = map.vms.values().filter(|vm| vm.wanted_of_process() != DesiredState::Running);
         let lost = not_wanted
-            .filter_map(|vm| Some((vm.id, vm.run.filter(|run| self.is_guest_lost(now, map, vm, run.node))?)));
+            .filter_map(|vm| Some((vm.id, vm.run.filter(|run| self.is_guest_lost(now, map, vm, run.host))?)));
         let end = |(vm, run): (VmId, VmRun)| {
-            let why = format!("{}, where it ran, does not answer", map.host_name(run.node));
+            let why = format!("{}, where it ran, does not answer", map.host_name(run.host));
             let ended =
-                VmExit { ending: VmExitKind::Stopped, reason: why, node: run.node, at: clock, crashes: 0 };
+                VmExit { ending: VmExitKind::Stopped, reason: why, host: run.host, at: clock, crashes: 0 };
             SingleCommand::Vm(VmCommand::Ended { vm, process: run.process, ended: ended.into() })
         };
         lost.take(MAX_EXITS).map(end).collect()
     }
 
-    /// Returns commands that fail the tasks whose node is lost or has restarted. Their unfinished VMs and
+    /// Returns commands that fail the tasks whose host is lost or has restarted. Their unfinished VMs and
     /// images are deleted. A restore moves to another daemon instead.
     pub fn lost_tasks(&self, now: Time, clock: UnixSeconds, map: &ClusterMap) -> Vec<SingleCommand> {
-        let has_ended = |node: NodeId, run| map.nodes.get(&node).is_none_or(|n| n.incarnation != run);
+        let has_ended = |host: HostId, run| map.hosts.get(&host).is_none_or(|n| n.incarnation != run);
         let goes_on = map.tasks.values().filter(|task| task.ended.is_none());
-        let lost = goes_on.filter(|task| has_ended(task.node, task.run) || self.is_lost(now, map, task.node));
+        let lost = goes_on.filter(|task| has_ended(task.host, task.run) || self.is_lost(now, map, task.host));
         let end = |task: &Growing<Task>| {
             if map.restore_state(task.id).is_some_and(|state| state.may_move()) {
-                let up = map.nodes.iter().filter(|(_, node)| node.state.is_responsive()).map(|(id, _)| *id);
+                let up = map.hosts.iter().filter(|(_, host)| host.state.is_responsive()).map(|(id, _)| *id);
                 let command =
-                    RestoreCommand::Move { task: task.id, node: up.min_by_key(|id| *id != task.node)? };
+                    RestoreCommand::Move { task: task.id, host: up.min_by_key(|id| *id != task.host)? };
                 return Some(SingleCommand::Backup(BackupCommand::Restoring(command)));
             }
-            let error = format!("node {} stopped while running this task: retry the operation", task.node);
+            let error = format!("host {} stopped while running this task: retry the operation", task.host);
             Some(SingleCommand::Task(TaskCommand::End { task: task.id, error: Some(error), now: clock }))
         };
         lost.filter_map(end).collect()
     }
 
-    /// Returns true if a VM's guest on `node` has certainly lost its lease. Beyond a partition, it keeps the lease
+    /// Returns true if a VM's guest on `host` has certainly lost its lease. Beyond a partition, it keeps the lease
     /// while its disks work there. A successor could not use them anyway.
-    pub(crate) fn is_guest_lost(&self, now: Time, map: &ClusterMap, vm: &Vm, node: NodeId) -> bool {
+    pub(crate) fn is_guest_lost(&self, now: Time, map: &ClusterMap, vm: &Vm, host: HostId) -> bool {
         let was_away = |id| {
             self.absences.contains_key(&id)
-                || self.returned_at.get(&id).is_some_and(|at| now.since(*at) < map.takeover_time_of(node))
+                || self.returned_at.get(&id).is_some_and(|at| now.since(*at) < map.takeover_time_of(host))
         };
         let was_silent =
-            is_silent(map, node) || self.silent_until.get(&node).is_some_and(|until| now < *until);
+            is_silent(map, host) || self.silent_until.get(&host).is_some_and(|until| now < *until);
         let may_run_on =
-            map.may_hold_endless_lease(node, vm) || was_silent && map.may_run_beyond_partition(vm, was_away);
-        let is_off = map.nodes.get(&node).is_some_and(|node| node.is_confirmed_off);
-        self.is_lost(now, map, node) && (is_off || !may_run_on)
+            map.may_hold_endless_lease(host, vm) || was_silent && map.may_run_beyond_partition(vm, was_away);
+        let is_off = map.hosts.get(&host).is_some_and(|host| host.is_confirmed_off);
+        self.is_lost(now, map, host) && (is_off || !may_run_on)
     }
 
-    pub(crate) fn is_lost(&self, now: Time, map: &ClusterMap, id: NodeId) -> bool {
+    pub(crate) fn is_lost(&self, now: Time, map: &ClusterMap, id: HostId) -> bool {
         let grace = GRACE_AFTER_OUTAGE.max(map.takeover_time());
         let has_grace = self.awaited_since.get(&id).is_some_and(|since| now < *since + grace);
-        match (map.nodes.get(&id), self.absences.get(&id)) {
-            // `absences` still lists a node that the current decision marks as up.
-            (Some(node), _) if node.state.is_responsive() => false,
-            (Some(node), _) if node.is_confirmed_off => true,
-            (Some(node), _) if has_grace && !node.is_expelled => false,
+        match (map.hosts.get(&id), self.absences.get(&id)) {
+            // `absences` still lists a host that the current decision marks as up.
+            (Some(host), _) if host.state.is_responsive() => false,
+            (Some(host), _) if host.is_confirmed_off => true,
+            (Some(host), _) if has_grace && !host.is_expelled => false,
             (_, Some(absence)) => now >= absence.lost_at,
-            (node, None) => node.is_none(),
+            (host, None) => host.is_none(),
         }
     }
 }
@@ -329,13 +329,13 @@ pub(crate) fn restart_delay(vm: &Vm, clock: UnixSeconds) -> Option<PendingReason
         .then_some(PendingReason::Backoff { crashes: ended.crashes, until })
 }
 
-/// Counts the VMs started on each node in the last `START_WINDOW_SECONDS`. The scheduler limits this number,
+/// Counts the VMs started on each host in the last `START_WINDOW_SECONDS`. The scheduler limits this number,
 /// because booting guests slow each other down. Starts that a wrong clock dated in the future do not count.
-fn just_started(map: &ClusterMap, clock: UnixSeconds) -> BTreeMap<NodeId, usize> {
+fn just_started(map: &ClusterMap, clock: UnixSeconds) -> BTreeMap<HostId, usize> {
     let mut counts = BTreeMap::new();
     let runs = map.vms.values().filter_map(|vm| vm.run);
     for run in runs.filter(|run| clock.0.abs_diff(run.since.0) < START_WINDOW_SECONDS) {
-        *counts.entry(run.node).or_default() += 1;
+        *counts.entry(run.host).or_default() += 1;
     }
     counts
 }

@@ -15,7 +15,7 @@ use holdfast_replication::{CheckReport, ReplicationEvent};
 use holdfast_store::{DiskIdentity, OpenError, OpenReport, StoreEvent};
 use holdfast_types::{
     BlockError, BlockRange, CloseReason, ConnectionId, DiskDone, DiskId, DiskOrder, Duration, GatewayId,
-    NodeId, ProcessId, ProcessIncarnation, SegmentCommand, SegmentCommandResult, SegmentId, SegmentKey,
+    HostId, ProcessId, ProcessIncarnation, SegmentCommand, SegmentCommandResult, SegmentId, SegmentKey,
     SessionId, SnapshotAnswer, SnapshotNumber, VolumeId,
 };
 
@@ -31,7 +31,7 @@ pub enum FrontEndKind {
 /// The choice between opening an existing disk and formatting a new one.
 #[derive(Clone, Debug)]
 pub enum DiskOpen {
-    /// The disk holds a store of this cluster and node.
+    /// The disk holds a store of this cluster and host.
     Existing {
         /// Random value that identifies this opening of the disk (replication.md H20).
         boot_nonce: u64,
@@ -47,7 +47,7 @@ pub enum Input {
     Started(ProcessIncarnation),
     /// The control plane assigned a new gateway incarnation, in response to [`Output::RenewGateway`].
     GatewayRenewed(ProcessIncarnation),
-    /// This node has never been admitted to its cluster, so it has no Raft log.
+    /// This host has never been admitted to its cluster, so it has no Raft log.
     NotJoined,
     /// A newer cluster map.
     Map(Arc<ClusterMap>),
@@ -81,11 +81,11 @@ pub enum Input {
     /// A disk operation has completed.
     DiskDone { disk: DiskId, done: DiskDone },
     /// The outgoing link to a peer is up.
-    LinkUp(NodeId),
+    LinkUp(HostId),
     /// The outgoing link to a peer is down. Frames sent earlier may be lost.
-    LinkDown(NodeId),
+    LinkDown(HostId),
     /// The peer's frames arrive over a new connection. Frames that it sent earlier may be lost.
-    PeerUp(NodeId),
+    PeerUp(HostId),
     /// A frame from an authenticated peer.
     Frame {
         from: PeerConnection,
@@ -123,7 +123,7 @@ pub enum Input {
     SessionMoved(ConnectionId),
     /// The session's registration takes long, so its login is answered without it.
     RegistrationDelayed(ConnectionId),
-    /// Appends a fence against a session to the log of a segment that this node owns.
+    /// Appends a fence against a session to the log of a segment that this host owns.
     FenceSession {
         /// Number that is returned in [`Output::SessionFenced`].
         number: u64,
@@ -131,9 +131,9 @@ pub enum Input {
         gateway: GatewayId,
         session: SessionId,
     },
-    /// Transfers every segment that this node owns to another node that holds a copy.
+    /// Transfers every segment that this host owns to another host that holds a copy.
     HandOver,
-    /// Compares all copies of a segment that this node owns.
+    /// Compares all copies of a segment that this host owns.
     Check {
         /// Number that is returned in [`Output::Checked`].
         number: u64,
@@ -187,7 +187,7 @@ pub enum Lane {
 /// A connection on which a peer's frames arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerConnection {
-    pub node: NodeId,
+    pub host: HostId,
     /// The peer's shard that dialled it.
     pub shard: ShardId,
     pub lane: Lane,
@@ -201,10 +201,10 @@ pub struct Registration {
     /// The initiator's identity, which is the same on every gateway.
     pub nexus: String,
     pub volume: VolumeId,
-    /// This node's gateway.
+    /// This host's gateway.
     pub gateway: GatewayId,
     pub session: SessionId,
-    /// This node's cluster map version at the time of the login. It keeps a delayed registration from
+    /// This host's cluster map version at the time of the login. It keeps a delayed registration from
     /// superseding sessions that were registered after that version.
     pub seen: u64,
     /// For a renewal, the gateway incarnation under which the session is already registered.
@@ -240,7 +240,7 @@ pub enum Output {
     /// Submits an operation to a disk.
     Disk { disk: DiskId, order: DiskOrder },
     /// Sends a frame to a peer.
-    Send { to: NodeId, lane: Lane, frame: Frame },
+    Send { to: HostId, lane: Lane, frame: Frame },
     /// Sends a message to another shard, in output order. It may be dropped if that shard hangs, because requests are repeated.
     Local { to: ShardId, message: ShardMessage },
     /// Gives a connection, with its unsent output, to the shard of its volume. Only [`crate::Engine::pump`] emits this.
@@ -274,11 +274,11 @@ pub enum Output {
     SessionFenced {
         /// The number from [`Input::FenceSession`].
         number: u64,
-        /// True if the fence is committed. False if this node does not, or no longer, own the segment.
+        /// True if the fence is committed. False if this host does not, or no longer, own the segment.
         done: bool,
     },
     /// Requests a new gateway incarnation from the control plane, because the gateway was fenced while the
-    /// node was unresponsive. The response is [`Input::GatewayRenewed`]. See [`crate::shards::Dispatcher::begins_renewal`].
+    /// host was unresponsive. The response is [`Input::GatewayRenewed`]. See [`crate::shards::Dispatcher::begins_renewal`].
     RenewGateway { ended: ProcessIncarnation },
     /// A copy no longer uses any space on this disk. `map_version` is that of the engine's map.
     Freed { segment: SegmentKey, disk: DiskId, map_version: u64 },
@@ -296,7 +296,7 @@ pub enum Output {
     Checked {
         /// The number from [`Input::Check`].
         number: u64,
-        /// `None` if this node does not own the segment.
+        /// `None` if this host does not own the segment.
         report: Option<CheckReport>,
     },
     /// The response to an [`Input::QuerySnapshots`].
@@ -328,7 +328,7 @@ pub enum EngineEvent {
         volume: Option<String>,
     },
     /// A peer sent a frame that cannot be decoded.
-    BadFrame { from: NodeId, error: String },
+    BadFrame { from: HostId, error: String },
 }
 
 /// The outputs of one engine call, in order.

@@ -1,4 +1,4 @@
-//! The engine: a deterministic state machine. A node runs one, or several as [`shards`].
+//! The engine: a deterministic state machine. A host runs one, or several as [`shards`].
 //!
 //! The engine routes between initiator sessions (iSCSI, NBD), the gateway, the owners and replicas of
 //! segments, and the disk stores. Inputs and the current time enter through [`Engine::handle`], and the shell
@@ -40,7 +40,7 @@ use holdfast_cluster::ClusterMap;
 use holdfast_replication::{Message, OwnerConfig, ReplicaConfig};
 use holdfast_store::StoreConfig;
 use holdfast_types::{
-    BlockResult, ConnectionId, Epoch, Exports, NodeId, ProcessIncarnation, SegmentKey, SessionId, Time,
+    BlockResult, ConnectionId, Epoch, Exports, HostId, ProcessIncarnation, SegmentKey, SessionId, Time,
 };
 pub use io::{
     ClientKind, ConnectionInfo, DiskOpen, EngineEvent, FrontEndKind, Input, Lane, Output, Outputs,
@@ -55,11 +55,11 @@ use route::sessions::Sessions;
 use shards::{Layout, ShardId};
 use timers::{TimerKey, Timers};
 
-/// Configuration of a node's engines. They divide its limits among them.
+/// Configuration of a host's engines. They divide its limits among them.
 #[derive(Clone, Debug)]
 pub struct EngineConfig {
-    /// This node.
-    pub node: NodeId,
+    /// This host.
+    pub host: HostId,
     /// Number of engines, from 1 to [`shards::MAX_SHARDS`].
     pub shards: u8,
     pub owner: OwnerConfig,
@@ -69,7 +69,7 @@ pub struct EngineConfig {
     pub iscsi_needs_chap: bool,
 }
 
-/// The deterministic state machine that connects all storage components of a node.
+/// The deterministic state machine that connects all storage components of a host.
 pub struct Engine {
     config: EngineConfig,
     shard: ShardId,
@@ -77,9 +77,9 @@ pub struct Engine {
     incarnation: Option<ProcessIncarnation>,
     map: Arc<ClusterMap>,
     exports: Exports,
-    links: BTreeSet<NodeId>,
+    links: BTreeSet<HostId>,
     /// The number of the latest connection that has brought a message, for each shard and lane of a peer.
-    latest_connections: BTreeMap<(NodeId, ShardId, Lane), u64>,
+    latest_connections: BTreeMap<(HostId, ShardId, Lane), u64>,
     disks: Disks,
     copies: Copies,
     gateway: Gateway,
@@ -114,20 +114,20 @@ enum Work {
 impl Engine {
     /// Creates an engine without a cluster map. Incoming connections wait until it has a current map.
     pub fn new(mut config: EngineConfig, shard: ShardId) -> Self {
-        assert!(shard.0 < config.shards && config.shards <= shards::MAX_SHARDS, "the node has this shard");
+        assert!(shard.0 < config.shards && config.shards <= shards::MAX_SHARDS, "the host has this shard");
         config.owner = config.owner.divided_by(usize::from(config.shards));
 
         Self {
             shard,
-            layout: Arc::new(Layout::new(config.node, config.shards)),
+            layout: Arc::new(Layout::new(config.host, config.shards)),
             latest_connections: BTreeMap::new(),
             incarnation: None,
             map: Arc::new(ClusterMap::default()),
             exports: Exports::default(),
-            links: BTreeSet::from([config.node]),
+            links: BTreeSet::from([config.host]),
             disks: Disks::default(),
             copies: Copies::default(),
-            gateway: Gateway::new(config.node),
+            gateway: Gateway::new(config.host),
             reader: reader::Reader::default(),
             sessions: Sessions::default(),
             early: EarlyConnections::default(),
@@ -159,9 +159,9 @@ impl Engine {
             Input::Proposed { number, result } => self.proposed(now, number, result, out),
             Input::DiskAttached { disk, size, open } => self.disk_attached(now, disk, size, open, out),
             Input::DiskDone { disk, done } => self.disk_done(now, disk, done, out),
-            Input::LinkUp(node) => self.link_changed(now, node, true, out),
-            Input::LinkDown(node) => self.link_changed(now, node, false, out),
-            Input::PeerUp(node) => self.peer_up(now, node, out),
+            Input::LinkUp(host) => self.link_changed(now, host, true, out),
+            Input::LinkDown(host) => self.link_changed(now, host, false, out),
+            Input::PeerUp(host) => self.peer_up(now, host, out),
             Input::Frame { from, header, payload } => self.frame(now, from, &header, payload, out),
             Input::SessionOpened { connection, opening } => {
                 self.session_opened(now, connection, opening, out);
@@ -228,7 +228,7 @@ impl Engine {
     fn drain_work(&mut self, now: Time, out: &mut Outputs) {
         while let Some(work) = self.work.pop_front() {
             match work {
-                Work::Message(message) => self.deliver(now, self.config.node, message, out),
+                Work::Message(message) => self.deliver(now, self.config.host, message, out),
                 Work::Moved(session) => self.session_moved(now, ConnectionId(session.0), out),
                 Work::ReviewWrites => self.review_writes(now, out),
                 Work::Complete { session: gateway::OWN_SESSION, tag, result } => {

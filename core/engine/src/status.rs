@@ -1,4 +1,4 @@
-//! A status snapshot of the node for operators, built on request.
+//! A status snapshot of the host for operators, built on request.
 
 use crate::Engine;
 use crate::gateway::traffic::VolumeTraffic;
@@ -10,35 +10,35 @@ use holdfast_cluster::SingleCommand;
 use holdfast_replication::{OwnerStatus, ReplicaStatus};
 use holdfast_store::Usage;
 use holdfast_types::{
-    DiskId, EXTENT_BYTES, NodeId, ProcessIncarnation, SegmentId, SegmentKey, Time, VolumeId,
+    DiskId, EXTENT_BYTES, HostId, ProcessIncarnation, SegmentId, SegmentKey, Time, VolumeId,
 };
 
 /// A snapshot of the engine's state.
 #[derive(Clone, Debug)]
 pub struct EngineStatus {
-    /// This node.
-    pub node: NodeId,
+    /// This host.
+    pub host: HostId,
     /// The daemon incarnation, or `None` until the control plane has assigned it.
     pub incarnation: Option<ProcessIncarnation>,
     /// Peers whose link is up.
-    pub links: Vec<NodeId>,
+    pub links: Vec<HostId>,
     pub disks: Vec<(DiskId, DiskPhase, Usage)>,
-    /// Segments that this node owns.
+    /// Segments that this host owns.
     pub owned: Vec<(SegmentKey, OwnerStatus)>,
-    /// Copies on this node's disks.
+    /// Copies on this host's disks.
     pub replicas: Vec<(SegmentKey, DiskId, ReplicaStatus)>,
     /// Latency counters of the owners and replicas.
     pub times: CopyTimes,
     pub sessions: Vec<SessionStatus>,
     /// Number of unanswered requests at the gateway.
     pub waiting: usize,
-    /// Initiator I/O through this node, by volume.
+    /// Initiator I/O through this host, by volume.
     pub traffic: Vec<(VolumeId, VolumeTraffic)>,
-    /// Reads of snapshots, and of the origins of clones, that this node's copies have served.
+    /// Reads of snapshots, and of the origins of clones, that this host's copies have served.
     pub snapshot_reads: u64,
 }
 
-/// The facts that a node reports to the control plane about its disks.
+/// The facts that a host reports to the control plane about its disks.
 #[derive(Clone, Debug)]
 pub struct DiskStatus {
     pub disks: Vec<(DiskId, DiskPhase, Usage)>,
@@ -53,7 +53,7 @@ impl EngineStatus {
     #[must_use]
     pub fn merge(mut self, other: Self) -> Self {
         self.incarnation = self.incarnation.min(other.incarnation);
-        self.links.retain(|node| other.links.contains(node));
+        self.links.retain(|host| other.links.contains(host));
         merge_sorted(&mut self.disks, other.disks, |disk| disk.0);
         merge_sorted(&mut self.owned, other.owned, |owned| owned.0);
         merge_sorted(&mut self.replicas, other.replicas, |copy| (copy.0, copy.1));
@@ -84,7 +84,7 @@ fn merge_sorted<T, K: Ord>(list: &mut Vec<T>, more: Vec<T>, key: impl Fn(&T) -> 
 }
 
 impl Engine {
-    /// Returns the start of each volume's oldest request that this node's gateway has not answered.
+    /// Returns the start of each volume's oldest request that this host's gateway has not answered.
     pub fn oldest_requests(&self) -> Vec<(VolumeId, Time)> {
         self.gateway.oldest_requests().into_iter().collect()
     }
@@ -111,9 +111,9 @@ impl Engine {
 
     pub fn status(&self) -> EngineStatus {
         EngineStatus {
-            node: self.config.node,
+            host: self.config.host,
             incarnation: self.incarnation,
-            links: self.links.iter().copied().filter(|n| *n != self.config.node).collect(),
+            links: self.links.iter().copied().filter(|n| *n != self.config.host).collect(),
             disks: self.disk_usage(),
             owned: self.copies.owners.iter().map(|(key, o)| (*key, o.owner.status())).collect(),
             replicas: self.copies.replicas.iter().map(|((key, disk), r)| (*key, *disk, r.status())).collect(),
@@ -125,7 +125,7 @@ impl Engine {
         }
     }
 
-    /// Returns the number of segments that this node owns.
+    /// Returns the number of segments that this host owns.
     pub fn owned(&self) -> usize {
         self.copies.owners.len()
     }

@@ -4,7 +4,7 @@ use crate::Object;
 use crate::entry::{Entry, Hosts, error, info, warning};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_alarm::{Code, GuardFinding, ObjectType, Problem, Severity, Subject};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 
 /// A problem's start or end, or an operator's response to it.
 #[derive(Clone, Debug)]
@@ -18,7 +18,7 @@ pub enum AlarmEvent {
     TargetDeleted { name: String },
     FindingOpened { finding: GuardFinding },
     FindingClosed { finding: GuardFinding },
-    Witnessed { host: NodeId, problem: Problem },
+    Witnessed { host: HostId, problem: Problem },
     TaskSucceeded { task: u64, work: String, of: Vec<Object> },
     TaskFailed { task: u64, work: String, of: Vec<Object>, reason: String },
     SnapshotFailed { of: Object, reason: String },
@@ -50,17 +50,17 @@ impl AlarmEvent {
                 Entry::new(finding.severity.max(Severity::Warning).into(), "finding-opened", finding.text)
                     .by("guard")
                     .because(finding.advice)
-                    .about("node", hosts.own())
+                    .about("host", hosts.own())
                     .about("finding", finding.id)
             }
             Self::FindingClosed { finding } => info("finding-closed", format!("closed: {}", finding.text))
                 .by("guard")
-                .about("node", hosts.own())
+                .about("host", hosts.own())
                 .about("finding", finding.id),
             Self::Witnessed { host, problem } => warning("guard-witnessed", problem.summary)
                 .by("witness")
                 .because(problem.advice)
-                .about("node", host),
+                .about("host", host),
             Self::TaskSucceeded { task, work, of } => {
                 let entry = info("task-succeeded", format!("task {task} succeeded: {work}"));
                 of.into_iter().fold(entry, Entry::of)
@@ -84,7 +84,7 @@ fn about_alarm(entry: Entry, code: Code, subject: Subject) -> Entry {
     match subject.object_type {
         ObjectType::Vm => entry.about("vm", subject.id),
         ObjectType::Volume => entry.about("volume", subject.id),
-        ObjectType::Node => entry.about("node", subject.id),
+        ObjectType::Host => entry.about("host", subject.id),
         _ => entry,
     }
 }

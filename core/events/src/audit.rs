@@ -1,23 +1,23 @@
-//! The actions of the API's callers. Those that `holdfast why` reads are in `vm` and `node`.
+//! The actions of the API's callers. Those that `holdfast why` reads are in `vm` and `host`.
 
 use crate::Object;
 use crate::entry::{Entry, info};
 use alloc::{format, string::String};
-use holdfast_types::{DiskId, NodeId};
+use holdfast_types::{DiskId, HostId};
 
-/// A change to nodes, disks, pools, networks or tasks.
+/// A change to hosts, disks, pools, networks or tasks.
 #[derive(Clone, Debug)]
 pub enum ClusterAction {
-    NodeJoined { node: NodeId, name: String },
-    NodeRemoved { node: NodeId, name: String },
-    NodeRenamed { node: NodeId, from: String, to: String },
-    NodeLost { node: NodeId, accept_loss: bool },
-    NodeExpelled { node: NodeId, name: String, accept_loss: bool },
-    FailureDomainSet { node: NodeId, name: String },
+    HostJoined { host: HostId, name: String },
+    HostRemoved { host: HostId, name: String },
+    HostRenamed { host: HostId, from: String, to: String },
+    HostLost { host: HostId, accept_loss: bool },
+    HostExpelled { host: HostId, name: String, accept_loss: bool },
+    FailureDomainSet { host: HostId, name: String },
     DiskAdded { disk: DiskId, path: String },
-    DiskRemoved { disk: DiskId, path: String, node: NodeId },
-    DiskLost { disk: DiskId, path: String, node: NodeId, accept_loss: bool },
-    DiskEvacuation { disk: DiskId, path: String, node: NodeId, on: bool },
+    DiskRemoved { disk: DiskId, path: String, host: HostId },
+    DiskLost { disk: DiskId, path: String, host: HostId, accept_loss: bool },
+    DiskEvacuation { disk: DiskId, path: String, host: HostId, on: bool },
     PoolCreated { pool: String },
     PoolDeleted { pool: String },
     Rebalancing { pool: String, paused: bool },
@@ -26,8 +26,8 @@ pub enum ClusterAction {
     NetworkDeleted { name: String },
     HaDisarmed { seconds: u64 },
     TakeoverTimeSet { seconds: u64 },
-    HostConfirmedOff { node: NodeId },
-    QuarantineEnded { node: NodeId },
+    HostConfirmedOff { host: HostId },
+    QuarantineEnded { host: HostId },
     TaskCancelled { task: u64 },
     CpuBaselinesSet { models: alloc::vec::Vec<String> },
     TestStarted { task: u64 },
@@ -37,44 +37,44 @@ pub enum ClusterAction {
 impl ClusterAction {
     pub(crate) fn describe(self) -> Entry {
         match self {
-            Self::NodeJoined { node, name } => {
-                info("node-joined", format!("node {node} ({name}) was admitted")).about("node", node)
+            Self::HostJoined { host, name } => {
+                info("host-joined", format!("host {host} ({name}) was admitted")).about("host", host)
             }
-            Self::NodeRemoved { node, name } => {
-                info("node-removed", format!("node {node} ({name}) and its disks were removed"))
-                    .about("node", node)
+            Self::HostRemoved { host, name } => {
+                info("host-removed", format!("host {host} ({name}) and its disks were removed"))
+                    .about("host", host)
             }
-            Self::NodeExpelled { node, name, accept_loss } => {
-                info("node-expelled", format!("node {node} ({name}) was expelled{}", loss(accept_loss)))
-                    .about("node", node)
+            Self::HostExpelled { host, name, accept_loss } => {
+                info("host-expelled", format!("host {host} ({name}) was expelled{}", loss(accept_loss)))
+                    .about("host", host)
             }
-            Self::NodeLost { node, accept_loss } => info(
-                "node-lost",
-                format!("node {node} and its disks were declared lost{}", loss(accept_loss)),
+            Self::HostLost { host, accept_loss } => info(
+                "host-lost",
+                format!("host {host} and its disks were declared lost{}", loss(accept_loss)),
             )
-            .about("node", node),
-            Self::NodeRenamed { node, from, to } => {
-                info("node-renamed", format!("node {node} was renamed from {from} to {to}"))
-                    .about("node", node)
+            .about("host", host),
+            Self::HostRenamed { host, from, to } => {
+                info("host-renamed", format!("host {host} was renamed from {from} to {to}"))
+                    .about("host", host)
             }
-            Self::FailureDomainSet { node, name } => {
-                info("node-changed", format!("the failure domain of node {node} is now '{name}'"))
-                    .about("node", node)
+            Self::FailureDomainSet { host, name } => {
+                info("host-changed", format!("the failure domain of host {host} is now '{name}'"))
+                    .about("host", host)
             }
             Self::DiskAdded { disk, path } => info("disk-added", format!("disk {disk} at {path}")),
-            Self::DiskRemoved { disk, path, node } => {
-                info("disk-removed", format!("disk {disk} at {path} on node {node} was removed"))
-                    .about("node", node)
+            Self::DiskRemoved { disk, path, host } => {
+                info("disk-removed", format!("disk {disk} at {path} on host {host} was removed"))
+                    .about("host", host)
             }
-            Self::DiskLost { disk, path, node, accept_loss } => {
+            Self::DiskLost { disk, path, host, accept_loss } => {
                 let loss = loss(accept_loss);
-                info("disk-lost", format!("disk {disk} at {path} on node {node} was declared lost{loss}"))
-                    .about("node", node)
+                info("disk-lost", format!("disk {disk} at {path} on host {host} was declared lost{loss}"))
+                    .about("host", host)
             }
-            Self::DiskEvacuation { disk, path, node, on } => {
+            Self::DiskEvacuation { disk, path, host, on } => {
                 let outcome = if on { "started" } else { "cancelled" };
-                let message = format!("the evacuation of disk {disk} at {path} on node {node} was {outcome}");
-                info("disk-evacuation", message).about("disk", disk).about("node", node)
+                let message = format!("the evacuation of disk {disk} at {path} on host {host} was {outcome}");
+                info("disk-evacuation", message).about("disk", disk).about("host", host)
             }
             Self::Rebalancing { pool, paused } => {
                 let outcome = if paused { "paused" } else { "resumed" };
@@ -103,12 +103,12 @@ impl ClusterAction {
             Self::TakeoverTimeSet { seconds } => {
                 info("ha-changed", format!("the takeover time is now {seconds} s"))
             }
-            Self::HostConfirmedOff { node } => {
-                info("node-confirmed-off", format!("the host of node {node} was confirmed to be off"))
-                    .about("node", node)
+            Self::HostConfirmedOff { host } => {
+                info("host-confirmed-off", format!("the host of host {host} was confirmed to be off"))
+                    .about("host", host)
             }
-            Self::QuarantineEnded { node } => {
-                info("node-changed", format!("the quarantine of node {node} was ended")).about("node", node)
+            Self::QuarantineEnded { host } => {
+                info("host-changed", format!("the quarantine of host {host} was ended")).about("host", host)
             }
             Self::CpuBaselinesSet { models } => {
                 info("cpu-baseline-set", format!("the CPU baseline was set to {}", models.join(" and ")))
@@ -133,7 +133,7 @@ pub enum VolumeAction {
     Deleted { name: String, held_by: Option<String> },
     Salvaged { name: String },
     CopiesSet { name: String, copies: u8 },
-    Resolved { name: String, node: NodeId },
+    Resolved { name: String, host: HostId },
     Flattening { name: String },
     ImageAdded { name: String, source: String },
     ImageDeleted { name: String, held_by: Option<String> },
@@ -165,9 +165,9 @@ impl VolumeAction {
                 format!("the number of copies of volume {name} was set to {copies}"),
             )
             .about("volume", name),
-            Self::Resolved { name, node } => info(
+            Self::Resolved { name, host } => info(
                 "volume-resolved",
-                format!("where the copies of volume {name} differ, the one on node {node} was chosen"),
+                format!("where the copies of volume {name} differ, the one on host {host} was chosen"),
             )
             .about("volume", name),
             Self::Flattening { name } => info(
@@ -297,7 +297,7 @@ pub enum AccessAction {
     AdminTokenRotated,
     JoinTokenCreated,
     TrustResetStarted,
-    NodeRejoined { name: String },
+    HostRejoined { name: String },
     CertificateInstalled { name: String, until: String },
     CertificateRemoved { name: String },
     ChapSet,
@@ -319,8 +319,8 @@ impl AccessAction {
             Self::TrustResetStarted => {
                 info("trust-reset", "a trust reset was started, and all tokens were revoked")
             }
-            Self::NodeRejoined { name } => {
-                info("node-rejoined", format!("node {name} rejoined with a new key"))
+            Self::HostRejoined { name } => {
+                info("host-rejoined", format!("host {name} rejoined with a new key"))
             }
             Self::JoinTokenCreated => info("token-created", "a join token was created"),
             Self::CertificateInstalled { name, until } => info(

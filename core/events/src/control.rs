@@ -4,18 +4,18 @@ use crate::entry::{Entry, Hosts, error, info, warning};
 use alloc::{format, string::String, string::ToString, vec::Vec};
 use core::time::Duration;
 use holdfast_alarm::{Code, ObjectType};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 
-/// Explanation and advice for a node that has lost its Raft state.
-pub const RAFT_STATE_LOST: &str = "this node's control plane database is damaged or missing: the node is \
-    inactive until other nodes that form a majority readmit it; its disks and their copies are untouched \
-    (in a cluster of two nodes, see `holdfast recover --help` on the other node)";
+/// Explanation and advice for a host that has lost its Raft state.
+pub const RAFT_STATE_LOST: &str = "this host's control plane database is damaged or missing: the host is \
+    inactive until other hosts that form a majority readmit it; its disks and their copies are untouched \
+    (in a cluster of two hosts, see `holdfast recover --help` on the other host)";
 
-/// The reason why a node is no longer a cluster member.
+/// The reason why a host is no longer a cluster member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exclusion {
     Removed,
-    /// `holdfast recover` on another node has replaced the Raft group.
+    /// `holdfast recover` on another host has replaced the Raft group.
     Superseded,
 }
 
@@ -24,11 +24,11 @@ impl Exclusion {
     pub const fn advice(self) -> &'static str {
         match self {
             Self::Removed => {
-                "this node was removed from the cluster and no longer serves requests: stop its \
+                "this host was removed from the cluster and no longer serves requests: stop its \
                  daemon; to reuse the host, join it again with an empty data directory"
             }
             Self::Superseded => {
-                "this node's control plane is obsolete, because it was recovered on another node: \
+                "this host's control plane is obsolete, because it was recovered on another host: \
                  stop this daemon, then run on this host the `holdfast recover --follow` command that \
                  `holdfast events --last 10000` shows there"
             }
@@ -44,7 +44,7 @@ pub enum DatabaseEvent {
     Repaired { damage: String, saved_as: String },
     WriteFailed { reason: String },
     WriteRecovered { after: Duration },
-    Reverted { node: NodeId },
+    Reverted { host: HostId },
 }
 
 impl DatabaseEvent {
@@ -52,36 +52,36 @@ impl DatabaseEvent {
         match self {
             Self::Missing => error("control-state-lost", RAFT_STATE_LOST)
                 .because("the control plane database is missing or empty")
-                .sign_of(Code::ControlStateLost, ObjectType::Node, hosts.own()),
+                .sign_of(Code::ControlStateLost, ObjectType::Host, hosts.own()),
             Self::Damaged { damage, saved_as } => error("control-state-lost", RAFT_STATE_LOST)
                 .because(format!("the control plane database is damaged ({damage}), saved as {saved_as}"))
-                .sign_of(Code::ControlStateLost, ObjectType::Node, hosts.own()),
+                .sign_of(Code::ControlStateLost, ObjectType::Host, hosts.own()),
             Self::Repaired { damage, saved_as } => warning(
                 "control-state-repaired",
                 "the control plane database was repaired from its second file; nothing was lost",
             )
             .because(format!("one file is damaged ({damage}), saved as {saved_as}"))
-            .sign_of(Code::ControlStateLost, ObjectType::Node, hosts.own()),
+            .sign_of(Code::ControlStateLost, ObjectType::Host, hosts.own()),
             Self::WriteFailed { reason } => error(
                 "control-write-failed",
-                "cannot write the control plane database; this node continues with its last known state",
+                "cannot write the control plane database; this host continues with its last known state",
             )
             .because(reason)
-            .sign_of(Code::ControlWriteFailed, ObjectType::Node, hosts.own()),
+            .sign_of(Code::ControlWriteFailed, ObjectType::Host, hosts.own()),
             Self::WriteRecovered { after } => info(
                 "control-write-recovered",
                 format!("the control plane database is writable again after {} ms", after.as_millis()),
             ),
-            Self::Reverted { node } => error(
+            Self::Reverted { host } => error(
                 "control-reverted",
-                format!("node {node} has lost control plane changes that it had acknowledged"),
+                format!("host {host} has lost control plane changes that it had acknowledged"),
             )
             .because(
                 "its disk lost flushed writes, or the host or the database was restored to an earlier \
-                 state; the changes are sent again, but changes lost on two nodes at once may be \
+                 state; the changes are sent again, but changes lost on two hosts at once may be \
                  unrecoverable",
             )
-            .sign_of(Code::ControlStateLost, ObjectType::Node, node),
+            .sign_of(Code::ControlStateLost, ObjectType::Host, host),
         }
     }
 }
@@ -94,11 +94,11 @@ pub enum MemberEvent {
     },
     Readmitted,
     VoterReplaced {
-        from: NodeId,
-        to: NodeId,
+        from: HostId,
+        to: HostId,
     },
-    LostNodeRunning {
-        node: NodeId,
+    LostHostRunning {
+        host: HostId,
     },
     /// A step of `holdfast recover`.
     Recovery {
@@ -111,21 +111,21 @@ impl MemberEvent {
         match self {
             Self::Excluded { exclusion } => {
                 let kind = match exclusion {
-                    Exclusion::Removed => "node-was-removed",
-                    Exclusion::Superseded => "node-was-superseded",
+                    Exclusion::Removed => "host-was-removed",
+                    Exclusion::Superseded => "host-was-superseded",
                 };
-                error(kind, exclusion.advice()).because("reported by another node")
+                error(kind, exclusion.advice()).because("reported by another host")
             }
-            Self::Readmitted => info("node-readmitted", "this node has rejoined the control plane")
+            Self::Readmitted => info("host-readmitted", "this host has rejoined the control plane")
                 .by("control")
-                .because("a majority of the other nodes readmitted it"),
+                .because("a majority of the other hosts readmitted it"),
             Self::VoterReplaced { from, to } => {
-                info("voter-replaced", format!("node {to} votes in place of node {from}"))
+                info("voter-replaced", format!("host {to} votes in place of host {from}"))
                     .by("control")
                     .because("voters must be up, and spread over the failure domains")
             }
-            Self::LostNodeRunning { node } => {
-                error("lost-node-running", format!("node {node} is running with an obsolete control plane"))
+            Self::LostHostRunning { host } => {
+                error("lost-host-running", format!("host {host} is running with an obsolete control plane"))
                     .by("control")
                     .because(
                         "it was declared lost in `holdfast recover`; stop its daemon, then run on its host \
@@ -143,7 +143,7 @@ impl MemberEvent {
 /// A decision of the leader, or an obstacle to leading.
 #[derive(Clone, Debug)]
 pub enum LeaderEvent {
-    Directed { down: Vec<NodeId>, up: Vec<NodeId>, grants: usize, took: Duration },
+    Directed { down: Vec<HostId>, up: Vec<HostId>, grants: usize, took: Duration },
     ResignedStuck,
     ResignedDeaf,
     ResignedSlow,
@@ -158,23 +158,23 @@ impl LeaderEvent {
         match self {
             Self::Directed { down, up, grants, took } => {
                 let [down, up] =
-                    [down, up].map(|nodes| Vec::from_iter(nodes.iter().map(NodeId::to_string)).join(", "));
+                    [down, up].map(|hosts| Vec::from_iter(hosts.iter().map(HostId::to_string)).join(", "));
                 warning("directed", format!("down: [{down}], up: [{up}], {grants} grants"))
-                    .because(format!("this node is the leader; took {} ms", took.as_millis()))
+                    .because(format!("this host is the leader; took {} ms", took.as_millis()))
             }
-            Self::ResignedStuck => warning("leadership-transferred", "this node transferred leadership")
+            Self::ResignedStuck => warning("leadership-transferred", "this host transferred leadership")
                 .because("one of its threads is stuck"),
             Self::ResignedDeaf => warning(
                 "leadership-transferred",
-                "this node transferred leadership: it receives no heartbeats from a majority",
+                "this host transferred leadership: it receives no heartbeats from a majority",
             )
             .because(
-                "the other nodes answer its requests; check that this host's firewall accepts their \
+                "the other hosts answer its requests; check that this host's firewall accepts their \
                  connections",
             ),
             Self::ResignedSlow => warning(
                 "leadership-transferred",
-                "this node transferred leadership: writes to its control plane database are slow",
+                "this host transferred leadership: writes to its control plane database are slow",
             )
             .because("the disk that holds its data directory is slow"),
             Self::FormatRaised { format } => info(
@@ -184,14 +184,14 @@ impl LeaderEvent {
                      can no longer take part"
                 ),
             )
-            .because("every node supports the new format"),
+            .because("every host supports the new format"),
             Self::SpaceReclaimed { deletion } => warning("space-reclaimed", deletion),
             Self::NoMajority { failure } => warning("no-majority", failure),
             Self::DaemonPaused { silence } => warning(
                 "daemon-paused",
-                format!("this node sent no heartbeats for {:.1} s", silence.as_secs_f64()),
+                format!("this host sent no heartbeats for {:.1} s", silence.as_secs_f64()),
             )
-            .because("its daemon got no processor time; other nodes may have declared it dead"),
+            .because("its daemon got no processor time; other hosts may have declared it dead"),
         }
     }
 }

@@ -8,7 +8,7 @@ use alloc::{
 };
 use core::fmt::{self, Display};
 use holdfast_alarm::{Code, ObjectType, Severity, Subject};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use serde::{Deserialize, Serialize};
 
 /// The severity level of an event.
@@ -51,18 +51,18 @@ impl Display for Object {
     }
 }
 
-/// The names of the hosts, as the node that logs an event knows them.
+/// The names of the hosts, as the host that logs an event knows them.
 pub struct Hosts<'a> {
-    own: NodeId,
-    name_of: &'a dyn Fn(NodeId) -> Option<String>,
+    own: HostId,
+    name_of: &'a dyn Fn(HostId) -> Option<String>,
 }
 
 impl<'a> Hosts<'a> {
-    pub fn new(own: NodeId, name_of: &'a dyn Fn(NodeId) -> Option<String>) -> Self {
+    pub fn new(own: HostId, name_of: &'a dyn Fn(HostId) -> Option<String>) -> Self {
         Self { own, name_of }
     }
 
-    pub(crate) fn own(&self) -> NodeId {
+    pub(crate) fn own(&self) -> HostId {
         self.own
     }
 
@@ -70,8 +70,8 @@ impl<'a> Hosts<'a> {
         self.name(self.own)
     }
 
-    pub(crate) fn name(&self, node: NodeId) -> String {
-        (self.name_of)(node).unwrap_or_else(|| format!("node {node}"))
+    pub(crate) fn name(&self, host: HostId) -> String {
+        (self.name_of)(host).unwrap_or_else(|| format!("host {host}"))
     }
 }
 
@@ -79,8 +79,8 @@ impl<'a> Hosts<'a> {
 #[derive(Clone, Debug, Default)]
 pub struct Entry {
     pub level: EventLevel,
-    /// The name of the node that logs the event.
-    pub node_name: String,
+    /// The name of the host that logs the event.
+    pub host_name: String,
     /// The user or component that caused the event.
     pub actor: String,
     /// The word by which scripts recognise the event.
@@ -106,7 +106,7 @@ pub(crate) fn error(kind: &'static str, message: impl Into<String>) -> Entry {
 
 impl Entry {
     pub(crate) fn new(level: EventLevel, kind: &'static str, message: impl Into<String>) -> Self {
-        Self { level, actor: "node".into(), kind, message: message.into(), ..Self::default() }
+        Self { level, actor: "host".into(), kind, message: message.into(), ..Self::default() }
     }
 
     /// Sets the actor.

@@ -1,4 +1,4 @@
-//! The events that a node logs, with their texts (docs/decisions/0079).
+//! The events that a host logs, with their texts (docs/decisions/0079).
 //!
 //! A new event is a variant and a match arm in the file of its family. Scripts and `tools/diagnose` read the
 //! `kind` words, so these never change. This crate does not store events or draw conclusions (see core/why).
@@ -10,8 +10,8 @@ mod alarm;
 mod audit;
 mod control;
 mod entry;
+mod host;
 mod network;
-mod node;
 mod storage;
 mod vm;
 
@@ -19,8 +19,8 @@ pub use alarm::AlarmEvent;
 pub use audit::{AccessAction, BackupAction, ClusterAction, SnapshotAction, VolumeAction};
 pub use control::{DatabaseEvent, Exclusion, LeaderEvent, MemberEvent, RAFT_STATE_LOST};
 pub use entry::{Entry, EventLevel, Hosts, Object};
+pub use host::{HostEvent, Liveness};
 pub use network::{ConnectionEvent, PathChange, RelayCause};
-pub use node::{Liveness, NodeEvent};
 pub use storage::{CopyEvent, DiskEvent, DiskRecovery, RebuildCause, StallEvent};
 pub use vm::{Exit, PowerRequest, VmEvent};
 
@@ -32,7 +32,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug)]
 pub enum Event {
     Vm { name: String, event: VmEvent },
-    Node(NodeEvent),
+    Host(HostEvent),
     Stall(StallEvent),
     Cluster(ClusterAction),
     Volume(VolumeAction),
@@ -58,7 +58,7 @@ pub enum Clue {
         name: String,
         event: VmEvent,
     },
-    Node(NodeEvent),
+    Host(HostEvent),
     Stall(StallEvent),
     /// A fault that the event's texts describe. If it lasts or gets worse, it becomes the problem `code`.
     Fault {
@@ -74,7 +74,7 @@ impl Event {
             Self::Vm { name, event } => {
                 event.clone().describe(&name, hosts).about("vm", &name).with_clue(Clue::Vm { name, event })
             }
-            Self::Node(event) => event.clone().describe(hosts).with_clue(Clue::Node(event)),
+            Self::Host(event) => event.clone().describe(hosts).with_clue(Clue::Host(event)),
             Self::Stall(event) => event.clone().describe().with_clue(Clue::Stall(event)),
             Self::Cluster(event) => event.describe(),
             Self::Volume(event) => event.describe(),
@@ -90,7 +90,7 @@ impl Event {
             Self::Path(event) => event.describe().by("network"),
             Self::Connection(event) => event.describe(),
         };
-        Entry { node_name: hosts.own_name(), ..entry }
+        Entry { host_name: hosts.own_name(), ..entry }
     }
 }
 
@@ -105,7 +105,7 @@ macro_rules! event_from {
 }
 
 event_from! {
-    NodeEvent => Self::Node,
+    HostEvent => Self::Host,
     StallEvent => Self::Stall,
     ClusterAction => Self::Cluster,
     VolumeAction => Self::Volume,

@@ -1,10 +1,10 @@
-//! Paths between nodes, and connections from clients.
+//! Paths between hosts, and connections from clients.
 
 use crate::Object;
 use crate::entry::{Entry, error, info, warning};
 use alloc::{format, string::String};
 use core::net::IpAddr;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 
 /// The fault of a direct path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -14,26 +14,26 @@ pub enum RelayCause {
     Silent,
 }
 
-/// A change of the path to another node.
+/// A change of the path to another host.
 #[derive(Clone, Debug)]
 pub enum PathChange {
     Lossy {
-        node: NodeId,
+        host: HostId,
         loss: String,
     },
     Clean {
-        node: NodeId,
+        host: HostId,
     },
     Relayed {
-        node: NodeId,
+        host: HostId,
         cause: RelayCause,
     },
     Direct {
-        node: NodeId,
+        host: HostId,
     },
-    /// The node has rejected a connection, or a different peer has replied at its address.
+    /// The host has rejected a connection, or a different peer has replied at its address.
     NoConnection {
-        node: NodeId,
+        host: HostId,
         reason: String,
     },
 }
@@ -41,26 +41,26 @@ pub enum PathChange {
 impl PathChange {
     pub(crate) fn describe(self) -> Entry {
         match self {
-            Self::Lossy { node, loss } => {
-                warning("path-lossy", format!("packet loss to node {node}: {loss}")).because(
+            Self::Lossy { host, loss } => {
+                warning("path-lossy", format!("packet loss to host {host}: {loss}")).because(
                     "the kernel retransmitted packets; check the cables, transceivers and switch ports",
                 )
             }
-            Self::Clean { node } => info("path-clean", format!("packet loss to node {node} has stopped")),
-            Self::Relayed { node, cause } => {
+            Self::Clean { host } => info("path-clean", format!("packet loss to host {host} has stopped")),
+            Self::Relayed { host, cause } => {
                 let reason = match cause {
                     RelayCause::Lossy => "the direct path loses packets",
-                    RelayCause::ReportedByPeer => &format!("node {node} reports a faulty direct path"),
-                    RelayCause::Silent => "heartbeats arrive only through a third node",
+                    RelayCause::ReportedByPeer => &format!("host {host} reports a faulty direct path"),
+                    RelayCause::Silent => "heartbeats arrive only through a third host",
                 };
-                warning("path-broken", format!("traffic to node {node} is relayed through another node"))
+                warning("path-broken", format!("traffic to host {host} is relayed through another host"))
                     .because(reason)
             }
-            Self::Direct { node } => {
-                info("path-restored", format!("traffic to node {node} uses the direct path again"))
+            Self::Direct { host } => {
+                info("path-restored", format!("traffic to host {host} uses the direct path again"))
             }
-            Self::NoConnection { node, reason } => {
-                warning("no-connection", format!("no connection to node {node}")).because(reason)
+            Self::NoConnection { host, reason } => {
+                warning("no-connection", format!("no connection to host {host}")).because(reason)
             }
         }
     }
@@ -91,7 +91,7 @@ pub enum ConnectionEvent {
         count: u64,
     },
     BadFrame {
-        from: NodeId,
+        from: HostId,
         fault: String,
     },
 }
@@ -121,7 +121,7 @@ impl ConnectionEvent {
                         "the request was refused; close that page, and log out if you do not recognise it",
                     )
             }
-            Self::BadFrame { from, fault } => error("bad-frame", fault).by(format!("node {from}")),
+            Self::BadFrame { from, fault } => error("bad-frame", fault).by(format!("host {from}")),
         }
     }
 }

@@ -3,7 +3,7 @@
 use crate::entry::{Entry, EventLevel, error, info, warning};
 use alloc::{format, string::String, string::ToString, vec::Vec};
 use holdfast_alarm::{Code, ObjectType, Problem};
-use holdfast_types::{DiskId, NodeId, SegmentId, VolumeId};
+use holdfast_types::{DiskId, HostId, SegmentId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// The start or the end of a wait for storage.
@@ -40,7 +40,7 @@ impl StallEvent {
             Self::SegmentsWait { segments, .. } => {
                 error("segments-wait", format!("{segments} segments have too few reachable copies"))
                     .by("control")
-                    .because("their nodes are unavailable")
+                    .because("their hosts are unavailable")
             }
             Self::DiskSilent { disk, report } => error("disk-silent", report)
                 .on_disk(disk)
@@ -160,7 +160,7 @@ pub enum RebuildCause {
     DiskMissing,
     DiskSilent,
     DiskFull,
-    NodeAway,
+    HostAway,
     Evacuation,
     Rebalancing,
 }
@@ -181,8 +181,8 @@ pub enum CopyEvent {
     },
     Rebuilding {
         segment: SegmentId,
-        from: (NodeId, DiskId),
-        to: (NodeId, DiskId),
+        from: (HostId, DiskId),
+        to: (HostId, DiskId),
         cause: RebuildCause,
     },
     Unplaceable {
@@ -217,11 +217,11 @@ impl CopyEvent {
                     RebuildCause::DiskMissing => "its disk is missing",
                     RebuildCause::DiskSilent => "its disk does not answer",
                     RebuildCause::DiskFull => "its disk is full, and it was not in sync",
-                    RebuildCause::NodeAway => &format!("node {} has been unavailable for too long", from.0),
+                    RebuildCause::HostAway => &format!("host {} has been unavailable for too long", from.0),
                     RebuildCause::Evacuation => "its disk is being evacuated",
                     RebuildCause::Rebalancing => "rebalancing moves it to an emptier disk",
                 };
-                let [from, to] = [from, to].map(|(node, disk)| format!("node {node}, disk {disk}"));
+                let [from, to] = [from, to].map(|(host, disk)| format!("host {host}, disk {disk}"));
                 let message = format!("segment {segment}: its copy on {from}, is being rebuilt on {to}");
                 let is_planned = matches!(cause, RebuildCause::Evacuation | RebuildCause::Rebalancing);
                 let level = if is_planned { EventLevel::Info } else { EventLevel::Warning };
@@ -242,7 +242,7 @@ impl CopyEvent {
                 format!("the scrub is behind and skips {} hours of its schedule", seconds.div_ceil(3600)),
             )
             .by("scrub")
-            .because("this node was down, or owns more data than it can read in one scrub period"),
+            .because("this host was down, or owns more data than it can read in one scrub period"),
             Self::ScrubErrors { volume, segment, bad, repaired, first } => {
                 let many =
                     if bad == 1 { "1 bad block".into() } else { format!("{bad} bad blocks, the first") };

@@ -4,7 +4,7 @@ use crate::Event;
 use crate::entry::{Entry, EventLevel, Hosts, info, warning};
 use alloc::{format, string::String};
 use core::time::Duration;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use serde::{Deserialize, Serialize};
 
 /// The way in which a VM's process ended.
@@ -69,8 +69,8 @@ pub enum VmEvent {
     },
     Reset,
     Started {
-        node: NodeId,
-        failed_host: Option<NodeId>,
+        host: HostId,
+        failed_host: Option<HostId>,
     },
     /// The process has ended. It has no `pid` if it ended before the daemon started.
     Ended {
@@ -88,10 +88,10 @@ pub enum VmEvent {
         can_be_allowed: bool,
     },
     MigrationRequested {
-        to: NodeId,
+        to: HostId,
     },
     Migrated {
-        to: NodeId,
+        to: HostId,
         took: Duration,
         downtime: Duration,
     },
@@ -145,15 +145,15 @@ impl VmEvent {
                 info("vm-wanted", format!("virtual machine {vm} was requested to {verb}"))
             }
             Self::Reset => info("vm-reset", format!("virtual machine {vm} was reset")),
-            Self::Started { node, failed_host } => {
-                let message = format!("virtual machine {vm} starts on {}", hosts.name(node));
+            Self::Started { host: host_id, failed_host } => {
+                let message = format!("virtual machine {vm} starts on {}", hosts.name(host_id));
                 let (level, reason) = match failed_host.map(|failed| hosts.name(failed)) {
                     Some(failed) => {
                         (EventLevel::Warning, format!("it ran on {failed}, which does not answer"))
                     }
                     None => (EventLevel::Info, "its desired state is running".into()),
                 };
-                Entry::new(level, "vm-started", message).by("control").because(reason).about("node", node)
+                Entry::new(level, "vm-started", message).by("control").because(reason).about("host", host_id)
             }
             Self::Ended { exit, reason, .. } => {
                 let (level, verb) = match exit {
@@ -198,7 +198,7 @@ impl VmEvent {
                 info("vm-migrated", format!("virtual machine {vm} migrated from {source} to {target}"))
                     .by("agent")
                     .because(format!("took {seconds:.1} s, with {ms} ms of downtime"))
-                    .about("node", to)
+                    .about("host", to)
             }
         }
     }

@@ -4,7 +4,7 @@ use crate::{Author, Fingerprint, Version};
 use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_alarm::{Approval, GuardSummary, Login};
-use holdfast_types::{NodeId, UnixSeconds};
+use holdfast_types::{HostId, UnixSeconds};
 use serde::{Deserialize, Serialize};
 
 /// Time after an approval's end within which a guard still accepts the changes that it recorded before that end.
@@ -60,26 +60,26 @@ impl Window<'_> {
     }
 }
 
-/// The approvals of a cluster, as a node tells them to its guard.
+/// The approvals of a cluster, as a host tells them to its guard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SharedApprovals {
     /// The approvals of other hosts that apply here.
     pub foreign: Vec<Approval>,
-    /// This host's approvals as the cluster has them, each with the nodes whose guards have not confirmed that state.
-    pub own: Vec<(Approval, Vec<NodeId>)>,
+    /// This host's approvals as the cluster has them, each with the hosts whose guards have not confirmed that state.
+    pub own: Vec<(Approval, Vec<HostId>)>,
 }
 
 impl SharedApprovals {
-    /// Collects the approvals for `node`. Each guard comes with its node, and a flag that is true if that node is up.
+    /// Collects the approvals for `host`. Each guard comes with its host, and a flag that is true if that host is up.
     pub fn collect(
         now: UnixSeconds,
-        node: NodeId,
-        guards: &[(NodeId, bool, &GuardSummary)],
+        host_id: HostId,
+        guards: &[(HostId, bool, &GuardSummary)],
     ) -> SharedApprovals {
         let mut shared = SharedApprovals::default();
         for (host, _, summary) in guards {
             for approval in summary.approvals.iter().filter(|it| it.login.is_some() && is_needed(it, now)) {
-                if *host != node {
+                if *host != host_id {
                     // A guard whose clock is behind must not confirm an approval that it does not apply yet.
                     shared.foreign.extend((approval.from <= now).then(|| approval.clone()));
                     continue;
@@ -87,7 +87,7 @@ impl SharedApprovals {
                 let id = String::from(approval_key(approval).id());
                 let running = guards
                     .iter()
-                    .filter(|(other, is_up, guard)| *other != node && *is_up && guard.is_running);
+                    .filter(|(other, is_up, guard)| *other != host_id && *is_up && guard.is_running);
                 let behind = running
                     .filter(|(.., it)| it.confirmed_approvals.contains(&id) != approval.ended.is_none());
                 shared.own.push((approval.clone(), behind.map(|(other, ..)| *other).collect()));
@@ -107,10 +107,10 @@ impl SharedApprovals {
 pub fn approving_host<'a>(
     now: UnixSeconds,
     key: &Fingerprint,
-    host: NodeId,
-    mut guards: impl Iterator<Item = (NodeId, &'a GuardSummary)>,
-) -> Option<NodeId> {
-    let offers = |(origin, summary): &(NodeId, &GuardSummary)| {
+    host: HostId,
+    mut guards: impl Iterator<Item = (HostId, &'a GuardSummary)>,
+) -> Option<HostId> {
+    let offers = |(origin, summary): &(HostId, &GuardSummary)| {
         let mut applicable = summary.approvals.iter().filter(|it| *origin == host || it.login.is_some());
         applicable.any(|it| is_needed(it, now) && approval_key(it) == *key)
     };

@@ -34,7 +34,7 @@ pub enum GuardRequest {
     Activity,
     /// The answer is a list of `RaisedLink`.
     RaisedLinks,
-    /// The node tells the cluster's approvals. The answer is a `GuardSummary`.
+    /// The host tells the cluster's approvals. The answer is a `GuardSummary`.
     Exchange(SharedApprovals),
     /// The answer is the progress of this host's approvals. Its shape is private to the guard's program.
     Approvals,

@@ -1,4 +1,4 @@
-//! The rules by which a node witnesses the guard of another host (docs/decisions/0070).
+//! The rules by which a host witnesses the guard of another host (docs/decisions/0070).
 
 use crate::budget::DailyBudget;
 use crate::{Entry, Fingerprint, PAGE_ENTRIES, RecordKind};
@@ -10,12 +10,12 @@ use holdfast_alarm::{
     AlarmRegistry, Code, GuardFinding, NotificationTarget, ObjectType, Problem, Severity, Subject,
     WitnessReport,
 };
-use holdfast_types::{Duration, NodeId, Time, UnixSeconds};
+use holdfast_types::{Duration, HostId, Time, UnixSeconds};
 use serde::{Deserialize, Serialize};
 
-/// Number of nodes that keep a host's journal.
+/// Number of hosts that keep a host's journal.
 pub const WITNESSES: usize = 2;
-/// Time for which a running node's guard may be silent. It outlasts an upgrade and a boot.
+/// Time for which a running host's guard may be silent. It outlasts an upgrade and a boot.
 const SILENCE_LIMIT: Duration = Duration::from_secs(120);
 /// The most that one missing answer adds to a silence, because the witness itself may have been suspended.
 const MAX_SILENT_STEP: Duration = Duration::from_secs(10);
@@ -35,20 +35,22 @@ const MAX_NAMED_ACCEPTANCES: usize = 10;
 const STOPPED: &str = "guard-stopped";
 const REWRITTEN: &str = "journal-rewritten";
 
-/// Returns the witnesses of a host, from the cluster's nodes in the order of their IDs, each with a flag that is true
+/// Returns the witnesses of a host, from the cluster's hosts in the order of their IDs, each with a flag that is true
 /// if it is up.
 ///
-/// They are the nodes that joined just before the host, so that nobody can displace them by adding nodes. The first two
-/// hosts take those that joined next. Substitutes follow until two are up. The only node of a cluster witnesses itself.
-pub fn witnesses_of(host: NodeId, nodes: &[(NodeId, bool)]) -> Vec<NodeId> {
-    let (older, newer) =
-        (nodes.iter().rev().filter(|(node, _)| *node < host), nodes.iter().filter(|(node, _)| *node > host));
+/// They are the hosts that joined just before the host, so that nobody can displace them by adding hosts. The first two
+/// hosts take those that joined next. Substitutes follow until two are up. The only host of a cluster witnesses itself.
+pub fn witnesses_of(host: HostId, hosts: &[(HostId, bool)]) -> Vec<HostId> {
+    let (older, newer) = (
+        hosts.iter().rev().filter(|(host_id, _)| *host_id < host),
+        hosts.iter().filter(|(host_id, _)| *host_id > host),
+    );
     let (mut witnesses, mut running) = (Vec::new(), 0);
-    for (node, is_up) in older.chain(newer) {
+    for (host_id, is_up) in older.chain(newer) {
         if running == WITNESSES {
             break;
         }
-        witnesses.push(*node);
+        witnesses.push(*host_id);
         running += usize::from(*is_up);
     }
     if witnesses.is_empty() { [host].into() } else { witnesses }
@@ -58,10 +60,10 @@ pub fn witnesses_of(host: NodeId, nodes: &[(NodeId, bool)]) -> Vec<NodeId> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JournalReply {
     Page(Vec<Entry>),
-    /// The node is up, but no guard has answered.
+    /// The host is up, but no guard has answered.
     Silent,
-    /// The node is down or cut off, which has an alarm of its own.
-    NodeAway,
+    /// The host is down or cut off, which has an alarm of its own.
+    HostAway,
 }
 
 /// A message that a witness sends to the notification targets by itself.
@@ -94,10 +96,10 @@ pub struct WitnessMemory {
     undelivered: Vec<Notice>,
 }
 
-/// A node's view of one host's guard.
+/// A host's view of one host's guard.
 #[derive(Clone, Debug)]
 pub struct Witness {
-    host: NodeId,
+    host: HostId,
     memory: WitnessMemory,
     silence: Duration,
     last_reply: Time,
@@ -110,7 +112,7 @@ pub struct Witness {
 }
 
 impl Witness {
-    pub fn new(host: NodeId, memory: WitnessMemory) -> Witness {
+    pub fn new(host: HostId, memory: WitnessMemory) -> Witness {
         Witness {
             host,
             memory,
@@ -124,7 +126,7 @@ impl Witness {
     }
 
     /// Creates a substitute. It may have been one long ago, and does not repeat what the others have announced since.
-    pub fn substitute(host: NodeId, memory: WitnessMemory) -> Witness {
+    pub fn substitute(host: HostId, memory: WitnessMemory) -> Witness {
         Witness::new(host, WitnessMemory { head: None, has_caught_up: false, stopped: None, ..memory })
     }
 
@@ -159,8 +161,8 @@ impl Witness {
                 self.silence = self.memory.stopped.take().map_or(rest, |_| Duration::ZERO);
                 return self.take(now, at, page);
             }
-            // A restart of the node pauses the count, and does not reset it.
-            JournalReply::NodeAway => {}
+            // A restart of the host pauses the count, and does not reset it.
+            JournalReply::HostAway => {}
             _ if has_guard || self.memory.has_caught_up => self.silence = Duration(self.silence.0 + step.0),
             _ => {}
         }
@@ -248,7 +250,7 @@ impl Witness {
     fn announce_approval(&mut self, key: &Fingerprint, entry: &Entry) {
         let subject = Subject::new(ObjectType::Finding, format!("approval-{}", key.id()));
         let problem =
-            Problem::new(Code::GuardOverruled, subject, format!("node {}: {}", self.host, entry.record.text));
+            Problem::new(Code::GuardOverruled, subject, format!("host {}: {}", self.host, entry.record.text));
         let notice = Notice { keys: [entry.hash().clone()].into(), problem, approval: None };
         self.queue(notice.clone());
         // A full queue has dropped the notice.
@@ -263,7 +265,7 @@ impl Witness {
         let mut lines = Vec::from_iter(named.map(|it| format!("{}: {}", it.record.path, it.record.text)));
         let more = accepted.len() - lines.len();
         lines.extend((more > 0).then(|| format!("{more} more were accepted")));
-        let summary = format!("node {}: {}", self.host, lines.join("; "));
+        let summary = format!("host {}: {}", self.host, lines.join("; "));
         let subject = Subject::new(ObjectType::Finding, format!("accepted-{}", last.hash().id()));
         let keys = accepted.iter().map(|entry| entry.hash().clone()).collect();
         let mut problem = Problem::new(Code::GuardOverruled, subject, summary);
@@ -281,13 +283,13 @@ impl Witness {
         // The last entry tells two findings with one ID apart. Only one witness may have fetched it before a stop.
         let head = self.memory.head.as_ref().filter(|_| finding.id != self.id(STOPPED));
         let place = head.map_or(&[][..], |head| head.hash().as_bytes());
-        let summary = format!("node {}: {}", self.host, finding.text);
+        let summary = format!("host {}: {}", self.host, finding.text);
         let problem = Problem::new(finding.alarm, Subject::new(ObjectType::Finding, &finding.id), summary);
         self.queue(Notice {
             approval: None,
             keys: [Fingerprint::of(&[finding.id.as_bytes(), place])].into(),
             problem: Problem { since_ms: finding.since.map(UnixSeconds::as_millis), ..problem }
-                .advice(format!("on node {}: {}", self.host, finding.advice)),
+                .advice(format!("on host {}: {}", self.host, finding.advice)),
         });
     }
 
@@ -350,7 +352,7 @@ impl Witness {
             "see `journalctl -u holdfast-guard`; the guard must run, and must be able to write its journal";
         self.finding(
             STOPPED,
-            "the guard has not answered for 2 minutes, although the node is up",
+            "the guard has not answered for 2 minutes, although the host is up",
             advice,
             Some(since),
         )

@@ -2,7 +2,7 @@
 
 use holdfast_alarm::WitnessReport;
 use holdfast_guard_core::*;
-use holdfast_types::{Duration, NodeId, Time, UnixSeconds};
+use holdfast_types::{Duration, HostId, Time, UnixSeconds};
 
 fn at(seconds: u64) -> Time {
     Time(0) + Duration::from_secs(seconds)
@@ -30,14 +30,14 @@ fn findings(witness: &Witness) -> Vec<String> {
 }
 
 fn new_witness() -> Witness {
-    Witness::new(NodeId(1), WitnessMemory::default())
+    Witness::new(HostId(1), WitnessMemory::default())
 }
 
 #[test]
-fn new_nodes_displace_no_witness_and_substitutes_replace_those_that_are_down() {
+fn new_hosts_displace_no_witness_and_substitutes_replace_those_that_are_down() {
     let of = |host, last, down: &[u16]| {
-        let nodes = Vec::from_iter((1..=last).map(|id| (NodeId(id), !down.contains(&id))));
-        Vec::from_iter(witnesses_of(NodeId(host), &nodes).iter().map(|it| it.0))
+        let hosts = Vec::from_iter((1..=last).map(|id| (HostId(id), !down.contains(&id))));
+        Vec::from_iter(witnesses_of(HostId(host), &hosts).iter().map(|it| it.0))
     };
     for last in 3..9 {
         assert_eq!([1, 2, 3].map(|host| of(host, last, &[])), [[2, 3], [1, 3], [2, 1]]);
@@ -106,7 +106,7 @@ fn an_acceptance_is_announced_once_each_time_that_it_comes_into_force() {
 }
 
 #[test]
-fn silence_counts_only_while_the_node_is_up_and_a_restart_does_not_reset_it() {
+fn silence_counts_only_while_the_host_is_up_and_a_restart_does_not_reset_it() {
     let mut witness = new_witness();
     let mut during = |seconds: std::ops::Range<u64>, has_guard, reply: JournalReply| {
         seconds
@@ -116,7 +116,7 @@ fn silence_counts_only_while_the_node_is_up_and_a_restart_does_not_reset_it() {
     };
     assert_eq!(during(0..1000, false, JournalReply::Silent), (vec![], 0), "the host never had a guard");
     assert_eq!(during(1000..1100, true, JournalReply::Silent), (vec![], 0));
-    assert_eq!(during(1100..9000, true, JournalReply::NodeAway), (vec![], 0));
+    assert_eq!(during(1100..9000, true, JournalReply::HostAway), (vec![], 0));
     assert_eq!(during(9000..9500, true, JournalReply::Silent), (vec!["guard-stopped-1".into()], 1));
     assert_eq!(during(9500..9501, true, JournalReply::Page(Vec::new())), (vec![], 1));
 }

@@ -7,7 +7,7 @@ use alloc::{format, string::String, vec::Vec};
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_cluster::{ClientReport, ClusterMap, DesiredState, Vm};
 use holdfast_director::ha::needs_confirmation;
-use holdfast_types::{Duration, NodeId, ProcessId, Time, VmId, VolumeId};
+use holdfast_types::{Duration, HostId, ProcessId, Time, VmId, VolumeId};
 use holdfast_vm::{Lifecycle, PauseReason};
 
 /// Time for which a request or a VM may wait before that is a problem.
@@ -36,23 +36,23 @@ impl GuestState {
     }
 }
 
-/// The time since which each VM that a node watches does not run.
+/// The time since which each VM that a host watches does not run.
 #[derive(Debug, Default)]
 pub struct ClientWatch(BTreeMap<VmId, Time>);
 
 impl ClientWatch {
-    /// Returns this node's report. `requests` has the start of each volume's oldest unanswered request. The node that
+    /// Returns this host's report. `requests` has the start of each volume's oldest unanswered request. The host that
     /// `leads` also watches the VMs that have no host.
     pub fn report(
         &mut self,
         now: Time,
         map: &ClusterMap,
-        (me, leads): (NodeId, bool),
+        (me, leads): (HostId, bool),
         requests: &[(VolumeId, Time)],
         guest: impl Fn(ProcessId) -> GuestState,
     ) -> ClientReport {
         let (before, mut frozen) = (core::mem::take(&mut self.0), Vec::new());
-        for vm in map.real_vms().filter(|vm| vm.run.map_or(leads, |run| run.node == me)) {
+        for vm in map.real_vms().filter(|vm| vm.run.map_or(leads, |run| run.host == me)) {
             match vm.run.map_or(GuestState::Down, |run| guest(run.process)) {
                 GuestState::Frozen => frozen.push(vm.id),
                 GuestState::Down if should_run(map, vm) => {
@@ -96,15 +96,15 @@ pub(crate) fn client_problems(facts: &HealthFacts<'_>, known: &[Problem]) -> Vec
     let explained = BTreeSet::from_iter(
         known.iter().filter(|it| it.subject.object_type == ObjectType::Vm).map(|it| &it.subject.id),
     );
-    let mut groups: BTreeMap<(Code, Option<NodeId>), Vec<&Vm>> = BTreeMap::new();
+    let mut groups: BTreeMap<(Code, Option<HostId>), Vec<&Vm>> = BTreeMap::new();
     for vm in map.real_vms() {
-        let host = vm.run.map(|run| run.node);
+        let host = vm.run.map(|run| run.host);
         let mut reports = facts
             .clients
-            .range(host.unwrap_or(NodeId(0))..=host.unwrap_or(NodeId(u16::MAX)))
+            .range(host.unwrap_or(HostId(0))..=host.unwrap_or(HostId(u16::MAX)))
             .map(|(_, report)| report);
-        // A node without a majority does not know what has become of the other hosts' VMs.
-        let is_away = facts.isolation.is_none() && host.is_some_and(|node| !map.is_responsive(node));
+        // A host without a majority does not know what has become of the other hosts' VMs.
+        let is_away = facts.isolation.is_none() && host.is_some_and(|host_id| !map.is_responsive(host_id));
         if reports.clone().any(|report| report.frozen.contains(&vm.id)) {
             groups.entry((Code::VmFrozen, host)).or_default().push(vm);
         } else if (is_away || reports.any(|report| report.down.contains(&vm.id)))
@@ -118,19 +118,20 @@ pub(crate) fn client_problems(facts: &HealthFacts<'_>, known: &[Problem]) -> Vec
     found
 }
 
-fn describe(map: &ClusterMap, code: Code, host: Option<NodeId>, vms: &[&Vm]) -> Problem {
+fn describe(map: &ClusterMap, code: Code, host: Option<HostId>, vms: &[&Vm]) -> Problem {
     let names = name_list("virtual machine", vms.iter().map(|vm| vm.name.as_str()).collect());
     let is = if vms.len() == 1 { "is" } else { "are" };
-    let could_move = |node, vm: &Vm| {
-        (vm.spec.settings.high_availability || map.is_expelled(node)) && needs_confirmation(map, node, vm)
+    let could_move = |host_id, vm: &Vm| {
+        (vm.spec.settings.high_availability || map.is_expelled(host_id))
+            && needs_confirmation(map, host_id, vm)
     };
-    let unconfirmed = host.filter(|node| {
-        code == Code::VmDown && !map.is_responsive(*node) && vms.iter().any(|vm| could_move(*node, vm))
+    let unconfirmed = host.filter(|host_id| {
+        code == Code::VmDown && !map.is_responsive(*host_id) && vms.iter().any(|vm| could_move(*host_id, vm))
     });
-    let what = match host.map(|node| (node, map.host_name(node))) {
+    let what = match host.map(|host_id| (host_id, map.host_name(host_id))) {
         None => format!("{names} {is} still waiting to be started"),
         Some((_, host)) if code == Code::VmFrozen => format!("{names} {is} frozen on {host}"),
-        Some((node, host)) if map.is_responsive(node) => {
+        Some((host_id, host)) if map.is_responsive(host_id) => {
             format!("{names} should run on {host}, but {is} not running")
         }
         Some((_, host)) if unconfirmed.is_some() => {
@@ -138,11 +139,11 @@ fn describe(map: &ClusterMap, code: Code, host: Option<NodeId>, vms: &[&Vm]) -> 
         }
         Some((_, host)) => format!("{names} {is} waiting for {host}"),
     };
-    let subject = host.map_or_else(Subject::cluster, |node| Subject::new(ObjectType::Node, node));
+    let subject = host.map_or_else(Subject::cluster, |host_id| Subject::new(ObjectType::Host, host_id));
     let code = if unconfirmed.is_some() { Code::FailoverUnconfirmed } else { code };
     let problem = Problem::new(code, subject, what).affecting(vms.len());
-    let Some(host) = unconfirmed.map(|node| map.host_name(node)) else { return problem };
+    let Some(host) = unconfirmed.map(|host_id| map.host_name(host_id)) else { return problem };
     problem.advice(format!(
-        "restart that host's daemon, or power the host off and run `holdfast node confirm-off {host}`"
+        "restart that host's daemon, or power the host off and run `holdfast host confirm-off {host}`"
     ))
 }

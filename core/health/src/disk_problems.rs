@@ -6,7 +6,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_cluster::{
-    ClusterMap, DAMAGE_MEMORY_DAYS, Disk, DiskState, ExpiredOutages, FAILING_EXTENTS, NodeState, Reclaimable,
+    ClusterMap, DAMAGE_MEMORY_DAYS, Disk, DiskState, ExpiredOutages, FAILING_EXTENTS, HostState, Reclaimable,
     ReplacementReason, Smart, Symptom, Unplaced, Waiting, plan_replacements, segments_to_salvage,
     unmovable_copies,
 };
@@ -19,7 +19,7 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
     let state = map.disks.values().filter_map(|disk| {
         let (code, what) = match disk.state {
             DiskState::Ok => return None,
-            _ if map.is_expelled(disk.node) => return None,
+            _ if map.is_expelled(disk.host) => return None,
             DiskState::Full if disk.free == 0 => (Code::DiskFull, "is full".into()),
             DiskState::Full => (Code::DiskNearlyFull, format!("is nearly full ({} left)", Size(disk.free))),
             DiskState::Failed => (Code::DiskFailed, "has failed".into()),
@@ -27,8 +27,8 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
             DiskState::Silent => (Code::DiskSilent, "does not answer".into()),
         };
         let found = problem(code, disk, what);
-        Some(match map.is_lost(disk.node) {
-            true => found.advice("see the advice for its node; removing a node also removes its disks"),
+        Some(match map.is_lost(disk.host) {
+            true => found.advice("see the advice for its host; removing a host also removes its disks"),
             false => found,
         })
     });
@@ -146,7 +146,7 @@ pub(crate) fn damaged_volumes(map: &ClusterMap) -> Vec<Problem> {
         );
         let next = format!(
             "`holdfast volume check {name}` lists the blocks; choose the copy to keep with `holdfast volume resolve \
-             {name} --keep NODE`"
+             {name} --keep HOST`"
         );
         found.push(
             Problem::new(Code::CopiesDiffer, Subject::new(ObjectType::Volume, name), what).advice(next),
@@ -157,14 +157,14 @@ pub(crate) fn damaged_volumes(map: &ClusterMap) -> Vec<Problem> {
 
 /// Builds a problem whose summary is the disk's name followed by `what`.
 pub(crate) fn problem(code: Code, disk: &Disk, what: String) -> Problem {
-    let what = format!("disk {} of node {} {what}", disk.path, disk.node);
+    let what = format!("disk {} of host {} {what}", disk.path, disk.host);
     Problem::new(code, Subject::new(ObjectType::Disk, disk.id), what)
 }
 
 /// Returns the problems for copies that need a new disk when none is available. This covers copies on lost
-/// disks, on nodes that are down, and on full disks.
+/// disks, on hosts that are down, and on full disks.
 pub(crate) fn unplaceable_copies(map: &ClusterMap) -> Vec<Problem> {
-    let down = map.nodes.values().filter(|n| n.state == NodeState::Down).map(|n| n.id).collect();
+    let down = map.hosts.values().filter(|n| n.state == HostState::Down).map(|n| n.id).collect();
     unplaced_problems(map, &plan_replacements(map, &ExpiredOutages::without_grace_period(map, down)).unplaced)
 }
 
@@ -175,9 +175,9 @@ pub(crate) fn blocked_evacuations(map: &ClusterMap) -> impl Iterator<Item = Prob
         let what =
             format!("cannot be evacuated: no other disk can take {} of its copies{}", waiting.copies, figures(&waiting));
         Some(problem(Code::CopiesUnplaceable, disk, what).advice(format!(
-            "a copy needs a disk with enough space in pool '{}', on node {} or on a running node without a copy \
+            "a copy needs a disk with enough space in pool '{}', on host {} or on a running host without a copy \
              of its segment; free space on such a disk, or add one with `holdfast disk add`",
-            disk.pool, disk.node
+            disk.pool, disk.host
         )))
     })
 }
@@ -202,7 +202,7 @@ pub fn unplaced_problems(map: &ClusterMap, unplaced: &[Unplaced]) -> Vec<Problem
         let pools: BTreeSet<&str> = of.iter().map(|u| u.pool.as_str()).collect();
         let add = |pool: &&str| {
             format!(
-                "add a disk to pool '{pool}', on the same node or on a node that has no copy of these \
+                "add a disk to pool '{pool}', on the same host or on a host that has no copy of these \
                  segments, or add a host"
             )
         };
@@ -237,24 +237,24 @@ pub fn unplaced_problems(map: &ClusterMap, unplaced: &[Unplaced]) -> Vec<Problem
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_types::{DiskId, DiskIncarnation, NodeId, ReplicaRef, SegmentKey};
+    use holdfast_types::{DiskId, DiskIncarnation, HostId, ReplicaRef, SegmentKey};
     use std::string::ToString;
 
     #[test]
     fn copies_without_room_are_reported_with_the_bytes_needed_and_free() {
-        let (disk, needed, free) = ("disk /dev/sdb of node 2".into(), 9 << 30, 5 << 30);
+        let (disk, needed, free) = ("disk /dev/sdb of host 2".into(), 9 << 30, 5 << 30);
         let shortage =
             Some(holdfast_cluster::Shortage { disk, needed, free, reserve: 1 << 30, promised: 2 << 30 });
         assert_eq!(
             figures(&Waiting { copies: 2, bytes: 10 << 30, shortage }),
-            " (about 10 GiB of data); the largest needs up to 9 GiB, but disk /dev/sdb of node 2 has 5 GiB free and \
+            " (about 10 GiB of data); the largest needs up to 9 GiB, but disk /dev/sdb of host 2 has 5 GiB free and \
              keeps 1 GiB for other writes and 2 GiB for other jobs"
         );
     }
 
     #[test]
     fn copies_without_a_place_are_told_apart_by_what_they_lack() {
-        let copy = ReplicaRef { node: NodeId(1), disk: DiskId(1), incarnation: DiskIncarnation(1) };
+        let copy = ReplicaRef { host: HostId(1), disk: DiskId(1), incarnation: DiskIncarnation(1) };
         let lacks =
             |pool: &str, reason| Unplaced { segment: SegmentKey::default(), copy, pool: pool.into(), reason };
         let map = ClusterMap::default();

@@ -1,4 +1,4 @@
-//! Collects all problems from a node's view of the cluster.
+//! Collects all problems from a host's view of the cluster.
 
 use crate::backup_problems::check_backups;
 use crate::clients::client_problems;
@@ -15,11 +15,11 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_alarm::{Code, Health, ObjectType, Problem, Severity, Subject};
 use holdfast_cluster::{
-    CRASH_LOOP_STARTS, ClientReport, ClusterMap, Loss, NodeFault, NodeService, NodeState, UnixSeconds, losses,
+    CRASH_LOOP_STARTS, ClientReport, ClusterMap, HostFault, HostService, HostState, Loss, UnixSeconds, losses,
 };
-use holdfast_types::{NodeId, Packets};
+use holdfast_types::{HostId, Packets};
 
-/// Time for which a node may be stopped on request, or away in maintenance, before somebody is told.
+/// Time for which a host may be stopped on request, or away in maintenance, before somebody is told.
 const PLANNED_STOP_SECONDS: u64 = 15 * 60;
 const MAINTENANCE_SECONDS: u64 = 4 * 3600;
 
@@ -33,7 +33,7 @@ pub fn health(problems: &[Problem]) -> Health {
     problems.iter().map(by).max().unwrap_or_default()
 }
 
-/// The reason why a node cannot confirm that its cluster map is current.
+/// The reason why a host cannot confirm that its cluster map is current.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Isolation {
     /// A majority of voters sends heartbeats, but the control plane did not reply in time.
@@ -53,49 +53,49 @@ pub enum Isolation {
         /// started.
         seconds: Option<u64>,
     },
-    /// This node is no longer a cluster member. The text gives the reason and advice.
+    /// This host is no longer a cluster member. The text gives the reason and advice.
     Excluded(String),
-    /// This node lost its Raft state. The text gives advice.
+    /// This host lost its Raft state. The text gives advice.
     RaftStateLost(String),
 }
 
-/// A node's view of the cluster, from which problems are derived.
+/// A host's view of the cluster, from which problems are derived.
 #[derive(Debug)]
 pub struct HealthFacts<'a> {
-    /// The node whose view this is.
-    pub me: NodeId,
+    /// The host whose view this is.
+    pub me: HostId,
     pub now: UnixSeconds,
-    /// The cluster map, with unreachable nodes marked as down.
+    /// The cluster map, with unreachable hosts marked as down.
     pub map: &'a ClusterMap,
     /// The health of the map's segments.
     pub segments: Cow<'a, SegmentHealth>,
     /// The voters of the control plane.
-    pub voters: &'a [NodeId],
+    pub voters: &'a [HostId],
     /// The reason why the map may be stale. `None` if a majority of the control plane responds.
     pub isolation: Option<Isolation>,
-    /// Nodes that cannot write their Raft state, with the reason if it is known.
-    pub write_failures: Vec<(NodeId, Option<String>)>,
-    /// Nodes that are slow to write their Raft state.
-    pub slow_to_write: Vec<NodeId>,
-    /// Pairs of nodes that cannot reach each other directly, with the lower ID first.
-    pub broken: BTreeSet<(NodeId, NodeId)>,
+    /// Hosts that cannot write their Raft state, with the reason if it is known.
+    pub write_failures: Vec<(HostId, Option<String>)>,
+    /// Hosts that are slow to write their Raft state.
+    pub slow_to_write: Vec<HostId>,
+    /// Pairs of hosts that cannot reach each other directly, with the lower ID first.
+    pub broken: BTreeSet<(HostId, HostId)>,
     /// Paths with packet loss, as `(from, to, packet counts)`.
-    pub lossy: Vec<(NodeId, NodeId, Packets)>,
-    /// The network device that has each node's address, where it is known.
-    pub devices: BTreeMap<NodeId, String>,
-    /// Paths of the disks being prepared on nodes that have no disk yet.
-    pub preparing: Vec<(NodeId, String)>,
-    /// Clock and certificate data of the hosts. Empty if this node has not queried them.
+    pub lossy: Vec<(HostId, HostId, Packets)>,
+    /// The network device that has each host's address, where it is known.
+    pub devices: BTreeMap<HostId, String>,
+    /// Paths of the disks being prepared on hosts that have no disk yet.
+    pub preparing: Vec<(HostId, String)>,
+    /// Clock and certificate data of the hosts. Empty if this host has not queried them.
     pub hosts: &'a [HostFacts],
-    /// The report of each node that is heard.
-    pub clients: BTreeMap<NodeId, ClientReport>,
+    /// The report of each host that is heard.
+    pub clients: BTreeMap<HostId, ClientReport>,
     /// History of the free space on each disk.
     pub space_history: &'a SpaceHistory,
 }
 
 impl<'a> HealthFacts<'a> {
     /// Creates facts that contain only a cluster map.
-    pub fn from_map(map: &'a ClusterMap, me: NodeId) -> Self {
+    pub fn from_map(map: &'a ClusterMap, me: HostId) -> Self {
         Self {
             me,
             now: UnixSeconds(0),
@@ -122,15 +122,15 @@ static EMPTY_HISTORY: SpaceHistory = SpaceHistory::EMPTY;
 pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     let map = facts.map;
     let mut found: Vec<Problem> = facts.isolation.iter().map(|alone| control(facts.me, alone)).collect();
-    found.extend(facts.voters.iter().filter(|n| map.was_removed(**n)).map(|node| {
-        let what = format!("node {node} was removed but is still a control plane voter");
-        Problem::new(Code::NodeRemoved, Subject::new(ObjectType::Node, node), what)
+    found.extend(facts.voters.iter().filter(|n| map.was_removed(**n)).map(|host| {
+        let what = format!("host {host} was removed but is still a control plane voter");
+        Problem::new(Code::HostRemoved, Subject::new(ObjectType::Host, host), what)
             .advice("the leader removes the vote automatically")
     }));
     found.extend(facts.segments.blocked_problem(map));
     found.extend(losses(map).iter().flat_map(lost));
     found.extend(damaged_volumes(map));
-    found.extend(map.nodes.values().filter_map(|n| node(map, n)).map(|it| limit_quiet(facts, it)));
+    found.extend(map.hosts.values().filter_map(|n| host(map, n)).map(|it| limit_quiet(facts, it)));
     found.extend(disks(map));
     found.extend(unplaceable_copies(map));
     found.extend(blocked_evacuations(map));
@@ -144,11 +144,11 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     found.extend(facts.space_history.problems(facts.now, map));
     found.extend(guard_findings(map));
     found.extend(paths(facts));
-    found.extend(facts.preparing.iter().map(|(node, path)| {
-        let what = format!("disk {path} of node {node} is being prepared and is not in use yet");
+    found.extend(facts.preparing.iter().map(|(host, path)| {
+        let what = format!("disk {path} of host {host} is being prepared and is not in use yet");
         Problem::new(Code::DiskPreparing, Subject::new(ObjectType::Disk, path), what)
     }));
-    if map.members().any(|node| !node.state.is_responsive() && !map.is_lost(node.id)) {
+    if map.members().any(|host| !host.state.is_responsive() && !map.is_lost(host.id)) {
         for problem in
             found.iter_mut().filter(|it| matches!(it.code, Code::CopiesUnplaceable | Code::HaNoCapacity))
         {
@@ -160,7 +160,7 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     found
 }
 
-fn control(me: NodeId, alone: &Isolation) -> Problem {
+fn control(me: HostId, alone: &Isolation) -> Problem {
     match alone {
         Isolation::Unanswered { heard, of } => {
             let what = format!(
@@ -181,54 +181,54 @@ fn control(me: NodeId, alone: &Isolation) -> Problem {
             Problem::new(Code::NoQuorum, Subject::cluster(), what)
         }
         Isolation::Excluded(why) => {
-            Problem::new(Code::NodeRejected, Subject::new(ObjectType::Node, me), why.clone())
+            Problem::new(Code::HostRejected, Subject::new(ObjectType::Host, me), why.clone())
         }
         Isolation::RaftStateLost(why) => {
-            Problem::new(Code::ControlStateLost, Subject::new(ObjectType::Node, me), why.clone())
+            Problem::new(Code::ControlStateLost, Subject::new(ObjectType::Host, me), why.clone())
         }
     }
 }
 
-fn node(map: &ClusterMap, node: &holdfast_cluster::Node) -> Option<Problem> {
-    if node.is_expelled {
-        return Some(expelled(map, node));
+fn host(map: &ClusterMap, host: &holdfast_cluster::Host) -> Option<Problem> {
+    if host.is_expelled {
+        return Some(expelled(map, host));
     }
-    let NodeService { fault, crashes, .. } = node.service;
-    let (code, what) = match (node.state, fault.filter(|fault| *fault != NodeFault::CannotWrite)) {
-        (NodeState::Stopping, _) => (Code::NodeStopping, "is stopping".into()),
-        (NodeState::Stopped, _) => (Code::NodeStopped, "is stopped on request".into()),
-        (_, Some(fault @ NodeFault::CrashLoop)) => {
-            (Code::NodeCrashing, format!("does not serve: {fault} ({crashes} restarts)"))
+    let HostService { fault, crashes, .. } = host.service;
+    let (code, what) = match (host.state, fault.filter(|fault| *fault != HostFault::CannotWrite)) {
+        (HostState::Stopping, _) => (Code::HostStopping, "is stopping".into()),
+        (HostState::Stopped, _) => (Code::HostStopped, "is stopped on request".into()),
+        (_, Some(fault @ HostFault::CrashLoop)) => {
+            (Code::HostCrashing, format!("does not serve: {fault} ({crashes} restarts)"))
         }
-        (_, Some(fault)) if fault.is_minor() => (Code::NodeStuck, format!("gets no new VMs: {fault}")),
-        (_, Some(fault)) => (Code::NodeStuck, format!("does not serve: {fault}")),
-        (NodeState::Down, None) if node.incarnation.0 == 0 => {
-            (Code::NodeDown, "has joined, but does not answer yet".into())
+        (_, Some(fault)) if fault.is_minor() => (Code::HostStuck, format!("gets no new VMs: {fault}")),
+        (_, Some(fault)) => (Code::HostStuck, format!("does not serve: {fault}")),
+        (HostState::Down, None) if host.incarnation.0 == 0 => {
+            (Code::HostDown, "has joined, but does not answer yet".into())
         }
-        (NodeState::Down, None) => (Code::NodeDown, "does not answer".into()),
-        (NodeState::Up, None) if crashes < CRASH_LOOP_STARTS => return None,
-        (NodeState::Up, None) => {
-            (Code::NodeCrashing, format!("has restarted {crashes} times without being stopped"))
+        (HostState::Down, None) => (Code::HostDown, "does not answer".into()),
+        (HostState::Up, None) if crashes < CRASH_LOOP_STARTS => return None,
+        (HostState::Up, None) => {
+            (Code::HostCrashing, format!("has restarted {crashes} times without being stopped"))
         }
     };
-    let what = format!("node {} ({}) {what}", node.id, node.name);
-    let mut problem = Problem::new(code, Subject::new(ObjectType::Node, node.id), what);
-    if map.is_lost(node.id) {
-        problem.advice = lost_node_advice(map, node.id);
-    } else if node.capabilities.is_none() && map.disks_of(node.id).next().is_none() {
+    let what = format!("host {} ({}) {what}", host.id, host.name);
+    let mut problem = Problem::new(code, Subject::new(ObjectType::Host, host.id), what);
+    if map.is_lost(host.id) {
+        problem.advice = lost_host_advice(map, host.id);
+    } else if host.capabilities.is_none() && map.disks_of(host.id).next().is_none() {
         problem.advice =
-            "start its daemon and read its log, or undo its `join` with `holdfast node rm NODE`".into();
-    } else if code == Code::NodeDown && map.volume_needing_node(node.id).is_some() {
-        problem.advice = "check its host; if it is permanently lost, add a replacement host and run `holdfast node lost NODE`".into();
+            "start its daemon and read its log, or undo its `join` with `holdfast host rm HOST`".into();
+    } else if code == Code::HostDown && map.volume_needing_host(host.id).is_some() {
+        problem.advice = "check its host; if it is permanently lost, add a replacement host and run `holdfast host lost HOST`".into();
     }
-    if map.is_locked_out(node.id) && !map.is_lost(node.id) {
+    if map.is_locked_out(host.id) && !map.is_lost(host.id) {
         problem.severity = Severity::Critical;
         problem.advice = "it has missed a trust reset: run `holdfast token create` here, and \
             `holdfast trust rejoin TOKEN` on its host while its daemon is stopped"
             .into();
     }
-    // A node in maintenance is expected to be down, so lower the severity.
-    Some(match map.is_in_maintenance(node.id) {
+    // A host in maintenance is expected to be down, so lower the severity.
+    Some(match map.is_in_maintenance(host.id) {
         true => Problem {
             severity: Severity::Info,
             summary: format!("{}, in maintenance", problem.summary),
@@ -238,13 +238,13 @@ fn node(map: &ClusterMap, node: &holdfast_cluster::Node) -> Option<Problem> {
     })
 }
 
-/// Raises the severity of a node's planned absence once it has lasted too long.
+/// Raises the severity of a host's planned absence once it has lasted too long.
 fn limit_quiet(facts: &HealthFacts<'_>, mut problem: Problem) -> Problem {
     let mut alarms = facts.map.alarms.iter().flat_map(|registry| registry.active());
     let lasted = alarms
         .find(|alarm| alarm.key() == problem.key())
         .map_or(0, |alarm| facts.now.0.abs_diff(alarm.raised.0));
-    let (limit, severity) = match problem.subject.nodes().any(|node| facts.map.is_in_maintenance(node)) {
+    let (limit, severity) = match problem.subject.hosts().any(|host| facts.map.is_in_maintenance(host)) {
         true => (MAINTENANCE_SECONDS, Severity::Warning),
         false => (PLANNED_STOP_SECONDS, Severity::Critical),
     };
@@ -255,23 +255,23 @@ fn limit_quiet(facts: &HealthFacts<'_>, mut problem: Problem) -> Problem {
     problem
 }
 
-fn expelled(map: &ClusterMap, holdfast_cluster::Node { id, name, .. }: &holdfast_cluster::Node) -> Problem {
-    let first = if map.volume_needing_node(*id).is_some() { "add a replacement host, then " } else { "" };
+fn expelled(map: &ClusterMap, holdfast_cluster::Host { id, name, .. }: &holdfast_cluster::Host) -> Problem {
+    let first = if map.volume_needing_host(*id).is_some() { "add a replacement host, then " } else { "" };
     let advice = format!(
-        "run `holdfast trust reset` if you have not yet; {first}run `holdfast node rm {id}` once its copies \
+        "run `holdfast trust reset` if you have not yet; {first}run `holdfast host rm {id}` once its copies \
          are rebuilt"
     );
-    let what = format!("node {id} ({name}) was expelled");
-    Problem::new(Code::NodeExpelled, Subject::new(ObjectType::Node, id), what).advice(advice)
+    let what = format!("host {id} ({name}) was expelled");
+    Problem::new(Code::HostExpelled, Subject::new(ObjectType::Host, id), what).advice(advice)
 }
 
-/// Returns the advice for a lost node. It covers a host that returns too, because the map does not record
+/// Returns the advice for a lost host. It covers a host that returns too, because the map does not record
 /// whether the disks failed or were declared lost.
-fn lost_node_advice(map: &ClusterMap, node: NodeId) -> String {
-    let first = if map.volume_needing_node(node).is_some() { "add a replacement host, then " } else { "" };
+fn lost_host_advice(map: &ClusterMap, host: HostId) -> String {
+    let first = if map.volume_needing_host(host).is_some() { "add a replacement host, then " } else { "" };
     format!(
-        "all its disks are lost; {first}run `holdfast node rm {node}` once its copies are rebuilt; to keep \
-         the node instead, start it with a working disk"
+        "all its disks are lost; {first}run `holdfast host rm {host}` once its copies are rebuilt; to keep \
+         the host instead, start it with a working disk"
     )
 }
 
@@ -301,15 +301,15 @@ fn lost(Loss { volume, segments, in_doubt, gone }: &Loss) -> Vec<Problem> {
 }
 
 fn raft_write_problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
-    let of = |node: &NodeId| Subject::new(ObjectType::Node, node);
-    let cannot = facts.write_failures.iter().map(|(node, why)| {
+    let of = |host: &HostId| Subject::new(ObjectType::Host, host);
+    let cannot = facts.write_failures.iter().map(|(host, why)| {
         let why = why.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
-        let what = format!("node {node} cannot write its control plane state{why}");
-        Problem::new(Code::ControlWriteFailed, of(node), what)
+        let what = format!("host {host} cannot write its control plane state{why}");
+        Problem::new(Code::ControlWriteFailed, of(host), what)
     });
-    let slow = facts.slow_to_write.iter().map(|node| {
-        let what = format!("node {node} is slow to write its control plane state");
-        Problem::new(Code::ControlWritesSlow, of(node), what)
+    let slow = facts.slow_to_write.iter().map(|host| {
+        let what = format!("host {host} is slow to write its control plane state");
+        Problem::new(Code::ControlWritesSlow, of(host), what)
     });
     cannot.chain(slow).collect()
 }
@@ -317,18 +317,18 @@ fn raft_write_problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_cluster::NodeCommand;
-    use holdfast_cluster::{Command, Disk, DiskState, HostCapabilities, Node, apply};
+    use holdfast_cluster::HostCommand;
+    use holdfast_cluster::{Command, Disk, DiskState, Host, HostCapabilities, apply};
     use holdfast_types::{DiskId, DiskIncarnation, KeyHash, ProcessIncarnation};
     use std::string::ToString;
 
-    fn map(states: &[NodeState]) -> ClusterMap {
+    fn map(states: &[HostState]) -> ClusterMap {
         let mut map = ClusterMap::default();
         for (i, state) in states.iter().enumerate() {
-            let id = NodeId(i as u16 + 1);
+            let id = HostId(i as u16 + 1);
             let (incarnation, key) = (ProcessIncarnation(1), KeyHash::default());
             let (name, address) = (format!("n{}", id.0), String::new());
-            let node = Node {
+            let host = Host {
                 id,
                 name,
                 address,
@@ -349,32 +349,32 @@ mod tests {
                 guard: None,
                 witness: Default::default(),
             };
-            map.nodes.insert(id, node);
+            map.hosts.insert(id, host);
         }
-        map.next_node = states.len() as u16 + 1;
+        map.next_host = states.len() as u16 + 1;
         map
     }
 
     #[test]
     fn a_healthy_cluster_has_no_problems_and_faults_are_sorted_by_severity() {
-        let well = map(&[NodeState::Up, NodeState::Up]);
-        assert_eq!(problems(&HealthFacts::from_map(&well, NodeId(1))), Vec::new());
-        let ill = map(&[NodeState::Stopped, NodeState::Up, NodeState::Down]);
-        let broken = BTreeSet::from([(NodeId(1), NodeId(2))]);
-        let lossy = Vec::from([(NodeId(2), NodeId(1), Packets { sent: 200, lost: 20 })]);
+        let well = map(&[HostState::Up, HostState::Up]);
+        assert_eq!(problems(&HealthFacts::from_map(&well, HostId(1))), Vec::new());
+        let ill = map(&[HostState::Stopped, HostState::Up, HostState::Down]);
+        let broken = BTreeSet::from([(HostId(1), HostId(2))]);
+        let lossy = Vec::from([(HostId(2), HostId(1), Packets { sent: 200, lost: 20 })]);
         let found = problems(&HealthFacts {
             broken,
             lossy,
-            voters: &[NodeId(1)],
-            ..HealthFacts::from_map(&ill, NodeId(1))
+            voters: &[HostId(1)],
+            ..HealthFacts::from_map(&ill, HostId(1))
         });
         let said: Vec<_> = found.iter().map(|p| (p.severity, p.code, p.subject.id.as_str())).collect();
         assert_eq!(
             said,
             [
-                (Severity::Critical, Code::NodeDown, "3"),
+                (Severity::Critical, Code::HostDown, "3"),
                 (Severity::Warning, Code::PacketsLost, "1-2"),
-                (Severity::Info, Code::NodeStopped, "1")
+                (Severity::Info, Code::HostStopped, "1")
             ]
         );
         assert!(
@@ -386,10 +386,10 @@ mod tests {
 
     #[test]
     fn without_a_majority_the_first_line_says_how_old_the_rest_is() {
-        let map = map(&[NodeState::Up, NodeState::Down, NodeState::Down]);
+        let map = map(&[HostState::Up, HostState::Down, HostState::Down]);
         let alone = |seconds| Some(Isolation::NoQuorum { heard: 1, of: 3, seconds });
         let said =
-            problems(&HealthFacts { isolation: alone(Some(12)), ..HealthFacts::from_map(&map, NodeId(1)) })
+            problems(&HealthFacts { isolation: alone(Some(12)), ..HealthFacts::from_map(&map, HostId(1)) })
                 [0]
             .to_string();
         assert!(
@@ -397,17 +397,17 @@ mod tests {
             "{said}"
         );
         let said =
-            problems(&HealthFacts { isolation: alone(None), ..HealthFacts::from_map(&map, NodeId(1)) })[0]
+            problems(&HealthFacts { isolation: alone(None), ..HealthFacts::from_map(&map, HostId(1)) })[0]
                 .to_string();
         assert!(said.contains("since this daemon started"), "{said}");
     }
 
     #[test]
-    fn the_advice_after_node_lost_is_to_remove_the_node() {
-        let mut map = map(&[NodeState::Up, NodeState::Down]);
+    fn the_advice_after_host_lost_is_to_remove_the_host() {
+        let mut map = map(&[HostState::Up, HostState::Down]);
         let disk = Disk {
             id: DiskId(1),
-            node: NodeId(2),
+            host: HostId(2),
             incarnation: DiskIncarnation(1),
             state: DiskState::Ok,
             size: 1 << 40,
@@ -429,59 +429,59 @@ mod tests {
         map.pools.insert(disk.pool.clone(), pool);
         map.disks.insert(disk.id, disk);
         let advised = |map: &ClusterMap| {
-            let found = problems(&HealthFacts::from_map(map, NodeId(1)));
-            ["node lost", "disk add", "node rm 2"].map(|text| found.iter().any(|p| p.advice.contains(text)))
+            let found = problems(&HealthFacts::from_map(map, HostId(1)));
+            ["host lost", "disk add", "host rm 2"].map(|text| found.iter().any(|p| p.advice.contains(text)))
         };
         assert_eq!(advised(&map), [true, false, false]);
-        apply(&mut map, Command::Node(NodeCommand::Lost { node: NodeId(2), accept_loss: false }))
+        apply(&mut map, Command::Host(HostCommand::Lost { host: HostId(2), accept_loss: false }))
             .expect("it is down");
         assert_eq!(advised(&map), [false, false, true]);
     }
 
     #[test]
     fn a_host_without_kvm_is_reported_only_beside_one_with_it() {
-        let mut map = map(&[NodeState::Up, NodeState::Up]);
+        let mut map = map(&[HostState::Up, HostState::Up]);
         for (first, expects_kvm, expected) in [
             (false, false, None),
-            (false, true, Some("node 1 has no KVM, so its guests are emulated and slow")),
-            (true, false, Some("node 2 has no KVM, and starts no virtual machines")),
+            (false, true, Some("host 1 has no KVM, so its guests are emulated and slow")),
+            (true, false, Some("host 2 has no KVM, and starts no virtual machines")),
         ] {
-            for (node, kvm) in [(1, first), (2, false)] {
+            for (host_id, kvm) in [(1, first), (2, false)] {
                 let host =
                     HostCapabilities { kvm, expects_kvm, qemu: "7.2".into(), ..HostCapabilities::default() };
-                map.nodes.get_mut(&NodeId(node)).unwrap().capabilities = Some(host.into());
+                map.hosts.get_mut(&HostId(host_id)).unwrap().capabilities = Some(host.into());
             }
-            let found = problems(&HealthFacts::from_map(&map, NodeId(1)));
+            let found = problems(&HealthFacts::from_map(&map, HostId(1)));
             assert_eq!(found.first().map(|problem| problem.summary.as_str()), expected);
         }
     }
 
     #[test]
-    fn a_quarantined_node_is_reported_and_a_node_without_qemu_is_not() {
-        let mut map = map(&[NodeState::Up, NodeState::Up]);
-        for (node, reason) in [(1, "QEMU is not installed"), (2, "")] {
+    fn a_quarantined_host_is_reported_and_a_host_without_qemu_is_not() {
+        let mut map = map(&[HostState::Up, HostState::Up]);
+        for (host_id, reason) in [(1, "QEMU is not installed"), (2, "")] {
             let host = HostCapabilities {
                 lacks: reason.into(),
-                resets: (0..=node).map(|n| UnixSeconds(n.into())).collect(),
+                resets: (0..=host_id).map(|n| UnixSeconds(n.into())).collect(),
                 ..HostCapabilities::default()
             };
-            map.nodes.get_mut(&NodeId(node)).unwrap().capabilities = Some(host.into());
+            map.hosts.get_mut(&HostId(host_id)).unwrap().capabilities = Some(host.into());
         }
-        let found = problems(&HealthFacts::from_map(&map, NodeId(1)));
+        let found = problems(&HealthFacts::from_map(&map, HostId(1)));
         assert_eq!(found.len(), 1, "{found:?}");
-        assert_eq!(found[0].summary, "node 2 (n2) is quarantined: it was reset 3 times within 30 minutes");
-        assert!(found[0].advice.contains("holdfast why node:2"), "{found:?}");
+        assert_eq!(found[0].summary, "host 2 (n2) is quarantined: it was reset 3 times within 30 minutes");
+        assert!(found[0].advice.contains("holdfast why host:2"), "{found:?}");
         map.cluster = holdfast_types::ClusterId(1);
-        apply(&mut map, Command::Node(NodeCommand::EndQuarantine { node: NodeId(2) }))
-            .expect("the node exists");
-        assert_eq!(problems(&HealthFacts::from_map(&map, NodeId(1))), []);
+        apply(&mut map, Command::Host(HostCommand::EndQuarantine { host: HostId(2) }))
+            .expect("the host exists");
+        assert_eq!(problems(&HealthFacts::from_map(&map, HostId(1))), []);
     }
 
     #[test]
     fn a_planned_absence_is_quiet_only_for_a_while() {
-        let mut map = map(&[NodeState::Up, NodeState::Stopped]);
+        let mut map = map(&[HostState::Up, HostState::Stopped]);
         let at = |map: &ClusterMap, now| {
-            problems(&HealthFacts { now: UnixSeconds(now), ..HealthFacts::from_map(map, NodeId(1)) })
+            problems(&HealthFacts { now: UnixSeconds(now), ..HealthFacts::from_map(map, HostId(1)) })
                 .remove(0)
         };
         let alarm = holdfast_alarm::Alarm::new(1, at(&map, 0), UnixSeconds(0));
@@ -490,7 +490,7 @@ mod tests {
             [PLANNED_STOP_SECONDS - 1, PLANNED_STOP_SECONDS].map(|now| at(&map, now).severity),
             [Severity::Info, Severity::Critical]
         );
-        map.nodes.get_mut(&NodeId(2)).unwrap().maintenance_since = Some(UnixSeconds(0));
+        map.hosts.get_mut(&HostId(2)).unwrap().maintenance_since = Some(UnixSeconds(0));
         assert_eq!(
             [MAINTENANCE_SECONDS - 1, MAINTENANCE_SECONDS].map(|now| at(&map, now).severity),
             [Severity::Info, Severity::Warning]

@@ -33,7 +33,7 @@ impl FirstSeen {
         }
     }
 
-    /// Returns true if a node should look now to keep the dates.
+    /// Returns true if a host should look now to keep the dates.
     pub fn is_due(&self, now: UnixSeconds) -> bool {
         self.pause_seconds(now) >= MAX_PAUSE_SECONDS / 2
     }

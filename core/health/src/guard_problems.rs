@@ -6,32 +6,32 @@ use alloc::string::ToString;
 use alloc::vec::Vec;
 use holdfast_alarm::{Alarm, Code, GuardFinding, ObjectType, Problem, Subject};
 use holdfast_cluster::ClusterMap;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 
-/// Maximum number of nodes that a problem names.
-const MAX_NAMED_NODES: usize = 8;
+/// Maximum number of hosts that a problem names.
+const MAX_NAMED_HOSTS: usize = 8;
 
 /// Returns the findings that a host's witnesses report about it, each once.
-pub fn witness_findings(map: &ClusterMap, host: NodeId) -> Vec<&GuardFinding> {
-    let of_host = witnessed(map).filter(|(node, _)| *node == host);
+pub fn witness_findings(map: &ClusterMap, host: HostId) -> Vec<&GuardFinding> {
+    let of_host = witnessed(map).filter(|(host_id, _)| *host_id == host);
     BTreeMap::from_iter(of_host.map(|(_, finding)| (&finding.id, finding))).into_values().collect()
 }
 
-fn witnessed(map: &ClusterMap) -> impl Iterator<Item = (NodeId, &GuardFinding)> {
-    let all = map.nodes.values().flat_map(|node| {
+fn witnessed(map: &ClusterMap) -> impl Iterator<Item = (HostId, &GuardFinding)> {
+    let all = map.hosts.values().flat_map(|member| {
         // A witness that is down cannot see a guard return, so the host's own word counts then.
-        let (report, is_up) = (&node.witness, node.state.is_responsive());
-        let is_back = |host: &NodeId| map.guard(*host).is_some_and(|guard| guard.is_running);
+        let (report, is_up) = (&member.witness, member.state.is_responsive());
+        let is_back = |host: &HostId| map.guard(*host).is_some_and(|guard| guard.is_running);
         report.stopped.iter().filter(move |(host, _)| is_up || !is_back(host)).chain(&report.journals)
     });
-    all.filter(|(host, _)| map.nodes.contains_key(host)).map(|(host, finding)| (*host, finding))
+    all.filter(|(host, _)| map.hosts.contains_key(host)).map(|(host, finding)| (*host, finding))
 }
 
 pub(crate) fn guard_findings(map: &ClusterMap) -> Vec<Problem> {
-    let mut by_id: BTreeMap<&str, Vec<(NodeId, &GuardFinding)>> = BTreeMap::new();
-    for (node, summary) in map.guards() {
+    let mut by_id: BTreeMap<&str, Vec<(HostId, &GuardFinding)>> = BTreeMap::new();
+    for (host_id, summary) in map.guards() {
         for finding in &summary.findings {
-            by_id.entry(&finding.id).or_default().push((*node, finding));
+            by_id.entry(&finding.id).or_default().push((*host_id, finding));
         }
     }
     for (host, finding) in witnessed(map) {
@@ -44,27 +44,29 @@ pub(crate) fn guard_findings(map: &ClusterMap) -> Vec<Problem> {
         *object_type == ObjectType::Finding && unlisted.contains(id) && !by_id.contains_key(id.as_str())
     });
     let displaced = Vec::from_iter(displaced.map(Alarm::last_problem));
-    let crowded = map.guards().filter(|(_, summary)| !summary.unlisted.is_empty()).map(|(node, summary)| {
-        let what = format!("node {node} has {} open findings, which are too many to list", summary.total);
-        Problem::new(Code::HostChanged, Subject::new(ObjectType::Node, node), what)
-    });
+    let crowded =
+        map.guards().filter(|(_, summary)| !summary.unlisted.is_empty()).map(|(host_id, summary)| {
+            let what =
+                format!("host {host_id} has {} open findings, which are too many to list", summary.total);
+            Problem::new(Code::HostChanged, Subject::new(ObjectType::Host, host_id), what)
+        });
     by_id.into_values().filter_map(problem).chain(displaced).chain(crowded).collect()
 }
 
 /// Describes the finding by its most severe instance, because the authors differ between the hosts.
-fn problem(mut instances: Vec<(NodeId, &GuardFinding)>) -> Option<Problem> {
+fn problem(mut instances: Vec<(HostId, &GuardFinding)>) -> Option<Problem> {
     instances.sort_by_key(|(_, finding)| core::cmp::Reverse(finding.severity));
-    let ((node, finding), others) = instances.split_first()?;
-    let named = Vec::from_iter(others.iter().take(MAX_NAMED_NODES).map(|(node, _)| node.to_string()));
+    let ((host, finding), others) = instances.split_first()?;
+    let named = Vec::from_iter(others.iter().take(MAX_NAMED_HOSTS).map(|(host, _)| host.to_string()));
     let also = match (others.len(), named.join(", ")) {
         (0, _) => "".into(),
-        (1, node) => format!("; also on node {node}"),
-        (2..=MAX_NAMED_NODES, nodes) => format!("; also on nodes {nodes}"),
-        (count, _) => format!("; also on {count} other nodes"),
+        (1, host) => format!("; also on host {host}"),
+        (2..=MAX_NAMED_HOSTS, hosts) => format!("; also on hosts {hosts}"),
+        (count, _) => format!("; also on {count} other hosts"),
     };
     let (subject, summary) =
-        (Subject::new(ObjectType::Finding, &finding.id), format!("node {node}: {}{also}", finding.text));
-    let advice = format!("on node {node}: {}", finding.advice);
+        (Subject::new(ObjectType::Finding, &finding.id), format!("host {host}: {}{also}", finding.text));
+    let advice = format!("on host {host}: {}", finding.advice);
     Some(Problem {
         severity: finding.severity,
         ..Problem::new(finding.alarm, subject, summary).advice(advice)
@@ -75,15 +77,15 @@ fn problem(mut instances: Vec<(NodeId, &GuardFinding)>) -> Option<Problem> {
 mod tests {
     use super::*;
     use holdfast_alarm::{AlarmChange, AlarmRegistry, GuardSummary, Severity};
-    use holdfast_cluster::{NewNode, Node};
+    use holdfast_cluster::{Host, NewHost};
 
-    fn guarded(id: u16, summary: GuardSummary) -> (NodeId, Node) {
-        let new = NewNode {
+    fn guarded(id: u16, summary: GuardSummary) -> (HostId, Host) {
+        let new = NewHost {
             name: format!("n{id}"),
             address: format!("n{id}"),
             key: holdfast_types::KeyHash([0; 32]),
         };
-        (NodeId(id), Node { guard: Some(summary.into()), ..Node::new(NodeId(id), new) })
+        (HostId(id), Host { guard: Some(summary.into()), ..Host::new(HostId(id), new) })
     }
 
     #[test]
@@ -98,27 +100,27 @@ mod tests {
         };
         let (a, b) = (("a", Severity::Warning), ("b", Severity::Warning));
         let mut map = ClusterMap::default();
-        for (node, found) in [(1, &[a, b][..]), (2, &[("a", Severity::Critical)]), (3, &[a])] {
+        for (host, found) in [(1, &[a, b][..]), (2, &[("a", Severity::Critical)]), (3, &[a])] {
             let findings = found.iter().map(finding).collect();
-            map.nodes.extend([guarded(node, GuardSummary { findings, ..GuardSummary::default() })]);
+            map.hosts.extend([guarded(host, GuardSummary { findings, ..GuardSummary::default() })]);
         }
         let problems = guard_findings(&map);
         assert_eq!(
             Vec::from_iter(problems.iter().map(|problem| (&*problem.summary, problem.severity))),
-            [("node 2: job a; also on nodes 1, 3", Severity::Critical), ("node 1: job b", Severity::Warning)]
+            [("host 2: job a; also on hosts 1, 3", Severity::Critical), ("host 1: job b", Severity::Warning)]
         );
 
-        // Newer findings push "b" off node 1's list after its alarm was raised.
+        // Newer findings push "b" off host 1's list after its alarm was raised.
         let (mut registry, now) = (AlarmRegistry::default(), holdfast_types::UnixSeconds(1));
         registry
             .apply(AlarmChange::Evaluated { raised: problems, changed: Vec::new(), ended: Vec::new(), now })
             .unwrap();
         map.alarms = Some(registry.into());
         let crowded = GuardSummary { unlisted: ["b".into()].into(), total: 13, ..GuardSummary::default() };
-        map.nodes = [guarded(1, crowded)].into();
+        map.hosts = [guarded(1, crowded)].into();
         assert_eq!(
             Vec::from_iter(guard_findings(&map).into_iter().map(|problem| problem.summary)),
-            ["node 1: job b", "node 1 has 13 open findings, which are too many to list"]
+            ["host 1: job b", "host 1 has 13 open findings, which are too many to list"]
         );
     }
 }

@@ -9,7 +9,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_cluster::{ClusterMap, ConsoleCertificate};
-use holdfast_types::{DiskId, NodeId, UnixSeconds};
+use holdfast_types::{DiskId, HostId, UnixSeconds};
 
 /// Maximum tolerated offset of a host's clock from the median of all hosts' clocks.
 const MAX_CLOCK_SKEW_MS: u64 = 2000;
@@ -24,15 +24,15 @@ const FULL_WITHIN_SECONDS: u64 = 7 * DAY_SECONDS;
 const OBSERVED_SECONDS: u64 = 6 * 3600;
 const DAY_SECONDS: u64 = 86_400;
 
-/// The state of a host, as its node reports it on request.
+/// The state of a host, as its host reports it on request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostFacts {
-    pub node: NodeId,
-    /// Offset of the host's clock from the querying node's clock. Positive if the host is ahead.
+    pub host: HostId,
+    /// Offset of the host's clock from the querying host's clock. Positive if the host is ahead.
     pub clock_ms: i64,
-    /// Expiry time of the node's certificate.
+    /// Expiry time of the host's certificate.
     pub certificate_ends: UnixSeconds,
-    /// The addresses on which the node cannot listen, with the reasons.
+    /// The addresses on which the host cannot listen, with the reasons.
     pub listen_error: Option<String>,
     /// True if the host's clock should follow a time server, but does not.
     pub lacks_time_server: bool,
@@ -42,39 +42,40 @@ pub struct HostFacts {
 
 /// Returns the problems that follow from the hosts' reports.
 pub fn hosts(hosts: &[HostFacts], now: UnixSeconds) -> Vec<Problem> {
-    let of = |node| Subject::new(ObjectType::Node, node);
+    let of = |host_id| Subject::new(ObjectType::Host, host_id);
     let right = median_clock(hosts);
     let clocks = hosts.iter().filter(|host| host.clock_ms.abs_diff(right) > MAX_CLOCK_SKEW_MS).map(|host| {
         let where_to = if host.clock_ms > right { "ahead of" } else { "behind" };
         let seconds = host.clock_ms.abs_diff(right) / 1000;
-        let what = format!("the clock of node {} is {seconds} s {where_to} that of the others", host.node);
-        Problem::new(Code::ClockSkew, of(host.node), what)
+        let what = format!("the clock of host {} is {seconds} s {where_to} that of the others", host.host);
+        Problem::new(Code::ClockSkew, of(host.host), what)
     });
     let ends = hosts.iter().filter(|host| host.certificate_ends.0 < now.0 + CERTIFICATE_WARNING_SECONDS).map(
         |host| {
             let what = match host.certificate_ends.0.checked_sub(now.0) {
-                Some(left) => format!("the certificate of node {} expires {}", host.node, in_days(left)),
-                None => format!("the certificate of node {} has expired", host.node),
+                Some(left) => format!("the certificate of host {} expires {}", host.host, in_days(left)),
+                None => format!("the certificate of host {} has expired", host.host),
             };
-            Problem::new(Code::CertificateExpiring, of(host.node), what)
+            Problem::new(Code::CertificateExpiring, of(host.host), what)
         },
     );
     let listeners = hosts.iter().filter_map(|host| {
-        let what = format!("node {} cannot listen on {}", host.node, host.listen_error.as_ref()?);
-        Some(Problem::new(Code::AddressUnusable, of(host.node), what))
+        let what = format!("host {} cannot listen on {}", host.host, host.listen_error.as_ref()?);
+        Some(Problem::new(Code::AddressUnusable, of(host.host), what))
     });
-    let drifting = hosts.iter().filter(|host| host.lacks_time_server).map(|HostFacts { node, .. }| {
-        Problem::new(
-            Code::ClockUnsynchronised,
-            of(*node),
-            format!("the clock of node {node} follows no time server"),
-        )
-    });
+    let drifting =
+        hosts.iter().filter(|host| host.lacks_time_server).map(|HostFacts { host: host_id, .. }| {
+            Problem::new(
+                Code::ClockUnsynchronised,
+                of(*host_id),
+                format!("the clock of host {host_id} follows no time server"),
+            )
+        });
     let threads = hosts.iter().filter(|host| host.missing_shards > 0).map(
-        |HostFacts { node, missing_shards, .. }| {
+        |HostFacts { host: host_id, missing_shards, .. }| {
             let what =
-                format!("node {node} lacks {missing_shards} of the data threads that its disks could use");
-            Problem::new(Code::DataThreadsMissing, of(*node), what)
+                format!("host {host_id} lacks {missing_shards} of the data threads that its disks could use");
+            Problem::new(Code::DataThreadsMissing, of(*host_id), what)
         },
     );
     clocks.chain(drifting).chain(threads).chain(ends).chain(listeners).collect()
@@ -100,7 +101,7 @@ fn in_days(seconds: u64) -> String {
     }
 }
 
-/// Returns the median of the hosts' clock offsets. It serves as the reference, because this node's own clock
+/// Returns the median of the hosts' clock offsets. It serves as the reference, because this host's own clock
 /// may be wrong. With two middle values, picks the value closer to zero.
 fn median_clock(hosts: &[HostFacts]) -> i64 {
     let mut clocks: Vec<i64> = hosts.iter().map(|host| host.clock_ms).collect();
@@ -174,11 +175,11 @@ mod tests {
 
     #[test]
     fn a_wrong_clock_and_an_expiring_certificate_are_reported() {
-        let host = |node, clock_ms, days| HostFacts {
+        let host = |host_id, clock_ms, days| HostFacts {
             listen_error: None,
             lacks_time_server: false,
             missing_shards: 0,
-            node: NodeId(node),
+            host: HostId(host_id),
             clock_ms,
             certificate_ends: UnixSeconds(days * DAY_SECONDS),
         };
@@ -188,25 +189,25 @@ mod tests {
         assert_eq!(
             said(&[host(1, 900, 300), host(2, -3100, 300), host(3, 0, 9)]),
             [
-                "the clock of node 2 is 3 s behind that of the others",
-                "the certificate of node 3 expires in 9 days"
+                "the clock of host 2 is 3 s behind that of the others",
+                "the certificate of host 3 expires in 9 days"
             ]
         );
-        // Node 1 measures the offsets, and its own clock is wrong. With three hosts, node 1 must be reported.
-        // With only two, node 1 trusts its own clock and reports node 2.
+        // Host 1 measures the offsets, and its own clock is wrong. With three hosts, host 1 must be reported.
+        // With only two, host 1 trusts its own clock and reports host 2.
         let asked = [host(1, 0, 300), host(2, -60_000, 300), host(3, -60_010, 300)];
-        assert_eq!(said(&asked), ["the clock of node 1 is 60 s ahead of that of the others"]);
-        assert_eq!(said(&asked[..2]), ["the clock of node 2 is 60 s behind that of the others"]);
+        assert_eq!(said(&asked), ["the clock of host 1 is 60 s ahead of that of the others"]);
+        assert_eq!(said(&asked[..2]), ["the clock of host 2 is 60 s behind that of the others"]);
         assert_eq!(said(&asked[..1]), Vec::<String>::new());
         assert_eq!(
             said(&[HostFacts { lacks_time_server: true, missing_shards: 2, ..host(1, 0, 300) }]),
             [
-                "the clock of node 1 follows no time server",
-                "node 1 lacks 2 of the data threads that its disks could use"
+                "the clock of host 1 follows no time server",
+                "host 1 lacks 2 of the data threads that its disks could use"
             ]
         );
         let ends =
-            ["the certificate of node 1 expires within a day", "the certificate of node 2 expires in 1 day"];
+            ["the certificate of host 1 expires within a day", "the certificate of host 2 expires in 1 day"];
         assert_eq!(said(&[host(1, 0, 0), host(2, 0, 1)]), ends);
     }
 
@@ -214,7 +215,7 @@ mod tests {
     fn a_filling_disk_is_reported_a_week_ahead_but_one_large_copy_is_not() {
         let disk = |free| Disk {
             id: DiskId(1),
-            node: NodeId(1),
+            host: HostId(1),
             incarnation: DiskIncarnation(1),
             state: DiskState::Ok,
             size: 1000 << 30,

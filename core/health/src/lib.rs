@@ -1,4 +1,4 @@
-//! Derives a cluster's problems from the facts that a node knows.
+//! Derives a cluster's problems from the facts that a host knows.
 //!
 //! The same facts always produce the same problems, most severe first. This crate does not collect the facts
 //! (see shell/control) or explain causes (see holdfast-why).

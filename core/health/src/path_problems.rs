@@ -1,23 +1,23 @@
-//! Problems of the paths between nodes, as the heartbeats show them. A host's bad cable is one problem, however many
+//! Problems of the paths between hosts, as the heartbeats show them. A host's bad cable is one problem, however many
 //! paths use it.
 
 use crate::HealthFacts;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
-use holdfast_types::{NodeId, Packets};
+use holdfast_types::{HostId, Packets};
 
 /// Maximum number of lossy directions that a problem lists.
 const MAX_LISTED: usize = 4;
 
-type Loss = (NodeId, NodeId, Packets);
+type Loss = (HostId, HostId, Packets);
 
 /// Returns false if a network fault with this subject concerns a guest network or a single device.
 pub(crate) fn is_of_storage(subject: &Subject) -> bool {
     !matches!(subject.object_type, ObjectType::Link | ObjectType::Network)
 }
 
-fn pair(a: NodeId, b: NodeId) -> (NodeId, NodeId) {
+fn pair(a: HostId, b: HostId) -> (HostId, HostId) {
     (a.min(b), a.max(b))
 }
 
@@ -28,14 +28,15 @@ pub(crate) fn paths(facts: &HealthFacts<'_>) -> Vec<Problem> {
         .filter(|alarm| matches!(alarm.code, Code::MtuMismatch | Code::PathOneWay | Code::AddressDuplicate));
     let causes = causes.map(|alarm| &alarm.subject).filter(|subject| is_of_storage(subject));
     let is_storage_link = |link: &Subject| {
-        link.nodes().any(|node| facts.devices.get(&node).map(String::as_str) == link.link_name())
+        link.hosts().any(|member| facts.devices.get(&member).map(String::as_str) == link.link_name())
     };
     let flapping =
         alarms().filter(|alarm| alarm.code == Code::LinkFlapping && is_storage_link(&alarm.subject));
     let causes = Vec::from_iter(causes.chain(flapping.map(|alarm| &alarm.subject)));
-    let is_named = |a, b| causes.iter().any(|cause| cause.nodes().all(|node| node == a || node == b));
-    let is_up =
-        |node| facts.map.nodes.get(node).is_some_and(|node| node.state != holdfast_cluster::NodeState::Down);
+    let is_named = |a, b| causes.iter().any(|cause| cause.hosts().all(|member| member == a || member == b));
+    let is_up = |member| {
+        facts.map.hosts.get(member).is_some_and(|member| member.state != holdfast_cluster::HostState::Down)
+    };
     let mut lossy: BTreeMap<_, Vec<Loss>> = BTreeMap::new();
     for loss in facts.lossy.iter().filter(|(from, to, _)| is_up(to) && !is_named(*from, *to)) {
         lossy.entry(pair(loss.0, loss.1)).or_default().push(*loss);
@@ -43,8 +44,8 @@ pub(crate) fn paths(facts: &HealthFacts<'_>) -> Vec<Problem> {
     let silent = facts.broken.iter().filter(|(a, b)| !lossy.contains_key(&(*a, *b)) && !is_named(*a, *b));
     let mut found = Vec::from_iter(silent.map(|(a, b)| {
         let what = format!(
-            "nodes {a} and {b} cannot reach each other directly on some or all ports; their traffic is \
-             relayed through another node"
+            "hosts {a} and {b} cannot reach each other directly on some or all ports; their traffic is \
+             relayed through another host"
         );
         Problem::new(Code::PathBroken, Subject::path(*a, *b), what)
     }));
@@ -53,7 +54,7 @@ pub(crate) fn paths(facts: &HealthFacts<'_>) -> Vec<Problem> {
             lossy.extract_if(.., |(a, b), _| *a == host || *b == host).flat_map(|(_, losses)| losses);
         let what =
             format!("{} loses packets: {}", name(facts, host), describe(facts, &Vec::from_iter(losses)));
-        found.push(Problem::new(Code::PacketsLost, Subject::new(ObjectType::Node, host), what));
+        found.push(Problem::new(Code::PacketsLost, Subject::new(ObjectType::Host, host), what));
     }
     found.extend(lossy.iter().map(|((a, b), losses)| {
         Problem::new(Code::PacketsLost, Subject::path(*a, *b), describe(facts, losses))
@@ -61,18 +62,18 @@ pub(crate) fn paths(facts: &HealthFacts<'_>) -> Vec<Problem> {
     found
 }
 
-/// Returns the node that most of these paths share, if any two share one.
-fn common_end<'a>(paths: impl Iterator<Item = &'a (NodeId, NodeId)>) -> Option<NodeId> {
-    let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
-    paths.flat_map(|(a, b)| [*a, *b]).for_each(|node| *counts.entry(node).or_default() += 1);
-    counts.into_iter().filter(|(_, count)| *count > 1).max_by_key(|(_, count)| *count).map(|(node, _)| node)
+/// Returns the host that most of these paths share, if any two share one.
+fn common_end<'a>(paths: impl Iterator<Item = &'a (HostId, HostId)>) -> Option<HostId> {
+    let mut counts: BTreeMap<HostId, usize> = BTreeMap::new();
+    paths.flat_map(|(a, b)| [*a, *b]).for_each(|host| *counts.entry(host).or_default() += 1);
+    counts.into_iter().filter(|(_, count)| *count > 1).max_by_key(|(_, count)| *count).map(|(host, _)| host)
 }
 
-fn name(facts: &HealthFacts<'_>, node: NodeId) -> String {
+fn name(facts: &HealthFacts<'_>, host: HostId) -> String {
     facts
         .devices
-        .get(&node)
-        .map_or_else(|| format!("node {node}"), |device| format!("node {node} (device {device})"))
+        .get(&host)
+        .map_or_else(|| format!("host {host}"), |device| format!("host {host} (device {device})"))
 }
 
 fn describe(facts: &HealthFacts<'_>, losses: &[Loss]) -> String {
@@ -81,8 +82,8 @@ fn describe(facts: &HealthFacts<'_>, losses: &[Loss]) -> String {
     };
     let pairs = BTreeSet::from_iter(losses.iter().map(|(from, to, _)| pair(*from, *to)));
     let goes = match pairs.is_subset(&facts.broken) {
-        true => "their traffic is relayed through another node",
-        false => "no other node reaches both without loss",
+        true => "their traffic is relayed through another host",
+        false => "no other host reaches both without loss",
     };
     format!(
         "packet loss {}; {goes}",

@@ -4,7 +4,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
-use holdfast_cluster::{CRASH_RESET_SECONDS, ClusterMap, DesiredState, Node, UnixSeconds, Vm, VmStall};
+use holdfast_cluster::{CRASH_RESET_SECONDS, ClusterMap, DesiredState, Host, UnixSeconds, Vm, VmStall};
 use holdfast_director::vms::PendingReason;
 use holdfast_director::{HostIndex, ha, has_kvm};
 
@@ -17,22 +17,22 @@ pub(crate) fn check_vms(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> {
         let what = format!("high availability is disarmed for another {} s", map.disarmed_until.0 - now.0);
         found.push(Problem::new(Code::HaDisarmed, Subject::cluster(), what));
     }
-    found.extend(map.nodes.values().filter_map(|node| quarantine(map, node)));
+    found.extend(map.hosts.values().filter_map(|host| quarantine(map, host)));
     found.extend(failover_capacity_problem(map, now));
     found
 }
 
-/// Returns a problem if the node's host was reset repeatedly.
-fn quarantine(map: &ClusterMap, Node { id, name, .. }: &Node) -> Option<Problem> {
-    let summary = format!("node {id} ({name}) is quarantined: {}", map.quarantine_reason(*id)?);
-    let advice = Code::HostQuarantined.entry().advice.replace("NODE", &format!("{id}"));
-    Some(Problem::new(Code::HostQuarantined, Subject::new(ObjectType::Node, id), summary).advice(advice))
+/// Returns a problem if the host was reset repeatedly.
+fn quarantine(map: &ClusterMap, Host { id, name, .. }: &Host) -> Option<Problem> {
+    let summary = format!("host {id} ({name}) is quarantined: {}", map.quarantine_reason(*id)?);
+    let advice = Code::HostQuarantined.entry().advice.replace("HOST", &format!("{id}"));
+    Some(Problem::new(Code::HostQuarantined, Subject::new(ObjectType::Host, id), summary).advice(advice))
 }
 
 /// Returns a problem for each host that has QEMU, but cannot run guests as the others do.
 pub fn unfit_hosts(map: &ClusterMap) -> impl Iterator<Item = Problem> {
     let others_have_kvm = has_kvm(map);
-    map.members().filter_map(move |Node { id, capabilities, .. }| {
+    map.members().filter_map(move |Host { id, capabilities, .. }| {
         let host = capabilities.as_ref().filter(|host| !host.qemu.is_empty())?;
         let (code, what) = match host.kvm {
             _ if !host.lacks.is_empty() => {
@@ -49,21 +49,21 @@ pub fn unfit_hosts(map: &ClusterMap) -> impl Iterator<Item = Problem> {
                 format!("is below the baseline: it {}", map.meets_cpu_baseline(&host.cpu).err()?),
             ),
         };
-        Some(Problem::new(code, Subject::new(ObjectType::Node, id), format!("node {id} {what}")))
+        Some(Problem::new(code, Subject::new(ObjectType::Host, id), format!("host {id} {what}")))
     })
 }
 
 /// Returns a problem if the VM's host is up and has reported that the guest makes no progress.
 fn stall(map: &ClusterMap, vm: &Vm) -> Option<Problem> {
-    let (stall, node, name) = (vm.stall?, vm.run?.node, &vm.name);
+    let (stall, host, name) = (vm.stall?, vm.run?.host, &vm.name);
     let (code, what) = match stall {
         VmStall::Unresponsive => {
             (Code::VmUnresponsive, format!("the QEMU of virtual machine {name} does not answer"))
         }
         VmStall::DiskError => (Code::VmPaused, format!("virtual machine {name} is paused by a disk error")),
     };
-    map.nodes
-        .get(&node)?
+    map.hosts
+        .get(&host)?
         .state
         .is_responsive()
         .then(|| Problem::new(code, Subject::new(ObjectType::Vm, name), what))
@@ -99,15 +99,15 @@ fn check_vm(map: &ClusterMap, hosts: &HostIndex<'_>, vm: &Vm, now: UnixSeconds) 
 /// Returns a problem for the first host whose failure would leave a VM without a place to run. Single-host
 /// clusters are exempt.
 fn failover_capacity_problem(map: &ClusterMap, now: UnixSeconds) -> Option<Problem> {
-    if map.hosts().count() < 2 {
+    if map.all_capabilities().count() < 2 {
         return None;
     }
     let mut losses = ha::vms_without_capacity(map, now);
-    let (node, first) = losses.next()?;
-    let more = match losses.take_while(|(of, _)| *of == node).count() {
+    let (host, first) = losses.next()?;
+    let more = match losses.take_while(|(of, _)| *of == host).count() {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
-    let what = format!("if node {node} failed, virtual machine {}{more} could not be restarted", first.name);
+    let what = format!("if host {host} failed, virtual machine {}{more} could not be restarted", first.name);
     Some(Problem::new(Code::HaNoCapacity, Subject::cluster(), what))
 }

@@ -1,4 +1,4 @@
-//! Detects packet loss on the path to a node from the kernel's retransmission counters.
+//! Detects packet loss on the path to a host from the kernel's retransmission counters.
 //!
 //! A failing cable, transceiver or port passes most packets, but each dropped packet adds a delay of 200 ms
 //! or more. Heartbeat timeouts do not reveal this. Packets are counted on the heartbeat connection, which

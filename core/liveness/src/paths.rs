@@ -1,32 +1,32 @@
-//! Selects the path to each peer: direct, or relayed through a third node.
+//! Selects the path to each peer: direct, or relayed through a third host.
 //!
 //! The network can fail between two hosts that both reach all others. Causes include one link of a bond, a
 //! firewall rule, or a switch that drops large packets. Each host would consider the other dead, and the
-//! cluster would lose a working node.
+//! cluster would lose a working host.
 //!
-//! A node that receives no direct heartbeats from a peer is called deaf to that peer. It then also sends its
+//! A host that receives no direct heartbeats from a peer is called deaf to that peer. It then also sends its
 //! heartbeats through a relay, and asks the peer to do the same. A relayed heartbeat proves that the peer is
 //! alive and the direct path is broken. All traffic to the peer is then relayed until direct heartbeats have
 //! been stable for a while.
 //!
 //! A peer that is only short of CPU time is silent too. A relay cannot help then, and its handshakes would slow
-//! both nodes further. So no relay is tried while the peer's kernel acknowledges this node's heartbeats.
+//! both hosts further. So no relay is tried while the peer's kernel acknowledges this host's heartbeats.
 //!
-//! A lossy path is bypassed too, if a third node has loss-free paths to both ends. If a host's own cable
+//! A lossy path is bypassed too, if a third host has loss-free paths to both ends. If a host's own cable
 //! loses packets, all its paths do, so the direct path is kept.
 //!
-//! Relay attempts to a dead node back off exponentially. After a gap in its own ticks, this node restarts all
+//! Relay attempts to a dead host back off exponentially. After a gap in its own ticks, this host restarts all
 //! timeouts, like the failure detector.
 
 use crate::packets::PacketLoss;
 use alloc::{collections::BTreeMap, vec::Vec};
-use holdfast_types::{Duration, NodeId, Packets, PeerPath, Time};
+use holdfast_types::{Duration, HostId, Packets, PeerPath, Time};
 
 /// Timeouts for path selection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PathConfig {
     /// Time without direct heartbeats after which heartbeats are also relayed. The default is three
-    /// heartbeats, shorter than the time until a node is suspect.
+    /// heartbeats, shorter than the time until a host is suspect.
     pub doubt_after: Duration,
     /// Time without direct heartbeats after which the direct path is broken, provided that relayed heartbeats
     /// arrive.
@@ -57,7 +57,7 @@ impl Default for PathConfig {
 /// A change of the path to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PathChange {
-    pub node: NodeId,
+    pub host: HostId,
     /// The previous path, or `None` if it was unknown.
     pub was: Option<PeerPath>,
     /// The new path, or `None` if it is unknown.
@@ -83,14 +83,14 @@ pub enum PathEvent {
     /// A different path was selected.
     Changed(PathChange),
     /// The direct path has started losing packets. Includes the recent packet counts.
-    Lossy(NodeId, Packets),
+    Lossy(HostId, Packets),
     /// The direct path has stopped losing packets.
-    Clean(NodeId),
+    Clean(HostId),
 }
 
 impl PathEvent {
     /// Returns true if the event should be reported. A first direct connection is routine, and an unreachable
-    /// node is reported elsewhere.
+    /// host is reported elsewhere.
     pub fn should_report(&self) -> bool {
         match self {
             PathEvent::Changed(PathChange { was, path, .. }) => {
@@ -107,16 +107,16 @@ struct Peer {
     /// The time since which direct heartbeats have arrived without a gap in both directions.
     direct_since: Option<Time>,
     relayed: Option<Time>,
-    /// Times of the peer's first and latest report that it receives no direct heartbeats from this node.
+    /// Times of the peer's first and latest report that it receives no direct heartbeats from this host.
     deaf: Option<(Time, Time)>,
-    /// True if the peer's kernel acknowledges this node's direct heartbeats.
+    /// True if the peer's kernel acknowledges this host's direct heartbeats.
     is_acknowledged: bool,
     path: Option<PeerPath>,
     packets: PacketLoss,
     /// True if the direct path is lossy and a loss-free relay exists.
     bypassed: bool,
-    /// The nodes to which the peer reports a lossy or broken direct path.
-    poor: Vec<NodeId>,
+    /// The hosts to which the peer reports a lossy or broken direct path.
+    poor: Vec<HostId>,
     /// Time of the next attempt to reach the peer through a relay.
     retry_at: Time,
     pause: Duration,
@@ -125,7 +125,7 @@ struct Peer {
 impl Peer {
     /// Returns true if the peer's report that it is deaf to `me` may be the network's fault. Otherwise the
     /// heartbeats have reached its host, and one of the two daemons is late.
-    fn blames_network(&self, me: NodeId) -> bool {
+    fn blames_network(&self, me: HostId) -> bool {
         !self.is_acknowledged || self.poor.contains(&me)
     }
 }
@@ -133,22 +133,22 @@ impl Peer {
 /// The path selector, which tracks the path to each peer.
 #[derive(Clone, Debug)]
 pub struct Paths {
-    me: NodeId,
+    me: HostId,
     config: PathConfig,
-    peers: BTreeMap<NodeId, Peer>,
+    peers: BTreeMap<HostId, Peer>,
     ticked: Time,
 }
 
 impl Paths {
-    /// Creates the path selector for node `me`, with no peers yet.
-    pub fn new(now: Time, me: NodeId, config: PathConfig) -> Self {
+    /// Creates the path selector for host `me`, with no peers yet.
+    pub fn new(now: Time, me: HostId, config: PathConfig) -> Self {
         assert!(config.broken_after >= config.doubt_after, "no path is broken that is not in doubt");
         assert!(config.max_retry >= config.retry && config.retry.0 > 0, "attempts have a pause");
         Self { me, config, peers: BTreeMap::new(), ticked: now }
     }
 
     /// Sets the peers to track. A new peer starts with a full timeout.
-    pub fn watch(&mut self, now: Time, nodes: impl IntoIterator<Item = NodeId>) {
+    pub fn watch(&mut self, now: Time, hosts: impl IntoIterator<Item = HostId>) {
         let fresh = Peer {
             direct: now,
             direct_since: None,
@@ -163,19 +163,19 @@ impl Paths {
             pause: self.config.retry,
         };
         let mut before = core::mem::take(&mut self.peers);
-        let kept = |node| (node, before.remove(&node).unwrap_or_else(|| fresh.clone()));
-        self.peers = nodes.into_iter().map(kept).collect();
+        let kept = |host| (host, before.remove(&host).unwrap_or_else(|| fresh.clone()));
+        self.peers = hosts.into_iter().map(kept).collect();
     }
 
     /// Records a heartbeat that arrived over `path`. `deaf` is true if the sender considers the direct path
-    /// to this node faulty. `poor` lists the nodes to which the sender's direct path is lossy or broken.
+    /// to this host faulty. `poor` lists the hosts to which the sender's direct path is lossy or broken.
     pub fn record_heartbeat(
         &mut self,
         now: Time,
-        from: NodeId,
+        from: HostId,
         path: PeerPath,
         deaf: bool,
-        poor: Vec<NodeId>,
+        poor: Vec<HostId>,
     ) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         peer.poor = poor;
@@ -197,36 +197,36 @@ impl Paths {
         }
     }
 
-    /// Records the packets sent directly to the node since the previous call.
-    pub fn sent(&mut self, now: Time, to: NodeId, packets: Packets) {
+    /// Records the packets sent directly to the host since the previous call.
+    pub fn sent(&mut self, now: Time, to: HostId, packets: Packets) {
         if let Some(peer) = self.peers.get_mut(&to) {
             peer.packets.record(now, packets);
         }
     }
 
-    /// Records whether the peer's kernel acknowledges this node's direct heartbeats.
-    pub fn set_acknowledged(&mut self, to: NodeId, is_acknowledged: bool) {
+    /// Records whether the peer's kernel acknowledges this host's direct heartbeats.
+    pub fn set_acknowledged(&mut self, to: HostId, is_acknowledged: bool) {
         if let Some(peer) = self.peers.get_mut(&to) {
             peer.is_acknowledged = is_acknowledged;
         }
     }
 
     /// Returns the peers whose direct path is lossy, with their recent packet counts.
-    pub fn lossy(&self) -> Vec<(NodeId, Packets)> {
-        self.peers.iter().filter_map(|(node, peer)| Some((*node, peer.packets.lossy()?))).collect()
+    pub fn lossy(&self) -> Vec<(HostId, Packets)> {
+        self.peers.iter().filter_map(|(host, peer)| Some((*host, peer.packets.lossy()?))).collect()
     }
 
-    /// Returns true if this node considers the direct path to `node` faulty. Heartbeats to that node carry
+    /// Returns true if this host considers the direct path to `host` faulty. Heartbeats to that host carry
     /// this flag.
-    pub fn deaf_to(&self, now: Time, node: NodeId) -> bool {
-        self.peers.get(&node).is_some_and(|p| self.in_doubt(now, p) || p.bypassed)
+    pub fn deaf_to(&self, now: Time, host: HostId) -> bool {
+        self.peers.get(&host).is_some_and(|p| self.in_doubt(now, p) || p.bypassed)
     }
 
-    /// Returns true if the next heartbeat to `node` should also be relayed. Call once per heartbeat, because
+    /// Returns true if the next heartbeat to `host` should also be relayed. Call once per heartbeat, because
     /// this advances the backoff.
-    pub fn should_relay_heartbeat(&mut self, now: Time, node: NodeId) -> bool {
+    pub fn should_relay_heartbeat(&mut self, now: Time, host: HostId) -> bool {
         let fresh = |at: Option<Time>| at.is_some_and(|at| now.since(at) < self.config.broken_after);
-        let Some(peer) = self.peers.get(&node) else { return false };
+        let Some(peer) = self.peers.get(&host) else { return false };
         let in_doubt = self.in_doubt(now, peer) && !peer.is_acknowledged;
         let is_asked = fresh(peer.deaf.map(|(_, last)| last)) && peer.blames_network(self.me);
         if peer.bypassed || is_asked || in_doubt && fresh(peer.relayed) {
@@ -236,7 +236,7 @@ impl Paths {
             return false;
         }
         let most = self.config.max_retry;
-        if let Some(peer) = self.peers.get_mut(&node) {
+        if let Some(peer) = self.peers.get_mut(&host) {
             peer.retry_at = now + peer.pause;
             peer.pause = Duration((peer.pause.0 * 2).min(most.0));
         }
@@ -249,16 +249,16 @@ impl Paths {
         self.ticked = self.ticked.max(now);
         let config = self.config;
         let mut news = Vec::new();
-        for (node, peer) in &mut self.peers {
+        for (host, peer) in &mut self.peers {
             if peer.packets.evaluate(now) {
-                let lossy = peer.packets.lossy().map(|packets| PathEvent::Lossy(*node, packets));
-                news.push(lossy.unwrap_or(PathEvent::Clean(*node)));
+                let lossy = peer.packets.lossy().map(|packets| PathEvent::Lossy(*host, packets));
+                news.push(lossy.unwrap_or(PathEvent::Clean(*host)));
             }
         }
-        let lossy = self.lossy().into_iter().map(|(node, _)| node);
-        let bypassed: Vec<NodeId> = lossy.filter(|node| self.has_clean_relay(now, *node)).collect();
-        for (node, peer) in &mut self.peers {
-            peer.bypassed = bypassed.contains(node);
+        let lossy = self.lossy().into_iter().map(|(host, _)| host);
+        let bypassed: Vec<HostId> = lossy.filter(|host| self.has_clean_relay(now, *host)).collect();
+        for (host, peer) in &mut self.peers {
+            peer.bypassed = bypassed.contains(host);
             if slept {
                 peer.direct = peer.direct.max(now);
                 peer.direct_since = None;
@@ -268,20 +268,20 @@ impl Paths {
             let path = path_of(&config, peer, fault, now);
             let was = core::mem::replace(&mut peer.path, path);
             if path != was {
-                news.push(PathEvent::Changed(PathChange { node: *node, was, path, fault }));
+                news.push(PathEvent::Changed(PathChange { host: *host, was, path, fault }));
             }
         }
         news
     }
 
-    /// Returns true if a third node has direct, loss-free paths to both this node and `to`.
-    fn has_clean_relay(&self, now: Time, to: NodeId) -> bool {
+    /// Returns true if a third host has direct, loss-free paths to both this host and `to`.
+    fn has_clean_relay(&self, now: Time, to: HostId) -> bool {
         let is_clean = |peer: &Peer| {
             let is_direct = peer.path == Some(PeerPath::Direct) && !self.in_doubt(now, peer);
-            let finds_fault = [to, self.me].iter().any(|node| peer.poor.contains(node));
+            let finds_fault = [to, self.me].iter().any(|host| peer.poor.contains(host));
             is_direct && peer.packets.lossy().is_none() && !finds_fault
         };
-        self.peers.iter().any(|(node, peer)| *node != to && is_clean(peer))
+        self.peers.iter().any(|(host, peer)| *host != to && is_clean(peer))
     }
 
     fn in_doubt(&self, now: Time, peer: &Peer) -> bool {
@@ -290,7 +290,7 @@ impl Paths {
 }
 
 /// Returns the reason to avoid the direct path, if any.
-fn fault_of(config: &PathConfig, me: NodeId, peer: &Peer, now: Time) -> Option<PathFault> {
+fn fault_of(config: &PathConfig, me: HostId, peer: &Peer, now: Time) -> Option<PathFault> {
     let silent = now.since(peer.direct);
     let is_fresh = |at: Time| now.since(at) < config.broken_after;
     if silent >= config.broken_after && peer.relayed.is_some_and(is_fresh) {
@@ -330,9 +330,9 @@ mod tests {
     use super::*;
     use alloc::vec;
 
-    const A: NodeId = NodeId(1);
-    const B: NodeId = NodeId(2);
-    const C: NodeId = NodeId(3);
+    const A: HostId = HostId(1);
+    const B: HostId = HostId(2);
+    const C: HostId = HostId(3);
 
     fn ms(n: u64) -> Time {
         Time(n * 1_000_000)
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn relay_attempts_to_a_dead_node_back_off() {
+    fn relay_attempts_to_a_dead_host_back_off() {
         let mut p = watching();
         run(&mut p, 0..=1000, direct);
         let (relayed, changes) = run(&mut p, 1100..=40_000, |_| vec![]);
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_frozen_suspects_no_path() {
+    fn a_host_that_was_frozen_suspects_no_path() {
         let mut p = watching();
         run(&mut p, 0..=1000, direct);
         p.record_heartbeat(ms(60_900), B, PeerPath::Relayed, false, vec![]);
@@ -453,13 +453,13 @@ mod tests {
         assert_eq!((relayed, changes), (vec![], vec![]));
     }
 
-    /// Simulates heartbeats from B and C every 100 ms, with C reporting `poor`. The path to each node in
+    /// Simulates heartbeats from B and C every 100 ms, with C reporting `poor`. The path to each host in
     /// `lossy` loses one packet per half second. Returns the events with their times.
     fn run_lossy(
         p: &mut Paths,
         span: core::ops::RangeInclusive<u64>,
-        lossy: &[NodeId],
-        poor: &[NodeId],
+        lossy: &[HostId],
+        poor: &[HostId],
     ) -> Vec<(u64, PathEvent)> {
         let mut told = vec![];
         for t in span.step_by(100) {
@@ -481,14 +481,14 @@ mod tests {
         paths
     }
 
-    fn relayed(node: NodeId) -> PathEvent {
+    fn relayed(host: HostId) -> PathEvent {
         let (was, path) = (Some(PeerPath::Direct), Some(PeerPath::Relayed));
-        PathEvent::Changed(PathChange { node, was, path, fault: Some(PathFault::Lossy) })
+        PathEvent::Changed(PathChange { host, was, path, fault: Some(PathFault::Lossy) })
     }
 
-    fn direct_again(node: NodeId) -> PathEvent {
+    fn direct_again(host: HostId) -> PathEvent {
         let (was, path) = (Some(PeerPath::Relayed), Some(PeerPath::Direct));
-        PathEvent::Changed(PathChange { node, was, path, fault: None })
+        PathEvent::Changed(PathChange { host, was, path, fault: None })
     }
 
     #[test]
@@ -508,7 +508,7 @@ mod tests {
     #[test]
     fn a_lossy_path_is_used_if_all_paths_are_lossy() {
         // The lossy direct path to B must stay in use if relaying through C is no better. In the three cases,
-        // this node's path to C, C's path to B, or C's path to this node is faulty too.
+        // this host's path to C, C's path to B, or C's path to this host is faulty too.
         for (lossy, poor) in [(&[B, C][..], &[][..]), (&[B], &[B]), (&[B], &[A])] {
             let mut p = three();
             let told = run_lossy(&mut p, 10_100..=60_000, lossy, poor);

@@ -4,7 +4,7 @@
 //! input causes a panic or unbounded memory use. Each command gets one reply and waits for its volume without
 //! a timeout.
 //!
-//! A session does no I/O, has no clock, and knows nothing of segments or nodes. It emits requests as
+//! A session does no I/O, has no clock, and knows nothing of segments or hosts. It emits requests as
 //! [`SessionOutput`](holdfast_types::SessionOutput) and receives the results by tag.
 //!
 //! Not supported: TLS, extended headers, online resize, fast zeroes.

@@ -143,7 +143,7 @@ impl Negotiation {
             | option::SET_META_CONTEXT
                 if exports.not_joined =>
             {
-                // Reply with `ERR_POLICY` rather than `ERR_UNKNOWN`. This node has not joined a cluster, so
+                // Reply with `ERR_POLICY` rather than `ERR_UNKNOWN`. This host has not joined a cluster, so
                 // it cannot know whether the export exists.
                 out.push(option_reply(number, answer::ERR_POLICY, NOT_JOINED.as_bytes()));
             }

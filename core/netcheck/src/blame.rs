@@ -6,22 +6,22 @@
 use crate::report::{Lost, Streak};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 
 /// A sender and a receiver.
-pub(crate) type Direction = (NodeId, NodeId);
+pub(crate) type Direction = (HostId, HostId);
 /// The confirmed failures, by the host that is at fault, if there is one.
-pub(crate) type Blame = BTreeMap<(Option<NodeId>, Lost), BTreeSet<Direction>>;
+pub(crate) type Blame = BTreeMap<(Option<HostId>, Lost), BTreeSet<Direction>>;
 
 /// Assigns the `failing` directions to hosts. A tie goes against the `suspects`, so that a fault keeps its name when a
 /// healthy host stops.
 pub(crate) fn blame(
     tested: &[Direction],
     failing: &BTreeMap<Direction, Streak>,
-    suspects: &BTreeSet<NodeId>,
+    suspects: &BTreeSet<HostId>,
 ) -> Blame {
     let ends = tested.iter().chain(failing.keys()).flat_map(|(a, b)| [*a, *b]);
-    let mut groups = BTreeMap::from_iter(ends.map(|node| (node, node)));
+    let mut groups = BTreeMap::from_iter(ends.map(|host| (host, host)));
     // A failure that is not confirmed yet already separates hosts, because a fault reaches its paths in different rounds.
     for (a, b) in
         tested.iter().filter(|(a, b)| !failing.contains_key(&(*a, *b)) && !failing.contains_key(&(*b, *a)))
@@ -31,18 +31,18 @@ pub(crate) fn blame(
             groups.values_mut().filter(|group| **group == merged).for_each(|group| *group = kept);
         }
     }
-    let mut weights: BTreeMap<NodeId, (usize, usize)> = BTreeMap::new();
-    for (node, group) in &groups {
+    let mut weights: BTreeMap<HostId, (usize, usize)> = BTreeMap::new();
+    for (host, group) in &groups {
         let (size, unsuspected) = weights.entry(*group).or_default();
-        (*size, *unsuspected) = (*size + 1, *unsuspected + usize::from(!suspects.contains(node)));
+        (*size, *unsuspected) = (*size + 1, *unsuspected + usize::from(!suspects.contains(host)));
     }
     let most = weights.values().max();
     let largest = Vec::from_iter(weights.keys().filter(|group| weights.get(group) == most));
     let mut blame = Blame::new();
     for ((from, to), streak) in failing.iter().filter(|(_, streak)| streak.is_confirmed()) {
-        let is_outside = |node: &NodeId| match largest[..] {
-            [group] => groups[node] != *group,
-            _ => suspects.contains(node),
+        let is_outside = |host: &HostId| match largest[..] {
+            [group] => groups[host] != *group,
+            _ => suspects.contains(host),
         };
         let mut culprits = Vec::from_iter([*from, *to].into_iter().filter(is_outside).map(Some));
         culprits.extend(culprits.is_empty().then_some(None));
@@ -54,6 +54,6 @@ pub(crate) fn blame(
 }
 
 /// Returns the hosts at either end of these directions.
-pub(crate) fn ends(directions: &BTreeSet<Direction>) -> BTreeSet<NodeId> {
+pub(crate) fn ends(directions: &BTreeSet<Direction>) -> BTreeSet<HostId> {
     directions.iter().flat_map(|(from, to)| [*from, *to]).collect()
 }

@@ -10,7 +10,7 @@
 use crate::key::{Key, TAG_BYTES};
 use crate::report::{Lost, Mac, Order, TapReport, Vlan};
 use alloc::{collections::BTreeSet, vec::Vec};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 
 /// Local Experimental EtherType 1 (IEEE 802).
 const ETHER_TYPE: [u8; 2] = [0x88, 0xb5];
@@ -29,8 +29,8 @@ pub struct Pattern {
 }
 
 /// Returns the locally administered address of a host's probe tap. `cluster` keeps two clusters on one network apart.
-pub fn probe_mac(cluster: &Key, network: u64, node: NodeId) -> Mac {
-    let (salt, [high, low]) = (cluster.tag(&[b"mac", &network.to_be_bytes()]), node.0.to_be_bytes());
+pub fn probe_mac(cluster: &Key, network: u64, host: HostId) -> Mac {
+    let (salt, [high, low]) = (cluster.tag(&[b"mac", &network.to_be_bytes()]), host.0.to_be_bytes());
     [0x06, salt[0], salt[1], salt[2], high, low]
 }
 
@@ -79,8 +79,8 @@ impl Prober {
         TapReport { mtu: self.mtu, missed: is_certain.then_some(missed) }
     }
 
-    fn mac_of(&self, node: NodeId) -> Mac {
-        let ([a, b, c, d, ..], [high, low]) = (self.mac, node.0.to_be_bytes());
+    fn mac_of(&self, host: HostId) -> Mac {
+        let ([a, b, c, d, ..], [high, low]) = (self.mac, host.0.to_be_bytes());
         [a, b, c, d, high, low]
     }
 
@@ -99,7 +99,7 @@ impl Prober {
     }
 }
 
-fn probes(order: &Order) -> impl Iterator<Item = (Vlan, NodeId)> {
+fn probes(order: &Order) -> impl Iterator<Item = (Vlan, HostId)> {
     order.vlans.iter().flat_map(|vlan| order.peers.iter().map(|peer| (*vlan, *peer)))
 }
 

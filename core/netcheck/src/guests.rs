@@ -9,7 +9,7 @@ use crate::text::list;
 use crate::{CONFIRM_ROUNDS, MAX_FRAMES_PER_TAP};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 
 /// Distances to a host's peers, in both directions on the ring of all hosts.
 const PEER_DISTANCES: [usize; 3] = [1, 2, 7];
@@ -30,7 +30,7 @@ pub struct GuestNetwork {
     /// The VLANs of a trunk.
     pub trunk: Vec<u16>,
     /// The hosts that have the network, whether they are up or not.
-    pub hosts: BTreeSet<NodeId>,
+    pub hosts: BTreeSet<HostId>,
 }
 
 /// The confirmed failures of one kind that are blamed on the same host, or on none.
@@ -50,8 +50,8 @@ impl Finding {
         }
     }
 
-    pub fn describe(&self, culprit: Option<NodeId>, lost: Lost) -> String {
-        let others = list("node", ends(&self.directions).into_iter().filter(|node| Some(*node) != culprit));
+    pub fn describe(&self, culprit: Option<HostId>, lost: Lost) -> String {
+        let others = list("host", ends(&self.directions).into_iter().filter(|host| Some(*host) != culprit));
         let sends = self.directions.iter().any(|(from, _)| Some(*from) == culprit);
         let receives = self.directions.iter().any(|(_, to)| Some(*to) == culprit);
         let way = match (sends, receives) {
@@ -79,22 +79,22 @@ pub(crate) struct Probes {
     /// Number of rounds that it takes to confirm a fault on any VLAN.
     sweep_rounds: u32,
     /// Number of rounds in which each host was tested both ways, since one of its failures last expired untested.
-    evidence: BTreeMap<NodeId, u32>,
+    evidence: BTreeMap<HostId, u32>,
     /// Number of rounds for which each host stays in doubt, because it has lost a probe now and then.
-    doubts: BTreeMap<NodeId, u32>,
+    doubts: BTreeMap<HostId, u32>,
     is_reversed: bool,
     vlans: Vec<Vlan>,
     planned: Vec<Direction>,
     /// The directions for which the last round has a result.
     tested: Vec<Direction>,
-    mtus: BTreeMap<NodeId, u16>,
+    mtus: BTreeMap<HostId, u16>,
     /// The failures, each with the number of rounds since its last result.
     failing: BTreeMap<Vlan, BTreeMap<Direction, (Streak, u32)>>,
 }
 
 impl Probes {
     /// Plans a round for the listening `hosts`, in which `share` VLANs take their turn.
-    pub fn plan(&mut self, network: &GuestNetwork, hosts: &[NodeId], share: usize) -> Vec<(NodeId, Order)> {
+    pub fn plan(&mut self, network: &GuestNetwork, hosts: &[HostId], share: usize) -> Vec<(HostId, Order)> {
         self.limit_retries(share.max(MIN_RETRIES));
         let count = network.trunk.len().max(1);
         self.sweep_rounds = count.div_ceil(share) as u32 + CONFIRM_ROUNDS;
@@ -107,10 +107,10 @@ impl Probes {
         }
         self.turns += share;
         self.rounds_since_sweep = self.rounds_since_sweep.saturating_add(u32::from(self.turns >= count));
-        let order = |(at, host): (usize, &NodeId)| {
+        let order = |(at, host): (usize, &HostId)| {
             let steps = PEER_DISTANCES.into_iter().flat_map(|step| [step, hosts.len() - step % hosts.len()]);
             let peers = steps.map(|step| hosts[(at + step) % hosts.len()]).filter(|peer| peer != host);
-            let has_missed = |peer: &NodeId| self.failing.values().any(|it| it.contains_key(&(*host, *peer)));
+            let has_missed = |peer: &HostId| self.failing.values().any(|it| it.contains_key(&(*host, *peer)));
             let broadcast_to = peers.clone().filter(has_missed).collect();
             (*host, Order { vlans: self.vlans.clone(), peers: peers.collect(), broadcast_to })
         };
@@ -137,8 +137,8 @@ impl Probes {
         }
     }
 
-    pub fn record(&mut self, reports: &BTreeMap<NodeId, &TapReport>) {
-        self.mtus.extend(reports.iter().map(|(node, report)| (*node, report.mtu)));
+    pub fn record(&mut self, reports: &BTreeMap<HostId, &TapReport>) {
+        self.mtus.extend(reports.iter().map(|(host, report)| (*host, report.mtu)));
         self.tested = core::mem::take(&mut self.planned);
         self.tested.retain(|(from, to)| {
             reports.contains_key(from) && reports.get(to).is_some_and(|it| it.missed.is_some())
@@ -146,8 +146,8 @@ impl Probes {
         self.tested.sort_unstable();
         let is_tested = |direction: &Direction| self.tested.binary_search(direction).is_ok();
         let (senders, receivers): (BTreeSet<_>, BTreeSet<_>) = self.tested.iter().copied().unzip();
-        for node in senders.intersection(&receivers) {
-            let rounds = self.evidence.entry(*node).or_default();
+        for host in senders.intersection(&receivers) {
+            let rounds = self.evidence.entry(*host).or_default();
             *rounds = rounds.saturating_add(1);
         }
         let before = core::mem::take(&mut self.failing);
@@ -185,7 +185,7 @@ impl Probes {
         }
     }
 
-    pub fn findings(&self, suspects: &BTreeSet<NodeId>) -> BTreeMap<(Option<NodeId>, Lost), Finding> {
+    pub fn findings(&self, suspects: &BTreeSet<HostId>) -> BTreeMap<(Option<HostId>, Lost), Finding> {
         let mut findings: BTreeMap<_, Finding> = BTreeMap::new();
         for (vlan, failing) in &self.failing {
             let current = failing.iter().filter(|(_, (_, idle))| *idle == 0);
@@ -201,21 +201,21 @@ impl Probes {
     }
 
     /// Returns true if a fault of this host would be among the findings now.
-    pub fn would_find(&self, node: NodeId) -> bool {
+    pub fn would_find(&self, host: HostId) -> bool {
         let mut untested = self.failing.values().flatten().filter(|(_, (_, idle))| *idle > 0);
-        self.evidence.get(&node).is_some_and(|rounds| *rounds >= self.sweep_rounds)
-            && !untested.any(|((from, to), _)| *from == node || *to == node)
+        self.evidence.get(&host).is_some_and(|rounds| *rounds >= self.sweep_rounds)
+            && !untested.any(|((from, to), _)| *from == host || *to == host)
     }
 
-    pub fn has_tested(&self, node: NodeId) -> bool {
-        self.tested.iter().any(|(from, to)| *from == node || *to == node)
+    pub fn has_tested(&self, host: HostId) -> bool {
+        self.tested.iter().any(|(from, to)| *from == host || *to == host)
     }
 
     /// Returns true if some probes of this host have failed, but not yet often enough.
-    pub fn is_in_doubt(&self, node: NodeId) -> bool {
+    pub fn is_in_doubt(&self, host: HostId) -> bool {
         let mut all = self.failing.values().flatten();
-        self.doubts.contains_key(&node)
-            || all.any(|((from, to), (streak, _))| (*from == node || *to == node) && !streak.is_confirmed())
+        self.doubts.contains_key(&host)
+            || all.any(|((from, to), (streak, _))| (*from == host || *to == host) && !streak.is_confirmed())
     }
 
     /// Returns true if there has been time to confirm a fault on any VLAN.

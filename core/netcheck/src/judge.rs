@@ -8,7 +8,7 @@ use crate::{CONFIRM_ROUNDS, GuestNetwork, HostReport, Order, Scope, storage};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 
 /// Number of VLANs that take their turn in one round, over all trunks. Each trunk gets at least one.
 const VLANS_PER_ROUND: usize = 64;
@@ -16,13 +16,13 @@ const VLANS_PER_ROUND: usize = 64;
 /// The cluster's hosts with their names, and its guest networks by ID.
 #[derive(Clone, Debug, Default)]
 pub struct Topology {
-    pub hosts: BTreeMap<NodeId, String>,
+    pub hosts: BTreeMap<HostId, String>,
     pub networks: BTreeMap<u64, GuestNetwork>,
 }
 
 impl Topology {
-    pub(crate) fn host(&self, node: NodeId) -> String {
-        self.hosts.get(&node).map_or_else(|| format!("node {node}"), |name| format!("node {node} ({name})"))
+    pub(crate) fn host(&self, host: HostId) -> String {
+        self.hosts.get(&host).map_or_else(|| format!("host {host}"), |name| format!("host {host} ({name})"))
     }
 
     /// Returns the guest networks that a subject names, directly or by their device.
@@ -39,7 +39,7 @@ impl Topology {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Fault {
     problem: Problem,
-    nodes: BTreeSet<NodeId>,
+    hosts: BTreeSet<HostId>,
     scopes: BTreeSet<Scope>,
 }
 
@@ -48,11 +48,11 @@ impl Fault {
         code: Code,
         subject: Subject,
         summary: String,
-        nodes: impl IntoIterator<Item = NodeId>,
+        hosts: impl IntoIterator<Item = HostId>,
         scopes: impl IntoIterator<Item = Scope>,
     ) -> Self {
         let problem = Problem::new(code, subject, summary);
-        Self { problem, nodes: nodes.into_iter().collect(), scopes: scopes.into_iter().collect() }
+        Self { problem, hosts: hosts.into_iter().collect(), scopes: scopes.into_iter().collect() }
     }
 }
 
@@ -67,14 +67,14 @@ pub enum CellState {
     Faulty(Code),
 }
 
-/// The results of the rounds since this node became the leader.
+/// The results of the rounds since this host became the leader.
 #[derive(Debug, Default)]
 pub struct Judge {
     rounds: u64,
     probes: BTreeMap<u64, Probes>,
-    reports: BTreeMap<NodeId, HostReport>,
+    reports: BTreeMap<HostId, HostReport>,
     /// Number of rounds in which each host has reported, less those in which it has not.
-    presence: BTreeMap<NodeId, u32>,
+    presence: BTreeMap<HostId, u32>,
     faults: Vec<Fault>,
 }
 
@@ -83,17 +83,17 @@ impl Judge {
     pub fn plan(
         &mut self,
         topology: &Topology,
-        listening: &BTreeMap<NodeId, BTreeSet<u64>>,
-    ) -> BTreeMap<NodeId, BTreeMap<u64, Order>> {
+        listening: &BTreeMap<HostId, BTreeSet<u64>>,
+    ) -> BTreeMap<HostId, BTreeMap<u64, Order>> {
         self.probes.retain(|id, _| topology.networks.contains_key(id));
         let trunks = topology.networks.values().filter(|network| !network.trunk.is_empty()).count();
         let share = (VLANS_PER_ROUND / trunks.max(1)).clamp(1, MAX_VLANS_PER_TURN);
         let mut orders: BTreeMap<_, BTreeMap<_, _>> = BTreeMap::new();
         for (id, network) in &topology.networks {
             let hosts =
-                Vec::from_iter(listening.iter().filter(|(_, ids)| ids.contains(id)).map(|(node, _)| *node));
-            for (node, order) in self.probes.entry(*id).or_default().plan(network, &hosts, share) {
-                orders.entry(node).or_default().insert(*id, order);
+                Vec::from_iter(listening.iter().filter(|(_, ids)| ids.contains(id)).map(|(host, _)| *host));
+            for (host, order) in self.probes.entry(*id).or_default().plan(network, &hosts, share) {
+                orders.entry(host).or_default().insert(*id, order);
             }
         }
         orders
@@ -103,14 +103,14 @@ impl Judge {
     pub fn conclude(
         &mut self,
         topology: &Topology,
-        reports: BTreeMap<NodeId, HostReport>,
+        reports: BTreeMap<HostId, HostReport>,
         alarms: &[Problem],
     ) {
         self.rounds += 1;
-        self.presence.retain(|node, _| topology.hosts.contains_key(node));
-        for node in topology.hosts.keys() {
-            let rounds = self.presence.entry(*node).or_default();
-            *rounds = if reports.contains_key(node) {
+        self.presence.retain(|host, _| topology.hosts.contains_key(host));
+        for host in topology.hosts.keys() {
+            let rounds = self.presence.entry(*host).or_default();
+            *rounds = if reports.contains_key(host) {
                 (*rounds + 1).min(CONFIRM_ROUNDS)
             } else {
                 rounds.saturating_sub(1)
@@ -118,30 +118,30 @@ impl Judge {
         }
         for (id, probes) in &mut self.probes {
             probes.record(
-                &reports.iter().filter_map(|(node, report)| Some((*node, report.taps.get(id)?))).collect(),
+                &reports.iter().filter_map(|(host, report)| Some((*host, report.taps.get(id)?))).collect(),
             );
         }
         self.reports = reports;
         let known = Vec::from_iter(
             self.problems().chain(alarms).filter(|it| is_probed(it.code)).map(|it| &it.subject),
         );
-        let of_storage = known.iter().filter(|subject| subject.object_type == ObjectType::Node);
+        let of_storage = known.iter().filter(|subject| subject.object_type == ObjectType::Host);
         let mut faults =
-            storage::faults(topology, &self.reports, &of_storage.flat_map(|it| it.nodes()).collect());
+            storage::faults(topology, &self.reports, &of_storage.flat_map(|it| it.hosts()).collect());
         faults.extend(self.guest_faults(topology, &known));
-        for (node, fault) in
-            self.reports.iter().flat_map(|(node, it)| it.faults.iter().map(|fault| (*node, fault)))
+        for (host, fault) in
+            self.reports.iter().flat_map(|(host, it)| it.faults.iter().map(|fault| (*host, fault)))
         {
             let subject = match fault.code {
-                Code::SwitchUnresponsive => Subject::new(ObjectType::Node, node),
-                _ => Subject::link(node, &fault.device),
+                Code::SwitchUnresponsive => Subject::new(ObjectType::Host, host),
+                _ => Subject::link(host, &fault.device),
             };
-            let what = format!("{}, device {}: {}", topology.host(node), fault.device, fault.text);
-            faults.push(Fault::new(fault.code, subject, what, [node], fault.scopes.clone()));
+            let what = format!("{}, device {}: {}", topology.host(host), fault.device, fault.text);
+            faults.push(Fault::new(fault.code, subject, what, [host], fault.scopes.clone()));
         }
         // A host whose storage link flaps misses many rounds.
         let is_away = |fault: &Fault| {
-            fault.nodes.iter().all(|it| topology.hosts.contains_key(it) && !self.reports.contains_key(it))
+            fault.hosts.iter().all(|it| topology.hosts.contains_key(it) && !self.reports.contains_key(it))
         };
         faults.extend(
             self.faults.iter().filter(|it| it.problem.code == Code::LinkFlapping && is_away(it)).cloned(),
@@ -149,7 +149,7 @@ impl Judge {
         for alarm in alarms.iter().filter(|alarm| !self.can_clear(topology, alarm)) {
             if faults.iter().all(|fault| fault.problem.key() != alarm.key()) {
                 let scopes = topology.networks_of(&alarm.subject).map(Scope::Guest).collect();
-                faults.push(Fault { problem: alarm.clone(), nodes: alarm.subject.nodes().collect(), scopes });
+                faults.push(Fault { problem: alarm.clone(), hosts: alarm.subject.hosts().collect(), scopes });
             }
         }
         self.faults = faults;
@@ -163,20 +163,20 @@ impl Judge {
         self.faults.iter().map(|fault| &fault.problem)
     }
 
-    pub fn cell(&self, node: NodeId, scope: Scope) -> CellState {
+    pub fn cell(&self, host: HostId, scope: Scope) -> CellState {
         if let Some(fault) =
-            self.faults.iter().find(|it| it.nodes.contains(&node) && it.scopes.contains(&scope))
+            self.faults.iter().find(|it| it.hosts.contains(&host) && it.scopes.contains(&scope))
         {
             return CellState::Faulty(fault.problem.code);
         }
-        let Some(report) = self.reports.get(&node) else { return CellState::Untested };
+        let Some(report) = self.reports.get(&host) else { return CellState::Untested };
         let (is_in_doubt, is_tested) = match scope {
             Scope::Storage => (
                 report.failing.iter().any(|(_, path)| !path.streak.is_confirmed()),
                 !report.reaches.is_empty(),
             ),
             Scope::Guest(id) => self.probes.get(&id).map_or((true, false), |probes| {
-                (probes.is_in_doubt(node) || !probes.has_swept(), probes.has_tested(node))
+                (probes.is_in_doubt(host) || !probes.has_swept(), probes.has_tested(host))
             }),
         };
         match (is_in_doubt, is_tested) {
@@ -188,27 +188,27 @@ impl Judge {
 
     /// Returns true if the checks would have found this alarm's fault. Silence ends no alarm.
     fn can_clear(&self, topology: &Topology, alarm: &Problem) -> bool {
-        let is_present = |node| self.presence.get(&node).is_none_or(|rounds| *rounds == CONFIRM_ROUNDS);
+        let is_present = |host_id| self.presence.get(&host_id).is_none_or(|rounds| *rounds == CONFIRM_ROUNDS);
         let mut networks = topology.networks_of(&alarm.subject).filter(|_| is_probed(alarm.code));
         let is_tested = |id| {
             let hosts = &topology.networks[&id].hosts;
-            let is_meant = |host: &&NodeId| alarm.subject.nodes().all(|node| node == **host);
+            let is_meant = |host: &&HostId| alarm.subject.hosts().all(|host_id| host_id == **host);
             let would_find =
-                |host: &NodeId| self.probes.get(&id).is_some_and(|probes| probes.would_find(*host));
+                |host: &HostId| self.probes.get(&id).is_some_and(|probes| probes.would_find(*host));
             hosts.len() < 2 || hosts.iter().filter(is_meant).all(would_find)
         };
-        alarm.subject.nodes().all(is_present) && networks.all(is_tested)
+        alarm.subject.hosts().all(is_present) && networks.all(is_tested)
     }
 
     fn guest_faults(&self, topology: &Topology, known: &[&Subject]) -> Vec<Fault> {
-        let mut suspects: BTreeMap<u64, BTreeSet<NodeId>> = BTreeMap::new();
+        let mut suspects: BTreeMap<u64, BTreeSet<HostId>> = BTreeMap::new();
         for subject in known {
             topology
                 .networks_of(subject)
-                .for_each(|id| suspects.entry(id).or_default().extend(subject.nodes()));
+                .for_each(|id| suspects.entry(id).or_default().extend(subject.hosts()));
         }
-        for (node, report) in &self.reports {
-            report.unplugged.iter().for_each(|id| suspects.entry(*id).or_default().extend([*node]));
+        for (host_id, report) in &self.reports {
+            report.unplugged.iter().for_each(|id| suspects.entry(*id).or_default().extend([*host_id]));
         }
         let mut by_device: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (id, network) in &topology.networks {
@@ -222,25 +222,31 @@ impl Judge {
             // A device that fails for all its networks is one fault.
             let on_device = topology.networks.values().filter(|network| network.device == *device).count();
             // It stays that fault when a network is added, but not once a network has passed.
-            let has_passed = |node| {
+            let has_passed = |host_id| {
                 topology.networks.iter().any(|(id, network)| {
                     network.device == *device
                         && found.iter().all(|(failed, ..)| failed != id)
-                        && self.probes.get(id).is_some_and(|it| it.would_find(node) && !it.is_in_doubt(node))
+                        && self
+                            .probes
+                            .get(id)
+                            .is_some_and(|it| it.would_find(host_id) && !it.is_in_doubt(host_id))
                 })
             };
-            let is_known = culprit
-                .is_some_and(|node| known.contains(&&Subject::link(node, device)) && !has_passed(node));
+            let is_known = culprit.is_some_and(|host_id| {
+                known.contains(&&Subject::link(host_id, device)) && !has_passed(host_id)
+            });
             let is_whole = is_known || culprit.is_some() && found.len() == on_device;
             for group in found.chunks(if is_whole { on_device } else { 1 }) {
                 let (id, network, finding) = &group[0];
                 let is_unplugged = culprit
-                    .and_then(|node| self.reports.get(&node))
+                    .and_then(|host_id| self.reports.get(&host_id))
                     .is_some_and(|it| it.unplugged.contains(id));
                 let cause = if is_unplugged { "; the bridge or its uplink is down" } else { "" };
                 let name = if group.len() == 1 && !is_known { &network.name } else { device };
-                let (subject, host, nodes) = match culprit {
-                    Some(node) => (Subject::link(node, name), topology.host(node) + ", ", [node].into()),
+                let (subject, host, hosts) = match culprit {
+                    Some(host_id) => {
+                        (Subject::link(host_id, name), topology.host(host_id) + ", ", [host_id].into())
+                    }
                     None => {
                         (Subject::new(ObjectType::Network, name), String::new(), ends(&finding.directions))
                     }
@@ -253,7 +259,7 @@ impl Judge {
                     code,
                     subject,
                     what,
-                    nodes,
+                    hosts,
                     group.iter().map(|(id, ..)| Scope::Guest(*id)),
                 ));
             }

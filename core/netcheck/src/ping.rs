@@ -1,6 +1,6 @@
 //! Pings of several sizes on the storage network.
 //!
-//! They are UDP datagrams, because the faults that they find break the nodes' connections. An answer is always small,
+//! They are UDP datagrams, because the faults that they find break the hosts' connections. An answer is always small,
 //! so a lost large ping shows the direction. Each datagram names its sender's device and the rival for its address,
 //! because the leader may be unable to ask that host.
 //!
@@ -11,7 +11,7 @@
 use crate::key::{Key, TAG_BYTES};
 use crate::report::{FailingPath, HostReport, Lost, Mac, Streak};
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 
 /// Size of the smallest ping. All sizes include the IP and UDP headers.
 const SMALL_BYTES: u16 = 128;
@@ -57,16 +57,16 @@ impl Peer {
 #[derive(Clone, Debug)]
 pub struct Pinger {
     key: Key,
-    me: NodeId,
+    me: HostId,
     header_bytes: u16,
     round: u64,
     device: String,
     rival: Option<Mac>,
-    peers: BTreeMap<NodeId, Peer>,
+    peers: BTreeMap<HostId, Peer>,
 }
 
 impl Pinger {
-    pub fn new(key: Key, me: NodeId, is_ipv4: bool) -> Self {
+    pub fn new(key: Key, me: HostId, is_ipv4: bool) -> Self {
         let header_bytes = if is_ipv4 { 28 } else { 48 };
         Self { key, me, header_bytes, round: 0, device: String::new(), rival: None, peers: BTreeMap::new() }
     }
@@ -78,29 +78,29 @@ impl Pinger {
 
     /// Begins a round with a number that was not used before. Takes the MTU of the route to each peer, and returns the
     /// datagrams to send.
-    pub fn begin_round(&mut self, round: u64, mtus: &BTreeMap<NodeId, u16>) -> Vec<(NodeId, Vec<u8>)> {
+    pub fn begin_round(&mut self, round: u64, mtus: &BTreeMap<HostId, u16>) -> Vec<(HostId, Vec<u8>)> {
         self.round = round;
-        self.peers.retain(|node, _| mtus.contains_key(node));
+        self.peers.retain(|host, _| mtus.contains_key(host));
         let mut pings = Vec::new();
-        for (node, mtu) in mtus {
-            let peer = self.peers.entry(*node).or_default();
+        for (host, mtu) in mtus {
+            let peer = self.peers.entry(*host).or_default();
             peer.end_round();
             // Large pings to dead hosts would wait for ARP, and fill the socket's buffer.
             let largest = if peer.answered > 0 { SMALL_BYTES.max(*mtu) } else { SMALL_BYTES };
             (peer.sent, peer.answered) = (largest, 0);
             let usual = USUAL_MTUS.into_iter().filter(|_| peer.failing.is_some());
             let smaller = usual.chain([SMALL_BYTES]).filter(|size| *size < largest);
-            pings.extend([largest].into_iter().chain(smaller).map(|size| (*node, size)));
+            pings.extend([largest].into_iter().chain(smaller).map(|size| (*host, size)));
         }
         pings.into_iter().map(|(to, size)| (to, self.datagram(false, to, round, size))).collect()
     }
 
     /// Takes a datagram, and returns the answer to it with its recipient.
-    pub fn receive(&mut self, datagram: &[u8]) -> Option<(NodeId, Vec<u8>)> {
+    pub fn receive(&mut self, datagram: &[u8]) -> Option<(HostId, Vec<u8>)> {
         let (tag, rest) = datagram.split_first_chunk::<TAG_BYTES>()?;
         let body = rest.first_chunk::<BODY_BYTES>()?;
         let number = |at: usize| u16::from_be_bytes([body[at], body[at + 1]]);
-        let (from, to, size) = (NodeId(number(1)), NodeId(number(3)), number(13));
+        let (from, to, size) = (HostId(number(1)), HostId(number(3)), number(13));
         let round = u64::from_be_bytes(*body[5..].first_chunk()?);
         let is_genuine = u128::from_be_bytes(*tag) == u128::from_be_bytes(self.key.tag(&[body]));
         let peer = self.peers.get_mut(&from).filter(|_| is_genuine && to == self.me)?;
@@ -118,35 +118,35 @@ impl Pinger {
         None
     }
 
-    /// Returns the storage device of each node that has named one.
-    pub fn devices(&self) -> impl Iterator<Item = (NodeId, String)> {
+    /// Returns the storage device of each host that has named one.
+    pub fn devices(&self) -> impl Iterator<Item = (HostId, String)> {
         let all =
-            self.peers.iter().map(|(node, peer)| (*node, &peer.device)).chain([(self.me, &self.device)]);
-        all.filter(|(_, device)| !device.is_empty()).map(|(node, device)| (node, device.clone()))
+            self.peers.iter().map(|(host, peer)| (*host, &peer.device)).chain([(self.me, &self.device)]);
+        all.filter(|(_, device)| !device.is_empty()).map(|(host, device)| (host, device.clone()))
     }
 
     /// Reports on the last round. Unanswered pings count only if the heartbeats have no direct path either, because
     /// a firewall may block only UDP.
-    pub fn report(&self, has_direct_path: impl Fn(NodeId) -> bool) -> HostReport {
+    pub fn report(&self, has_direct_path: impl Fn(HostId) -> bool) -> HostReport {
         let mut report = HostReport::default();
         report.rivals.extend(self.rival.map(|mac| (self.me, mac)));
-        for (node, peer) in &self.peers {
+        for (host, peer) in &self.peers {
             let failing = peer
                 .failing
                 .clone()
-                .filter(|path| path.streak.lost == Lost::Large || !has_direct_path(*node));
-            report.failing.extend(failing.map(|path| (*node, path)));
-            report.reaches.extend(peer.is_reached.then_some(*node));
-            report.rivals.extend(peer.rival.filter(|_| peer.heard > 0).map(|mac| (*node, mac)));
+                .filter(|path| path.streak.lost == Lost::Large || !has_direct_path(*host));
+            report.failing.extend(failing.map(|path| (*host, path)));
+            report.reaches.extend(peer.is_reached.then_some(*host));
+            report.rivals.extend(peer.rival.filter(|_| peer.heard > 0).map(|mac| (*host, mac)));
         }
-        let is_named = |node: &NodeId| {
-            self.peers.get(node).is_none_or(|peer| peer.failing.is_some() || peer.rival.is_some())
+        let is_named = |host: &HostId| {
+            self.peers.get(host).is_none_or(|peer| peer.failing.is_some() || peer.rival.is_some())
         };
-        report.devices = self.devices().filter(|(node, _)| is_named(node)).collect();
+        report.devices = self.devices().filter(|(host, _)| is_named(host)).collect();
         report
     }
 
-    fn datagram(&self, is_answer: bool, to: NodeId, round: u64, size: u16) -> Vec<u8> {
+    fn datagram(&self, is_answer: bool, to: HostId, round: u64, size: u16) -> Vec<u8> {
         let mut body = Vec::from([u8::from(is_answer)]);
         body.extend([self.me.0, to.0].into_iter().flat_map(u16::to_be_bytes));
         body.extend(round.to_be_bytes().into_iter().chain(size.to_be_bytes()));

@@ -3,7 +3,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{string::String, vec::Vec};
 use holdfast_alarm::Code;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use serde::{Deserialize, Serialize};
 
 pub type Mac = [u8; 6];
@@ -22,9 +22,9 @@ pub enum Scope {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {
     pub(crate) vlans: Vec<Vlan>,
-    pub(crate) peers: BTreeSet<NodeId>,
+    pub(crate) peers: BTreeSet<HostId>,
     /// The peers that missed the last probes. A guest may have taken their MAC address, but cannot divert a broadcast.
-    pub(crate) broadcast_to: BTreeSet<NodeId>,
+    pub(crate) broadcast_to: BTreeSet<HostId>,
 }
 
 /// The way in which the probes of one direction fail.
@@ -58,7 +58,7 @@ impl Streak {
 pub struct TapReport {
     pub(crate) mtu: u16,
     /// The probes that did not arrive. `None` if a flood may have pushed them out of the tap's queue.
-    pub(crate) missed: Option<Vec<(Vlan, NodeId, Lost)>>,
+    pub(crate) missed: Option<Vec<(Vlan, HostId, Lost)>>,
 }
 
 /// A failing direction of the storage network, from the reporting host to a peer.
@@ -84,12 +84,12 @@ pub struct DeviceFault {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostReport {
     /// The peers that answer pings of every size.
-    pub(crate) reaches: BTreeSet<NodeId>,
-    pub(crate) failing: Vec<(NodeId, FailingPath)>,
-    /// The nodes, including this one, that have found another machine with their address.
-    pub(crate) rivals: Vec<(NodeId, Mac)>,
-    /// The storage devices of this node and of the nodes above.
-    pub(crate) devices: Vec<(NodeId, String)>,
+    pub(crate) reaches: BTreeSet<HostId>,
+    pub(crate) failing: Vec<(HostId, FailingPath)>,
+    /// The hosts, including this one, that have found another machine with their address.
+    pub(crate) rivals: Vec<(HostId, Mac)>,
+    /// The storage devices of this host and of the hosts above.
+    pub(crate) devices: Vec<(HostId, String)>,
     pub faults: Vec<DeviceFault>,
     /// The IDs of the guest networks whose bridge or uplink is down on this host.
     pub unplugged: BTreeSet<u64>,

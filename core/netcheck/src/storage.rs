@@ -8,28 +8,28 @@ use crate::{HostReport, Scope, Topology};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, vec::Vec};
 use holdfast_alarm::{Code, ObjectType, Subject};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 
 pub(crate) fn faults(
     topology: &Topology,
-    reports: &BTreeMap<NodeId, HostReport>,
-    suspects: &BTreeSet<NodeId>,
+    reports: &BTreeMap<HostId, HostReport>,
+    suspects: &BTreeSet<HostId>,
 ) -> Vec<Fault> {
     let devices = BTreeMap::from_iter(reports.values().flat_map(|report| report.devices.iter().cloned()));
-    let place = |node: NodeId| match devices.get(&node) {
-        Some(device) => format!("{}, device {device}", topology.host(node)),
-        None => topology.host(node),
+    let place = |host: HostId| match devices.get(&host) {
+        Some(device) => format!("{}, device {device}", topology.host(host)),
+        None => topology.host(host),
     };
     let rivals = BTreeMap::from_iter(reports.values().flat_map(|report| report.rivals.iter().copied()));
-    let mut faults = Vec::from_iter(rivals.iter().map(|(node, mac)| {
+    let mut faults = Vec::from_iter(rivals.iter().map(|(host, mac)| {
         let mac = mac.map(|byte| format!("{byte:02x}")).join(":");
         let what =
-            format!("{}: the machine with MAC address {mac} uses this node's address too", place(*node));
+            format!("{}: the machine with MAC address {mac} uses this host's address too", place(*host));
         Fault::new(
             Code::AddressDuplicate,
-            Subject::new(ObjectType::Node, node),
+            Subject::new(ObjectType::Host, host),
             what,
-            [*node],
+            [*host],
             [Scope::Storage],
         )
     }));
@@ -46,16 +46,16 @@ pub(crate) fn faults(
     let failing = paths.iter().map(|(direction, path)| (*direction, path.streak)).collect();
     for ((culprit, lost), directions) in blame(&Vec::from_iter(tested), &failing, suspects) {
         let Some(&(from, to)) = directions.first() else { continue };
-        let (path, mut nodes) = (paths[&(from, to)], ends(&directions));
+        let (path, mut hosts) = (paths[&(from, to)], ends(&directions));
         let (subject, place) = match culprit {
-            Some(node) => (Subject::new(ObjectType::Node, node), place(node)),
-            None if nodes.len() == 2 => {
+            Some(host) => (Subject::new(ObjectType::Host, host), place(host)),
+            None if hosts.len() == 2 => {
                 (Subject::path(from.min(to), from.max(to)), format!("{}, and {}", place(from), place(to)))
             }
             None => (Subject::cluster(), format!("{}, and others", place(from))),
         };
         let route =
-            list("path", directions.iter().map(|(from, to)| format!("from node {from} to node {to}")));
+            list("path", directions.iter().map(|(from, to)| format!("from host {from} to host {to}")));
         let (code, what) = match lost {
             Lost::All => (
                 Code::PathOneWay,
@@ -66,12 +66,12 @@ pub(crate) fn faults(
                 format!("carries packets of {} bytes, but not of {}, on the {route}", path.passes, path.mtu),
             ),
         };
-        nodes.retain(|node| culprit.is_none_or(|culprit| culprit == *node));
+        hosts.retain(|host| culprit.is_none_or(|culprit| culprit == *host));
         faults.push(Fault::new(
             code,
             subject,
             format!("{place}: the storage network {what}"),
-            nodes,
+            hosts,
             [Scope::Storage],
         ));
     }

@@ -3,7 +3,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec, vec::Vec};
 use holdfast_alarm::{Code, Problem};
 use holdfast_guard_core::RaisedLink;
-use holdfast_types::{Duration, NodeId, Time, UnixSeconds};
+use holdfast_types::{Duration, HostId, Time, UnixSeconds};
 
 const NONE: [&str; 0] = [];
 
@@ -11,7 +11,7 @@ const NONE: [&str; 0] = [];
 struct World {
     topology: Topology,
     judge: Judge,
-    pingers: BTreeMap<NodeId, Pinger>,
+    pingers: BTreeMap<HostId, Pinger>,
     alarms: Vec<Problem>,
     round: u8,
 }
@@ -23,14 +23,14 @@ impl World {
             device: "br0".into(),
             access_vlan: None,
             trunk: trunk.into_iter().collect(),
-            hosts: (1..=hosts).map(NodeId).collect(),
+            hosts: (1..=hosts).map(HostId).collect(),
         };
-        let nodes = (1..=hosts).map(NodeId);
+        let members = (1..=hosts).map(HostId);
         let topology = Topology {
-            hosts: nodes.clone().map(|node| (node, format!("h{node}"))).collect(),
+            hosts: members.clone().map(|host| (host, format!("h{host}"))).collect(),
             networks: [(7, lan)].into(),
         };
-        let pingers = nodes.map(|node| (node, Pinger::new(Key::new([0; 32]), node, true))).collect();
+        let pingers = members.map(|host| (host, Pinger::new(Key::new([0; 32]), host, true))).collect();
         World { topology, judge: Judge::default(), pingers, alarms: Vec::new(), round: 0 }
     }
 
@@ -46,13 +46,13 @@ impl World {
     ) -> Vec<String> {
         for _ in 0..rounds {
             self.round = self.round.wrapping_add(1);
-            let prober = |node| {
-                Prober::new(Key::new([self.round; 32]), 7, probe_mac(&Key::new([0; 32]), 7, node), 1500)
+            let prober = |host| {
+                Prober::new(Key::new([self.round; 32]), 7, probe_mac(&Key::new([0; 32]), 7, host), 1500)
             };
             let orders = self
                 .judge
-                .plan(&self.topology, &self.pingers.keys().map(|node| (*node, [7].into())).collect());
-            let mut queues: BTreeMap<NodeId, Vec<_>> = BTreeMap::new();
+                .plan(&self.topology, &self.pingers.keys().map(|host| (*host, [7].into())).collect());
+            let mut queues: BTreeMap<HostId, Vec<_>> = BTreeMap::new();
             for (from, order) in &orders {
                 let receivers = order[&7].peers.iter().flat_map(|peer| [peer; 2]).cycle();
                 for (count, (frame, to)) in prober(*from).frames(&order[&7]).zip(receivers).enumerate() {
@@ -60,9 +60,9 @@ impl World {
                     queues.entry(*to).or_default().extend(wire(from.0, to.0, frame));
                 }
             }
-            let reports = orders.iter().map(|(node, order)| {
-                let taps = [(7, prober(*node).report(&order[&7], queues.entry(*node).or_default()))].into();
-                (*node, HostReport { taps, ..HostReport::default() })
+            let reports = orders.iter().map(|(host, order)| {
+                let taps = [(7, prober(*host).report(&order[&7], queues.entry(*host).or_default()))].into();
+                (*host, HostReport { taps, ..HostReport::default() })
             });
             self.judge.conclude(&self.topology, reports.collect(), &self.alarms);
         }
@@ -73,7 +73,7 @@ impl World {
         self.probe_with(rounds, |from, to, frame| Vec::from_iter((!drops(from, to, &frame)).then_some(frame)))
     }
 
-    /// Runs rounds on the storage network, in which node 3 cannot report.
+    /// Runs rounds on the storage network, in which host 3 cannot report.
     fn ping(mut self, has_heartbeats: bool, drops: impl Fn(u16, u16, usize) -> bool) -> Vec<String> {
         for round in 0..10 {
             let mut queue = Vec::new();
@@ -87,7 +87,7 @@ impl World {
                 queue.extend(pinger.and_then(|it| it.receive(&datagram)).map(|answer| (to, answer)));
             }
         }
-        let reports = self.pingers.iter().take(2).map(|(node, it)| (*node, it.report(|_| has_heartbeats)));
+        let reports = self.pingers.iter().take(2).map(|(host, it)| (*host, it.report(|_| has_heartbeats)));
         self.judge.conclude(&self.topology, reports.collect(), &[]);
         self.faults()
     }
@@ -105,7 +105,7 @@ fn the_host_outside_the_largest_group_is_at_fault() {
         assert_eq!(world.probe(1, cut(2)), ["network-unreachable 2/lan"]);
         assert_eq!(world.probe(5, |_, to, frame| to == 3 && frame.len() > 1400), ["mtu-mismatch 3/lan"]);
         assert_eq!(world.probe(1, |_, _, _| false), NONE);
-        assert_eq!(world.judge.cell(NodeId(3), Scope::Guest(7)), CellState::Sound);
+        assert_eq!(world.judge.cell(HostId(3), Scope::Guest(7)), CellState::Sound);
     }
 }
 
@@ -123,7 +123,7 @@ fn a_fault_keeps_its_name_when_hosts_die_or_the_leader_changes() {
     assert_eq!(world.probe(CONFIRM_ROUNDS - 1, |_, _, _| true), found, "a second fault is not confirmed yet");
     world.alarms = world.judge.problems().cloned().collect();
     for dead in [3, 2] {
-        world.pingers.remove(&NodeId(dead));
+        world.pingers.remove(&HostId(dead));
         world.judge = Judge::default();
         (0..20).for_each(|_| assert_eq!(world.probe(1, cut(2)), found));
     }
@@ -137,7 +137,7 @@ fn a_missing_vlan_of_the_largest_trunk_is_found_and_stays_found() {
     let summaries = Vec::from_iter(world.judge.problems().map(|it| &it.summary));
     assert_eq!(
         summaries,
-        ["node 2 (h2), device br0: on network lan (VLAN 4000), no frames pass to nodes 1, 3"]
+        ["host 2 (h2), device br0: on network lan (VLAN 4000), no frames pass to hosts 1, 3"]
     );
     assert_eq!(World::new(20, 1..=4094).probe(5, cut(2)), ["network-unreachable 2/lan"]);
 }
@@ -155,7 +155,7 @@ fn an_alarm_ends_only_after_its_host_has_passed_or_has_given_up_the_network() {
         let left = if is_repaired {
             world.probe(1, |_, _, _| false)
         } else {
-            world.topology.networks.get_mut(&7).unwrap().hosts.remove(&NodeId(2));
+            world.topology.networks.get_mut(&7).unwrap().hosts.remove(&HostId(2));
             world.probe_with(1, |_, _, _| vec![vec![0; 60]; MAX_FRAMES_PER_TAP])
         };
         assert_eq!(left, NONE);
@@ -207,9 +207,9 @@ fn pings_name_the_fault_of_a_host_that_cannot_report() {
     assert_eq!(world().ping(true, |_, to, _| to == 3), NONE, "a firewall blocks only UDP");
     assert_eq!(world().ping(false, |from, to, _| from == 3 || to == 3), NONE, "the host is dead");
     for (key, expected) in [(0, &["address-duplicate 3"][..]), (1, &NONE)] {
-        let (mut world, mut pinger) = (world(), Pinger::new(Key::new([key; 32]), NodeId(3), true));
+        let (mut world, mut pinger) = (world(), Pinger::new(Key::new([key; 32]), HostId(3), true));
         pinger.describe("eth0".into(), Some([2; 6]));
-        world.pingers.insert(NodeId(3), pinger);
+        world.pingers.insert(HostId(3), pinger);
         assert_eq!(world.ping(false, |_, to, _| to == 3), expected);
     }
 }
@@ -262,10 +262,10 @@ fn a_network_that_passes_only_broadcasts_never_looks_sound() {
     let mut world = World::new(3, []);
     for _ in 0..30 {
         world.probe(1, |_, to, frame| to == 3 && frame[0] != 0xff);
-        assert_eq!(world.judge.cell(NodeId(3), Scope::Guest(7)), CellState::Checking);
+        assert_eq!(world.judge.cell(HostId(3), Scope::Guest(7)), CellState::Checking);
     }
     world.probe(CONFIRM_ROUNDS + 1, |_, _, _| false);
-    assert_eq!(world.judge.cell(NodeId(3), Scope::Guest(7)), CellState::Sound);
+    assert_eq!(world.judge.cell(HostId(3), Scope::Guest(7)), CellState::Sound);
 }
 
 #[test]
@@ -274,14 +274,14 @@ fn a_device_that_works_for_one_network_again_is_no_longer_blamed_as_a_whole() {
     topology.networks.insert(8, GuestNetwork { name: "dmz".into(), ..topology.networks[&7].clone() });
     for (broken, subject) in [(&[7, 8][..], "2/br0"), (&[8], "2/dmz")] {
         for _ in 0..10 {
-            judge.plan(&topology, &topology.hosts.keys().map(|node| (*node, [7, 8].into())).collect());
+            judge.plan(&topology, &topology.hosts.keys().map(|host| (*host, [7, 8].into())).collect());
             let missed =
-                |id| Vec::from_iter(broken.contains(&id).then_some((None, NodeId(2), report::Lost::All)));
+                |id| Vec::from_iter(broken.contains(&id).then_some((None, HostId(2), report::Lost::All)));
             let taps = [7, 8].map(|id| (id, TapReport { mtu: 1500, missed: Some(missed(id)) })).into();
             let report = HostReport { taps, ..HostReport::default() };
             judge.conclude(
                 &topology,
-                topology.hosts.keys().map(|node| (*node, report.clone())).collect(),
+                topology.hosts.keys().map(|host| (*host, report.clone())).collect(),
                 &[],
             );
         }

@@ -7,7 +7,7 @@
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::cmp::Reverse;
-use holdfast_types::{DiskId, NodeId, ReplicaRef, SegmentKey};
+use holdfast_types::{DiskId, HostId, ReplicaRef, SegmentKey};
 
 /// A disk's fill is the used share of its size, in millionths.
 const PERCENT: u64 = 10_000;
@@ -38,7 +38,7 @@ pub struct MovableSegment<'a> {
     pub key: SegmentKey,
     /// Upper bound of the space that one copy uses. With snapshots, it can far exceed the segment's length.
     pub max_bytes: u64,
-    pub owner: NodeId,
+    pub owner: HostId,
     pub copies: &'a [ReplicaRef],
 }
 
@@ -135,9 +135,9 @@ fn next_move<'a>(
             emptier.find_map(|(target, gap)| {
                 let (to, smaller) = (target.disk.replica, target.disk.size.min(source.disk.size));
                 let fits = |segment: &&&MovableSegment| {
-                    let changes_owner = segment.owner == from.node && to.node != from.node;
+                    let changes_owner = segment.owner == from.host && to.host != from.host;
                     (may_change_owner || !changes_owner)
-                        && segment.copies.iter().all(|copy| *copy == from || copy.node != to.node)
+                        && segment.copies.iter().all(|copy| *copy == from || copy.host != to.host)
                         && segment.max_bytes <= target.room()
                         && fill(segment.max_bytes, smaller) + 2 * USAGE_ERROR_PERCENT * PERCENT < gap
                 };

@@ -4,9 +4,9 @@ use super::*;
 use alloc::{format, string::String};
 use holdfast_types::{DiskIncarnation, SegmentId, VolumeId};
 
-/// Disk 21 is a disk of node 2.
+/// Disk 21 is a disk of host 2.
 fn copy(disk: u16) -> ReplicaRef {
-    ReplicaRef { node: NodeId(disk / 10), disk: DiskId(disk.into()), incarnation: DiskIncarnation(1) }
+    ReplicaRef { host: HostId(disk / 10), disk: DiskId(disk.into()), incarnation: DiskIncarnation(1) }
 }
 
 /// A disk's ID, its size in GiB and its used GiB.
@@ -23,7 +23,7 @@ fn plan(disks: &[DiskUsage], segments: &[&[u16]]) -> String {
     let segments = copies.iter().zip(0..).map(|(copies, index)| MovableSegment {
         key: SegmentKey { segment: SegmentId { volume: VolumeId(1), index }, ..SegmentKey::default() },
         max_bytes: 1 << 30,
-        owner: copies[0].node,
+        owner: copies[0].host,
         copies,
     });
     let moves = balance(disks, &segments.collect::<Vec<_>>(), 3);
@@ -71,7 +71,7 @@ fn a_copy_stays_if_a_whole_segment_could_reverse_the_imbalance() {
 }
 
 #[test]
-fn a_node_never_gets_a_second_copy() {
+fn a_host_never_gets_a_second_copy() {
     check(&[(10, 100, 60), (20, 100, 0)], &[&[10, 20]], "");
     check(&[(10, 100, 60), (20, 100, 5), (21, 100, 0), (30, 100, 30)], &[&[20, 10]], "0:10>30");
 }
@@ -82,7 +82,7 @@ fn a_segment_moves_one_copy_at_a_time() {
 }
 
 #[test]
-fn the_owners_copy_leaves_its_node_last() {
+fn the_owners_copy_leaves_its_host_last() {
     check(&[(10, 100, 60), (30, 100, 50)], &[&[10, 20], &[20, 10]], "1:10>30");
     check(&[(10, 100, 60), (11, 100, 40), (30, 100, 0)], &[&[10, 20]], "0:10>11");
     check(&[(10, 100, 60), (30, 100, 0)], &[&[10]], "0:10>30");

@@ -1,8 +1,8 @@
 //! Pure planners for placing new segments, replacing lost copies, balancing disks, and taking over from a lost
 //! owner.
 //!
-//! Promise: the same input yields the same plan on every node, regardless of input order. A plan never puts
-//! two copies of a segment on one node.
+//! Promise: the same input yields the same plan on every host, regardless of input order. A plan never puts
+//! two copies of a segment on one host.
 //!
 //! The planners do not depend on the cluster map; holdfast-cluster passes in the data they need. They change
 //! nothing: the control plane decides whether to execute a plan.

@@ -1,21 +1,21 @@
-//! Places the copies of new segments. Each copy goes to a different node. Among the disks with room for it, it goes
-//! to the one with the fewest copies relative to its size. The chosen node that owns the fewest segments becomes the
+//! Places the copies of new segments. Each copy goes to a different host. Among the disks with room for it, it goes
+//! to the one with the fewest copies relative to its size. The chosen host that owns the fewest segments becomes the
 //! owner.
 
 use alloc::{collections::BTreeMap, vec::Vec};
-use holdfast_types::{DiskId, NodeId, ReplicaRef, write_quorum};
+use holdfast_types::{DiskId, HostId, ReplicaRef, write_quorum};
 use thiserror::Error;
 
 /// A disk that may take a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// The disk, with its node and current incarnation.
+    /// The disk, with its host and current incarnation.
     pub replica: ReplicaRef,
     /// Size of the disk in bytes.
     pub size: u64,
     /// Number of copies already on the disk.
     pub copies: u64,
-    /// True if the disk's node is up. Down nodes may receive only a minority of a segment's copies.
+    /// True if the disk's host is up. Down hosts may receive only a minority of a segment's copies.
     pub up: bool,
     /// True if the disk is slow. A slow disk receives a copy only if no other disk can.
     pub slow: bool,
@@ -24,37 +24,37 @@ pub struct Candidate {
 /// The copies of one segment, with the owner's copy first.
 pub type Placement = Vec<ReplicaRef>;
 
-/// The error returned when too few nodes are available for a placement.
+/// The error returned when too few hosts are available for a placement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("{need} nodes with free space are needed and there are {have}; {up} are up and {need_up} must be")]
+#[error("{need} hosts with free space are needed and there are {have}; {up} are up and {need_up} must be")]
 pub struct PlaceError {
-    /// Number of nodes required.
+    /// Number of hosts required.
     pub need: usize,
-    /// Number of nodes that have a disk with free space.
+    /// Number of hosts that have a disk with free space.
     pub have: usize,
-    /// Number of nodes that have free space and are up.
+    /// Number of hosts that have free space and are up.
     pub up: usize,
-    /// Number of nodes that must be up to form a write quorum.
+    /// Number of hosts that must be up to form a write quorum.
     pub need_up: usize,
 }
 
 /// Plans segments of the given `lengths` in bytes, with `copies` copies each. `room` returns the bytes that new data
-/// may use on a disk. `owned` is the number of segments that each node already owns.
+/// may use on a disk. `owned` is the number of segments that each host already owns.
 pub fn place_segments(
     candidates: &[Candidate],
     room: impl Fn(DiskId) -> u64,
-    owned: &BTreeMap<NodeId, u64>,
+    owned: &BTreeMap<HostId, u64>,
     copies: usize,
     lengths: impl IntoIterator<Item = u64>,
 ) -> Result<Vec<Placement>, PlaceError> {
     assert!(copies > 0, "a segment has at least one copy");
     let mut disks = candidates.to_vec();
     disks.sort_by_key(|c| c.replica);
-    let nodes: BTreeMap<NodeId, bool> = disks.iter().map(|c| (c.replica.node, c.up)).collect();
-    let up = nodes.values().filter(|up| **up).count();
+    let hosts: BTreeMap<HostId, bool> = disks.iter().map(|c| (c.replica.host, c.up)).collect();
+    let up = hosts.values().filter(|up| **up).count();
     let need_up = write_quorum(copies);
-    if nodes.len() < copies || up < need_up {
-        return Err(PlaceError { need: copies, have: nodes.len(), up, need_up });
+    if hosts.len() < copies || up < need_up {
+        return Err(PlaceError { need: copies, have: hosts.len(), up, need_up });
     }
     let mut owned = owned.clone();
     let mut spaces: Vec<Space> =
@@ -70,7 +70,7 @@ pub fn place_segments(
         }
         let owner = least_owning(&chosen, &owned, &disks);
         chosen.swap(0, owner);
-        *owned.entry(chosen[0].node).or_default() += 1;
+        *owned.entry(chosen[0].host).or_default() += 1;
         plan.push(chosen);
     }
     Ok(plan)
@@ -90,21 +90,21 @@ impl Space {
     }
 }
 
-/// Returns the index of the best disk on a node not yet chosen. Prefers nodes that are up, then disks that
+/// Returns the index of the best disk on a host not yet chosen. Prefers hosts that are up, then disks that
 /// are not slow, then the lowest `overcommit`, then the fewest copies relative to size.
 fn least_loaded(disks: &[Candidate], overcommit: impl Fn(usize) -> u64, chosen: &[ReplicaRef]) -> usize {
-    let free = |d: &Candidate| !chosen.iter().any(|c| c.node == d.replica.node);
+    let free = |d: &Candidate| !chosen.iter().any(|c| c.host == d.replica.host);
     let ranked =
         disks.iter().enumerate().filter(|(_, d)| free(d)).map(|(i, d)| ((!d.up, d.slow, overcommit(i)), i));
     let best = ranked.reduce(|best, other| {
         let is_better = other.0 < best.0 || other.0 == best.0 && lighter(&disks[other.1], &disks[best.1]);
         if is_better { other } else { best }
     });
-    // The caller checked that there are at least as many nodes as copies, so an unchosen node remains.
-    best.expect("a node is left").1
+    // The caller checked that there are at least as many hosts as copies, so an unchosen host remains.
+    best.expect("a host is left").1
 }
 
-/// Returns true if `a` is a better disk for a new copy than `b`. Prefers a node that is up, then a disk that
+/// Returns true if `a` is a better disk for a new copy than `b`. Prefers a host that is up, then a disk that
 /// is not slow, then the lower `(copies + 1) / size`.
 pub(crate) fn lighter(a: &Candidate, b: &Candidate) -> bool {
     if (a.up, a.slow) != (b.up, b.slow) {
@@ -114,11 +114,11 @@ pub(crate) fn lighter(a: &Candidate, b: &Candidate) -> bool {
         < u128::from(b.copies + 1) * u128::from(a.size.max(1))
 }
 
-/// Returns the index of the chosen copy whose node should own the segment.
-fn least_owning(chosen: &[ReplicaRef], owned: &BTreeMap<NodeId, u64>, disks: &[Candidate]) -> usize {
+/// Returns the index of the chosen copy whose host should own the segment.
+fn least_owning(chosen: &[ReplicaRef], owned: &BTreeMap<HostId, u64>, disks: &[Candidate]) -> usize {
     let load = |c: &ReplicaRef| {
         let disk = disks.iter().find(|d| d.replica == *c).map(|d| (!d.up, d.slow));
-        (disk, owned.get(&c.node).copied().unwrap_or(0), c.node)
+        (disk, owned.get(&c.host).copied().unwrap_or(0), c.host)
     };
     let best = chosen.iter().enumerate().min_by_key(|(_, c)| load(c));
     // A placement holds at least one copy.
@@ -131,15 +131,15 @@ mod tests {
     use alloc::{format, string::String, vec};
     use holdfast_types::{DiskIncarnation, SEGMENT_BYTES};
 
-    fn disk(node: u16, id: u128, gib: u64, copies: u64) -> Candidate {
-        let replica = ReplicaRef { node: NodeId(node), disk: DiskId(id), incarnation: DiskIncarnation(1) };
+    fn disk(host: u16, id: u128, gib: u64, copies: u64) -> Candidate {
+        let replica = ReplicaRef { host: HostId(host), disk: DiskId(id), incarnation: DiskIncarnation(1) };
         Candidate { replica, size: gib << 30, copies, up: true, slow: false }
     }
 
     /// Plans whole segments on disks that have room for all.
     fn place(
         disks: &[Candidate],
-        owned: &BTreeMap<NodeId, u64>,
+        owned: &BTreeMap<HostId, u64>,
         copies: usize,
         count: usize,
     ) -> Result<Vec<Placement>, PlaceError> {
@@ -150,7 +150,7 @@ mod tests {
     fn shares(state: [(u64, u64); 2], mib: u64, count: usize) -> [usize; 2] {
         let disks = [disk(1, 0, 1024, state[0].0), disk(1, 1, 1024, state[1].0)];
         let room = |id: DiskId| state[id.0 as usize].1 << 20;
-        let plan = place_segments(&disks, room, &BTreeMap::new(), 1, vec![mib << 20; count]).expect("a node");
+        let plan = place_segments(&disks, room, &BTreeMap::new(), 1, vec![mib << 20; count]).expect("a host");
         [0, 1].map(|id| plan.iter().filter(|copies| copies[0].disk == DiskId(id)).count())
     }
 
@@ -172,15 +172,15 @@ mod tests {
 
     fn drawn(plan: &[Placement]) -> String {
         let one = |p: &Placement| {
-            p.iter().map(|c| format!("{}:{}", c.node, c.disk.0)).collect::<Vec<_>>().join(" ")
+            p.iter().map(|c| format!("{}:{}", c.host, c.disk.0)).collect::<Vec<_>>().join(" ")
         };
         plan.iter().map(one).collect::<Vec<_>>().join("\n")
     }
 
     #[test]
-    fn three_equal_nodes_get_equal_shares_of_copies_and_ownership() {
+    fn three_equal_hosts_get_equal_shares_of_copies_and_ownership() {
         let disks = vec![disk(1, 10, 6, 0), disk(2, 20, 6, 0), disk(3, 30, 6, 0)];
-        let plan = place(&disks, &BTreeMap::new(), 3, 4).expect("enough nodes");
+        let plan = place(&disks, &BTreeMap::new(), 3, 4).expect("enough hosts");
         assert_eq!(drawn(&plan), "1:10 2:20 3:30\n2:20 1:10 3:30\n3:30 2:20 1:10\n1:10 2:20 3:30");
     }
 
@@ -188,16 +188,16 @@ mod tests {
     fn a_slow_disk_takes_copies_last_and_owns_last() {
         let mut disks = vec![disk(1, 10, 6, 0), disk(2, 20, 6, 0), disk(3, 30, 6, 5), disk(4, 40, 6, 5)];
         disks[0].slow = true;
-        let plan = place(&disks, &BTreeMap::new(), 3, 1).expect("enough nodes");
+        let plan = place(&disks, &BTreeMap::new(), 3, 1).expect("enough hosts");
         assert_eq!(drawn(&plan), "2:20 3:30 4:40");
-        let plan = place(&disks[..3], &BTreeMap::from([(NodeId(2), 9), (NodeId(3), 8)]), 3, 1);
-        assert_eq!(drawn(&plan.expect("enough nodes")), "3:30 2:20 1:10");
+        let plan = place(&disks[..3], &BTreeMap::from([(HostId(2), 9), (HostId(3), 8)]), 3, 1);
+        assert_eq!(drawn(&plan.expect("enough hosts")), "3:30 2:20 1:10");
     }
 
     #[test]
     fn a_disk_twice_as_large_takes_twice_as_many_copies() {
         let disks = vec![disk(1, 10, 12, 0), disk(2, 20, 6, 0), disk(3, 30, 6, 0)];
-        let plan = place(&disks, &BTreeMap::new(), 1, 8).expect("enough nodes");
+        let plan = place(&disks, &BTreeMap::new(), 1, 8).expect("enough hosts");
         let on = |id| plan.iter().flatten().filter(|c| c.disk == DiskId(id)).count();
         assert_eq!((on(10), on(20), on(30)), (4, 2, 2));
     }
@@ -211,14 +211,14 @@ mod tests {
     }
 
     #[test]
-    fn no_two_copies_share_a_node() {
+    fn no_two_copies_share_a_host() {
         let disks = vec![disk(1, 10, 60, 0), disk(1, 11, 60, 0), disk(2, 20, 1, 0)];
-        let plan = place(&disks, &BTreeMap::new(), 2, 20).expect("enough nodes");
-        assert!(plan.iter().all(|p| p[0].node != p[1].node));
+        let plan = place(&disks, &BTreeMap::new(), 2, 20).expect("enough hosts");
+        assert!(plan.iter().all(|p| p[0].host != p[1].host));
     }
 
     #[test]
-    fn a_down_node_gets_only_a_minority_of_copies_and_owns_nothing() {
+    fn a_down_host_gets_only_a_minority_of_copies_and_owns_nothing() {
         let mut disks = vec![disk(1, 10, 6, 0), disk(2, 20, 6, 0), disk(3, 30, 6, 0)];
         disks[0].up = false;
         let plan = place(&disks, &BTreeMap::new(), 3, 2).expect("two of three are up");
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn too_few_nodes_are_refused_with_their_number() {
+    fn too_few_hosts_are_refused_with_their_number() {
         let disks = vec![disk(1, 10, 6, 0), disk(1, 11, 6, 0)];
         let refused = PlaceError { need: 2, have: 1, up: 1, need_up: 2 };
         assert_eq!(place(&disks, &BTreeMap::new(), 2, 1), Err(refused));

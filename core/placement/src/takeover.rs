@@ -18,7 +18,7 @@
 //! and would only make the next takeover's seal quorum harder to reach.
 
 use alloc::{collections::BTreeMap, vec::Vec};
-use holdfast_types::{GrantReason, NodeId, ReplicaRef, seal_quorum, write_quorum};
+use holdfast_types::{GrantReason, HostId, ReplicaRef, seal_quorum, write_quorum};
 
 /// The state of a copy in the in-sync set S, as known to the control plane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,11 +26,11 @@ pub struct CopyAvailability {
     pub replica: ReplicaRef,
     /// True if the copy's data exists: its disk is not lost and is in the same incarnation.
     pub intact: bool,
-    /// True if the copy is intact and both its node and its disk respond.
+    /// True if the copy is intact and both its host and its disk respond.
     pub reachable: bool,
-    /// True if the copy's node may become the owner: it is up and not stopping.
+    /// True if the copy's host may become the owner: it is up and not stopping.
     pub may_own: bool,
-    /// True if the copy's disk is slow. Its node then becomes the owner only if no other node can.
+    /// True if the copy's disk is slow. Its host then becomes the owner only if no other host can.
     pub slow: bool,
 }
 
@@ -42,7 +42,7 @@ pub struct TakeoverInput {
     /// The copies of the granted in-sync set.
     pub granted: Vec<ReplicaRef>,
     /// The granted owner.
-    pub owner: NodeId,
+    pub owner: HostId,
     /// True if the daemon incarnation named in the grant is still current and not down.
     pub owner_lives: bool,
     /// Whether the grant is the active configuration.
@@ -59,7 +59,7 @@ pub enum NextGrant {
     /// A new grant should be proposed.
     Grant {
         /// The new owner.
-        owner: NodeId,
+        owner: HostId,
         /// The new in-sync set S'.
         set: Vec<ReplicaRef>,
         reason: GrantReason,
@@ -73,14 +73,14 @@ pub enum NextGrant {
     },
 }
 
-/// Plans the next grant of one segment. `owned` is the number of segments that each node owns; the caller
+/// Plans the next grant of one segment. `owned` is the number of segments that each host owns; the caller
 /// updates it between calls.
-pub fn next_grant(segment: &TakeoverInput, owned: &BTreeMap<NodeId, u64>) -> NextGrant {
+pub fn next_grant(segment: &TakeoverInput, owned: &BTreeMap<HostId, u64>) -> NextGrant {
     let reachable: Vec<CopyAvailability> = segment.active.iter().copied().filter(|c| c.reachable).collect();
     let is_reachable = |r: &ReplicaRef| reachable.iter().any(|c| c.replica == *r);
-    // The granted copy on the owner's node may be the successor of the active one. It is trusted like any
+    // The granted copy on the owner's host may be the successor of the active one. It is trusted like any
     // added copy, so only the active set is searched.
-    let owner_has_copy = reachable.iter().any(|c| c.replica.node == segment.owner);
+    let owner_has_copy = reachable.iter().any(|c| c.replica.host == segment.owner);
     let owner_ok = segment.owner_lives && owner_has_copy;
     // A granted copy outside the active set is being added by a live owner. Trust the owner and count the
     // copy as reachable.
@@ -92,12 +92,12 @@ pub fn next_grant(segment: &TakeoverInput, owned: &BTreeMap<NodeId, u64>) -> Nex
     }
     let need = seal_quorum(segment.active.len());
     let mut owners: Vec<CopyAvailability> = reachable.iter().copied().filter(|c| c.may_own).collect();
-    // Exclude nodes with slow disks from the candidate owners, if others exist. After an activation timeout
-    // (`stuck`), keep them, so that every node gets a turn.
+    // Exclude hosts with slow disks from the candidate owners, if others exist. After an activation timeout
+    // (`stuck`), keep them, so that every host gets a turn.
     if !segment.stuck && owners.iter().any(|c| !c.slow) {
         owners.retain(|c| !c.slow);
     }
-    let owners: Vec<NodeId> = owners.iter().map(|c| c.replica.node).collect();
+    let owners: Vec<HostId> = owners.iter().map(|c| c.replica.host).collect();
     if reachable.len() < need || owners.is_empty() {
         return NextGrant::Wait { reachable: reachable.len(), need };
     }
@@ -125,20 +125,20 @@ fn next_set(active: &[CopyAvailability], reachable: &[CopyAvailability]) -> Vec<
     reachable.iter().map(|c| c.replica).collect()
 }
 
-/// Chooses the next owner. Prefers the old owner's node, which has warm caches and client connections, then
-/// the node that owns the fewest segments.
+/// Chooses the next owner. Prefers the old owner's host, which has warm caches and client connections, then
+/// the host that owns the fewest segments.
 ///
-/// After an activation timeout, the nodes take turns in round-robin order. The stuck owner is chosen again
+/// After an activation timeout, the hosts take turns in round-robin order. The stuck owner is chosen again
 /// only if it is the sole candidate.
-fn choose_owner(segment: &TakeoverInput, owners: &[NodeId], owned: &BTreeMap<NodeId, u64>) -> NodeId {
+fn choose_owner(segment: &TakeoverInput, owners: &[HostId], owned: &BTreeMap<HostId, u64>) -> HostId {
     if !segment.stuck && owners.contains(&segment.owner) {
         return segment.owner;
     }
-    let share = |n: &NodeId| if segment.stuck { 0 } else { owned.get(n).copied().unwrap_or(0) };
-    let later = |n: &NodeId| segment.stuck && *n > segment.owner;
-    let key = |n: &&NodeId| (segment.stuck && **n == segment.owner, !later(n), share(n), **n);
+    let share = |n: &HostId| if segment.stuck { 0 } else { owned.get(n).copied().unwrap_or(0) };
+    let later = |n: &HostId| segment.stuck && *n > segment.owner;
+    let key = |n: &&HostId| (segment.stuck && **n == segment.owner, !later(n), share(n), **n);
     // The caller checked that `owners` is not empty.
-    *owners.iter().min_by_key(key).expect("a node may own")
+    *owners.iter().min_by_key(key).expect("a host may own")
 }
 
 #[cfg(test)]

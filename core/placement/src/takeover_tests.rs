@@ -4,11 +4,11 @@ use super::*;
 use alloc::{format, string::String};
 use holdfast_types::{DiskId, DiskIncarnation};
 
-fn copy_of(node: u16) -> ReplicaRef {
-    ReplicaRef { node: NodeId(node), disk: DiskId(u128::from(node)), incarnation: DiskIncarnation(1) }
+fn copy_of(host: u16) -> ReplicaRef {
+    ReplicaRef { host: HostId(host), disk: DiskId(u128::from(host)), incarnation: DiskIncarnation(1) }
 }
 
-/// Returns one copy per letter, on nodes 1, 2 and so on. The states are `u` (up), `d` (down), `l` (lost), `s`
+/// Returns one copy per letter, on hosts 1, 2 and so on. The states are `u` (up), `d` (down), `l` (lost), `s`
 /// (stopping) and `w` (slow).
 fn copies(states: &str) -> Vec<CopyAvailability> {
     let copy = |(i, state): (usize, char)| CopyAvailability {
@@ -24,16 +24,16 @@ fn copies(states: &str) -> Vec<CopyAvailability> {
 fn active(states: &str, owner: u16, owner_lives: bool) -> TakeoverInput {
     let active = copies(states);
     let granted = active.iter().map(|c| c.replica).collect();
-    TakeoverInput { active, granted, owner: NodeId(owner), owner_lives, activated: true, stuck: false }
+    TakeoverInput { active, granted, owner: HostId(owner), owner_lives, activated: true, stuck: false }
 }
 
 fn drawn(standing: &TakeoverInput) -> String {
-    let owned = BTreeMap::from([(NodeId(1), 5), (NodeId(2), 3), (NodeId(3), 1)]);
+    let owned = BTreeMap::from([(HostId(1), 5), (HostId(2), 3), (HostId(3), 1)]);
     match next_grant(standing, &owned) {
         NextGrant::Keep => "keep".into(),
         NextGrant::Wait { reachable, need } => format!("wait {reachable}/{need}"),
         NextGrant::Grant { owner, set, reason } => {
-            let set: Vec<String> = set.iter().map(|r| format!("{}", r.node)).collect();
+            let set: Vec<String> = set.iter().map(|r| format!("{}", r.host)).collect();
             format!("{reason:?} {owner} {{{}}}", set.join(","))
         }
     }
@@ -94,7 +94,7 @@ fn a_grant_that_can_be_activated_is_left_alone_until_it_is_stuck() {
 }
 
 #[test]
-fn after_a_stuck_owner_every_node_gets_its_turn() {
+fn after_a_stuck_owner_every_host_gets_its_turn() {
     let stuck = |states: &str, owner| {
         let mut standing = active(states, owner, true);
         (standing.activated, standing.stuck) = (false, true);

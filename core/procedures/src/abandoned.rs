@@ -9,7 +9,7 @@ use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 use core::convert::Infallible;
 use core::task::{Poll, ready};
 use holdfast_cluster::{ClusterMap, FenceTarget, SessionKey, abandoned_sessions};
-use holdfast_types::{Duration, NodeId, SegmentKey, Time};
+use holdfast_types::{Duration, HostId, SegmentKey, Time};
 
 /// The daemon's interval between scans. A session is ended only if two consecutive scans find it abandoned.
 pub const SCAN_INTERVAL: Duration = Duration::from_secs(30);
@@ -22,7 +22,7 @@ pub struct ListSessions;
 
 /// Ends abandoned sessions for as long as the daemon runs.
 pub struct EndAbandonedSessions {
-    node: NodeId,
+    host: HostId,
     interval: Duration,
     /// The result of the last scan.
     found: BTreeMap<SessionKey, FenceTarget>,
@@ -48,8 +48,8 @@ enum State {
 }
 
 impl EndAbandonedSessions {
-    pub fn new(node: NodeId, interval: Duration) -> Self {
-        Self { node, interval, found: BTreeMap::new(), due: Vec::new(), state: State::Choosing }
+    pub fn new(host: HostId, interval: Duration) -> Self {
+        Self { host, interval, found: BTreeMap::new(), due: Vec::new(), state: State::Choosing }
     }
 
     fn choose(&mut self, now: Time, map: &ClusterMap) -> State {
@@ -83,7 +83,7 @@ impl Procedure for EndAbandonedSessions {
                 State::Listing(map) => {
                     if let Answer::Sessions(open) = ready!(cx.act(ListSessions)) {
                         let before =
-                            core::mem::replace(&mut self.found, abandoned_sessions(map, self.node, &open));
+                            core::mem::replace(&mut self.found, abandoned_sessions(map, self.host, &open));
                         self.due.extend(
                             before.into_iter().filter(|(key, session)| self.found.get(key) == Some(session)),
                         );

@@ -56,7 +56,7 @@ impl OpenNonces {
         map.disks.get(&found.disk).is_some_and(|known| self.is_outdated(found.boot_nonce, known.boot_nonce))
     }
 
-    /// Returns true if the disk was rolled back: its nonce differs from the control plane's, and this node's own
+    /// Returns true if the disk was rolled back: its nonce differs from the control plane's, and this host's own
     /// interrupted openings do not explain that.
     fn is_outdated(&self, on_disk: u64, at_control: u64) -> bool {
         let ours = |nonce| nonce == self.accepted || self.tried.contains(&nonce);
@@ -118,7 +118,7 @@ enum State {
         expect_nonce: u64,
     },
     Saving(DiskIncarnation),
-    /// The node learns the new incarnation before it empties the disk.
+    /// The host learns the new incarnation before it empties the disk.
     RefreshingMap(DiskIncarnation),
     Formatting(DiskIncarnation),
     Reporting(Obstacle),
@@ -145,9 +145,9 @@ impl AcceptDisk {
         if !is_half_formatted || segments_needing_disk(map, disk) > 0 {
             return None;
         }
-        let (cluster, node, boot_nonce) = (map.cluster, map.disks.get(&disk)?.node, *nonces.tried.last()?);
+        let (cluster, host, boot_nonce) = (map.cluster, map.disks.get(&disk)?.host, *nonces.tried.last()?);
         // No disk has the nonce or the incarnation zero, so this one gets a new incarnation like any outdated disk.
-        let identity = DiskIdentity { cluster, node, disk, incarnation: DiskIncarnation(0), boot_nonce };
+        let identity = DiskIdentity { cluster, host, disk, incarnation: DiskIncarnation(0), boot_nonce };
         Some(Self { identity, previous_nonce: 0, nonces, has_reported: false, state: State::ReadingMap })
     }
 }

@@ -1,4 +1,4 @@
-//! A node's procedures that protect data, as state machines. The daemon and the simulator drive the same ones
+//! A host's procedures that protect data, as state machines. The daemon and the simulator drive the same ones
 //! (docs/decisions/0080).
 //!
 //! A procedure decides the order of its steps, their time limits and their retries. Its driver puts it into a

@@ -3,7 +3,7 @@
 use alloc::{boxed::Box, collections::BTreeSet, string::String, sync::Arc, vec::Vec};
 use core::ops::Range;
 use holdfast_cluster::{ClusterMap, Command, CommandResult, FenceTarget, ProposeError, SpaceNeed};
-use holdfast_types::{NodeId, SegmentKey, SessionId, SnapshotId};
+use holdfast_types::{HostId, SegmentKey, SessionId, SnapshotId};
 use holdfast_vm::MemoryTransfer;
 
 /// The number that connects an answer with its order.
@@ -23,13 +23,13 @@ pub enum Output<A> {
 pub enum Order<A> {
     /// Proposes a command. The answer is `Proposed`.
     Propose(Box<Command>),
-    /// Updates the node's map with all committed commands. The answer is `Map`, or `Unknown` without a quorum.
+    /// Updates the host's map with all committed commands. The answer is `Map`, or `Unknown` without a quorum.
     ReadMap {
         /// True if the transfer of a large map may take any time.
         is_patient: bool,
     },
     /// Asks an owner to log a fence. The answer is `Is(true)` if the fence is committed.
-    Fence { owner: NodeId, segment: SegmentKey, target: FenceTarget },
+    Fence { owner: HostId, segment: SegmentKey, target: FenceTarget },
     /// Performs an action. The answer is `Done` or `Failed`, unless the action names another one.
     Act(A),
 }

@@ -47,7 +47,7 @@ impl<P: Procedure> Running<P> {
         Self { procedure, calls: Vec::new(), last_ticket: Ticket(0), timer: None }
     }
 
-    /// Advances the procedure. Call this at the start, for each answer, for each new map of the node, and at
+    /// Advances the procedure. Call this at the start, for each answer, for each new map of the host, and at
     /// [`Running::next_timer`]. An outcome ends the procedure, and cancels its open orders.
     pub fn handle(
         &mut self,
@@ -94,7 +94,7 @@ impl<P: Procedure> Running<P> {
 /// A procedure's view of the time, the map and its orders.
 pub struct Context<'a, A> {
     pub(crate) now: Time,
-    /// The node's own map, which may be stale.
+    /// The host's own map, which may be stale.
     pub(crate) map: &'a ClusterMap,
     calls: &'a mut Vec<Call<A>>,
     timer: Time,
@@ -172,7 +172,7 @@ impl<A: Clone + PartialEq> Context<'_, A> {
         })
     }
 
-    /// Updates the node's map if there is a quorum.
+    /// Updates the host's map if there is a quorum.
     pub(crate) fn refresh_map(&mut self) -> Poll<()> {
         self.ask(Order::ReadMap { is_patient: false }).map(drop)
     }

@@ -18,11 +18,11 @@ use holdfast_cluster::{
 use holdfast_engine::{Input, Registration};
 use holdfast_types::{ConnectionId, Duration, SessionId, Time};
 
-/// Time after which a session counts as stale unless its node confirms that the initiator is alive. A hung
-/// node is declared down much sooner.
+/// Time after which a session counts as stale unless its host confirms that the initiator is alive. A hung
+/// host is declared down much sooner.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for asking a node whether the initiator of a session is alive. The query is retried unless the
-/// node is down.
+/// Timeout for asking a host whether the initiator of a session is alive. The query is retried unless the
+/// host is down.
 const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum time for which a login waits for its registration. Without a quorum, an initiator must still log in.
 const LOGIN_DELAY: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ pub enum SessionAction {
     AnswerLogin(ConnectionId),
     /// Asks the engine whether the login was answered. The answer is `Is`, or `Unknown` for a closed session.
     IsLoggedIn(ConnectionId),
-    /// Asks a session's node whether the initiator is alive. The answer is `Is` or `Unknown`.
+    /// Asks a session's host whether the initiator is alive. The answer is `Is` or `Unknown`.
     IsInitiatorAlive(FenceTarget),
 }
 
@@ -56,7 +56,7 @@ enum State {
     Proposing {
         seen: u64,
     },
-    /// The proposal was rejected, perhaps because of a session that this node had not seen.
+    /// The proposal was rejected, perhaps because of a session that this host had not seen.
     FindingRival {
         seen: u64,
     },
@@ -211,7 +211,7 @@ impl Procedure for RegisterSession {
     }
 }
 
-/// Polls a session's node until it says whether the initiator is alive, or goes down.
+/// Polls a session's host until it says whether the initiator is alive, or goes down.
 struct Probe {
     session: FenceTarget,
     ask_at: Time,
@@ -219,7 +219,7 @@ struct Probe {
 
 impl Probe {
     fn is_in_use(&mut self, cx: &mut Context<'_, SessionAction>) -> Poll<bool> {
-        while cx.map.is_responsive(self.session.gateway.node) {
+        while cx.map.is_responsive(self.session.gateway.host) {
             ready!(cx.wait_until(self.ask_at));
             if !cx.has_passed(self.ask_at + QUERY_TIMEOUT)
                 && let Answer::Is(is_alive) = ready!(cx.act(SessionAction::IsInitiatorAlive(self.session)))
@@ -232,10 +232,10 @@ impl Probe {
     }
 }
 
-/// Returns true if a session has died with an earlier daemon of its node. That node must not look up the session's
+/// Returns true if a session has died with an earlier daemon of its host. That host must not look up the session's
 /// ID, because a new daemon reuses the IDs.
 pub fn is_of_earlier_daemon(map: &ClusterMap, session: FenceTarget) -> bool {
-    map.nodes.get(&session.gateway.node).is_none_or(|node| session.gateway.incarnation < node.incarnation)
+    map.hosts.get(&session.gateway.host).is_none_or(|host| session.gateway.incarnation < host.incarnation)
 }
 
 /// Reports that a session has ended with no I/O in flight.
@@ -278,7 +278,7 @@ impl EndFenced {
     }
 }
 
-/// The running procedures of a node's sessions, at most one per nexus and volume. Without this limit, an initiator
+/// The running procedures of a host's sessions, at most one per nexus and volume. Without this limit, an initiator
 /// that keeps reconnecting during a loss of quorum would pile them up. `H` is the driver's handle of a procedure.
 pub struct SessionProcedures<H>(BTreeMap<SessionKey, (SessionId, H)>);
 

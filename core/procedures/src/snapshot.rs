@@ -1,7 +1,7 @@
 //! Takes snapshots (docs/replication.md §5).
 //!
 //! The map first records pending snapshots, while the guest is frozen. Every segment then logs the boundary, and
-//! the map finishes the snapshots. The leader aborts those of a node that fails in between.
+//! the map finishes the snapshots. The leader aborts those of a host that fails in between.
 
 use crate::fencing::Fences;
 use crate::running::RETRY_DELAY;
@@ -15,7 +15,7 @@ use holdfast_cluster::{
 };
 use holdfast_director::protection::time_limit;
 use holdfast_health::UnhealthySegments;
-use holdfast_types::{Duration, NodeId, ProcessId, SessionId, SnapshotId, Time, VolumeId};
+use holdfast_types::{Duration, HostId, ProcessId, SessionId, SnapshotId, Time, VolumeId};
 
 /// Time to wait for another snapshot of the same volume, or for its segments to accept writes.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,7 +27,7 @@ const MAX_FENCE_TIME: Duration = Duration::from_secs(30);
 pub enum SnapshotAction {
     /// Tries to freeze a guest's file systems, for a limited time.
     Freeze(ProcessId),
-    /// Gives the node's map to the engines, so that it applies to every request from now on.
+    /// Gives the host's map to the engines, so that it applies to every request from now on.
     UpdateEngine,
     /// Ends the freeze, if any. The answer is `Is(true)` if the guest was frozen until now.
     Thaw,
@@ -47,11 +47,11 @@ pub fn run_of(map: &ClusterMap, subject: Subject) -> Option<VmRun> {
     if let Subject::Vm(id) = subject { map.vms.get(&id)?.run } else { None }
 }
 
-/// Returns the node that must take a snapshot, or `None` if any node can. Only a VM's host can freeze its guest,
+/// Returns the host that must take a snapshot, or `None` if any host can. Only a VM's host can freeze its guest,
 /// and knows when the guest's writes belong after the snapshot.
-pub fn responsible_node(map: &ClusterMap, subject: Subject) -> Option<NodeId> {
-    let host = run_of(map, subject)?.node;
-    map.nodes.get(&host)?.state.is_responsive().then_some(host)
+pub fn responsible_host(map: &ClusterMap, subject: Subject) -> Option<HostId> {
+    let host = run_of(map, subject)?.host;
+    map.hosts.get(&host)?.state.is_responsive().then_some(host)
 }
 
 /// Takes a snapshot of each of the subject's volumes, at one instant.
@@ -70,7 +70,7 @@ enum State {
     Freezing(Option<ProcessId>),
     Beginning(UnixSeconds),
     ReadingMap,
-    /// The guest may continue once this node's gateway gives its writes the new generation.
+    /// The guest may continue once this host's gateway gives its writes the new generation.
     UpdatingEngine,
     Thawing(Result<(), SnapshotError>),
     /// The boundary of each snapshot, with its deadline.

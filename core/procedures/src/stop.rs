@@ -1,18 +1,18 @@
-//! Graceful shutdown. The steps are ordered so that no I/O has to wait for this node:
+//! Graceful shutdown. The steps are ordered so that no I/O has to wait for this host:
 //!
 //! 1. Hand over segment ownership, so that the new owners need not wait for leases to expire. Meanwhile,
 //!    report the VMs that have exited, so that other hosts restart them at once.
 //! 2. Hand over the Raft leadership.
-//! 3. Report this node as down while it still serves I/O, so that two-copy volumes can continue with their
+//! 3. Report this host as down while it still serves I/O, so that two-copy volumes can continue with their
 //!    other copy.
-//! 4. Write back all data once no write depends on this node's disks.
+//! 4. Write back all data once no write depends on this host's disks.
 //!
 //! If a step times out, failure detection takes over. No data is lost in either case.
 
 use crate::{Answer, Context, Procedure};
 use core::task::{Poll, ready};
-use holdfast_cluster::{ClusterMap, Command, NodeCommand, NodeState};
-use holdfast_types::{Duration, NodeId, ProcessIncarnation, Time};
+use holdfast_cluster::{ClusterMap, Command, HostCommand, HostState};
+use holdfast_types::{Duration, HostId, ProcessIncarnation, Time};
 
 /// Timeout for announcing the stop, on which the guests' leases depend. Only slow system disks make it take so long.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -22,7 +22,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for reporting the VMs that have exited.
 const EXIT_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum time to wait until writes no longer need this node's copies.
+/// Maximum time to wait until writes no longer need this host's copies.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between polls of the number of segments still owned.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -35,12 +35,12 @@ pub enum StopAction {
     /// Asks the engine to begin handing over its segments.
     HandOverSegments,
     /// Waits until the VM agent has reported every VM whose process is gone. When the host shuts down, the agent
-    /// holds these reports back until the node has announced its stop. Without a report, the leader assumes that
+    /// holds these reports back until the host has announced its stop. Without a report, the leader assumes that
     /// the VM still runs and waits for the daemon to return.
     AwaitExitReports,
     /// Extends the guests' leases for a stop that the control plane has recorded after `asked_at`.
     ExtendLeases { asked_at: Time },
-    /// Passes the Raft leadership to another voter, if this node has it.
+    /// Passes the Raft leadership to another voter, if this host has it.
     HandOverLead,
     /// Writes all committed data back to the extents.
     WriteBack,
@@ -57,7 +57,7 @@ pub enum StopOutcome {
 
 /// Prepares the exit of a daemon.
 pub struct PlannedStop {
-    node: NodeId,
+    host: HostId,
     began: Time,
     deadline: Time,
     state: State,
@@ -89,14 +89,14 @@ enum Handover {
 }
 
 impl PlannedStop {
-    pub fn new(now: Time, map: &ClusterMap, node: NodeId) -> Self {
-        let has_peer = map.nodes.values().any(|other| other.id != node && other.state == NodeState::Up);
-        let state = match map.nodes.get(&node) {
+    pub fn new(now: Time, map: &ClusterMap, host: HostId) -> Self {
+        let has_peer = map.hosts.values().any(|other| other.id != host && other.state == HostState::Up);
+        let state = match map.hosts.get(&host) {
             Some(known) if has_peer => State::Announcing(known.incarnation),
             _ => State::HandingOverLead { is_announced: false },
         };
         let timeout = if matches!(state, State::Announcing(_)) { ANNOUNCE_TIMEOUT } else { STOP_TIMEOUT };
-        Self { node, began: now, deadline: now + timeout, state }
+        Self { host, began: now, deadline: now + timeout, state }
     }
 }
 
@@ -105,12 +105,12 @@ impl Procedure for PlannedStop {
     type Outcome = StopOutcome;
 
     fn advance(&mut self, cx: &mut Context<'_, StopAction>) -> Poll<StopOutcome> {
-        let (node, now) = (self.node, cx.now);
+        let (host, now) = (self.host, cx.now);
         while !cx.has_passed(self.deadline) {
             self.state = match &mut self.state {
                 &mut State::Announcing(incarnation) => {
                     let announced =
-                        ready!(cx.propose_once(Command::Node(NodeCommand::Stopping { node, incarnation })));
+                        ready!(cx.propose_once(Command::Host(HostCommand::Stopping { host, incarnation })));
                     self.deadline = now + STOP_TIMEOUT;
                     match announced {
                         Ok(_) => {
@@ -137,19 +137,19 @@ impl Procedure for PlannedStop {
                 }
                 State::HandingOverLead { is_announced } => {
                     ready!(cx.act(StopAction::HandOverLead));
-                    match cx.map.nodes.get(&node) {
+                    match cx.map.hosts.get(&host) {
                         Some(known) if *is_announced => State::ReportingDown(known.incarnation),
                         _ => State::WritingBack,
                     }
                 }
                 &mut State::ReportingDown(incarnation) => {
-                    match ready!(cx.propose_once(Command::Node(NodeCommand::Down { node, incarnation }))) {
+                    match ready!(cx.propose_once(Command::Host(HostCommand::Down { host, incarnation }))) {
                         Ok(_) => State::ReleasingCopies { until: now + RELEASE_TIMEOUT },
                         Err(_) => State::WritingBack,
                     }
                 }
                 State::ReleasingCopies { until } => {
-                    if cx.map.is_needed(node) {
+                    if cx.map.is_needed(host) {
                         ready!(cx.wait_until(*until));
                     }
                     State::WritingBack
@@ -166,7 +166,7 @@ impl Procedure for PlannedStop {
 }
 
 impl Handover {
-    /// Waits until the node owns no segment.
+    /// Waits until the host owns no segment.
     fn advance(&mut self, cx: &mut Context<'_, StopAction>) -> Poll<()> {
         loop {
             *self = match *self {

@@ -4,7 +4,7 @@ use holdfast_types::Duration;
 
 /// Maximum bytes of records in flight to one copy.
 const COPY_IN_FLIGHT_BYTES: usize = 8 << 20;
-/// Maximum bytes of records that a node keeps in memory for lagging copies.
+/// Maximum bytes of records that a host keeps in memory for lagging copies.
 const RETAINED_BYTES: usize = 32 << 20;
 
 /// The method by which an owner confirms, before it answers a read, that no newer owner exists.
@@ -20,7 +20,7 @@ pub enum ReadCheck {
 /// Settings shared by all replicas.
 #[derive(Clone, Debug)]
 pub struct ReplicaConfig {
-    /// Lease duration, counted from when the lease is granted. Must be equal on all nodes.
+    /// Lease duration, counted from when the lease is granted. Must be equal on all hosts.
     pub lease: Duration,
 }
 
@@ -33,7 +33,7 @@ impl Default for ReplicaConfig {
 /// Settings shared by all owners.
 #[derive(Clone, Debug)]
 pub struct OwnerConfig {
-    /// Lease duration. Must be equal on all nodes.
+    /// Lease duration. Must be equal on all hosts.
     pub lease: Duration,
     /// Maximum clock drift between two hosts, in thousandths. The owner shortens its leases by this fraction.
     pub drift_per_mille: u64,
@@ -49,7 +49,7 @@ pub struct OwnerConfig {
     pub queued_bytes: usize,
     /// Maximum bytes of records in flight to one copy.
     pub copy_in_flight_bytes: usize,
-    /// Maximum bytes of committed records that all owners of a node together keep in memory for lagging
+    /// Maximum bytes of committed records that all owners of a host together keep in memory for lagging
     /// copies. Older records are read from the local journal. A copy that needs trimmed records is dropped
     /// from the in-sync set S.
     pub retained_bytes: usize,
@@ -66,7 +66,7 @@ pub struct OwnerConfig {
     /// host or disk is detected sooner by other means.
     pub stuck_after_blocking: Duration,
     /// Timeout for each activation phase. When it expires, the owner tries to continue without the
-    /// unresponsive copy, or asks another node to take over.
+    /// unresponsive copy, or asks another host to take over.
     pub activation_timeout: Duration,
     /// Initial interval for resending unanswered messages. Later intervals grow.
     pub resend: Duration,
@@ -78,7 +78,7 @@ pub struct OwnerConfig {
     pub stall: Duration,
     /// Maximum number of extents that a resync has in flight.
     pub resync_window: usize,
-    /// Maximum number of extent transfers and comparisons in flight across all resyncs of a node. Each covers up
+    /// Maximum number of extent transfers and comparisons in flight across all resyncs of a host. Each covers up
     /// to 1 MiB.
     pub resync_ops: usize,
     /// Lower limit that applies instead of `resync_ops` while clients are active.
@@ -86,7 +86,7 @@ pub struct OwnerConfig {
 }
 
 impl OwnerConfig {
-    /// Returns the settings for one of a node's `shards` engines. They divide the node's limits, but each keeps what a
+    /// Returns the settings for one of a host's `shards` engines. They divide the host's limits, but each keeps what a
     /// single segment needs.
     #[must_use]
     pub fn divided_by(self, shards: usize) -> Self {

@@ -9,8 +9,8 @@
 //! repeats it for a retry. Only a new owner compares again, as if the original request had been delayed.
 //!
 //! A gateway writes under a new incarnation only when no write of an earlier incarnation awaits a reply. The
-//! first record of a new incarnation therefore removes the entries of that node's earlier incarnations. This
-//! bounds the table however often a node restarts.
+//! first record of a new incarnation therefore removes the entries of that host's earlier incarnations. This
+//! bounds the table however often a host restarts.
 //!
 //! Session fences accumulate during an incarnation, one for each initiator that died with writes in flight.
 //! Beyond a limit, the whole gateway is fenced instead and starts a new incarnation.
@@ -227,11 +227,11 @@ impl Entry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_types::NodeId;
+    use holdfast_types::HostId;
 
     #[test]
     fn a_committed_gateway_fence_replaces_its_session_fences() {
-        let gateway = GatewayId { node: NodeId(1), incarnation: ProcessIncarnation(1) };
+        let gateway = GatewayId { host: HostId(1), incarnation: ProcessIncarnation(1) };
         let mut table = DedupTable::default();
         table.note_fence(Lsn(1), gateway, Some(SessionId(5)));
         table.note_fence(Lsn(2), gateway, None);

@@ -21,7 +21,7 @@ pub enum ReplicationEvent {
         /// The epoch that ended.
         epoch: Epoch,
     },
-    /// This node cannot become the owner, because the other copies have already trimmed records that its copy
+    /// This host cannot become the owner, because the other copies have already trimmed records that its copy
     /// lacks.
     OwnCopyTooOld {
         /// End of the local log.
@@ -34,7 +34,7 @@ pub enum ReplicationEvent {
         /// Position of the last activation in the cluster map.
         recorded: LogPosition,
     },
-    /// The local copy lost some of its data. This node cannot become the owner until another owner has
+    /// The local copy lost some of its data. This host cannot become the owner until another owner has
     /// repaired the copy.
     OwnCopyIncomplete,
     /// A copy is being dropped from the in-sync set S.
@@ -120,7 +120,7 @@ pub enum ReplicationEvent {
 /// The reason why a copy is dropped from the in-sync set S.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DropReason {
-    /// The copy's node is unreachable.
+    /// The copy's host is unreachable.
     Unreachable,
     /// The copy has stopped acknowledging records.
     Stuck,
@@ -137,7 +137,7 @@ pub enum DropReason {
 impl fmt::Display for DropReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            DropReason::Unreachable => "its node is not reachable",
+            DropReason::Unreachable => "its host is not reachable",
             DropReason::Stuck => "it does not acknowledge writes",
             DropReason::Full => "its disk is full",
             DropReason::TooFarBehind => "it is too far behind",
@@ -150,7 +150,7 @@ impl fmt::Display for DropReason {
 impl fmt::Display for ReplicationEvent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         use ReplicationEvent as E;
-        let on = |r: &ReplicaRef| r.node;
+        let on = |r: &ReplicaRef| r.host;
         match self {
             E::Phase { epoch, phase } => write!(f, "epoch {epoch}: {phase}"),
             E::Activated { epoch, tail, took } => {
@@ -164,33 +164,33 @@ impl fmt::Display for ReplicationEvent {
                  waits for another; `holdfast status` says if there is none"
             ),
             E::OwnCopyIncomplete => {
-                f.write_str("the local copy lost data: another node must take over and repair it")
+                f.write_str("the local copy lost data: another host must take over and repair it")
             }
             E::Dropping { replica, behind, why } => {
-                write!(f, "copy on node {} leaves the set ({why}), {behind} records behind", on(replica))
+                write!(f, "copy on host {} leaves the set ({why}), {behind} records behind", on(replica))
             }
-            E::OneCopyLeft { replica } => write!(f, "only the copy on node {} is left", on(replica)),
-            E::Adding { replica } => write!(f, "copy on node {} is complete and enters the set", on(replica)),
+            E::OneCopyLeft { replica } => write!(f, "only the copy on host {} is left", on(replica)),
+            E::Adding { replica } => write!(f, "copy on host {} is complete and enters the set", on(replica)),
             E::ResyncStarted { replica, extents, since } => {
-                write!(f, "resync of the copy on node {}: {extents} extents newer than {since}", on(replica))
+                write!(f, "resync of the copy on host {}: {extents} extents newer than {since}", on(replica))
             }
             E::ResyncFinished { replica, images, bytes, took } => write!(
                 f,
-                "resync of the copy on node {} done: {images} images, {bytes} bytes, {:.1} s",
+                "resync of the copy on host {} done: {images} images, {bytes} bytes, {:.1} s",
                 on(replica),
                 took.as_secs_f64()
             ),
             E::ResyncDiffers { replica, blocks } => {
-                write!(f, "{blocks} blocks on node {} differ; copied again", on(replica))
+                write!(f, "{blocks} blocks on host {} differ; copied again", on(replica))
             }
             E::ResyncConflicts { replica } => {
-                write!(f, "the copy on node {} holds other data than the owner's", on(replica))
+                write!(f, "the copy on host {} holds other data than the owner's", on(replica))
             }
             E::BadBlock { replica, block } => {
-                write!(f, "block {} on node {} is damaged", block.0, on(replica))
+                write!(f, "block {} on host {} is damaged", block.0, on(replica))
             }
             E::Healed { replica, block, from } => {
-                write!(f, "block {} on node {} repaired from node {}", block.0, on(replica), on(from))
+                write!(f, "block {} on host {} repaired from host {}", block.0, on(replica), on(from))
             }
             E::Unreadable { block } => write!(f, "no copy of block {} is readable", block.0),
             E::Stalled { requests, since } => {
@@ -198,22 +198,22 @@ impl fmt::Display for ReplicationEvent {
             }
             E::Resumed => f.write_str("requests have resumed"),
             E::Regressed { replica, acknowledged, last } => {
-                write!(f, "copy on node {} acknowledged {acknowledged} and now ends at {last}", on(replica))
+                write!(f, "copy on host {} acknowledged {acknowledged} and now ends at {last}", on(replica))
             }
             E::Diverged { replica, applied, at } => {
                 write!(
                     f,
-                    "copy on node {} applied {applied}, but the owner's log diverges at {at}",
+                    "copy on host {} applied {applied}, but the owner's log diverges at {at}",
                     on(replica)
                 )
             }
             E::DiskFull { replica } => write!(
                 f,
-                "disk of node {} is full: new data is refused with \"no space\"; `holdfast status` says how to free space",
+                "disk of host {} is full: new data is refused with \"no space\"; `holdfast status` says how to free space",
                 on(replica)
             ),
-            E::SpaceAvailable { replica } => write!(f, "disk of node {} has free space again", on(replica)),
-            E::StoreRefused { replica, reason } => write!(f, "store of node {}: {reason}", on(replica)),
+            E::SpaceAvailable { replica } => write!(f, "disk of host {} has free space again", on(replica)),
+            E::StoreRefused { replica, reason } => write!(f, "store of host {}: {reason}", on(replica)),
         }
     }
 }

@@ -15,7 +15,7 @@ use holdfast_types::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Any message that nodes exchange about a segment.
+/// Any message that hosts exchange about a segment.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Message {
     /// Between the owner and a copy.
@@ -24,7 +24,7 @@ pub enum Message {
     Request(SegmentRequest),
     /// From the owner to a gateway.
     Reply(SegmentReply),
-    /// A read of a snapshot, from any node to a node with a copy. It needs no owner, because snapshots never
+    /// A read of a snapshot, from any host to a host with a copy. It needs no owner, because snapshots never
     /// change.
     SnapshotRequest {
         id: RequestId,
@@ -83,7 +83,7 @@ pub enum Body {
     Seal {
         /// True if the reply must include the deduplication table. Set only for the owner's local copy.
         with_dedup: bool,
-        /// The disk of the owner's own copy. With the sending node, it names the holder of a lease.
+        /// The disk of the owner's own copy. With the sending host, it names the holder of a lease.
         owner_disk: DiskId,
     },
     /// Confirms that the seal is durable, and reports the copy's state.

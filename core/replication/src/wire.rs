@@ -1,4 +1,4 @@
-//! The wire format of messages between nodes.
+//! The wire format of messages between hosts.
 //!
 //! A frame consists of a header and a payload. The header holds a version byte, then the small fields and
 //! lengths encoded with postcard. The payload holds the concatenated bulk data. The codec never copies data:
@@ -44,7 +44,7 @@ pub struct Frame {
 pub enum WireError {
     #[error("the header is empty")]
     Empty,
-    #[error("wire version {found}, this node speaks {VERSION}")]
+    #[error("wire version {found}, this host speaks {VERSION}")]
     Version { found: u8 },
     #[error("the header is malformed")]
     Header,

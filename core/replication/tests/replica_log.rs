@@ -3,7 +3,7 @@
 use holdfast_replication::{Body, Envelope, Replica, ReplicaConfig, ReplicaOutput};
 use holdfast_types::*;
 
-const OWNER: NodeId = NodeId(1);
+const OWNER: HostId = HostId(1);
 
 fn at(epoch: u64, lsn: u64) -> LogPosition {
     LogPosition::new(Epoch(epoch), Lsn(lsn))
@@ -20,7 +20,7 @@ struct Copy {
 
 impl Copy {
     fn new() -> Self {
-        let (key, me) = (SegmentKey::default(), ReplicaRef { node: NodeId(2), ..ReplicaRef::default() });
+        let (key, me) = (SegmentKey::default(), ReplicaRef { host: HostId(2), ..ReplicaRef::default() });
         let replica = Replica::new(Time(0), key, me, ReplicaState::default(), ReplicaConfig::default());
         Self { replica, me, key }
     }

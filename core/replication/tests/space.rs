@@ -38,23 +38,23 @@ struct Scene {
     seq: u64,
 }
 
-fn copy(node: u16) -> ReplicaRef {
-    ReplicaRef { node: NodeId(node), disk: DiskId(node.into()), ..ReplicaRef::default() }
+fn copy(host: u16) -> ReplicaRef {
+    ReplicaRef { host: HostId(host), disk: DiskId(host.into()), ..ReplicaRef::default() }
 }
 
 fn gateway() -> GatewayId {
-    GatewayId { node: NodeId(1), incarnation: ProcessIncarnation(1) }
+    GatewayId { host: HostId(1), incarnation: ProcessIncarnation(1) }
 }
 
 impl Scene {
-    /// Creates an active owner on node 1.
+    /// Creates an active owner on host 1.
     fn new() -> Self {
         let set: Vec<ReplicaRef> = (1..=3).map(copy).collect();
         let info = SegmentInfo {
             active: ActiveConfig { set: set.clone(), ..ActiveConfig::default() },
             granted: Grant {
                 epoch: Epoch(1),
-                owner: NodeId(1),
+                owner: HostId(1),
                 owner_incarnation: ProcessIncarnation(1),
                 set: set.clone(),
             },
@@ -62,9 +62,9 @@ impl Scene {
             min_copies: 2,
             ..SegmentInfo::default()
         };
-        let links: BTreeSet<NodeId> = (1..=3).map(NodeId).collect();
+        let links: BTreeSet<HostId> = (1..=3).map(HostId).collect();
         let mut out = Vec::new();
-        let owner = Owner::new(Time(0), NodeId(1), &info, &links, OwnerConfig::default(), &mut out);
+        let owner = Owner::new(Time(0), HostId(1), &info, &links, OwnerConfig::default(), &mut out);
         let mut scene = Self {
             owner,
             now: Time(0),
@@ -112,7 +112,7 @@ impl Scene {
         }
     }
 
-    fn answer(&mut self, to: NodeId, message: Envelope, out: &mut Vec<OwnerOutput>) {
+    fn answer(&mut self, to: HostId, message: Envelope, out: &mut Vec<OwnerOutput>) {
         let reply = match message.body {
             Body::Seal { with_dedup: repeats, .. } => Body::SealReply(SealState {
                 index: Default::default(),
@@ -125,14 +125,14 @@ impl Scene {
                 if let Some(last) = records.last() {
                     self.last.insert(to.0, last.position);
                 }
-                if to == NodeId(1) {
+                if to == HostId(1) {
                     self.records.extend(records);
                 }
                 Body::Appended { matched: self.last[&to.0].lsn, committed: commit }
             }
             Body::Lease { number, .. } => Body::LeaseReply { number, granted: true },
             Body::ReserveSpace { number, wanted: WantedSpace::Versions { range, .. }, .. } => {
-                self.credits_asked += u32::from(to == NodeId(1));
+                self.credits_asked += u32::from(to == HostId(1));
                 assert!(self.credits_asked < 100, "the owner asks without end");
                 let refusal = (range.count > self.version_blocks).then_some(StoreRefusal::Full);
                 Body::ReserveSpaceReply {
@@ -143,7 +143,7 @@ impl Scene {
                 }
             }
             Body::ReserveSpace { number, wanted: WantedSpace::Extent(extent), .. } => {
-                if to == NodeId(1) {
+                if to == HostId(1) {
                     self.asked.push(extent.0);
                 }
                 let (refusal, spare) = match self.space_replies[&to.0] {
@@ -170,7 +170,7 @@ impl Scene {
             op,
         };
         let mut out = Vec::new();
-        self.owner.request(self.now, NodeId(1), request, &mut out);
+        self.owner.request(self.now, HostId(1), request, &mut out);
         self.owner.pump(self.now, &mut out);
         self.process_outputs(out);
     }

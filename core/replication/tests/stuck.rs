@@ -13,8 +13,8 @@ use store::Store;
 fn key() -> SegmentKey {
     SegmentKey { segment: SegmentId { volume: VolumeId(1), index: 0 }, incarnation: SegmentIncarnation(0) }
 }
-fn copy(node: u16) -> ReplicaRef {
-    ReplicaRef { node: NodeId(node), disk: DiskId(node.into()), incarnation: DiskIncarnation(1) }
+fn copy(host: u16) -> ReplicaRef {
+    ReplicaRef { host: HostId(host), disk: DiskId(host.into()), incarnation: DiskIncarnation(1) }
 }
 fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
@@ -24,44 +24,44 @@ struct Rig {
     now: Time,
     info: SegmentInfo,
     owner: Owner,
-    copies: BTreeMap<NodeId, (Replica, Store)>,
-    /// Nodes whose disk no longer completes any operation.
-    hung: BTreeSet<NodeId>,
-    /// A node whose disk fails every operation.
-    failed: Option<NodeId>,
+    copies: BTreeMap<HostId, (Replica, Store)>,
+    /// Hosts whose disk no longer completes any operation.
+    hung: BTreeSet<HostId>,
+    /// A host whose disk fails every operation.
+    failed: Option<HostId>,
     /// True if all messages to remote copies are dropped.
     mute: bool,
     proposals: Vec<(u64, SegmentCommand)>,
-    takeover_candidates: Vec<NodeId>,
+    takeover_candidates: Vec<HostId>,
     replies: Vec<SegmentResult>,
     events: Vec<ReplicationEvent>,
 }
 
 impl Rig {
-    /// Creates copies on nodes 1 to `count`, with the first epoch granted to node 1.
+    /// Creates copies on hosts 1 to `count`, with the first epoch granted to host 1.
     fn new(count: u16, hung: &[u16]) -> Rig {
         let members: Vec<ReplicaRef> = (1..=count).map(copy).collect();
-        let (owner, owner_incarnation) = (NodeId(1), ProcessIncarnation(1));
+        let (owner, owner_incarnation) = (HostId(1), ProcessIncarnation(1));
         let granted = Grant { epoch: Epoch(1), owner, owner_incarnation, set: members.clone() };
         let active = ActiveConfig { set: members.clone(), ..ActiveConfig::default() };
         let info = SegmentInfo { key: key(), active, granted, members: members.clone(), min_copies: 1 };
         let new = |r: &ReplicaRef| {
             let store = Store::default();
             let replica = Replica::new(Time(1), key(), *r, store.state(), ReplicaConfig::default());
-            (r.node, (replica, store))
+            (r.host, (replica, store))
         };
         let copies = members.iter().map(new).collect();
-        let hung = hung.iter().map(|n| NodeId(*n)).collect();
+        let hung = hung.iter().map(|n| HostId(*n)).collect();
         Rig::with(Time(1), info, copies, hung)
     }
 
     fn with(
         now: Time,
         info: SegmentInfo,
-        copies: BTreeMap<NodeId, (Replica, Store)>,
-        hung: BTreeSet<NodeId>,
+        copies: BTreeMap<HostId, (Replica, Store)>,
+        hung: BTreeSet<HostId>,
     ) -> Rig {
-        let links: BTreeSet<NodeId> = copies.keys().copied().collect();
+        let links: BTreeSet<HostId> = copies.keys().copied().collect();
         let mut out = Vec::new();
         let owner = Owner::new(now, info.granted.owner, &info, &links, OwnerConfig::default(), &mut out);
         let (proposals, passed_on, replies, events) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
@@ -124,7 +124,7 @@ impl Rig {
                 }
                 OwnerOutput::Propose { number, command } => self.proposals.push((number, command)),
                 OwnerOutput::Event(event) => self.events.push(event),
-                OwnerOutput::RequestTakeover { nodes } => self.takeover_candidates = nodes,
+                OwnerOutput::RequestTakeover { hosts } => self.takeover_candidates = hosts,
                 OwnerOutput::Reply { reply, .. } => self.replies.push(reply.result),
                 _ => {}
             }
@@ -134,7 +134,7 @@ impl Rig {
     }
 
     /// Delivers a message to a copy and returns its replies.
-    fn deliver(&mut self, from: NodeId, to: NodeId, message: Envelope) -> Vec<Envelope> {
+    fn deliver(&mut self, from: HostId, to: HostId, message: Envelope) -> Vec<Envelope> {
         let (now, hung, failed) = (self.now, self.hung.contains(&to), self.failed == Some(to));
         if self.mute && to != from {
             return Vec::new();
@@ -187,7 +187,7 @@ impl Rig {
     }
 
     fn request(&mut self, seq: u64, op: SegmentOp) {
-        let gateway = GatewayId { node: NodeId(9), incarnation: ProcessIncarnation(1) };
+        let gateway = GatewayId { host: HostId(9), incarnation: ProcessIncarnation(1) };
         let id = RequestId { gateway, seq };
         let request = SegmentRequest {
             id,
@@ -197,13 +197,13 @@ impl Rig {
             segment: key(),
             op,
         };
-        self.call(|owner, now, out| owner.request(now, NodeId(9), request, out));
+        self.call(|owner, now, out| owner.request(now, HostId(9), request, out));
     }
 
-    fn sets(&self) -> Vec<(NodeId, Vec<u16>)> {
+    fn sets(&self) -> Vec<(HostId, Vec<u16>)> {
         let of = |c: &SegmentCommand| match c {
             SegmentCommand::Grant { owner, set, .. } => {
-                Some((*owner, set.iter().map(|r| r.node.0).collect()))
+                Some((*owner, set.iter().map(|r| r.host.0).collect()))
             }
             SegmentCommand::Activated { .. } => None,
         };
@@ -217,7 +217,7 @@ fn with_two_copies_activation_drops_a_hung_disk_within_a_second() {
     rig.advance(ms(700));
     assert!(rig.proposals.is_empty(), "a slow disk gets its time");
     rig.advance(ms(200));
-    assert_eq!(rig.sets(), [(NodeId(1), vec![1])]);
+    assert_eq!(rig.sets(), [(HostId(1), vec![1])]);
     let mut rig = rig.granted();
     rig.activate();
     rig.read(1);
@@ -225,12 +225,12 @@ fn with_two_copies_activation_drops_a_hung_disk_within_a_second() {
 }
 
 #[test]
-fn an_owner_with_a_hung_disk_hands_over_to_a_responsive_node() {
+fn an_owner_with_a_hung_disk_hands_over_to_a_responsive_host() {
     let mut rig = Rig::new(3, &[1]);
     rig.advance(ms(900));
-    assert_eq!(rig.takeover_candidates, [NodeId(2), NodeId(3)]);
-    rig.call(|owner, now, out| owner.propose_takeover(now, NodeId(2), ProcessIncarnation(1), out));
-    assert_eq!(rig.sets(), [(NodeId(2), vec![1, 2, 3])]);
+    assert_eq!(rig.takeover_candidates, [HostId(2), HostId(3)]);
+    rig.call(|owner, now, out| owner.propose_takeover(now, HostId(2), ProcessIncarnation(1), out));
+    assert_eq!(rig.sets(), [(HostId(2), vec![1, 2, 3])]);
     let mut rig = rig.granted();
     rig.activate();
     rig.read(1);
@@ -241,26 +241,26 @@ fn an_owner_with_a_hung_disk_hands_over_to_a_responsive_node() {
 fn an_owner_with_an_incomplete_copy_is_replaced_and_its_copy_dropped() {
     let mut rig = Rig::new(3, &[]);
     rig.activate();
-    // Node 1 restarts, and its store reports the copy as incomplete.
-    let (_, mut store) = rig.copies.remove(&NodeId(1)).expect("it is there");
+    // Host 1 restarts, and its store reports the copy as incomplete.
+    let (_, mut store) = rig.copies.remove(&HostId(1)).expect("it is there");
     store.order(StoreOrder::Reset { base: store.state().last, sealed: Epoch(1) }, &mut Vec::new());
     let replica = Replica::new(rig.now, key(), copy(1), store.state(), ReplicaConfig::default());
-    rig.copies.insert(NodeId(1), (replica, store));
-    let (owner, owner_incarnation) = (NodeId(1), ProcessIncarnation(2));
+    rig.copies.insert(HostId(1), (replica, store));
+    let (owner, owner_incarnation) = (HostId(1), ProcessIncarnation(2));
     rig.info.granted = Grant { epoch: Epoch(2), owner, owner_incarnation, set: rig.info.granted.set.clone() };
     let mut rig = Rig::with(rig.now, rig.info, rig.copies, rig.hung);
     rig.advance(ms(2000));
     assert!(rig.proposals.is_empty(), "it must not serve: {:?}", rig.proposals);
     assert!(rig.events.contains(&ReplicationEvent::OwnCopyIncomplete));
-    assert_eq!(rig.takeover_candidates, [NodeId(2), NodeId(3)]);
-    rig.call(|owner, now, out| owner.propose_takeover(now, NodeId(2), ProcessIncarnation(1), out));
+    assert_eq!(rig.takeover_candidates, [HostId(2), HostId(3)]);
+    rig.call(|owner, now, out| owner.propose_takeover(now, HostId(2), ProcessIncarnation(1), out));
     let mut rig = rig.granted();
     rig.advance(ms(1500));
     rig.activate();
     rig.read(1);
     assert!(matches!(rig.replies[..], [SegmentResult::Ok(_)]), "{:?}", rig.replies);
     rig.advance(ms(100));
-    assert_eq!(rig.sets(), [(NodeId(2), vec![2, 3])]);
+    assert_eq!(rig.sets(), [(HostId(2), vec![2, 3])]);
 }
 
 #[test]
@@ -268,12 +268,12 @@ fn an_owner_with_a_failed_disk_hands_over_without_failing_a_read() {
     let mut rig = Rig::new(3, &[]);
     rig.activate();
     rig.read(1);
-    rig.failed = Some(NodeId(1));
+    rig.failed = Some(HostId(1));
     rig.read(2);
     assert_eq!(rig.replies.len(), 1, "{:?}", rig.replies);
     rig.advance(ms(1000));
-    assert_eq!((rig.replies.len(), &rig.takeover_candidates[..]), (1, &[NodeId(2), NodeId(3)][..]));
-    rig.call(|owner, now, out| owner.propose_takeover(now, NodeId(2), ProcessIncarnation(1), out));
+    assert_eq!((rig.replies.len(), &rig.takeover_candidates[..]), (1, &[HostId(2), HostId(3)][..]));
+    rig.call(|owner, now, out| owner.propose_takeover(now, HostId(2), ProcessIncarnation(1), out));
     let failed = rig.failed;
     let mut rig = rig.granted();
     rig.failed = failed;
@@ -288,14 +288,14 @@ fn an_owner_with_a_silent_disk_hands_over_and_releases_its_leases() {
     let mut rig = Rig::new(3, &[]);
     rig.activate();
     rig.read(1);
-    rig.hung.insert(NodeId(1));
+    rig.hung.insert(HostId(1));
     rig.read(2);
     rig.advance(ms(1500));
     assert!(rig.takeover_candidates.is_empty() && rig.replies.len() == 1, "nobody knows yet");
     rig.call(|owner, _, _| owner.disk_silent(true));
     rig.advance(ms(0));
-    assert_eq!(rig.takeover_candidates, [NodeId(2), NodeId(3)]);
-    rig.call(|owner, now, out| owner.propose_takeover(now, NodeId(2), ProcessIncarnation(1), out));
+    assert_eq!(rig.takeover_candidates, [HostId(2), HostId(3)]);
+    rig.call(|owner, now, out| owner.propose_takeover(now, HostId(2), ProcessIncarnation(1), out));
     let mut rig = rig.granted();
     rig.activate();
     rig.read(2);
@@ -313,21 +313,21 @@ fn an_owner_whose_disk_answers_again_in_time_keeps_the_segment() {
 }
 
 #[test]
-fn with_two_copies_the_other_node_takes_over_from_a_hung_disk() {
+fn with_two_copies_the_other_host_takes_over_from_a_hung_disk() {
     let mut rig = Rig::new(2, &[]);
     rig.activate();
     rig.write(1);
-    rig.hung.insert(NodeId(1));
+    rig.hung.insert(HostId(1));
     rig.write(2);
     assert_eq!(rig.replies.len(), 1, "both copies have it before it is acknowledged");
     rig.advance(ms(800));
     rig.call(|owner, _, _| owner.disk_silent(true));
     rig.advance(ms(0));
-    assert_eq!(rig.takeover_candidates, [NodeId(2)]);
-    rig.call(|owner, now, out| owner.propose_takeover(now, NodeId(2), ProcessIncarnation(1), out));
+    assert_eq!(rig.takeover_candidates, [HostId(2)]);
+    rig.call(|owner, now, out| owner.propose_takeover(now, HostId(2), ProcessIncarnation(1), out));
     let mut rig = rig.granted();
     rig.advance(ms(900));
-    assert_eq!(rig.sets(), [(NodeId(2), vec![2])]);
+    assert_eq!(rig.sets(), [(HostId(2), vec![2])]);
     let mut rig = rig.granted();
     rig.activate();
     rig.write(2);
@@ -339,8 +339,8 @@ fn an_owner_on_a_silent_disk_stays_where_the_others_could_not_seal_without_it() 
     let mut rig = Rig::new(3, &[]);
     rig.activate();
     rig.write(1);
-    rig.hung.extend([NodeId(1), NodeId(3)]);
-    rig.call(|owner, now, out| owner.link(now, NodeId(3), false, out));
+    rig.hung.extend([HostId(1), HostId(3)]);
+    rig.call(|owner, now, out| owner.link(now, HostId(3), false, out));
     rig.write(2);
     rig.call(|owner, _, _| owner.disk_silent(true));
     rig.advance(Duration::from_secs(9));
@@ -355,32 +355,32 @@ fn activation_never_drops_two_hung_copies_of_three() {
 }
 
 /// A new owner must activate without a copy that needs trimmed records, because a resync is only possible in
-/// an active epoch. Here, node 3 falls behind on a hung disk, and the owner dies before it can drop that
-/// copy. Node 2 has all the data and takes over.
+/// an active epoch. Here, host 3 falls behind on a hung disk, and the owner dies before it can drop that
+/// copy. Host 2 has all the data and takes over.
 #[test]
 fn activation_does_not_wait_for_a_copy_that_is_too_far_behind() {
     let mut rig = Rig::new(3, &[]);
     rig.activate();
-    rig.hung = BTreeSet::from([NodeId(3)]);
+    rig.hung = BTreeSet::from([HostId(3)]);
     (1..=3).for_each(|seq| rig.write(seq));
     rig.advance(ms(500));
     assert_eq!(rig.replies.len(), 3, "two of three have it");
-    // The owner, node 1, is down. Node 2 has trimmed the records that node 3 needs.
+    // The owner, host 1, is down. Host 2 has trimmed the records that host 3 needs.
     let mut copies = BTreeMap::new();
-    for (node, (_, mut store)) in rig.copies {
-        if node == NodeId(2) {
+    for (host, (_, mut store)) in rig.copies {
+        if host == HostId(2) {
             store.trim();
         }
-        let replica = Replica::new(rig.now, key(), copy(node.0), store.state(), ReplicaConfig::default());
-        copies.insert(node, (replica, store));
+        let replica = Replica::new(rig.now, key(), copy(host.0), store.state(), ReplicaConfig::default());
+        copies.insert(host, (replica, store));
     }
-    let (owner, owner_incarnation) = (NodeId(2), ProcessIncarnation(1));
+    let (owner, owner_incarnation) = (HostId(2), ProcessIncarnation(1));
     rig.info.granted = Grant { epoch: Epoch(2), owner, owner_incarnation, set: rig.info.granted.set.clone() };
-    let mut rig = Rig::with(rig.now, rig.info, copies, BTreeSet::from([NodeId(1)]));
+    let mut rig = Rig::with(rig.now, rig.info, copies, BTreeSet::from([HostId(1)]));
     rig.advance(ms(900));
-    assert_eq!(rig.sets(), [(NodeId(2), vec![2])]);
+    assert_eq!(rig.sets(), [(HostId(2), vec![2])]);
     let leaves = |e: &ReplicationEvent| match e {
-        ReplicationEvent::Dropping { replica, why, .. } => Some((replica.node.0, *why)),
+        ReplicationEvent::Dropping { replica, why, .. } => Some((replica.host.0, *why)),
         _ => None,
     };
     let left: Vec<_> = rig.events.iter().filter_map(leaves).collect();
@@ -408,7 +408,7 @@ fn after_a_hand_over_the_next_owner_does_not_wait_for_leases() {
     rig.read(1);
     assert!(matches!(rig.replies[..], [SegmentResult::Ok(_)]), "{:?}", rig.replies);
     rig.call(|o, now, out| {
-        o.propose_owner(now, NodeId(2), ProcessIncarnation(1), GrantReason::Handover, out)
+        o.propose_owner(now, HostId(2), ProcessIncarnation(1), GrantReason::Handover, out)
     });
     // Further reads wait, because the leases were released.
     rig.read(2);
@@ -424,7 +424,7 @@ fn a_takeover_without_a_hand_over_waits_for_the_leases() {
     let mut rig = Rig::new(3, &[]);
     rig.activate();
     rig.read(1);
-    let (owner, owner_incarnation) = (NodeId(2), ProcessIncarnation(1));
+    let (owner, owner_incarnation) = (HostId(2), ProcessIncarnation(1));
     rig.info.granted = Grant { epoch: Epoch(2), owner, owner_incarnation, set: rig.info.granted.set.clone() };
     let mut rig = Rig::with(rig.now, rig.info, rig.copies, rig.hung);
     rig.advance(ms(900));
@@ -438,7 +438,7 @@ fn a_hand_over_that_control_does_not_answer_lets_reads_continue() {
     let mut rig = Rig::new(3, &[]);
     rig.activate();
     rig.call(|o, now, out| {
-        o.propose_owner(now, NodeId(2), ProcessIncarnation(1), GrantReason::FollowIo, out)
+        o.propose_owner(now, HostId(2), ProcessIncarnation(1), GrantReason::FollowIo, out)
     });
     rig.read(1);
     assert!(rig.replies.is_empty());
@@ -451,7 +451,7 @@ fn a_hand_over_that_control_refuses_lets_reads_continue_at_once() {
     let mut rig = Rig::new(3, &[]);
     rig.activate();
     rig.call(|o, now, out| {
-        o.propose_owner(now, NodeId(2), ProcessIncarnation(1), GrantReason::Handover, out)
+        o.propose_owner(now, HostId(2), ProcessIncarnation(1), GrantReason::Handover, out)
     });
     rig.read(1);
     let (number, _) = rig.proposals.pop().expect("a grant was proposed");
@@ -463,15 +463,15 @@ fn a_hand_over_that_control_refuses_lets_reads_continue_at_once() {
 fn a_restarted_copy_grants_no_lease_but_reads_continue() {
     let mut rig = Rig::new(2, &[]);
     rig.activate();
-    // Node 2 restarts and has forgotten its leases, so it grants none for a second. A read must still
+    // Host 2 restarts and has forgotten its leases, so it grants none for a second. A read must still
     // succeed, because the refusal confirms that no newer owner exists.
-    let (_, store) = rig.copies.remove(&NodeId(2)).expect("it is there");
+    let (_, store) = rig.copies.remove(&HostId(2)).expect("it is there");
     let replica = Replica::new(rig.now, key(), copy(2), store.state(), ReplicaConfig::default());
-    rig.copies.insert(NodeId(2), (replica, store));
+    rig.copies.insert(HostId(2), (replica, store));
     rig.read(1);
     assert!(matches!(rig.replies[..], [SegmentResult::Ok(_)]), "{:?}", rig.replies);
-    // Without a lease, each read needs a new confirmation from node 2. The next read must therefore wait
-    // while messages to that node are dropped.
+    // Without a lease, each read needs a new confirmation from host 2. The next read must therefore wait
+    // while messages to that host are dropped.
     rig.mute = true;
     rig.advance(ms(100));
     rig.read(2);
@@ -491,7 +491,7 @@ fn a_drop_is_reported_once_even_if_its_proposal_is_retried() {
         rig.events.iter().filter(leaves).count()
     };
     for times in 1..=2 {
-        rig.call(|owner, now, out| owner.link(now, NodeId(3), false, out));
+        rig.call(|owner, now, out| owner.link(now, HostId(3), false, out));
         let mut asked = 0;
         while asked < 20 {
             rig.advance(ms(100));
@@ -502,7 +502,7 @@ fn a_drop_is_reported_once_even_if_its_proposal_is_retried() {
         }
         assert_eq!(said(&rig), times);
         // The copy returns before the drop is recorded. Its next outage is reported as a new event.
-        rig.call(|owner, now, out| owner.link(now, NodeId(3), true, out));
+        rig.call(|owner, now, out| owner.link(now, HostId(3), true, out));
         rig.advance(ms(500));
         assert_eq!(said(&rig), times);
     }

@@ -40,7 +40,7 @@ pub struct VmSettings {
     pub boot: Vec<BootDevice>,
     /// Images in the CD-ROM drives.
     pub cdroms: Vec<String>,
-    /// True if the virtual machine is restarted on another node when its node fails.
+    /// True if the virtual machine is restarted on another host when its host fails.
     pub high_availability: bool,
     /// Start priority. If the cluster cannot run all virtual machines, those with higher values are started first.
     pub priority: u8,
@@ -78,7 +78,7 @@ pub struct VmSettingsPatch {
     pub boot: Option<Vec<BootDevice>>,
     /// Images for the two CD-ROM drives. Takes effect at once.
     pub cdroms: Option<Vec<String>>,
-    /// True to restart the virtual machine on another node when its node fails; initially true.
+    /// True to restart the virtual machine on another host when its host fails; initially true.
     pub high_availability: Option<bool>,
     /// Start priority; initially 0. If not all virtual machines fit, those with higher values are started first.
     pub priority: Option<u8>,

@@ -4,7 +4,7 @@ use crate::layout::FormatError;
 use alloc::vec::Vec;
 use core::{fmt, ops::Range};
 use holdfast_types::{
-    BlockIndex, ClusterId, DiskFault, DiskId, DiskIncarnation, DiskOrder, Duration, ExtentIndex, Lsn, NodeId,
+    BlockIndex, ClusterId, DiskFault, DiskId, DiskIncarnation, DiskOrder, Duration, ExtentIndex, HostId, Lsn,
     OrderToken, SegmentKey, StoreOutcome, Time,
 };
 use thiserror::Error;
@@ -13,8 +13,8 @@ use thiserror::Error;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskIdentity {
     pub cluster: ClusterId,
-    /// The node that formatted the disk.
-    pub node: NodeId,
+    /// The host that formatted the disk.
+    pub host: HostId,
     pub disk: DiskId,
     /// The generation of the disk's content.
     pub incarnation: DiskIncarnation,
@@ -115,7 +115,7 @@ pub struct OpenReport {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskExpected {
     pub cluster: ClusterId,
-    pub node: NodeId,
+    pub host: HostId,
     pub disk: DiskId,
 }
 
@@ -144,17 +144,17 @@ pub enum OpenError {
         /// The cluster recorded on the disk.
         found: ClusterId,
     },
-    /// The disk belongs to another node.
+    /// The disk belongs to another host.
     #[error(
-        "the disk belongs to node {found}, not to node {expected}: return it there; to erase and reuse it, \
+        "the disk belongs to host {found}, not to host {expected}: return it there; to erase and reuse it, \
          run `holdfast disk lost ID`, then `holdfast disk add PATH --wipe-disk`"
     )]
-    OtherNode {
-        expected: NodeId,
-        /// The node recorded on the disk.
-        found: NodeId,
+    OtherHost {
+        expected: HostId,
+        /// The host recorded on the disk.
+        found: HostId,
     },
-    /// The device holds a different disk of this node.
+    /// The device holds a different disk of this host.
     #[error(
         "the device now holds disk {found}, not {expected}: name the right device with `holdfast disk add PATH`"
     )]
@@ -179,7 +179,7 @@ pub enum OpenError {
     )]
     ObsoleteVersion { found: u16, known: u16 },
     /// The disk was formatted by a newer build.
-    #[error("format version {found} is unknown to this version (it knows {known}): upgrade this node")]
+    #[error("format version {found} is unknown to this version (it knows {known}): upgrade this host")]
     UnknownVersion {
         /// The format version on the disk.
         found: u16,
@@ -199,7 +199,7 @@ pub enum OpenError {
     },
     /// An I/O request failed while opening the disk.
     #[error(
-        "{0} while opening: check the cabling and the kernel log, then restart the node or replace the disk"
+        "{0} while opening: check the cabling and the kernel log, then restart the host or replace the disk"
     )]
     Io(DiskFault),
     /// The disk cannot be formatted.
@@ -267,7 +267,7 @@ pub enum StoreEvent {
     /// An extent's page is damaged or unreadable, but the cache or its other slot has the content. The store
     /// rewrites the page, and the copy stays complete.
     PageRecovered { page: u32, segment: SegmentKey, extent: ExtentIndex },
-    /// An extent's page is damaged, unreadable or outdated. The copy is incomplete until an owner on another node
+    /// An extent's page is damaged, unreadable or outdated. The copy is incomplete until an owner on another host
     /// repairs it.
     PageDamaged {
         /// The page's number on the disk.
@@ -342,7 +342,7 @@ impl fmt::Display for StoreEvent {
                     "page {page} of the metadata is damaged (extent {} of segment {}); ",
                     extent.0, segment.segment
                 )?;
-                f.write_str("this node has an intact duplicate and rewrites the page, so nothing is lost")
+                f.write_str("this host has an intact duplicate and rewrites the page, so nothing is lost")
             }
             StoreEvent::JournalRecovered { offset } => {
                 write!(f, "the journal's metadata at byte {offset} is damaged; ")?;

@@ -10,7 +10,7 @@ pub struct Export {
     pub volume: VolumeId,
     /// Size in bytes, a multiple of the block size.
     pub size: u64,
-    /// Source of the SCSI serial number and NAA identifier. Immutable, and the same on every node.
+    /// Source of the SCSI serial number and NAA identifier. Immutable, and the same on every host.
     pub unique_id: u64,
 }
 
@@ -50,12 +50,12 @@ pub struct Exports {
     pub lineages: BTreeMap<VolumeId, Growing<Lineage>>,
     /// If set, iSCSI logins must pass CHAP with this secret.
     pub chap: Option<ChapSecret>,
-    /// True if the node has never been admitted to its cluster. The volume list is then empty, whether or not
+    /// True if the host has never been admitted to its cluster. The volume list is then empty, whether or not
     /// volumes exist.
     pub not_joined: bool,
 }
 
-/// A client query about exported volumes. This node's cluster map may be too old to answer it, so a newer map
+/// A client query about exported volumes. This host's cluster map may be too old to answer it, so a newer map
 /// is fetched first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExportQuery {
@@ -66,9 +66,9 @@ pub enum ExportQuery {
     List,
 }
 
-/// Error message for initiators that connect to a node that has never been admitted to its cluster.
+/// Error message for initiators that connect to a host that has never been admitted to its cluster.
 pub const NOT_JOINED: &str =
-    "this node has not joined its cluster yet; check `holdfast status` on another node";
+    "this host has not joined its cluster yet; check `holdfast status` on another host";
 
 impl Exports {
     pub fn by_id(&self, id: VolumeId) -> Option<Export> {

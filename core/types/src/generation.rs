@@ -4,7 +4,7 @@
 //! stopped. Each request carries the generation of its client. A segment serves no generation below the
 //! latest that it has seen (docs/replication.md, W1 to W5).
 
-use crate::{GatewayId, NodeId, ProcessIncarnation, SnapshotNumber};
+use crate::{GatewayId, HostId, ProcessIncarnation, SnapshotNumber};
 use serde::{Deserialize, Serialize};
 
 /// A number that identifies a period in which a volume's writer does not change. The control plane allocates
@@ -43,14 +43,14 @@ impl Generation {
     /// Returns a pseudo gateway ID that encodes this generation. A fence record with this ID fences all lower
     /// generations.
     ///
-    /// The encoding lets copies store, send and trim this fence like a gateway's fence. It uses node 0, which
+    /// The encoding lets copies store, send and trim this fence like a gateway's fence. It uses host 0, which
     /// does not exist, so it never collides with a real gateway.
     pub const fn fence(self) -> GatewayId {
-        GatewayId { node: NodeId(0), incarnation: ProcessIncarnation(self.0) }
+        GatewayId { host: HostId(0), incarnation: ProcessIncarnation(self.0) }
     }
 
     /// Decodes an ID created by [`Self::fence`]. Returns `None` for the ID of a real gateway.
     pub fn from_fence(gateway: GatewayId) -> Option<Generation> {
-        (gateway.node == NodeId(0)).then_some(Generation(gateway.incarnation.0))
+        (gateway.host == HostId(0)).then_some(Generation(gateway.incarnation.0))
     }
 }

@@ -8,16 +8,16 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct ClusterId(pub u128);
 
-/// ID of a node. Assigned from 1 in join order and never reused.
+/// ID of a host. Assigned from 1 in join order and never reused.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct NodeId(pub u16);
+pub struct HostId(pub u16);
 
-/// SHA-256 of a node's public key. Distinguishes the node from any other peer that presents a certificate
+/// SHA-256 of a host's public key. Distinguishes the host from any other peer that presents a certificate
 /// with its name.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct KeyHash(pub [u8; 32]);
 
-/// Incarnation number of a node's daemon. The control plane increments it at each start.
+/// Incarnation number of a host's daemon. The control plane increments it at each start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ProcessIncarnation(pub u64);
 
@@ -73,23 +73,23 @@ pub struct SegmentKey {
 /// references.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ReplicaRef {
-    pub node: NodeId,
+    pub host: HostId,
     pub disk: DiskId,
     pub incarnation: DiskIncarnation,
 }
 
-/// An incarnation of a node's gateway. Request sequence numbers and fences are scoped to it.
+/// An incarnation of a host's gateway. Request sequence numbers and fences are scoped to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GatewayId {
-    pub node: NodeId,
+    pub host: HostId,
     /// The gateway's incarnation number. A fenced gateway obtains a new number from the control plane.
     pub incarnation: ProcessIncarnation,
 }
 
 impl GatewayId {
-    /// Returns the range of all earlier incarnations of the same node's gateway.
+    /// Returns the range of all earlier incarnations of the same host's gateway.
     pub fn earlier_incarnations(self) -> core::ops::Range<Self> {
-        Self { node: self.node, incarnation: ProcessIncarnation(0) }..self
+        Self { host: self.host, incarnation: ProcessIncarnation(0) }..self
     }
 }
 
@@ -165,7 +165,7 @@ impl<'d> Deserialize<'d> for KeyHash {
     }
 }
 
-impl fmt::Display for NodeId {
+impl fmt::Display for HostId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0)
     }

@@ -1,4 +1,4 @@
-//! Requests between the components of a node.
+//! Requests between the components of a host.
 //!
 //! Replication sends a [`StoreOrder`] to a store and receives a [`StoreOutcome`]. A store sends a
 //! [`DiskOrder`] to the shell and receives a [`DiskDone`]. The types are defined here so that replication and
@@ -221,7 +221,7 @@ pub enum StoreRefusal {
     /// freed, or the input is damaged or does not follow the log.
     #[error("the disk is busy")]
     Later,
-    /// The copy lost some of its data and must be repaired by an owner on another node.
+    /// The copy lost some of its data and must be repaired by an owner on another host.
     #[error("the copy lost part of its data")]
     Incomplete,
     /// A discard must wait, because the disk is still copying blocks for the volume's earlier discards.

@@ -1,16 +1,16 @@
-//! Network paths between nodes.
+//! Network paths between hosts.
 
 use serde::{Deserialize, Serialize};
 
-/// The route that traffic to a node takes.
+/// The route that traffic to a host takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PeerPath {
     Direct,
-    /// Traffic goes through a third node because the direct path is broken.
+    /// Traffic goes through a third host because the direct path is broken.
     Relayed,
 }
 
-/// Counters of the packets sent to a node.
+/// Counters of the packets sent to a host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Packets {
     /// Number of packets sent, including retransmissions.

@@ -1,7 +1,7 @@
 //! The control plane's state for a segment, and the commands that change it. Two configurations suffice: the
 //! last activated and the last granted (replication.md §1).
 
-use crate::{Epoch, LogPosition, NodeId, ProcessIncarnation, ReplicaRef, SegmentKey};
+use crate::{Epoch, HostId, LogPosition, ProcessIncarnation, ReplicaRef, SegmentKey};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
@@ -20,13 +20,13 @@ pub struct ActiveConfig {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
     pub epoch: Epoch,
-    /// The node that may sequence writes in this epoch.
-    pub owner: NodeId,
+    /// The host that may sequence writes in this epoch.
+    pub owner: HostId,
     /// The only daemon incarnation that may use this grant. A restarted owner needs a new epoch
     /// (replication.md H4).
     pub owner_incarnation: ProcessIncarnation,
     /// The in-sync set of the granted epoch, called S' in replication.md. It always includes a copy on the
-    /// owner's node.
+    /// owner's host.
     pub set: Vec<ReplicaRef>,
 }
 
@@ -63,7 +63,7 @@ pub enum SegmentCommand {
         /// The expected granted epoch. The command is refused if another epoch has been granted since.
         expect: Epoch,
         /// The new owner.
-        owner: NodeId,
+        owner: HostId,
         /// The new owner's daemon incarnation.
         owner_incarnation: ProcessIncarnation,
         /// The new in-sync set S.
@@ -86,15 +86,15 @@ pub enum SegmentCommand {
 pub enum GrantReason {
     /// The segment is new.
     Create,
-    /// The owner's node is down or its process has exited.
+    /// The owner's host is down or its process has exited.
     Takeover,
-    /// A copy fell behind or its node is down.
+    /// A copy fell behind or its host is down.
     Drop,
     /// A copy was resynced.
     Add,
-    /// Ownership moves to the node that issues the I/O.
+    /// Ownership moves to the host that issues the I/O.
     FollowIo,
-    /// The owner's node is about to stop.
+    /// The owner's host is about to stop.
     Handover,
     /// The owner's disk is slow, and another copy's is not.
     SlowDisk,

@@ -61,7 +61,7 @@ pub enum CloseReason {
     NoSecret,
     /// The peer asked for a volume that does not exist.
     NoSuchTarget,
-    /// The node does not know its exports yet.
+    /// The host does not know its exports yet.
     NotReady,
     /// The peer did not finish its login in time.
     Timeout,
@@ -79,7 +79,7 @@ impl fmt::Display for CloseReason {
             CloseReason::AuthenticationFailed => f.write_str("authentication failed"),
             CloseReason::NoSecret => f.write_str("CHAP is needed and no secret is set"),
             CloseReason::NoSuchTarget => f.write_str("no such target"),
-            CloseReason::NotReady => f.write_str("this node does not know the volumes yet"),
+            CloseReason::NotReady => f.write_str("this host does not know the volumes yet"),
             CloseReason::Timeout => f.write_str("login timed out"),
             CloseReason::VolumeGone => f.write_str("the volume was deleted"),
             CloseReason::PeerClosed => f.write_str("the peer closed the connection"),

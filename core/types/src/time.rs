@@ -68,7 +68,7 @@ impl Sub for Duration {
         Duration(self.0.saturating_sub(d.0))
     }
 }
-/// Seconds since 1970, by the clock of the node that proposed the control plane command. That clock may
+/// Seconds since 1970, by the clock of the host that proposed the control plane command. That clock may
 /// be wrong, so a date alone never orders or deletes data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UnixSeconds(pub u64);

@@ -25,11 +25,11 @@ pub struct KnownProblem {
 
 impl KnownProblem {
     pub(crate) fn claim(&self, facts: &AccountFacts) -> Claim {
-        let (node, info) = (facts.asked.0, self.problem.code.entry());
+        let (host, info) = (facts.asked.0, self.problem.code.entry());
         let text =
             self.alarm.map_or(format!("problem {}", info.word), |id| format!("alarm {id}, {}", info.word));
         let evidence =
-            Evidence { node, node_name: facts.name(node), at_ms: self.since_ms, source: Source::Map, text };
+            Evidence { host, host_name: facts.name(host), at_ms: self.since_ms, source: Source::Map, text };
         Claim::new(self.sentence(), [evidence].into())
     }
 

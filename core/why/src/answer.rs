@@ -6,7 +6,7 @@ use alloc::{format, string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
-/// An explanation of what happened to a virtual machine, volume, node or cluster, and why. The field names
+/// An explanation of what happened to a virtual machine, volume, host or cluster, and why. The field names
 /// match the report of `holdfast diagnose`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -59,10 +59,10 @@ pub struct Claim {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Evidence {
-    /// The ID of the node that holds the record.
-    pub node: u16,
-    /// The name of that node.
-    pub node_name: String,
+    /// The ID of the host that holds the record.
+    pub host: u16,
+    /// The name of that host.
+    pub host_name: String,
     /// The time of the record by that host's clock, in milliseconds since 1970.
     pub at_ms: u64,
     /// The source of the record.
@@ -133,7 +133,7 @@ impl Explanation {
         self.timeline.sort_by(|a, b| (a.at_ms, &a.text).cmp(&(b.at_ms, &b.text)));
         self.timeline.dedup();
         for host in facts.hosts.iter().filter(|host| host.events.is_none()) {
-            let missing = MissingEvidence::host(&host.name, "what that node observed");
+            let missing = MissingEvidence::host(&host.name, "what that host observed");
             // Skip a host that is already listed, because the existing entry says more precisely what its
             // records would show.
             if self.missing_evidence.iter().all(|known| known.description != missing.description) {

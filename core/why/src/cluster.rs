@@ -5,10 +5,10 @@
 
 use crate::alarms::KnownProblem;
 use crate::answer::{Explanation, Verdict, format_utc};
-use crate::facts::{AccountFacts, NodeNow, Period, Record};
+use crate::facts::{AccountFacts, HostNow, Period, Record};
 use crate::fate::{SKEW_TOLERANCE_MS, fate, stopped};
 use crate::outages::{self, Kind, Outage};
-use crate::{node, vm};
+use crate::{host, vm};
 use alloc::{collections::BTreeSet, format, string::String, vec, vec::Vec};
 use core::cmp::Reverse;
 use holdfast_alarm::{Code, ObjectType, Problem, Severity, Subject};
@@ -58,7 +58,7 @@ struct Fault<'a> {
     code: Code,
     subject: Subject,
     /// The hosts to which the fault is confined. Empty if any host may be involved.
-    nodes: Vec<u16>,
+    hosts: Vec<u16>,
     severity: Severity,
     since_ms: u64,
     ended_ms: Option<u64>,
@@ -155,12 +155,12 @@ fn roots<'a>(facts: &AccountFacts, all: &'a [Fault<'a>]) -> Vec<&'a Fault<'a>> {
     roots
 }
 
-fn nodes_of(facts: &AccountFacts, subject: &Subject) -> Vec<u16> {
+fn hosts_of(facts: &AccountFacts, subject: &Subject) -> Vec<u16> {
     let owners = facts
         .hosts
         .iter()
         .filter(|host| subject.object_type == ObjectType::Disk && host.disks.contains(&subject.id));
-    owners.map(|host| host.node).chain(subject.nodes().map(|node| node.0)).collect()
+    owners.map(|host| host.host).chain(subject.hosts().map(|host_id| host_id.0)).collect()
 }
 
 /// Names the hosts whose absence left no majority.
@@ -172,8 +172,8 @@ fn lost_majority(
 ) -> Explanation {
     let absent = Vec::from_iter(outages.iter().filter(|outage| outage.covers(since_ms)));
     let reasons = listed(absent.iter().map(|outage| match outage.kind {
-        Kind::Planned => format!("{} {}", facts.name(outage.node), stopped(outage.event.at_ms)),
-        _ => format!("{} did not answer", facts.name(outage.node)),
+        Kind::Planned => format!("{} {}", facts.name(outage.host), stopped(outage.event.at_ms)),
+        _ => format!("{} did not answer", facts.name(outage.host)),
     }));
     let since = format_utc(since_ms);
     let time = match ended_ms {
@@ -204,9 +204,9 @@ impl<'a> Fault<'a> {
     fn of_outage(outage: Outage<'a>) -> Self {
         Self {
             sign: Sign::Outage(outage),
-            code: Code::NodeDown,
-            subject: Subject::new(ObjectType::Node, outage.node),
-            nodes: vec![outage.node],
+            code: Code::HostDown,
+            subject: Subject::new(ObjectType::Host, outage.host),
+            hosts: vec![outage.host],
             severity: Severity::Critical,
             since_ms: outage.event.at_ms,
             ended_ms: outage.ended_ms,
@@ -219,7 +219,7 @@ impl<'a> Fault<'a> {
             sign: Sign::NoMajority(outages),
             code,
             subject,
-            nodes: Vec::new(),
+            hosts: Vec::new(),
             severity,
             since_ms,
             ended_ms,
@@ -234,7 +234,7 @@ impl<'a> Fault<'a> {
             }
             Clue::Vm { name, event } => {
                 let (code, severity) = match event {
-                    // A process without a PID ended during an outage of its node.
+                    // A process without a PID ended during an outage of its host.
                     VmEvent::Ended { exit: Exit::Crashed, pid: Some(_), .. }
                     | VmEvent::Ended { exit: Exit::Panicked | Exit::Refused, .. } => {
                         (Code::VmCrashing, Severity::Critical)
@@ -247,13 +247,13 @@ impl<'a> Fault<'a> {
             _ => return None,
         };
         let since_ms = event.at_ms;
-        let nodes =
-            if subject.object_type == ObjectType::Vm { vec![event.node] } else { nodes_of(facts, &subject) };
+        let hosts =
+            if subject.object_type == ObjectType::Vm { vec![event.host] } else { hosts_of(facts, &subject) };
         Some(Self {
             sign: Sign::Event(event),
             code,
             subject,
-            nodes,
+            hosts,
             severity,
             since_ms,
             ended_ms: Some(since_ms),
@@ -267,7 +267,7 @@ impl<'a> Fault<'a> {
             sign: Sign::Problem(known),
             code,
             subject: subject.clone(),
-            nodes: nodes_of(facts, subject),
+            hosts: hosts_of(facts, subject),
             severity,
             since_ms,
             ended_ms,
@@ -292,7 +292,7 @@ impl<'a> Fault<'a> {
 
     /// Returns true for a fault that says what happened, but not why.
     fn is_symptom(&self) -> bool {
-        self.code == Code::NodeDown || Code::NodeDown.explains(self.code) && !self.code.is_network_fault()
+        self.code == Code::HostDown || Code::HostDown.explains(self.code) && !self.code.is_network_fault()
     }
 
     fn has_passed(&self) -> bool {
@@ -339,7 +339,7 @@ impl<'a> Fault<'a> {
     fn is_incident(&self) -> bool {
         let (Some(known), code) = (self.problem(), self.code) else { return true };
         // Every orderly restart has such effects for a moment.
-        let may_pass = known.alarm.is_none() && Code::NodeStopped.explains(code);
+        let may_pass = known.alarm.is_none() && Code::HostStopped.explains(code);
         let does_harm = code.entry().health > holdfast_alarm::Health::Healthy
             || self.is_break_in()
             || code.is_network_fault()
@@ -369,17 +369,17 @@ impl<'a> Fault<'a> {
             }
             _ => !(is_outlasted && self.has_passed()),
         };
-        let is_related = self.nodes.is_empty()
-            || effect.nodes.is_empty()
-            || self.nodes.iter().any(|node| effect.nodes.contains(node));
+        let is_related = self.hosts.is_empty()
+            || effect.hosts.is_empty()
+            || self.hosts.iter().any(|host| effect.hosts.contains(host));
         is_excusable
             && is_related
             && self.overlaps(effect)
             && self.since_ms <= effect.since_ms.saturating_add(TOGETHER_MS)
             && match (self.code, effect.code) {
-                // Notifications list the absent nodes under the lost majority, but they are its cause.
-                (Code::NodeDown, Code::NoQuorum) => true,
-                (Code::NoQuorum, Code::NodeDown) => false,
+                // Notifications list the absent hosts under the lost majority, but they are its cause.
+                (Code::HostDown, Code::NoQuorum) => true,
+                (Code::NoQuorum, Code::HostDown) => false,
                 (cause, effect) => cause.explains(effect),
             }
     }
@@ -395,7 +395,7 @@ impl<'a> Fault<'a> {
                 }
                 (Sign::Problem(_), Sign::Event(_)) => other.code == self.code,
                 (Sign::Problem(_), Sign::Outage(_)) => match self.code {
-                    Code::NodeStuck | Code::NodeCrashing | Code::NodeExpelled => lasts || !other_lasts,
+                    Code::HostStuck | Code::HostCrashing | Code::HostExpelled => lasts || !other_lasts,
                     _ => false,
                 },
                 _ => false,
@@ -406,15 +406,18 @@ impl<'a> Fault<'a> {
         let mut replaced = all.iter().filter(|other| self.replaces(other));
         let (headline, claim, advice) = match self.sign {
             Sign::NoMajority(outages) => return lost_majority(facts, outages, self.since_ms, self.ended_ms),
-            Sign::Outage(Outage { node, event, ended_ms, .. }) => {
-                let now =
-                    NodeNow { node, is_up: ended_ms.is_some() && facts.answers(node), findings: Vec::new() };
+            Sign::Outage(Outage { host: host_id, event, ended_ms, .. }) => {
+                let now = HostNow {
+                    host: host_id,
+                    is_up: ended_ms.is_some() && facts.answers(host_id),
+                    findings: Vec::new(),
+                };
                 // A host that may be cut off must not advise to give up the others.
                 let advice = replaced
                     .filter(|_| !facts.is_minority_view())
                     .filter_map(|other| other.problem()?.advice())
                     .collect();
-                return Explanation { advice, ..node::outage(facts, &now, event) };
+                return Explanation { advice, ..host::outage(facts, &now, event) };
             }
             Sign::Event(event) => {
                 if let Some(account) = vm::explain(facts, &self.subject.id, event) {
@@ -422,7 +425,7 @@ impl<'a> Fault<'a> {
                     return Explanation { headline, ..account };
                 }
                 let (host, at, text) =
-                    (facts.name(event.node), format_utc(event.at_ms), event.evidence(facts).text);
+                    (facts.name(event.host), format_utc(event.at_ms), event.evidence(facts).text);
                 (
                     format!("Host {host} reported a fault of {} at {at}: {text}.", self.subject),
                     facts.claim(event),
@@ -459,24 +462,24 @@ impl<'a> Fault<'a> {
     /// Moves the outages that have the same time and cause as this one from `roots` into its account.
     fn absorb_alike(&self, facts: &AccountFacts, roots: &mut Vec<&Fault>, account: &mut Explanation) {
         let Sign::Outage(own) = self.sign else { return };
-        let (cause, mut nodes) = (fate(facts, own.node, self.since_ms).cause, BTreeSet::new());
+        let (cause, mut hosts) = (fate(facts, own.host, self.since_ms).cause, BTreeSet::new());
         roots.retain(|other| match other.sign {
-            Sign::Outage(Outage { node, .. })
+            Sign::Outage(Outage { host, .. })
                 if other.since_ms.abs_diff(self.since_ms) <= TOGETHER_MS
                     && other.ended_ms.is_some() == self.ended_ms.is_some() =>
             {
-                let fate = fate(facts, node, other.since_ms);
+                let fate = fate(facts, host, other.since_ms);
                 if fate.cause == cause {
-                    nodes.insert(node);
+                    hosts.insert(host);
                     account.timeline.extend(fate.claims);
                 }
                 fate.cause != cause
             }
             _ => true,
         });
-        nodes.remove(&own.node);
-        if !nodes.is_empty() {
-            let names = listed(nodes.iter().map(|node| facts.name(*node)));
+        hosts.remove(&own.host);
+        if !hosts.is_empty() {
+            let names = listed(hosts.iter().map(|host| facts.name(*host)));
             account.headline += &format!(" The same happened to {names} within a minute.");
         }
     }

@@ -2,7 +2,7 @@
 
 use crate::answer::{Claim, Evidence, Source};
 use alloc::{format, string::String, vec::Vec};
-use holdfast_events::{Clue, Liveness, NodeEvent, VmEvent};
+use holdfast_events::{Clue, HostEvent, Liveness, VmEvent};
 use serde::{Deserialize, Serialize};
 
 /// Time by which an event may follow `AccountFacts::at_ms` and still be selected. Users usually specify only
@@ -18,10 +18,10 @@ pub struct AccountFacts {
     pub object: Object,
     /// The time that the user asked about, in Unix milliseconds. `None` selects the latest incident.
     pub at_ms: Option<u64>,
-    /// The node that serves the request, and the request time in Unix milliseconds. The object's current
-    /// state comes from that node's map.
+    /// The host that serves the request, and the request time in Unix milliseconds. The object's current
+    /// state comes from that host's map.
     pub asked: (u16, u64),
-    /// The records of every node.
+    /// The records of every host.
     pub hosts: Vec<HostRecords>,
     /// The object's active and ended alarms, oldest first, and then its problems that are no alarms yet.
     pub problems: Vec<crate::KnownProblem>,
@@ -31,7 +31,7 @@ pub struct AccountFacts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Object {
     Vm(VmNow),
-    Node(NodeNow),
+    Host(HostNow),
     Volume(VolumeNow),
     Cluster(Period),
 }
@@ -57,11 +57,11 @@ pub struct VmNow {
     pub volumes: Vec<(u64, String)>,
 }
 
-/// The current state of a node.
+/// The current state of a host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NodeNow {
-    pub node: u16,
-    /// True if the control plane considers the node to be up.
+pub struct HostNow {
+    pub host: u16,
+    /// True if the control plane considers the host to be up.
     pub is_up: bool,
     /// The open findings of the host's guard: the time of each in Unix milliseconds, and its description.
     pub findings: Vec<(u64, String)>,
@@ -73,7 +73,7 @@ pub struct VolumeNow {
     pub name: String,
     /// The volume ID, by which events refer to the volume.
     pub id: u64,
-    /// Locations of the volume's copies, as `(node ID, disk ID)`.
+    /// Locations of the volume's copies, as `(host ID, disk ID)`.
     pub copies: Vec<(u16, String)>,
     /// True if part of the volume cannot currently be written.
     pub is_stalled: bool,
@@ -82,7 +82,7 @@ pub struct VolumeNow {
 /// The events and flight recorder data of one host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HostRecords {
-    pub node: u16,
+    pub host: u16,
     pub name: String,
     /// The host's events. `None` if the host did not reply.
     pub events: Option<Vec<Record>>,
@@ -99,8 +99,8 @@ pub struct HostRecords {
 pub struct Record {
     /// Time of the event, in Unix milliseconds.
     pub at_ms: u64,
-    /// The node that logged the event.
-    pub node: u16,
+    /// The host that logged the event.
+    pub host: u16,
     pub clue: Clue,
     /// Human-readable description.
     pub message: String,
@@ -113,7 +113,7 @@ pub struct Record {
 pub struct RecorderHistory {
     /// Periods with a sample for every second, oldest first. Nothing was recorded between them.
     pub stretches: Vec<RecordedPeriod>,
-    /// Periods without heartbeats from other nodes.
+    /// Periods without heartbeats from other hosts.
     pub silences: Vec<Silence>,
     /// Network interfaces that gained or lost their carrier.
     pub links: Vec<LinkChange>,
@@ -138,11 +138,11 @@ pub struct RecordedPeriod {
     pub memory_free_mib: u32,
 }
 
-/// A period without heartbeats from a node.
+/// A period without heartbeats from a host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Silence {
-    /// The silent node.
-    pub node: u16,
+    /// The silent host.
+    pub host: u16,
     /// Time of the last heartbeat before the silence.
     pub since_ms: u64,
     /// Time when heartbeats resumed, if they did.
@@ -216,40 +216,40 @@ impl Record {
         }
     }
 
-    /// Returns the failure detector's verdict, if the event has one on this node.
+    /// Returns the failure detector's verdict, if the event has one on this host.
     pub(crate) fn liveness_of(&self, judged: u16) -> Option<Liveness> {
         match self.clue {
-            Clue::Node(NodeEvent::Judged { node, liveness }) if node.0 == judged => Some(liveness),
+            Clue::Host(HostEvent::Judged { host, liveness }) if host.0 == judged => Some(liveness),
             _ => None,
         }
     }
 
-    pub(crate) fn is_death_of(&self, node: u16) -> bool {
-        self.liveness_of(node) == Some(Liveness::Dead)
+    pub(crate) fn is_death_of(&self, host: u16) -> bool {
+        self.liveness_of(host) == Some(Liveness::Dead)
     }
 
     pub(crate) fn is_expulsion_of(&self, expelled: u16) -> bool {
-        matches!(self.clue, Clue::Node(NodeEvent::ShutOut { node }) if node.0 == expelled)
+        matches!(self.clue, Clue::Host(HostEvent::ShutOut { host }) if host.0 == expelled)
     }
 
-    pub(crate) fn is_start_of(&self, node: u16) -> bool {
-        self.node == node && matches!(self.clue, Clue::Node(NodeEvent::Started { .. }))
+    pub(crate) fn is_start_of(&self, host: u16) -> bool {
+        self.host == host && matches!(self.clue, Clue::Host(HostEvent::Started { .. }))
     }
 
-    pub(crate) fn is_stop_of(&self, node: u16) -> bool {
-        self.node == node && matches!(self.clue, Clue::Node(NodeEvent::Stopped))
+    pub(crate) fn is_stop_of(&self, host: u16) -> bool {
+        self.host == host && matches!(self.clue, Clue::Host(HostEvent::Stopped))
     }
 
-    pub(crate) fn is_continuation_of(&self, node: u16) -> bool {
-        self.node == node && matches!(self.clue, Clue::Node(NodeEvent::Continued))
+    pub(crate) fn is_continuation_of(&self, host: u16) -> bool {
+        self.host == host && matches!(self.clue, Clue::Host(HostEvent::Continued))
     }
 
     pub(crate) fn evidence(&self, facts: &AccountFacts) -> Evidence {
         let why = if self.reason.is_empty() { String::new() } else { format!(" ({})", self.reason) };
         let text = format!("{}{why}", self.message);
         Evidence {
-            node: self.node,
-            node_name: facts.name(self.node),
+            host: self.host,
+            host_name: facts.name(self.host),
             at_ms: self.at_ms,
             source: Source::Event,
             text,
@@ -260,7 +260,7 @@ impl Record {
 impl HostRecords {
     /// Builds evidence that cites this host's flight recorder.
     pub(crate) fn recorder_evidence(&self, at_ms: u64, text: String) -> Evidence {
-        Evidence { node: self.node, node_name: self.name.clone(), at_ms, source: Source::Recorder, text }
+        Evidence { host: self.host, host_name: self.name.clone(), at_ms, source: Source::Recorder, text }
     }
 
     /// Returns this host's kernel messages in the inclusive time range.
@@ -272,21 +272,21 @@ impl HostRecords {
     /// Builds evidence from one of this host's kernel messages.
     pub(crate) fn kernel_evidence(&self, message: &KernelMessage) -> Evidence {
         let KernelMessage { at_ms, text, .. } = message.clone();
-        Evidence { node: self.node, node_name: self.name.clone(), at_ms, source: Source::Kernel, text }
+        Evidence { host: self.host, host_name: self.name.clone(), at_ms, source: Source::Kernel, text }
     }
 }
 
 impl AccountFacts {
     /// Returns a host's name, or its ID if it has left the cluster.
-    pub(crate) fn name(&self, node: u16) -> String {
-        self.host(node).map_or_else(|| format!("node {node}"), |host| host.name.clone())
+    pub(crate) fn name(&self, host_id: u16) -> String {
+        self.host(host_id).map_or_else(|| format!("host {host_id}"), |host| host.name.clone())
     }
 
     /// Creates a claim from an event's text, with the event as evidence.
     pub(crate) fn claim(&self, event: &Record) -> Claim {
         let text = match event.clue {
-            Clue::Node(NodeEvent::Judged { node, liveness }) => {
-                format!("{} is {}", self.name(node.0), liveness.word())
+            Clue::Host(HostEvent::Judged { host, liveness }) => {
+                format!("{} is {}", self.name(host.0), liveness.word())
             }
             _ => event.message.clone(),
         };
@@ -298,8 +298,8 @@ impl AccountFacts {
         self.at_ms.unwrap_or(self.asked.1)
     }
 
-    pub(crate) fn answers(&self, node: u16) -> bool {
-        self.host(node).is_some_and(|host| host.events.is_some())
+    pub(crate) fn answers(&self, host_id: u16) -> bool {
+        self.host(host_id).is_some_and(|host| host.events.is_some())
     }
 
     /// Returns true if the hosts that answer are no majority. They cannot tell on which side the fault lies.
@@ -307,9 +307,9 @@ impl AccountFacts {
         2 * self.hosts.iter().filter(|host| host.events.is_some()).count() <= self.hosts.len()
     }
 
-    /// Returns the time at which a node was first heard again after `at_ms`.
-    pub(crate) fn return_ms(&self, node: u16, at_ms: u64) -> Option<u64> {
-        self.after(at_ms, u64::MAX, |event| event.liveness_of(node) == Some(Liveness::Alive))
+    /// Returns the time at which a host was first heard again after `at_ms`.
+    pub(crate) fn return_ms(&self, host: u16, at_ms: u64) -> Option<u64> {
+        self.after(at_ms, u64::MAX, |event| event.liveness_of(host) == Some(Liveness::Alive))
             .map(|it| it.at_ms)
     }
 
@@ -317,8 +317,8 @@ impl AccountFacts {
         self.hosts.iter().flat_map(|host| host.events.iter().flatten())
     }
 
-    pub(crate) fn host(&self, node: u16) -> Option<&HostRecords> {
-        self.hosts.iter().find(|host| host.node == node)
+    pub(crate) fn host(&self, host_id: u16) -> Option<&HostRecords> {
+        self.hosts.iter().find(|host| host.host == host_id)
     }
 
     /// Returns the latest matching event on any host, up to the requested time plus `TIME_TOLERANCE_MS`.

@@ -45,10 +45,10 @@ pub(crate) struct Fate {
     pub(crate) missing: Vec<MissingEvidence>,
 }
 
-/// Determines what happened to `node` at or shortly before `around_ms`.
-pub(crate) fn fate(facts: &AccountFacts, node: u16, around_ms: u64) -> Fate {
-    // The first record has the time, because a node that was down learns of an expulsion later.
-    let expulsion = facts.after(0, around_ms + SKEW_TOLERANCE_MS, |event| event.is_expulsion_of(node));
+/// Determines what happened to `host` at or shortly before `around_ms`.
+pub(crate) fn fate(facts: &AccountFacts, host_id: u16, around_ms: u64) -> Fate {
+    // The first record has the time, because a host that was down learns of an expulsion later.
+    let expulsion = facts.after(0, around_ms + SKEW_TOLERANCE_MS, |event| event.is_expulsion_of(host_id));
     if let Some(event) = expulsion {
         let text = format!("was expelled at {}", format_utc(event.at_ms));
         return Fate {
@@ -58,13 +58,13 @@ pub(crate) fn fate(facts: &AccountFacts, node: u16, around_ms: u64) -> Fate {
             ..Fate::default()
         };
     }
-    let silences = silences(facts, node, around_ms);
+    let silences = silences(facts, host_id, around_ms);
     let heard = silences.iter().map(|(_, silence)| silence.since_ms).max();
-    let claims = silence_claim(&facts.name(node), &silences).into_iter().collect();
+    let claims = silence_claim(&facts.name(host_id), &silences).into_iter().collect();
     let mut fate = Fate { claims, ..Fate::default() };
-    let host = facts.host(node);
+    let host = facts.host(host_id);
     let Some((host, recorded)) = host.and_then(|host| Some((host, host.recorded.as_ref()?))) else {
-        fate.explain_unreachable(facts, node, heard, around_ms);
+        fate.explain_unreachable(facts, host_id, heard, around_ms);
         return fate;
     };
     let lost_ms = heard.unwrap_or(around_ms);
@@ -80,9 +80,14 @@ pub(crate) fn fate(facts: &AccountFacts, node: u16, around_ms: u64) -> Fate {
     fate
 }
 
-/// Explains the last reboot of `node` between the two times. Returns `None` if its records show none.
-pub(crate) fn explain_last_boot(facts: &AccountFacts, node: u16, from_ms: u64, to_ms: u64) -> Option<Fate> {
-    let host = facts.host(node)?;
+/// Explains the last reboot of `host` between the two times. Returns `None` if its records show none.
+pub(crate) fn explain_last_boot(
+    facts: &AccountFacts,
+    host_id: u16,
+    from_ms: u64,
+    to_ms: u64,
+) -> Option<Fate> {
+    let host = facts.host(host_id)?;
     let stretches = &host.recorded.as_ref()?.stretches;
     let (before, after) = stretches.iter().zip(stretches.iter().skip(1)).rev().find(|(before, after)| {
         before.boot != after.boot && after.from_ms > from_ms && after.from_ms <= to_ms + SKEW_TOLERANCE_MS
@@ -98,14 +103,15 @@ pub(crate) fn was_running(host: &HostRecords, at_ms: u64) -> bool {
     stretches.any(|stretch| stretch.from_ms + SKEW_TOLERANCE_MS <= at_ms && at_ms <= stretch.to_ms)
 }
 
-/// Returns, for each host, the latest gap in `node`'s heartbeats that began by `around_ms`.
-fn silences(facts: &AccountFacts, node: u16, around_ms: u64) -> Vec<(&HostRecords, Silence)> {
+/// Returns, for each host, the latest gap in `host`'s heartbeats that began by `around_ms`.
+fn silences(facts: &AccountFacts, host_id: u16, around_ms: u64) -> Vec<(&HostRecords, Silence)> {
     // A quick restart leaves no silence. An earlier silence must not stand in for it.
-    let own_gap = facts.host(node).and_then(|host| gap(host.recorded.as_ref()?, Some(around_ms), around_ms));
+    let own_gap =
+        facts.host(host_id).and_then(|host| gap(host.recorded.as_ref()?, Some(around_ms), around_ms));
     let ran_until_ms = own_gap.map_or(0, |(before, _)| before.to_ms.min(around_ms));
     let of = |host| {
         let all = HostRecords::silences(host)
-            .filter(|s| s.node == node && s.since_ms <= around_ms + SKEW_TOLERANCE_MS)
+            .filter(|s| s.host == host_id && s.since_ms <= around_ms + SKEW_TOLERANCE_MS)
             .filter(|s| !HostRecords::stood_still(host, s.since_ms))
             .filter(|s| s.until_ms.is_none_or(|until| until >= ran_until_ms));
         Some((host, *all.max_by_key(|s| s.since_ms)?))
@@ -119,7 +125,7 @@ fn silence_claim(name: &str, silences: &[(&HostRecords, Silence)]) -> Option<Cla
     let observers = match silences {
         [] => return None,
         [(host, _)] => format!("Host {}", host.name),
-        _ => "The other nodes".into(),
+        _ => "The other hosts".into(),
     };
     Some(Claim::new(format!("{observers} stopped receiving heartbeats from {name}."), evidence))
 }
@@ -147,13 +153,13 @@ pub(crate) fn stopped(at_ms: u64) -> String {
 /// Explains a time in which a daemon lived but did not run. Appends the record that decides to `evidence`.
 fn standstill(
     facts: &AccountFacts,
-    node: u16,
+    host: u16,
     from_ms: u64,
     to_ms: u64,
     evidence: &mut Vec<Evidence>,
 ) -> (Cause, String) {
     let time = format!("for {} s at {}", to_ms.saturating_sub(from_ms) / 1000, format_utc(from_ms));
-    let is_signal = |event: &Record| event.is_continuation_of(node);
+    let is_signal = |event: &Record| event.is_continuation_of(host);
     match facts.before(to_ms + SKEW_TOLERANCE_MS, 2 * SKEW_TOLERANCE_MS, is_signal) {
         Some(signal) => {
             evidence.push(signal.evidence(facts));
@@ -217,14 +223,20 @@ impl Fate {
     }
 
     /// Handles a host whose records are unavailable, using only the other hosts' observations.
-    fn explain_unreachable(&mut self, facts: &AccountFacts, node: u16, heard: Option<u64>, around_ms: u64) {
-        let is_dead = |event: &Record| event.is_death_of(node);
+    fn explain_unreachable(
+        &mut self,
+        facts: &AccountFacts,
+        host_id: u16,
+        heard: Option<u64>,
+        around_ms: u64,
+    ) {
+        let is_dead = |event: &Record| event.is_death_of(host_id);
         let dead = facts.before(around_ms + SKEW_TOLERANCE_MS, LOST_WITHIN_MS, is_dead);
         self.claims.extend(dead.map(|event| facts.claim(event)));
         let since = heard.or(dead.map(|event| event.at_ms));
-        if let (Some(host), Some(since)) = (facts.host(node), since)
+        if let (Some(host), Some(since)) = (facts.host(host_id), since)
             && let Some(stop) =
-                host.announced_stop(since, facts.return_ms(node, dead.map_or(since, |it| it.at_ms)))
+                host.announced_stop(since, facts.return_ms(host_id, dead.map_or(since, |it| it.at_ms)))
         {
             return self.conclude(&host.name, (Cause::Stopped, stopped(since)), stop.claim(facts).evidence);
         }
@@ -234,7 +246,7 @@ impl Fate {
         };
         let decides =
             "whether its host lost power, froze or was cut off; ask again when its daemon is running";
-        self.missing.push(MissingEvidence::host(&facts.name(node), decides));
+        self.missing.push(MissingEvidence::host(&facts.name(host_id), decides));
     }
 
     /// Handles a reachable host whose flight recorder does not show what happened at `lost_ms`. For example,
@@ -256,7 +268,7 @@ impl Fate {
         before: &RecordedPeriod,
         after: &RecordedPeriod,
     ) {
-        let (node, name, end) = (host.node, &host.name, before.to_ms);
+        let (host_id, name, end) = (host.host, &host.name, before.to_ms);
         let at = format_utc(end);
         let mut evidence = vec![
             host.recorder_evidence(
@@ -272,7 +284,7 @@ impl Fate {
                 of.into()
             }),
         ];
-        let is_stop = |event: &Record| event.is_stop_of(node);
+        let is_stop = |event: &Record| event.is_stop_of(host_id);
         let stop =
             facts.before(after.from_ms, after.from_ms.saturating_sub(end) + SKEW_TOLERANCE_MS, is_stop);
         let has_booted = after.boot != before.boot;
@@ -305,7 +317,7 @@ impl Fate {
                 (Cause::Reset, format!("was reset or lost power at {at}"))
             }
             (false, None, _, _) if after.started_ms == before.started_ms => {
-                standstill(facts, node, end, after.from_ms, &mut evidence)
+                standstill(facts, host_id, end, after.from_ms, &mut evidence)
             }
             (false, None, _, Some(message)) => {
                 evidence.push(host.kernel_evidence(message));
@@ -345,12 +357,12 @@ impl Fate {
         let name = &host.name;
         // A short suspension leaves no gap in the recording.
         if let Some(end) =
-            facts.after(lost_ms, SKEW_TOLERANCE_MS, |event| event.is_continuation_of(host.node))
+            facts.after(lost_ms, SKEW_TOLERANCE_MS, |event| event.is_continuation_of(host.host))
         {
             let mut evidence = Vec::new();
             return self.conclude(
                 name,
-                standstill(facts, host.node, lost_ms, end.at_ms, &mut evidence),
+                standstill(facts, host.host, lost_ms, end.at_ms, &mut evidence),
                 evidence,
             );
         }
@@ -367,16 +379,16 @@ impl Fate {
         // A host that still heard a majority was not the one that was cut off.
         if 2 * silences.clone().count() >= facts.hosts.len() {
             evidence
-                .extend(silences.map(|silence| host.silence_evidence(&facts.name(silence.node), silence)));
+                .extend(silences.map(|silence| host.silence_evidence(&facts.name(silence.host), silence)));
         }
         if !evidence.is_empty() {
             let text = format!("was cut off from the others at {}, but kept running", format_utc(lost_ms));
             return self.conclude(name, (Cause::CutOff, text), evidence);
         }
-        self.text = format!("was unreachable for the other nodes at {}", format_utc(lost_ms));
+        self.text = format!("was unreachable for the other hosts at {}", format_utc(lost_ms));
         let evidence = vec![host.recorder_evidence(
             lost_ms,
-            "continuous records for that time, with heartbeats from the other nodes".into(),
+            "continuous records for that time, with heartbeats from the other hosts".into(),
         )];
         self.contradictions.push(Claim::new(
             format!("Host {name} was running at that time and received heartbeats."),

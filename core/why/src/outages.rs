@@ -1,14 +1,14 @@
-//! Finds the times in which nodes were away. The `fate` module explains them.
+//! Finds the times in which hosts were away. The `fate` module explains them.
 //!
-//! A node is out once most of the witnesses declare it dead. The witnesses are the other nodes that answer now and ran
-//! then. A single node's word is not enough, because a node that is cut off declares all others dead. A start without a
+//! A host is out once most of the witnesses declare it dead. The witnesses are the other hosts that answer now and ran
+//! then. A single host's word is not enough, because a host that is cut off declares all others dead. A start without a
 //! stop before it is an outage too.
 
 use crate::facts::{AccountFacts, HostRecords, Record};
 use crate::fate::SKEW_TOLERANCE_MS;
 use alloc::{collections::BTreeMap, collections::BTreeSet, vec::Vec};
 use core::ops::Range;
-use holdfast_events::{Clue, Liveness, NodeEvent, VmEvent};
+use holdfast_events::{Clue, HostEvent, Liveness, VmEvent};
 
 /// Time for which a running daemon must be out. A busy host causes shorter silences, and no recorder shows them.
 const MIN_OUTAGE_MS: u64 = 3_000;
@@ -26,7 +26,7 @@ pub(crate) enum Kind {
 
 #[derive(Clone, Copy)]
 pub(crate) struct Outage<'a> {
-    pub(crate) node: u16,
+    pub(crate) host: u16,
     pub(crate) kind: Kind,
     /// The first event that shows the outage.
     pub(crate) event: &'a Record,
@@ -40,19 +40,20 @@ impl Outage<'_> {
 }
 
 pub(crate) fn find(facts: &AccountFacts) -> Vec<Outage<'_>> {
-    let mut events = Vec::from_iter(facts.events().filter(|event| matches!(event.clue, Clue::Node(_))));
+    let mut events = Vec::from_iter(facts.events().filter(|event| matches!(event.clue, Clue::Host(_))));
     events.sort_by_key(|event| event.at_ms);
     let answering = facts.hosts.iter().filter(|host| host.events.is_some());
-    let witnesses = answering.map(|host| (host.node, downtimes(host.node, &events))).collect();
+    let witnesses = answering.map(|host| (host.host, downtimes(host.host, &events))).collect();
     let mut outages = Vec::from_iter(facts.hosts.iter().flat_map(|host| of_host(host, &witnesses, &events)));
     let hard_signs = BTreeSet::from_iter(facts.events().filter_map(|event| match event.clue {
-        Clue::Node(NodeEvent::Continued) => Some((event.node, event.at_ms)),
+        Clue::Host(HostEvent::Continued) => Some((event.host, event.at_ms)),
         Clue::Vm { event: VmEvent::Started { failed_host, .. }, .. } => Some((failed_host?.0, event.at_ms)),
         _ => None,
     }));
-    for Outage { node, kind, event, .. } in outages.iter_mut().filter(|it| it.kind == Kind::Passing) {
+    for Outage { host: host_id, kind, event, .. } in outages.iter_mut().filter(|it| it.kind == Kind::Passing)
+    {
         let until_ms = event.at_ms + PASSING_MS + SKEW_TOLERANCE_MS;
-        if hard_signs.range((*node, event.at_ms)..(*node, until_ms)).next().is_some() {
+        if hard_signs.range((*host_id, event.at_ms)..(*host_id, until_ms)).next().is_some() {
             *kind = Kind::Failure;
         }
     }
@@ -81,15 +82,15 @@ pub(crate) fn without_majority(facts: &AccountFacts, outages: &[Outage]) -> Vec<
     times
 }
 
-/// Returns the times in which a node had no daemon: it stopped or fell silent, and its next record is a start.
-fn downtimes(node: u16, events: &[&Record]) -> Vec<Range<u64>> {
+/// Returns the times in which a host had no daemon: it stopped or fell silent, and its next record is a start.
+fn downtimes(host: u16, events: &[&Record]) -> Vec<Range<u64>> {
     let (mut times, mut since) = (Vec::new(), None);
     for event in events {
-        if event.is_start_of(node) {
+        if event.is_start_of(host) {
             times.extend(since.take().map(|since| since..event.at_ms));
-        } else if event.is_stop_of(node) || event.is_death_of(node) {
+        } else if event.is_stop_of(host) || event.is_death_of(host) {
             since.get_or_insert(event.at_ms);
-        } else if event.node == node {
+        } else if event.host == host {
             since = None;
         }
     }
@@ -101,31 +102,32 @@ fn of_host<'a>(
     witnesses: &BTreeMap<u16, Vec<Range<u64>>>,
     events: &[&'a Record],
 ) -> Vec<Outage<'a>> {
-    let node = host.node;
+    let host_id = host.host;
     let are_most = |accusers: &BTreeSet<u16>, at_ms| {
-        let running =
-            witnesses.iter().filter(|(id, down)| **id != node && !down.iter().any(|it| it.contains(&at_ms)));
+        let running = witnesses
+            .iter()
+            .filter(|(id, down)| **id != host_id && !down.iter().any(|it| it.contains(&at_ms)));
         2 * running.clone().filter(|(id, _)| accusers.contains(id)).count() > running.count()
     };
     let (mut outages, mut accusers) = (Vec::new(), BTreeSet::new());
     let mut add = |kind, event: &'a Record, ended_ms| {
         let kind = host.announced_stop(event.at_ms, ended_ms).map_or(kind, |_| Kind::Planned);
-        outages.push(Outage { node, kind, event, ended_ms });
+        outages.push(Outage { host: host_id, kind, event, ended_ms });
     };
     let (mut death, mut stop) = (None::<&Record>, None);
-    let starts = BTreeSet::from_iter(events.iter().filter(|it| it.is_start_of(node)).map(|it| it.at_ms));
-    // A node that joins is declared dead until its first run begins.
+    let starts = BTreeSet::from_iter(events.iter().filter(|it| it.is_start_of(host_id)).map(|it| it.at_ms));
+    // A host that joins is declared dead until its first run begins.
     let is_first_run =
-        |event: &&Record| event.node == node && event.clue == Clue::Node(NodeEvent::Started { run: 1 });
+        |event: &&Record| event.host == host_id && event.clue == Clue::Host(HostEvent::Started { run: 1 });
     let mut should_run = !events.iter().any(is_first_run);
     for &event in events {
         let now = event.at_ms;
         let is_over = match event.clue {
-            _ if event.is_stop_of(node) => {
+            _ if event.is_stop_of(host_id) => {
                 (should_run, stop) = (false, Some(event));
                 true
             }
-            _ if event.is_start_of(node) => {
+            _ if event.is_start_of(host_id) => {
                 match stop.take() {
                     Some(stop) => add(Kind::Planned, stop, Some(now)),
                     None if should_run => add(Kind::Failure, death.take().unwrap_or(event), Some(now)),
@@ -135,19 +137,19 @@ fn of_host<'a>(
                 accusers.clear();
                 true
             }
-            _ if event.is_death_of(node) => {
-                accusers.insert(event.node);
+            _ if event.is_death_of(host_id) => {
+                accusers.insert(event.host);
                 death = death.or_else(|| (should_run && are_most(&accusers, now)).then_some(event));
                 false
             }
-            _ if event.liveness_of(node) == Some(Liveness::Alive) => {
-                accusers.remove(&event.node);
+            _ if event.liveness_of(host_id) == Some(Liveness::Alive) => {
+                accusers.remove(&event.host);
                 // A new daemon may be heard before it has logged its start.
                 let is_starting = starts.range(now..now + MIN_OUTAGE_MS).next().is_some();
                 !is_starting && !are_most(&accusers, now)
             }
             // A new daemon judges anew.
-            Clue::Node(NodeEvent::Started { .. }) => accusers.remove(&event.node) && accusers.is_empty(),
+            Clue::Host(HostEvent::Started { .. }) => accusers.remove(&event.host) && accusers.is_empty(),
             _ => false,
         };
         if let Some(death) = death.take_if(|_| is_over).filter(|death| now - death.at_ms >= MIN_OUTAGE_MS) {

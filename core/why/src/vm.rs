@@ -5,7 +5,7 @@ use crate::facts::{AccountFacts, HostRecords, Record, VmNow, VolumeNow};
 use crate::fate::{Cause, Fate, explain_last_boot, fate, find_oom_kill, was_running};
 use crate::volume;
 use alloc::{format, string::String, vec, vec::Vec};
-use holdfast_events::{Clue, Exit, NodeEvent, PowerRequest, VmEvent};
+use holdfast_events::{Clue, Exit, HostEvent, PowerRequest, VmEvent};
 
 /// Maximum age of an operator's command that still counts as the cause of a VM event. A guest can take
 /// minutes to shut down.
@@ -52,8 +52,8 @@ pub(crate) fn account(facts: &AccountFacts, vm: &VmNow) -> Explanation {
         let reason = vm.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
         let now = format!("Virtual machine {name} is {} now{reason}.", vm.state);
         account.headline = format!("{now} {}", account.headline);
-        let ((node, at_ms), text) = (facts.asked, format!("{}{reason}", vm.state));
-        let evidence = vec![Evidence { node, node_name: facts.name(node), at_ms, source: Source::Map, text }];
+        let ((host, at_ms), text) = (facts.asked, format!("{}{reason}", vm.state));
+        let evidence = vec![Evidence { host, host_name: facts.name(host), at_ms, source: Source::Map, text }];
         account.causes.push(Claim::new(now, evidence));
     }
     account
@@ -74,7 +74,7 @@ fn held_up(facts: &AccountFacts, vm: &VmNow) -> Explanation {
     if let Some(freeze) = facts.latest(|event| event.of_vm(&vm.name) == Some(&VmEvent::Frozen))
         && Some(freeze.at_ms) > since_ms
     {
-        let (host, at) = (facts.name(freeze.node), format_utc(freeze.at_ms));
+        let (host, at) = (facts.name(freeze.host), format_utc(freeze.at_ms));
         account.headline += &format!(" Host {host} reported it frozen at {at}, because its lease had ended.");
         account.timeline.push(facts.claim(freeze));
         account.at_ms.get_or_insert(freeze.at_ms);
@@ -89,7 +89,7 @@ pub(crate) fn explain(facts: &AccountFacts, name: &str, event: &Record) -> Optio
         VmEvent::Ended { exit, pid, .. } => ended(facts, name, event, exit, pid),
         VmEvent::Reset => from_single_event(facts, event, "was reset by command".into()),
         VmEvent::Paused => paused(facts, event),
-        VmEvent::Started { node, failed_host: Some(failed) } => taken_over(facts, event, node.0, failed.0),
+        VmEvent::Started { host, failed_host: Some(failed) } => taken_over(facts, event, host.0, failed.0),
         VmEvent::Started { failed_host: None, .. } => started(facts, name, event),
         _ => return None,
     })
@@ -109,16 +109,16 @@ fn from_single_event(facts: &AccountFacts, event: &Record, what: String) -> Expl
 
 /// Explains a pause by a host that had no majority. Either that host was cut off, or the others were down.
 fn paused(facts: &AccountFacts, pause: &Record) -> Explanation {
-    let node = pause.node;
-    let others = facts.hosts.iter().filter(|host| host.node != node);
+    let host_id = pause.host;
+    let others = facts.hosts.iter().filter(|host| host.host != host_id);
     let (running, absent): (Vec<_>, Vec<_>) = others.partition(|host| was_running(host, pause.at_ms));
-    let what = format!("was paused by {}", facts.name(node));
+    let what = format!("was paused by {}", facts.name(host_id));
     if 2 * (running.len() + 1) > facts.hosts.len() {
         return from_single_event(facts, pause, format!("{what}, which was cut off from the others,"));
     }
     let (mut account, mut reasons) = (from_single_event(facts, pause, what), Vec::new());
     for host in absent {
-        let fate = fate(facts, host.node, pause.at_ms);
+        let fate = fate(facts, host.host, pause.at_ms);
         reasons.push(format!("{} {}", host.name, fate.text));
         if !fate.is_known() {
             account.verdict = Verdict::NothingConclusive;
@@ -132,12 +132,12 @@ fn paused(facts: &AccountFacts, pause: &Record) -> Explanation {
     account
 }
 
-/// Explains a restart on another host after node `gone` failed.
-fn taken_over(facts: &AccountFacts, start: &Record, node: u16, gone: u16) -> Explanation {
+/// Explains a restart on another host after host `gone` failed.
+fn taken_over(facts: &AccountFacts, start: &Record, host: u16, gone: u16) -> Explanation {
     let fate = fate(facts, gone, start.at_ms);
     let headline = format!(
         "was restarted on {} at {}, because its host, {}, {}.",
-        facts.name(node),
+        facts.name(host),
         format_utc(start.at_ms),
         facts.name(gone),
         fate.text
@@ -198,11 +198,11 @@ fn ended(facts: &AccountFacts, name: &str, end: &Record, exit: Exit, pid: Option
     let began = facts.before(end.at_ms, u64::MAX, |event| {
         matches!(event.of_vm(name), Some(VmEvent::Started { .. } | VmEvent::Migrated { .. }))
     });
-    let rebooted = explain_last_boot(facts, end.node, began.map_or(0, |event| event.at_ms), end.at_ms)
+    let rebooted = explain_last_boot(facts, end.host, began.map_or(0, |event| event.at_ms), end.at_ms)
         .filter(|_| was_found_dead);
     let (why, fate) =
-        match rebooted.or_else(|| (exit == Exit::Lost).then(|| fate(facts, end.node, end.at_ms))) {
-            Some(fate) => (format!("its host, {}, {}", facts.name(end.node), fate.text), fate),
+        match rebooted.or_else(|| (exit == Exit::Lost).then(|| fate(facts, end.host, end.at_ms))) {
+            Some(fate) => (format!("its host, {}, {}", facts.name(end.host), fate.text), fate),
             None => {
                 let mut fate = Fate { cause: Some(Cause::ProcessEnded), ..Fate::default() };
                 (why_ended(facts, name, exit, pid, end, &mut evidence, &mut fate.missing), fate)
@@ -234,7 +234,7 @@ fn why_ended(
     evidence: &mut Vec<Evidence>,
     missing: &mut Vec<MissingEvidence>,
 ) -> String {
-    let host = facts.name(end.node);
+    let host = facts.name(end.host);
     let mut is_command = |request| {
         let is_it = |event: &Record| event.of_vm(name) == Some(&VmEvent::PowerRequested { request });
         let command = facts.before(end.at_ms, COMMAND_MS, is_it);
@@ -246,7 +246,7 @@ fn why_ended(
         Exit::Refused => format!("{host} could not start it ({})", end.reason),
         Exit::ShutDown if is_command(PowerRequest::ShutDown) => "its guest was shut down by command".into(),
         Exit::ShutDown => "its guest shut down by itself".into(),
-        Exit::Crashed => match oom_evidence(facts.host(end.node), end, pid) {
+        Exit::Crashed => match oom_evidence(facts.host(end.host), end, pid) {
             Some(said) => {
                 evidence.push(said);
                 format!("the kernel of {host} killed its QEMU because the host ran out of memory")
@@ -278,19 +278,19 @@ fn oom_evidence(host: Option<&HostRecords>, end: &Record, pid: Option<u32>) -> O
 
 /// Explains a live migration.
 fn migrated(facts: &AccountFacts, name: &str, moved: &Record, to: u16) -> Explanation {
-    let (from, to) = (facts.name(moved.node), facts.name(to));
+    let (from, to) = (facts.name(moved.host), facts.name(to));
     let ordered = facts.before(moved.at_ms, COMMAND_MS, |event| {
         matches!(event.of_vm(name), Some(VmEvent::MigrationRequested { .. }))
     });
     // Check whether the source host was in maintenance. Search back without a time limit, because evacuating
     // a host can take a long time.
     let is_about_it = |event: &Record| match event.clue {
-        Clue::Node(NodeEvent::Maintenance { node, .. }) => node.0 == moved.node,
+        Clue::Host(HostEvent::Maintenance { host, .. }) => host.0 == moved.host,
         _ => false,
     };
     let emptied = facts
         .before(moved.at_ms, u64::MAX, is_about_it)
-        .filter(|event| matches!(event.clue, Clue::Node(NodeEvent::Maintenance { on: true, .. })));
+        .filter(|event| matches!(event.clue, Clue::Host(HostEvent::Maintenance { on: true, .. })));
     let command = ordered.or(emptied);
     let by = match (ordered, emptied) {
         (Some(_), _) => ", by command",

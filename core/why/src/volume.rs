@@ -101,11 +101,11 @@ pub(crate) fn wait(
 /// each disk for the account's headline.
 fn disks(facts: &AccountFacts, volume: &VolumeNow, last: &Record, account: &mut Explanation) -> Vec<String> {
     let mut reasons = Vec::new();
-    for (node, disk) in &volume.copies {
+    for (host_id, disk) in &volume.copies {
         let is_silent = |event: &Record| is_silence_of(event, disk);
         let Some(event) = facts.before(last.at_ms, LOOKBACK_MS, is_silent) else { continue };
         let mut evidence = vec![event.evidence(facts)];
-        if let Some(host) = facts.host(*node) {
+        if let Some(host) = facts.host(*host_id) {
             let stuck = host.recorded.iter().flat_map(|recorded| &recorded.disks);
             evidence.extend(stuck.map(|stuck| {
                 let StuckDisk { name, since_ms, seconds, queue } = stuck;
@@ -114,8 +114,11 @@ fn disks(facts: &AccountFacts, volume: &VolumeNow, last: &Record, account: &mut 
                 host.recorder_evidence(*since_ms, text)
             }));
         }
-        let what =
-            format!("disk {disk} of {} stopped answering at {}", facts.name(*node), format_utc(event.at_ms));
+        let what = format!(
+            "disk {disk} of {} stopped answering at {}",
+            facts.name(*host_id),
+            format_utc(event.at_ms)
+        );
         account.causes.push(Claim::new(format!("Volume {}: {what}.", volume.name), evidence));
         reasons.push(what);
     }
@@ -125,25 +128,25 @@ fn disks(facts: &AccountFacts, volume: &VolumeNow, last: &Record, account: &mut 
 /// Adds a cause to `account` for each host that holds a copy of the volume and was down. Returns a phrase
 /// about each host for the account's headline.
 fn hosts(facts: &AccountFacts, volume: &VolumeNow, last: &Record, account: &mut Explanation) -> Vec<String> {
-    let nodes: BTreeSet<u16> = volume.copies.iter().map(|(node, _)| *node).collect();
+    let hosts: BTreeSet<u16> = volume.copies.iter().map(|(host, _)| *host).collect();
     let mut reasons = Vec::new();
     // The last report of a stall may follow the return of the host that caused it.
     let began = first(facts, volume, last).unwrap_or(last);
     let times = [last.at_ms, began.at_ms, began.at_ms.saturating_sub(DETECTION_MS)];
-    for node in nodes {
-        let is_told = |event: &Record| event.liveness_of(node).is_some();
-        let is_own = |event: &Record| event.is_start_of(node) || event.is_stop_of(node);
-        // Use the node's last known state before the stall, however old it is.
+    for host in hosts {
+        let is_told = |event: &Record| event.liveness_of(host).is_some();
+        let is_own = |event: &Record| event.is_start_of(host) || event.is_stop_of(host);
+        // Use the host's last known state before the stall, however old it is.
         let word = |at_ms| facts.before(at_ms, u64::MAX, |event| is_told(event) || is_own(event));
-        let is_away = |event: &&Record| event.is_death_of(node) || event.is_stop_of(node);
+        let is_away = |event: &&Record| event.is_death_of(host) || event.is_stop_of(host);
         let later = || {
             facts.after(began.at_ms, last.at_ms - began.at_ms + DETECTION_MS, |event| {
                 is_told(event) && is_away(&event)
             })
         };
         let Some(event) = times.into_iter().filter_map(word).find(is_away).or_else(later) else { continue };
-        let fate = fate(facts, node, event.at_ms);
-        reasons.push(format!("{} {}", facts.name(node), fate.text));
+        let fate = fate(facts, host, event.at_ms);
+        reasons.push(format!("{} {}", facts.name(host), fate.text));
         account.causes.push(facts.claim(event));
         account.causes.extend(fate.claims);
         account.contradictions.extend(fate.contradictions);

@@ -1,8 +1,8 @@
 //! Table-driven tests that build accounts from the records of typical incidents.
 
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
-use holdfast_events::{Clue, Exit, Liveness, NodeEvent, PowerRequest, StallEvent, VmEvent};
-use holdfast_types::{NodeId, SegmentId, VolumeId};
+use holdfast_events::{Clue, Exit, HostEvent, Liveness, PowerRequest, StallEvent, VmEvent};
+use holdfast_types::{HostId, SegmentId, VolumeId};
 use holdfast_why::*;
 use std::time::Duration;
 
@@ -13,27 +13,27 @@ fn at(seconds: u64) -> u64 {
     NIGHT + seconds * 1000
 }
 
-/// Builds an event that `node` logged `seconds` after `NIGHT`.
-fn event(node: u16, seconds: u64, clue: Clue) -> Record {
-    Record { at_ms: at(seconds), node, message: format!("{clue:?}"), reason: String::new(), clue }
+/// Builds an event that `host` logged `seconds` after `NIGHT`.
+fn event(host: u16, seconds: u64, clue: Clue) -> Record {
+    Record { at_ms: at(seconds), host, message: format!("{clue:?}"), reason: String::new(), clue }
 }
 
-fn of_web(node: u16, seconds: u64, happened: VmEvent) -> Record {
-    event(node, seconds, Clue::Vm { name: "web".into(), event: happened })
+fn of_web(host: u16, seconds: u64, happened: VmEvent) -> Record {
+    event(host, seconds, Clue::Vm { name: "web".into(), event: happened })
 }
 
 fn stretch(boot: u32, started_ms: u64, from: u64, to: u64) -> RecordedPeriod {
     RecordedPeriod { boot, started_ms, from_ms: at(from), to_ms: at(to), memory_free_mib: 64 }
 }
 
-/// Builds the records of three reachable hosts, with `of_1` as node 1's flight recorder data. If `of_1` has
-/// any recorded period, the other hosts stop receiving node 1's heartbeats at second 7.
+/// Builds the records of three reachable hosts, with `of_1` as host 1's flight recorder data. If `of_1` has
+/// any recorded period, the other hosts stop receiving host 1's heartbeats at second 7.
 fn hosts(events: Vec<Record>, of_1: RecorderHistory) -> Vec<HostRecords> {
     let is_lost = !of_1.stretches.is_empty();
-    let silence = Silence { node: 1, since_ms: at(7), until_ms: Some(at(90)) };
-    let host = |node| {
-        let events = events.iter().filter(|event| event.node == node).cloned().collect();
-        let recorded = match node {
+    let silence = Silence { host: 1, since_ms: at(7), until_ms: Some(at(90)) };
+    let host = |host_id| {
+        let events = events.iter().filter(|event| event.host == host_id).cloned().collect();
+        let recorded = match host_id {
             1 => of_1.clone(),
             _ => RecorderHistory {
                 stretches: vec![stretch(5, 0, 0, 600)],
@@ -42,8 +42,8 @@ fn hosts(events: Vec<Record>, of_1: RecorderHistory) -> Vec<HostRecords> {
             },
         };
         HostRecords {
-            node,
-            name: format!("kvm{node}"),
+            host: host_id,
+            name: format!("kvm{host_id}"),
             events: Some(events),
             recorded: Some(recorded),
             ..HostRecords::default()
@@ -62,11 +62,11 @@ fn web(state: &str, reason: Option<&str>) -> Object {
     })
 }
 
-const STARTED: VmEvent = VmEvent::Started { node: NodeId(1), failed_host: None };
-const DEAD: Clue = Clue::Node(NodeEvent::Judged { node: NodeId(1), liveness: Liveness::Dead });
+const STARTED: VmEvent = VmEvent::Started { host: HostId(1), failed_host: None };
+const DEAD: Clue = Clue::Host(HostEvent::Judged { host: HostId(1), liveness: Liveness::Dead });
 
 fn takeover() -> Vec<Record> {
-    vec![of_web(2, 19, VmEvent::Started { node: NodeId(2), failed_host: Some(NodeId(1)) })]
+    vec![of_web(2, 19, VmEvent::Started { host: HostId(2), failed_host: Some(HostId(1)) })]
 }
 
 fn ended(exit: Exit, reason: &str) -> Record {
@@ -106,7 +106,7 @@ fn why_explains_a_vm_whose_host_was_lost() {
     let panic = KernelMessage::new(at(7), "Kernel panic - not syncing: Fatal exception".into());
     let killed = KernelMessage::new(at(7), "Out of memory: Killed process 99 (holdfast) total-vm:1".into());
     let no_carrier = LinkChange { at_ms: at(7), name: "eth0".into(), up: false };
-    let heard_none = Silence { node: 2, since_ms: at(7), until_ms: None };
+    let heard_none = Silence { host: 2, since_ms: at(7), until_ms: None };
     let (before, boot) = (stretch(1, 0, 0, 7), stretch(2, 0, 80, 600));
     let cases: Vec<(RecorderHistory, Verdict, &str)> = vec![
         (recorded(&[before, boot]), Verdict::CauseFound, "was reset or lost power at"),
@@ -142,7 +142,7 @@ fn why_explains_a_vm_whose_host_was_lost() {
         (
             recorded(&[stretch(1, 0, 0, 600)]),
             Verdict::NothingConclusive,
-            "was unreachable for the other nodes at 2027-01-15 03:12:07 UTC",
+            "was unreachable for the other hosts at 2027-01-15 03:12:07 UTC",
         ),
     ];
     for (of_1, verdict, fate) in cases {
@@ -188,7 +188,7 @@ fn why_does_not_guess_about_a_silent_host() {
         takeover(),
         RecorderHistory { stretches: vec![stretch(1, 0, 0, 7)], ..RecorderHistory::default() },
     );
-    hosts[0] = HostRecords { node: 1, name: "kvm1".into(), ..HostRecords::default() };
+    hosts[0] = HostRecords { host: 1, name: "kvm1".into(), ..HostRecords::default() };
     let headline = "Virtual machine web was restarted on kvm2 at 2027-01-15 03:12:19 UTC, because its host, kvm1, became unreachable at 2027-01-15 03:12:07 UTC.";
     let account = check(web("running", None), hosts, Verdict::NothingConclusive, headline);
     let missing: Vec<&str> =
@@ -258,13 +258,13 @@ fn a_vm_that_its_host_paused_says_why() {
 #[test]
 fn the_last_remaining_host_names_the_hosts_that_were_away() {
     let mut hosts = hosts(vec![of_web(1, 60, VmEvent::Paused)], RecorderHistory::default());
-    let silence = |node| Silence { node, since_ms: at(54), until_ms: None };
+    let silence = |host| Silence { host, since_ms: at(54), until_ms: None };
     hosts[0].recorded.iter_mut().for_each(|recorded| recorded.silences = vec![silence(2), silence(3)]);
     hosts[1]
         .recorded
         .iter_mut()
         .for_each(|r| r.stretches = vec![stretch(1, 0, 0, 54), stretch(2, 0, 200, 600)]);
-    hosts[2] = HostRecords { node: 3, name: "kvm3".into(), ..HostRecords::default() };
+    hosts[2] = HostRecords { host: 3, name: "kvm3".into(), ..HostRecords::default() };
     let said = "Virtual machine web was paused by kvm1 at 2027-01-15 03:13:00 UTC, because it had no majority: \
         kvm2 was reset or lost power at 2027-01-15 03:12:54 UTC; kvm3 became unreachable at 2027-01-15 03:12:54 UTC.";
     check(web("running", None), hosts, Verdict::NothingConclusive, said);
@@ -295,10 +295,10 @@ fn a_process_that_is_found_dead_after_a_power_cut_did_not_crash() {
 #[test]
 fn why_explains_a_migrated_pending_or_unknown_vm() {
     let moved =
-        of_web(1, 60, VmEvent::Migrated { to: NodeId(2), took: Duration::ZERO, downtime: Duration::ZERO });
+        of_web(1, 60, VmEvent::Migrated { to: HostId(2), took: Duration::ZERO, downtime: Duration::ZERO });
     let said = "Virtual machine web moved from kvm1 to kvm2 at 2027-01-15 03:13:00 UTC";
-    let ordered = of_web(3, 50, VmEvent::MigrationRequested { to: NodeId(2) });
-    let emptied = event(3, 40, Clue::Node(NodeEvent::Maintenance { node: NodeId(1), on: true }));
+    let ordered = of_web(3, 50, VmEvent::MigrationRequested { to: HostId(2) });
+    let emptied = event(3, 40, Clue::Host(HostEvent::Maintenance { host: HostId(1), on: true }));
     let cases = [
         (Some(ordered), Verdict::CauseFound, ", by command."),
         (Some(emptied), Verdict::CauseFound, ", because its host was put into maintenance."),
@@ -331,12 +331,12 @@ fn why_explains_a_migrated_pending_or_unknown_vm() {
 }
 
 #[test]
-fn why_explains_the_absence_of_a_node() {
+fn why_explains_the_absence_of_a_host() {
     let dead = event(2, 12, DEAD);
-    let first = event(1, 0, Clue::Node(NodeEvent::Started { run: 1 }));
-    let back = event(1, 82, Clue::Node(NodeEvent::Started { run: 1 }));
-    let stopped = event(1, 7, Clue::Node(NodeEvent::Stopped));
-    let node = |is_up| Object::Node(NodeNow { node: 1, is_up, ..NodeNow::default() });
+    let first = event(1, 0, Clue::Host(HostEvent::Started { run: 1 }));
+    let back = event(1, 82, Clue::Host(HostEvent::Started { run: 1 }));
+    let stopped = event(1, 7, Clue::Host(HostEvent::Stopped));
+    let host = |is_up| Object::Host(HostNow { host: 1, is_up, ..HostNow::default() });
     let reset = RecorderHistory {
         stretches: vec![stretch(1, 0, 0, 7), stretch(2, 0, 80, 600)],
         ..RecorderHistory::default()
@@ -344,16 +344,16 @@ fn why_explains_the_absence_of_a_node() {
     let since = "its daemon has been running since 2027-01-15 03:13:22 UTC.";
     let events = vec![first.clone(), dead.clone(), back.clone()];
     let headline = format!("Host kvm1 was reset or lost power at 2027-01-15 03:12:07 UTC; {since}");
-    check(node(true), hosts(events, reset.clone()), Verdict::CauseFound, &headline);
+    check(host(true), hosts(events, reset.clone()), Verdict::CauseFound, &headline);
     let events = vec![first.clone(), stopped, back];
     let headline = format!("Host kvm1 was shut down or rebooted cleanly at 2027-01-15 03:12:07 UTC; {since}");
-    check(node(true), hosts(events, reset.clone()), Verdict::CauseFound, &headline);
+    check(host(true), hosts(events, reset.clone()), Verdict::CauseFound, &headline);
     let mut away = hosts(vec![dead], reset);
-    away[0] = HostRecords { node: 1, name: "kvm1".into(), ..HostRecords::default() };
+    away[0] = HostRecords { host: 1, name: "kvm1".into(), ..HostRecords::default() };
     let headline = "Host kvm1 became unreachable at 2027-01-15 03:12:07 UTC; it is still down.";
-    check(node(false), away, Verdict::NothingConclusive, headline);
+    check(host(false), away, Verdict::NothingConclusive, headline);
     let headline = "Host kvm1 started at 2027-01-15 03:12:00 UTC; there are no earlier records.";
-    check(node(true), hosts(vec![first], RecorderHistory::default()), Verdict::CauseFound, headline);
+    check(host(true), hosts(vec![first], RecorderHistory::default()), Verdict::CauseFound, headline);
 }
 
 #[test]
@@ -423,9 +423,9 @@ fn the_requested_time_selects_the_incident() {
     assert_eq!(incident_time(&facts(Some(at(0) - 86_400_000))), None);
 }
 
-/// Builds an alarm about node 1. Its summary is its code.
+/// Builds an alarm about host 1. Its summary is its code.
 fn alarm(code: Code, since: u64, ended: Option<u64>) -> KnownProblem {
-    let problem = Problem::new(code, Subject::new(ObjectType::Node, 1), code.entry().word.into());
+    let problem = Problem::new(code, Subject::new(ObjectType::Host, 1), code.entry().word.into());
     KnownProblem { problem, alarm: Some(1), since_ms: at(since), ended_ms: ended.map(at) }
 }
 
@@ -441,13 +441,13 @@ fn a_cause_leads_before_its_effects_and_risks_and_planned_work_never_lead() {
     let open = |code| alarm(code, 0, None);
     for (problems, seconds, end) in [
         (vec![open(BackupMissing), open(HostExposed)], None, "in that time."),
-        (vec![open(NodeStopped), open(CopiesMissing)], None, "in that time."),
-        (vec![open(NodeStopped), open(WritesBlocked)], None, "UTC: writes-blocked."),
+        (vec![open(HostStopped), open(CopiesMissing)], None, "in that time."),
+        (vec![open(HostStopped), open(WritesBlocked)], None, "UTC: writes-blocked."),
         (vec![open(WritesBlocked), open(DiskFailed)], None, "UTC: disk-failed. Effect: writes-blocked."),
-        (vec![open(NoQuorum), open(NodeDown)], None, "UTC: node-down. Effect: no-quorum."),
-        (vec![alarm(NodeDown, 0, Some(30)), open(VmPending)], None, "UTC: vm-pending."),
-        (vec![open(DiskSlow), alarm(NodeStuck, 7000, Some(7030))], None, "UTC: node-stuck."),
-        (vec![open(DiskSlow), alarm(NodeStuck, 7000, Some(7030))], Some(0), "UTC: disk-slow."),
+        (vec![open(NoQuorum), open(HostDown)], None, "UTC: host-down. Effect: no-quorum."),
+        (vec![alarm(HostDown, 0, Some(30)), open(VmPending)], None, "UTC: vm-pending."),
+        (vec![open(DiskSlow), alarm(HostStuck, 7000, Some(7030))], None, "UTC: host-stuck."),
+        (vec![open(DiskSlow), alarm(HostStuck, 7000, Some(7030))], Some(0), "UTC: disk-slow."),
         (vec![open(DiskSlow)], Some(3600), "in that time."),
     ] {
         let account = of_cluster(hosts(Vec::new(), RecorderHistory::default()), problems, seconds);
@@ -457,21 +457,21 @@ fn a_cause_leads_before_its_effects_and_risks_and_planned_work_never_lead() {
 
 #[test]
 fn an_outage_needs_most_witnesses_and_some_seconds_or_a_start_without_a_stop() {
-    let own = |seconds, happened| event(1, seconds, Clue::Node(happened));
-    let start = |seconds, run| own(seconds, NodeEvent::Started { run });
+    let own = |seconds, happened| event(1, seconds, Clue::Host(happened));
+    let start = |seconds, run| own(seconds, HostEvent::Started { run });
     let dead = |by| event(by, 8, DEAD);
     let alive = |seconds| {
-        event(2, seconds, Clue::Node(NodeEvent::Judged { node: NodeId(1), liveness: Liveness::Alive }))
+        event(2, seconds, Clue::Host(HostEvent::Judged { host: HostId(1), liveness: Liveness::Alive }))
     };
     for (events, started_ms, words) in [
         (vec![dead(2), alive(40)], 0, "No incident"),
         (vec![dead(2), dead(3), alive(9)], 0, "No incident"),
         (vec![dead(2), dead(3), start(40, 1)], 9, "No incident"),
-        (vec![own(7, NodeEvent::Stopped), dead(2), dead(3), start(40, 2)], 9, "No incident"),
+        (vec![own(7, HostEvent::Stopped), dead(2), dead(3), start(40, 2)], 9, "No incident"),
         (vec![start(0, 1), start(40, 2)], 9, "Host kvm1 lost its daemon"),
         (vec![dead(2), dead(3), alive(40)], 0, "Host kvm1 stood still for 33 s"),
         (
-            vec![dead(2), dead(3), own(40, NodeEvent::Continued), alive(40)],
+            vec![dead(2), dead(3), own(40, HostEvent::Continued), alive(40)],
             0,
             "suspended by a signal for 33 s",
         ),
@@ -485,11 +485,11 @@ fn an_outage_needs_most_witnesses_and_some_seconds_or_a_start_without_a_stop() {
 
 #[test]
 fn a_host_that_stood_still_does_not_date_the_crash_of_another() {
-    let start = |seconds, run| event(1, seconds, Clue::Node(NodeEvent::Started { run }));
+    let start = |seconds, run| event(1, seconds, Clue::Host(HostEvent::Started { run }));
     let mut hosts = hosts(vec![start(0, 1), start(42, 2)], RecorderHistory::default());
     let recorded = |stretches, silences| Some(RecorderHistory { stretches, silences, ..Default::default() });
     hosts[0].recorded = recorded(vec![stretch(1, 0, 0, 40), stretch(1, 9, 42, 600)], Vec::new());
-    let silence = Silence { node: 1, since_ms: at(10), until_ms: Some(at(41)) };
+    let silence = Silence { host: 1, since_ms: at(10), until_ms: Some(at(41)) };
     hosts[1].recorded = recorded(vec![stretch(1, 0, 0, 10), stretch(1, 0, 39, 600)], vec![silence]);
     let account = of_cluster(hosts, Vec::new(), None);
     assert!(account.headline.starts_with("Host kvm1 lost its daemon"), "{account:#?}");

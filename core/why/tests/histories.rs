@@ -1,23 +1,23 @@
 //! Tests with several faults and orderly stops in one history. Times are in seconds.
 
 use holdfast_alarm::{Code, ObjectType, Problem, Severity, Subject};
-use holdfast_events::{Clue, Liveness, NodeEvent, StallEvent, VmEvent};
-use holdfast_types::{NodeId, SegmentId, VolumeId};
+use holdfast_events::{Clue, HostEvent, Liveness, StallEvent, VmEvent};
+use holdfast_types::{HostId, SegmentId, VolumeId};
 use holdfast_why::*;
 
-const START: Clue = Clue::Node(NodeEvent::Started { run: 2 });
-const STOP: Clue = Clue::Node(NodeEvent::Stopped);
+const START: Clue = Clue::Host(HostEvent::Started { run: 2 });
+const STOP: Clue = Clue::Host(HostEvent::Stopped);
 
-/// The records of three hosts. Node 1 is asked at second 600.
+/// The records of three hosts. Host 1 is asked at second 600.
 struct History(AccountFacts);
 
 impl History {
     fn new() -> Self {
-        let host = |node| HostRecords {
-            node,
-            name: format!("kvm{node}"),
+        let host = |host_id| HostRecords {
+            host: host_id,
+            name: format!("kvm{host_id}"),
             events: Some(Vec::new()),
-            disks: vec![node.to_string()],
+            disks: vec![host_id.to_string()],
             ..HostRecords::default()
         };
         let hosts = (1..=3).map(host).collect();
@@ -30,15 +30,15 @@ impl History {
         })
     }
 
-    fn log(mut self, node: u16, second: u64, clue: Clue) -> Self {
+    fn log(mut self, host: u16, second: u64, clue: Clue) -> Self {
         let record =
-            Record { at_ms: second * 1000, node, clue, message: String::new(), reason: String::new() };
-        self.0.hosts[usize::from(node) - 1].events.as_mut().expect("it answers").push(record);
+            Record { at_ms: second * 1000, host, clue, message: String::new(), reason: String::new() };
+        self.0.hosts[usize::from(host) - 1].events.as_mut().expect("it answers").push(record);
         self
     }
 
-    fn unheard(mut self, node: u16, by: &[u16], since: u64, until: Option<u64>) -> Self {
-        let judged = |liveness| Clue::Node(NodeEvent::Judged { node: NodeId(node), liveness });
+    fn unheard(mut self, host: u16, by: &[u16], since: u64, until: Option<u64>) -> Self {
+        let judged = |liveness| Clue::Host(HostEvent::Judged { host: HostId(host), liveness });
         for &observer in by {
             self = self.log(observer, since, judged(Liveness::Dead));
             if let Some(until) = until {
@@ -48,13 +48,13 @@ impl History {
         self
     }
 
-    fn silent(mut self, node: usize) -> Self {
-        self.0.hosts[node - 1].events = None;
+    fn silent(mut self, host: usize) -> Self {
+        self.0.hosts[host - 1].events = None;
         self
     }
 
     fn alarm(mut self, code: Code, id: usize, since: u64, until: Option<u64>) -> Self {
-        let object_type = if code == Code::DiskSlow { ObjectType::Disk } else { ObjectType::Node };
+        let object_type = if code == Code::DiskSlow { ObjectType::Disk } else { ObjectType::Host };
         let problem = Problem::new(code, Subject::new(object_type, id), code.entry().word.into());
         let known = KnownProblem {
             problem,
@@ -62,7 +62,7 @@ impl History {
             since_ms: since * 1000,
             ended_ms: until.map(|it| it * 1000),
         };
-        self.0.hosts[id - 1].stops.extend((code == Code::NodeStopped).then(|| known.clone()));
+        self.0.hosts[id - 1].stops.extend((code == Code::HostStopped).then(|| known.clone()));
         self.0.problems.push(known);
         self
     }
@@ -80,11 +80,11 @@ fn cluster() -> Object {
     Object::Cluster(Period::default())
 }
 
-fn node(node: u16, is_up: bool) -> Object {
-    Object::Node(NodeNow { node, is_up, findings: Vec::new() })
+fn host(host: u16, is_up: bool) -> Object {
+    Object::Host(HostNow { host, is_up, findings: Vec::new() })
 }
 
-/// Node 3 is stopped, and then node 2 falls silent. Both return, and node 2 is heard before it logs its start.
+/// Host 3 is stopped, and then host 2 falls silent. Both return, and host 2 is heard before it logs its start.
 fn two_away() -> History {
     let stopped = History::new().log(3, 10, STOP).unheard(3, &[1, 2], 11, Some(52));
     stopped.unheard(2, &[1], 20, Some(49)).log(2, 50, START).log(3, 51, START)
@@ -109,12 +109,12 @@ fn a_time_without_a_majority_is_a_fault_throughout_even_if_all_stops_were_planne
 #[test]
 fn the_announced_stops_of_a_silent_host_are_no_outages() {
     let twice = || History::new().unheard(3, &[1, 2], 11, Some(30)).unheard(3, &[1, 2], 40, None).silent(3);
-    let planned = twice().alarm(Code::NodeStopped, 3, 10, None);
+    let planned = twice().alarm(Code::HostStopped, 3, 10, None);
     planned.says(cluster(), None, "No incident");
-    planned.says(node(3, false), None, "was stopped on request at 00:40; it is still down");
-    let killed = twice().alarm(Code::NodeStopped, 3, 10, Some(50));
+    planned.says(host(3, false), None, "was stopped on request at 00:40; it is still down");
+    let killed = twice().alarm(Code::HostStopped, 3, 10, Some(50));
     assert!(killed.says(cluster(), None, "unreachable at 00:40; it is still down").other_faults.is_empty());
-    twice().alarm(Code::NodeStopped, 3, 39, None).says(
+    twice().alarm(Code::HostStopped, 3, 39, None).says(
         cluster(),
         None,
         "00:11; it came back, but does not answer now",
@@ -124,10 +124,10 @@ fn the_announced_stops_of_a_silent_host_are_no_outages() {
 #[test]
 fn the_word_of_an_isolated_host_convicts_nobody() {
     let healed = History::new().unheard(3, &[1, 2], 10, Some(40)).unheard(1, &[3], 10, Some(40));
-    healed.says(node(1, true), None, "No incident");
-    healed.log(3, 50, START).says(node(3, true), Some(20), "unreachable at 00:10");
+    healed.says(host(1, true), None, "No incident");
+    healed.log(3, 50, START).says(host(3, true), Some(20), "unreachable at 00:10");
     let alone = History::new().unheard(2, &[1], 10, None).unheard(3, &[1], 10, None).silent(2).silent(3);
-    let account = alone.alarm(Code::NodeDown, 2, 10, None).says(cluster(), None, "or kvm1 is itself cut off");
+    let account = alone.alarm(Code::HostDown, 2, 10, None).says(cluster(), None, "or kvm1 is itself cut off");
     assert!(account.advice.is_empty(), "{account:#?}");
 }
 
@@ -166,14 +166,14 @@ fn a_hard_fault_leads_before_slowness_and_a_passing_stall_and_hides_no_break_in(
 
 #[test]
 fn a_stall_that_cost_a_host_its_guests_is_a_hard_fault() {
-    let event = VmEvent::Started { node: NodeId(1), failed_host: Some(NodeId(2)) };
+    let event = VmEvent::Started { host: HostId(1), failed_host: Some(HostId(2)) };
     let history = History::new().unheard(2, &[1, 3], 500, Some(509)).alarm(Code::DiskSlow, 1, 400, None);
     history.log(1, 508, Clue::Vm { name: "web".into(), event }).says(cluster(), None, "Host kvm2");
 }
 
 #[test]
 fn a_fault_explains_nothing_on_another_host() {
-    for (cause, effect) in [(Code::NodeDown, Code::VmFrozen), (Code::DiskSlow, Code::ControlWritesSlow)] {
+    for (cause, effect) in [(Code::HostDown, Code::VmFrozen), (Code::DiskSlow, Code::ControlWritesSlow)] {
         for (host, others) in [(2, 0), (3, 1)] {
             let history = History::new().alarm(cause, 2, 11, None).alarm(effect, host, 10, None);
             assert_eq!(history.says(cluster(), None, cause.entry().word).other_faults.len(), others);

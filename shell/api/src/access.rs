@@ -69,4 +69,4 @@ pub const CREATE_API_TOKEN: Endpoint<(), Empty, CreateApiToken, NewApiToken> =
 pub const DELETE_API_TOKEN: Endpoint<String, Empty, Empty, Empty> =
     Endpoint::delete("/v1/api-tokens/{token}", Role::Admin, "Revoke an API token");
 pub const ROTATE_ADMIN_TOKEN: Endpoint<(), Empty, RotateTokens, Rotation> =
-    Endpoint::post("/v1/admin-token", Role::Admin, "Replace the admin token on every node");
+    Endpoint::post("/v1/admin-token", Role::Admin, "Replace the admin token on every host");

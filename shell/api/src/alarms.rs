@@ -12,7 +12,7 @@ use std::fmt;
 pub struct Alarm {
     /// Alarm ID.
     pub id: u64,
-    /// Problem code. Every node serves an explanation at `/docs/problems/CODE`.
+    /// Problem code. Every host serves an explanation at `/docs/problems/CODE`.
     pub code: Code,
     /// Severity of the problem.
     pub severity: Severity,
@@ -112,7 +112,7 @@ pub enum Via {
         /// Recipient addresses.
         to: Vec<String>,
     },
-    /// Delivery by HTTP POST with the JSON body `{about, cluster, node, alarms: [Alarm], effects: [Alarm]}`.
+    /// Delivery by HTTP POST with the JSON body `{about, cluster, host, alarms: [Alarm], effects: [Alarm]}`.
     Webhook {
         /// URL of the webhook.
         url: String,

@@ -55,7 +55,7 @@ pub struct AddBackupTarget {
     /// Target name: 1 to 63 characters from a-z, 0-9 and inner hyphens.
     pub name: String,
     /// `/FOLDER`, `s3:https://HOST/BUCKET[/PATH]`, `rest:https://HOST[/PATH]` or `sftp:USER@HOST[:PORT]:/PATH`.
-    /// Every node must reach it.
+    /// Every host must reach it.
     pub location: String,
     /// The password of an existing repository. If omitted, a repository with a random password is created.
     #[serde(default)]
@@ -64,7 +64,7 @@ pub struct AddBackupTarget {
     #[serde(default)]
     pub create: bool,
     /// For S3: `access-key`, `secret-key` and optionally `region`. For SFTP: `key-file` and `known-hosts-file`, as
-    /// paths on every node. For a REST server: optionally `rest-user` and `rest-password`.
+    /// paths on every host. For a REST server: optionally `rest-user` and `rest-password`.
     #[serde(default)]
     pub credentials: BTreeMap<String, String>,
     /// True if the cluster must delete nothing there. Only the server can enforce that against an intruder.
@@ -105,9 +105,9 @@ pub struct ChangedBackupTarget {
     /// The target.
     #[serde(flatten)]
     pub target: BackupTarget,
-    /// The nodes that could not open the repository, by name, each with the reason.
-    pub failed_nodes: BTreeMap<String, String>,
-    /// Sentences that say what the change deletes. Only a dry run computes them, and it opens nothing on other nodes.
+    /// The hosts that could not open the repository, by name, each with the reason.
+    pub failed_hosts: BTreeMap<String, String>,
+    /// Sentences that say what the change deletes. Only a dry run computes them, and it opens nothing on other hosts.
     pub losses: Vec<String>,
 }
 
@@ -143,8 +143,8 @@ pub struct NewBackupTarget {
     pub created: bool,
     /// Number of backups in the repository.
     pub backups: u64,
-    /// The nodes that could not open the repository, by name, each with the reason.
-    pub failed_nodes: BTreeMap<String, String>,
+    /// The hosts that could not open the repository, by name, each with the reason.
+    pub failed_hosts: BTreeMap<String, String>,
     /// The generated password. Nothing can be restored without it.
     pub password: Option<String>,
 }
@@ -209,7 +209,7 @@ pub struct TargetReport {
     pub backups: u64,
     /// Number of damaged or missing files that no backup needs. The next pruning removes them.
     pub unneeded_damaged_files: u64,
-    /// The paths of the first of those files. The node's log has all.
+    /// The paths of the first of those files. The host's log has all.
     pub damaged_files: Vec<String>,
 }
 
@@ -232,7 +232,7 @@ pub struct RestoreBackup {
     /// Pool for the volumes. Each defaults to that of its original, whose copies it also gets outside `default`.
     #[serde(default)]
     pub pool: Option<String>,
-    /// Number of copies. Defaults to 3, or the number of nodes if that is smaller.
+    /// Number of copies. Defaults to 3, or the number of hosts if that is smaller.
     #[serde(default)]
     pub copies: Option<u8>,
     /// The network for a virtual machine that had only one. It is refused for others, because it would join networks.
@@ -314,7 +314,7 @@ pub const CHANGE_BACKUP_TARGET: Endpoint<String, Empty, ChangeBackupTarget, Chan
     Endpoint::patch(
         "/v1/backup-targets/{target}",
         Role::Admin,
-        "Change a backup target, and open it from every node",
+        "Change a backup target, and open it from every host",
     )
     .dry_run();
 pub const SHOW_BACKUP_PASSWORD: Endpoint<String, Empty, Empty, BackupPassword> = Endpoint::post(

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 pub use holdfast_net::console_certificate::MAX_PEM_BYTES;
 
-/// A request to install or replace the certificate on all nodes.
+/// A request to install or replace the certificate on all hosts.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetCertificate {
@@ -23,14 +23,14 @@ pub struct SetCertificate {
 pub struct CertificateStatus {
     /// URL with which login links and the links in notifications start.
     pub url: String,
-    /// The installed certificate. Null if the nodes use only the cluster's own certificates.
+    /// The installed certificate. Null if the hosts use only the cluster's own certificates.
     pub certificate: Option<Certificate>,
 }
 
 /// The public details of an installed certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Certificate {
-    /// DNS name for which the nodes present the certificate.
+    /// DNS name for which the hosts present the certificate.
     pub name: String,
     /// SHA-256 of the server's certificate, as OpenSSL prints it.
     pub fingerprint: String,

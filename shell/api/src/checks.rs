@@ -14,9 +14,9 @@ pub struct CheckReport {
     pub bytes: u64,
     /// Copies that could not be compared, and why.
     pub skipped: Vec<String>,
-    /// The nodes of those copies.
+    /// The hosts of those copies.
     #[serde(default)]
-    pub skipped_nodes: Vec<u16>,
+    pub skipped_hosts: Vec<u16>,
     /// Number of blocks that could not be compared, because they changed during every attempt.
     pub busy_blocks: u64,
     /// The differences found.
@@ -34,8 +34,8 @@ pub struct CheckFinding {
     pub offset: u64,
     /// Length in bytes.
     pub len: u64,
-    /// The node that holds the differing copy.
-    pub node: u16,
+    /// The host that holds the differing copy.
+    pub host: u16,
     /// The disk that holds the differing copy.
     pub disk: String,
     /// Description of the fault, such as `wrong checksum` or `differs from the other copies`.

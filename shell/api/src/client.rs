@@ -1,4 +1,4 @@
-//! The API client. It connects to a local node over a Unix socket, or to any node over TLS. TLS servers are
+//! The API client. It connects to a local host over a Unix socket, or to any host over TLS. TLS servers are
 //! verified against the hash of the cluster's certificate authority. Each request uses its own connection,
 //! and response sizes are limited.
 
@@ -30,14 +30,14 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout for an API response. It is longer than the node's own timeouts for finding a leader or handing
+/// Timeout for an API response. It is longer than the host's own timeouts for finding a leader or handing
 /// over segments.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_ANSWER_BYTES: usize = 64 << 20;
 /// Maximum length of a line in a streamed response.
 const MAX_LINE_BYTES: usize = 4 << 20;
 
-/// A client for the API of one node.
+/// A client for the API of one host.
 #[derive(Clone, Debug)]
 pub struct Client {
     to: Target,
@@ -104,7 +104,7 @@ impl Client {
         self
     }
 
-    /// Sets the receiver of the node's message whenever the client repeats an unfinished request.
+    /// Sets the receiver of the host's message whenever the client repeats an unfinished request.
     pub fn with_progress(self, show_progress: fn(&str)) -> Self {
         Self { show_progress, ..self }
     }
@@ -234,7 +234,7 @@ impl Client {
         let status = response.status();
         let bytes = collect(response.into_body()).await?;
         let unnamed =
-            |_| ApiError::new(ErrorKind::Internal, format!("the node answered with HTTP status {status}"));
+            |_| ApiError::new(ErrorKind::Internal, format!("the host answered with HTTP status {status}"));
         Err(serde_json::from_slice::<ApiError>(&bytes).unwrap_or_else(unnamed))
     }
 
@@ -304,7 +304,7 @@ async fn collect(body: Incoming) -> Result<Bytes, ApiError> {
     let collected = Limited::new(body, MAX_ANSWER_BYTES).collect().await;
     collected.map(|c| c.to_bytes()).map_err(|e| {
         if e.downcast_ref::<LengthLimitError>().is_some() {
-            return ApiError::new(ErrorKind::Internal, "the node's response is too long");
+            return ApiError::new(ErrorKind::Internal, "the host's response is too long");
         }
         lost(&*e)
     })
@@ -319,7 +319,7 @@ async fn next_line(body: &mut Incoming, buffer: &mut Vec<u8>) -> Result<Option<V
             return Ok(Some(line));
         }
         if buffer.len() > MAX_LINE_BYTES {
-            return Err(ApiError::new(ErrorKind::Internal, "a line of the node's response is too long"));
+            return Err(ApiError::new(ErrorKind::Internal, "a line of the host's response is too long"));
         }
         match body.frame().await {
             Some(Ok(frame)) => buffer.extend_from_slice(frame.data_ref().map_or(&[], |d| d)),
@@ -341,7 +341,7 @@ fn no_daemon(socket: &Path, error: &io::Error) -> ApiError {
     };
     error.hint(
         "if it has just started, try again in a few seconds; otherwise start it with `systemctl start \
-         holdfast` or `holdfast node run` (on a new host, after `holdfast init` or `holdfast join`), or give \
+         holdfast` or `holdfast host run` (on a new host, after `holdfast init` or `holdfast join`), or give \
          its data directory with --dir",
     )
 }
@@ -350,7 +350,7 @@ fn unreachable(address: SocketAddr, error: &io::Error) -> ApiError {
     let tls = error.get_ref().and_then(|e| e.downcast_ref::<rustls::Error>());
     let (what, hint) = match (tls, error.kind()) {
         (Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)), _) => (
-            "the node and the token belong to different clusters".to_owned(),
+            "the host and the token belong to different clusters".to_owned(),
             "use a token of that cluster; a trust reset ends all earlier tokens",
         ),
         (Some(tls), _) => (format!("it is not a Holdfast API ({tls})"), "the API listens on port 7402"),
@@ -364,12 +364,12 @@ fn unreachable(address: SocketAddr, error: &io::Error) -> ApiError {
 }
 
 fn lost(error: &dyn std::error::Error) -> ApiError {
-    ApiError::new(ErrorKind::Unknown, format!("the connection to the node was lost: {error}"))
+    ApiError::new(ErrorKind::Unknown, format!("the connection to the host was lost: {error}"))
         .hint("the request may still take effect: check before you retry")
 }
 
 fn not_understood(error: &serde_json::Error) -> ApiError {
-    ApiError::new(ErrorKind::Internal, format!("cannot parse the node's response: {error}"))
+    ApiError::new(ErrorKind::Internal, format!("cannot parse the host's response: {error}"))
         .hint("check that the command and the daemon have the same version")
 }
 

@@ -1,7 +1,7 @@
 //! Cluster-wide status.
 
 use crate::endpoint::{Empty, Endpoint};
-use crate::nodes::Node;
+use crate::hosts::Host;
 use crate::pools::Pool;
 use crate::volumes::Volume;
 use schemars::JsonSchema;
@@ -9,30 +9,30 @@ use serde::{Deserialize, Serialize};
 
 pub use holdfast_alarm::{Code, ObjectType, Problem, Severity, Subject};
 
-/// The state of the cluster as seen by the responding node.
+/// The state of the cluster as seen by the responding host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Cluster {
     /// Cluster ID.
     pub cluster: String,
     /// Cluster name.
     pub name: String,
-    /// ID of the responding node.
+    /// ID of the responding host.
     pub answered_by: u16,
-    /// Software version of the responding node.
+    /// Software version of the responding host.
     pub version: String,
     /// ID of the control plane's leader; null if there is none.
     pub leader: Option<u16>,
-    /// True if the control plane has a quorum, as far as this node knows. I/O continues without a quorum.
+    /// True if the control plane has a quorum, as far as this host knows. I/O continues without a quorum.
     pub control_quorum: bool,
     /// Version of the cluster map: the number of commands applied to it.
     pub map_version: u64,
-    /// Milliseconds since the responding node last had contact with a control plane quorum. The rest of this
-    /// status, except `unreachable_nodes`, is at least this old. Null while there is a quorum, or if there has been none
-    /// since the node's daemon started.
+    /// Milliseconds since the responding host last had contact with a control plane quorum. The rest of this
+    /// status, except `unreachable_hosts`, is at least this old. Null while there is a quorum, or if there has been none
+    /// since the host's daemon started.
     pub map_age_ms: Option<u64>,
-    /// IDs of the nodes from which the responding node currently receives no messages. Empty while the
+    /// IDs of the hosts from which the responding host currently receives no messages. Empty while the
     /// control plane has a quorum.
-    pub unreachable_nodes: Vec<u16>,
+    pub unreachable_hosts: Vec<u16>,
     /// Overall health.
     pub health: Health,
     /// Current problems, most severe first.
@@ -56,14 +56,14 @@ pub struct SegmentCounts {
     pub stalled: u64,
 }
 
-/// The state of the cluster, including its nodes, pools and volumes.
+/// The state of the cluster, including its hosts, pools and volumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Status {
     /// Cluster-wide state.
     #[serde(flatten)]
     pub whole: Cluster,
-    /// All nodes.
-    pub nodes: Vec<Node>,
+    /// All hosts.
+    pub hosts: Vec<Host>,
     /// All pools.
     pub pools: Vec<Pool>,
     /// All volumes.

@@ -35,7 +35,7 @@ impl Client {
                 serde_json::from_slice(body).unwrap_or_else(|_| {
                     ApiError::new(
                         ErrorKind::Internal,
-                        format!("the node answered with HTTP status {}", response.status()),
+                        format!("the host answered with HTTP status {}", response.status()),
                     )
                 })
             }
@@ -54,20 +54,20 @@ impl Client {
 
 /// Relays bytes between the client end of a WebSocket and a byte stream.
 async fn relay_client_end<S: AsyncRead + AsyncWrite + Unpin>(socket: WebSocketStream<S>, user: DuplexStream) {
-    let (mut to_node, mut from_node) = socket.split();
+    let (mut to_host, mut from_host) = socket.split();
     let (mut typed, mut shown) = tokio::io::split(user);
     let sending = async {
         let mut piece = vec![0; CHUNK_BYTES];
         while let Ok(count @ 1..) = typed.read(&mut piece).await {
             let message = tungstenite::Message::Binary(Bytes::copy_from_slice(&piece[..count]));
-            if to_node.send(message).await.is_err() {
+            if to_host.send(message).await.is_err() {
                 return;
             }
         }
-        let _ = to_node.send(tungstenite::Message::Close(None)).await;
+        let _ = to_host.send(tungstenite::Message::Close(None)).await;
     };
     let receiving = async {
-        while let Some(Ok(message)) = from_node.next().await {
+        while let Some(Ok(message)) = from_host.next().await {
             if message.is_close() || shown.write_all(&message.into_data()).await.is_err() {
                 return;
             }

@@ -31,7 +31,7 @@ pub struct CpuBaseline {
 /// A host's hardware for virtual machines.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HostHardware {
-    /// Node name.
+    /// Host name.
     pub name: String,
     /// The CPU's product name.
     pub processor: String,

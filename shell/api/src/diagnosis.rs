@@ -21,7 +21,7 @@ pub struct LogBundle {
     pub base64: String,
 }
 
-/// The diagnosis of the logs of all nodes that answer.
+/// The diagnosis of the logs of all hosts that answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Diagnosis {
     /// The verdict.
@@ -39,9 +39,9 @@ pub struct Diagnosis {
     pub missing_evidence: Vec<MissingFile>,
     /// Advice, the most urgent first.
     pub recommendations: Vec<Recommendation>,
-    /// Names of the nodes that did not send their logs.
+    /// Names of the hosts that did not send their logs.
     #[serde(default)]
-    pub silent_nodes: Vec<String>,
+    pub silent_hosts: Vec<String>,
 }
 
 /// The verdict of a diagnosis.
@@ -147,10 +147,9 @@ pub struct Recommendation {
 }
 
 pub const LOGS: Endpoint<String, IncidentQuery, Empty, LogBundle> =
-    Endpoint::get("/v1/nodes/{node}/logs", "Collect the recent logs of a node's host")
-        .require_role(Role::Admin);
+    Endpoint::get("/v1/hosts/{host}/logs", "Collect the recent logs of a host").require_role(Role::Admin);
 pub const DIAGNOSIS: Endpoint<(), IncidentQuery, Empty, Diagnosis> = Endpoint::get(
     "/v1/diagnosis",
-    "Collect the logs of all nodes that answer, and diagnose them; takes up to two minutes",
+    "Collect the logs of all hosts that answer, and diagnose them; takes up to two minutes",
 )
 .require_role(Role::Admin);

@@ -1,8 +1,8 @@
 //! API types and endpoints for disks.
 
 use crate::endpoint::{Empty, Endpoint, Role};
+use crate::hosts::DeclareLost;
 use crate::list::{List, ListQuery};
-use crate::nodes::DeclareLost;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -19,13 +19,13 @@ pub enum DiskState {
     NearlyFull,
     /// Not in use, because of a failed flush or a metadata error.
     Failed,
-    /// The disk is absent, or its node is down.
+    /// The disk is absent, or its host is down.
     Missing,
     /// The disk is present but does not respond.
     Silent,
     /// In use, but responding too slowly.
     Slow,
-    /// The node is initialising the disk before its first use. The disk has no ID or size yet.
+    /// The host is initialising the disk before its first use. The disk has no ID or size yet.
     Preparing,
     /// In use, while its copies move to other disks. The disk receives no new copies.
     Evacuating,
@@ -38,9 +38,9 @@ pub enum DiskState {
 pub struct Disk {
     /// Disk ID; empty while the disk is being prepared.
     pub id: String,
-    /// ID of the node that has the disk.
-    pub node: u16,
-    /// Path of the disk on its node.
+    /// ID of the host that has the disk.
+    pub host: u16,
+    /// Path of the disk on its host.
     pub path: String,
     /// Current state.
     pub state: DiskState,
@@ -82,7 +82,7 @@ pub struct Smart {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Evacuation {
     /// Number of copies that no other disk can take. A copy needs enough space on a disk of the same pool, on
-    /// the same node or on a running node without a copy of its segment.
+    /// the same host or on a running host without a copy of its segment.
     pub unmovable_copies: u64,
     /// Approximate size of these copies in bytes, with their snapshots.
     pub unmovable_bytes: u64,
@@ -103,7 +103,7 @@ pub struct SetEvacuation {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AddDisk {
-    /// Path of a block device or file on the node that receives the request.
+    /// Path of a block device or file on the host that receives the request.
     pub path: String,
     /// Size in bytes of the file to create at `path`, if no file exists there yet.
     #[serde(default)]
@@ -117,11 +117,11 @@ pub struct AddDisk {
 }
 
 pub const DISKS: Endpoint<(), ListQuery, Empty, List<Disk>> =
-    Endpoint::get("/v1/disks", "List disks, sorted by node and path");
+    Endpoint::get("/v1/disks", "List disks, sorted by host and path");
 pub const DISK: Endpoint<String, Empty, Empty, Disk> =
     Endpoint::get("/v1/disks/{disk}", "Get a disk by ID, ID prefix or path");
 pub const ADD_DISK: Endpoint<(), Empty, AddDisk, Disk> =
-    Endpoint::post("/v1/disks", Role::Admin, "Add a disk to the node that receives the request");
+    Endpoint::post("/v1/disks", Role::Admin, "Add a disk to the host that receives the request");
 pub const LOSE_DISK: Endpoint<String, Empty, DeclareLost, Empty> = Endpoint::post(
     "/v1/disks/{disk}/lost",
     Role::Admin,

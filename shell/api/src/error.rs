@@ -17,8 +17,8 @@ impl ApiError {
     /// Returns the error for taking a volume from its sessions. `flag` is the option that overrides it.
     pub fn in_use(volume: &str, sessions: &[Session], flag: &str) -> Self {
         let one = |s: &Session| match s.initiator.as_str() {
-            "" => format!("a client over {} through node {}", s.protocol, s.node),
-            name => format!("{name} through node {}", s.node),
+            "" => format!("a client over {} through host {}", s.protocol, s.host),
+            name => format!("{name} through host {}", s.host),
         };
         let mut who: Vec<String> = sessions.iter().take(MAX_LISTED_INITIATORS).map(one).collect();
         if let more @ 1.. = sessions.len().saturating_sub(MAX_LISTED_INITIATORS) {
@@ -74,7 +74,7 @@ pub enum ErrorKind {
     TokenExpired,
     /// The control plane has no quorum. The request was not executed.
     Unavailable,
-    /// The node is still reading what the request needs, and has made progress. Repeat the request at once.
+    /// The host is still reading what the request needs, and has made progress. Repeat the request at once.
     Unfinished,
     /// The request may or may not have been executed. Check before retrying.
     Unknown,
@@ -140,7 +140,7 @@ impl ErrorKind {
             ErrorKind::Unavailable => "Control plane unavailable; nothing was changed",
             ErrorKind::Unfinished => "Not finished yet; repeat the request",
             ErrorKind::Unknown => "Outcome unknown",
-            ErrorKind::Unreachable => "Node unreachable",
+            ErrorKind::Unreachable => "Host unreachable",
             ErrorKind::Internal => "Internal error",
         }
     }
@@ -174,7 +174,7 @@ pub struct ApiError {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Error")]
 struct Written {
-    /// Path of the documentation page for this kind of error, served by every node.
+    /// Path of the documentation page for this kind of error, served by every host.
     #[serde(default, rename = "type")]
     page: String,
     /// Title shared by all errors of this kind.
@@ -236,7 +236,7 @@ impl ApiError {
         self.see = Some(path.into());
         self
     }
-    /// Returns the error for a missing object, such as a volume, node, disk or pool.
+    /// Returns the error for a missing object, such as a volume, host, disk or pool.
     pub fn not_found(what: ObjectType, name: &str) -> Self {
         Self::new(ErrorKind::NotFound, format!("{what} {name:?} does not exist"))
             .hint(list_hint(what))

@@ -15,7 +15,7 @@ pub struct HaStatus {
     pub takeover_seconds: u64,
     /// Virtual machines that could not be restarted elsewhere if their host failed, grouped by host.
     pub unprotected_vms: Vec<HostLoss>,
-    /// True if the control plane has no majority, or would lose it with one more node. No virtual machine
+    /// True if the control plane has no majority, or would lose it with one more host. No virtual machine
     /// restarts without a majority.
     pub failure_loses_majority: bool,
 }
@@ -23,9 +23,9 @@ pub struct HaStatus {
 /// The predicted effect of a host failure.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HostLoss {
-    /// ID of the node that is assumed to fail.
-    pub node: u16,
-    /// The node's virtual machines, and where each would restart if the node failed.
+    /// ID of the host that is assumed to fail.
+    pub host: u16,
+    /// The host's virtual machines, and where each would restart if the host failed.
     pub vms: Vec<VmRelocation>,
 }
 
@@ -49,8 +49,8 @@ pub const CHANGE_HA: Endpoint<(), Empty, ChangeHa, HaStatus> =
 pub const HA: Endpoint<(), Empty, Empty, HaStatus> =
     Endpoint::get("/v1/ha", "Check whether all virtual machines could restart after a host failure");
 pub const WHAT_IF: Endpoint<String, Empty, Empty, HostLoss> = Endpoint::get(
-    "/v1/ha/what-if/{node}",
-    "Show where a node's virtual machines would restart if it failed now",
+    "/v1/ha/what-if/{host}",
+    "Show where a host's virtual machines would restart if it failed now",
 );
 pub const DISARM: Endpoint<(), Empty, Disarm, HaStatus> =
     Endpoint::put("/v1/ha/disarmed", Role::Operator, "Disarm high availability for a while, or arm it again")

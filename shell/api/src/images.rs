@@ -32,7 +32,7 @@ pub struct Image {
 pub struct AddImage {
     /// Image name.
     pub name: String,
-    /// A file on the node that receives the request (raw, qcow2, vmdk or vhdx), or a URL (raw or qcow2). If
+    /// A file on the host that receives the request (raw, qcow2, vmdk or vhdx), or a URL (raw or qcow2). If
     /// omitted, `name` selects the official image of a Linux distribution to download, such as `debian-13`.
     #[serde(default)]
     pub source: Option<String>,
@@ -45,7 +45,7 @@ pub struct AddImage {
     /// The pool to store the image in. Defaults to `default`.
     #[serde(default)]
     pub pool: Option<String>,
-    /// Number of copies. Defaults to 3, or the number of nodes if that is smaller.
+    /// Number of copies. Defaults to 3, or the number of hosts if that is smaller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copies: Option<u8>,
 }

@@ -17,87 +17,87 @@ pub struct Token {
     pub command: String,
 }
 
-/// A node's request to join the cluster, authorised by the secret of a join token.
+/// A host's request to join the cluster, authorised by the secret of a join token.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct JoinRequest {
     /// The secret of the join token, as 32 hexadecimal digits.
     pub secret: String,
-    /// Requested node name.
+    /// Requested host name.
     pub name: String,
-    /// The address at which other nodes reach this node.
+    /// The address at which other hosts reach this host.
     pub address: String,
-    /// The port on which this node accepts connections from other nodes.
-    pub node_port: u16,
-    /// The node's public key: an uncompressed P-256 point, in hexadecimal.
+    /// The port on which this host accepts connections from other hosts.
+    pub host_port: u16,
+    /// The host's public key: an uncompressed P-256 point, in hexadecimal.
     pub public_key: String,
     /// IDs of disks with existing Holdfast data that the joining host is about to wipe. The join is rejected
     /// if the cluster still depends on any of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disks_to_wipe: Vec<String>,
-    /// The existing node that asks for a new key. Its name and address then stay as they are.
+    /// The existing host that asks for a new key. Its name and address then stay as they are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejoin: Option<Rejoin>,
 }
 
-/// A node that has missed a trust reset.
+/// A host that has missed a trust reset.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Rejoin {
     /// Cluster ID.
     pub cluster: String,
-    /// Node ID.
-    pub node: u16,
-    /// The past according to the node's own map; null if that map is unreadable.
-    pub past: Option<NodePast>,
+    /// Host ID.
+    pub host: u16,
+    /// The past according to the host's own map; null if that map is unreadable.
+    pub past: Option<HostPast>,
 }
 
-/// The facts that show whether a node ran in a fork of its cluster.
+/// The facts that show whether a host ran in a fork of its cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct NodePast {
-    /// Incarnation of the node's latest start; 0 if there was none.
+pub struct HostPast {
+    /// Incarnation of the host's latest start; 0 if there was none.
     pub incarnation: u64,
     /// Random number of that start.
     pub boot_nonce: u64,
-    /// Highest incarnation of each node, by ID.
+    /// Highest incarnation of each host, by ID.
     pub incarnations: BTreeMap<u16, u64>,
 }
 
-/// The identity and credentials issued to a newly admitted node.
+/// The identity and credentials issued to a newly admitted host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct JoinAnswer {
     /// Cluster ID.
     pub cluster: String,
     /// Cluster name.
     pub cluster_name: String,
-    /// The ID assigned to the node.
-    pub node: u16,
-    /// The node's certificate, in PEM format.
+    /// The ID assigned to the host.
+    pub host: u16,
+    /// The host's certificate, in PEM format.
     pub certificate: String,
     /// The certificate of the cluster's certificate authority, in PEM format.
     pub authority: String,
-    /// The private key of the certificate authority, in PEM format. Every node holds it, so that it can admit
-    /// other nodes.
+    /// The private key of the certificate authority, in PEM format. Every host holds it, so that it can admit
+    /// other hosts.
     pub authority_key: String,
-    /// The admin token of the API, identical on every node.
+    /// The admin token of the API, identical on every host.
     pub admin_token: String,
-    /// The other nodes, by ID.
+    /// The other hosts, by ID.
     pub peers: BTreeMap<u16, Peer>,
     /// Version of the cluster map from which `peers` was taken.
     #[serde(default)]
     pub map_version: u64,
-    /// Version of the data format that the control plane uses. The joining node must support this version to
+    /// Version of the data format that the control plane uses. The joining host must support this version to
     /// take part.
     pub format: u8,
 }
 
-/// The address and identity of a node.
+/// The address and identity of a host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Peer {
-    /// The node's address and port.
+    /// The host's address and port.
     pub address: String,
-    /// Hash of the node's public key: 64 hexadecimal digits.
+    /// Hash of the host's public key: 64 hexadecimal digits.
     #[schemars(with = "String")]
     pub key: KeyHash,
 }
@@ -122,8 +122,8 @@ pub struct JoinReport {
     pub cluster: String,
     /// Cluster name.
     pub name: String,
-    /// ID of the new node.
-    pub node: u16,
+    /// ID of the new host.
+    pub host: u16,
     /// The data directory.
     pub dir: String,
 }

@@ -23,7 +23,7 @@ pub struct CreateLoginLink {
 pub struct LoginLink {
     /// URL to open in a browser. Keep it secret until it has been used.
     pub url: String,
-    /// The same link with the node's IP address, if `url` has the name of an installed certificate.
+    /// The same link with the host's IP address, if `url` has the name of an installed certificate.
     pub direct_url: Option<String>,
     /// Role of the console session.
     pub role: Role,

@@ -4,31 +4,31 @@ use crate::endpoint::{Empty, Endpoint, Role};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The maintenance state of a node. For a dry run, this is a prediction.
+/// The maintenance state of a host. For a dry run, this is a prediction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Maintenance {
-    /// Node ID.
-    pub node: u16,
-    /// Time when the node entered maintenance; null if it is not in maintenance.
+    /// Host ID.
+    pub host: u16,
+    /// Time when the host entered maintenance; null if it is not in maintenance.
     pub since_ms: Option<u64>,
-    /// The virtual machines that are still on the node.
+    /// The virtual machines that are still on the host.
     pub vms: Vec<VmRelocation>,
-    /// True if I/O to some volumes would wait while the node is stopped. The next two fields name them.
+    /// True if I/O to some volumes would wait while the host is stopped. The next two fields name them.
     pub stop_blocks_writes: bool,
-    /// Volumes with one copy that have data on this node.
+    /// Volumes with one copy that have data on this host.
     pub single_copy_volumes: Vec<String>,
-    /// Volumes with several copies that need this node, because too few of their other copies are in sync.
+    /// Volumes with several copies that need this host, because too few of their other copies are in sync.
     pub degraded_volumes: Vec<String>,
-    /// True if the control plane would have no majority while the node is stopped.
+    /// True if the control plane would have no majority while the host is stopped.
     pub stop_loses_majority: bool,
 }
 
-/// The planned destination of a virtual machine that has to leave its node.
+/// The planned destination of a virtual machine that has to leave its host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VmRelocation {
     /// Name of the virtual machine.
     pub vm: String,
-    /// ID of the destination node, if there is one.
+    /// ID of the destination host, if there is one.
     pub to: Option<u16>,
     /// ID of the migration task, once it has started.
     pub task: Option<u64>,
@@ -44,12 +44,12 @@ pub struct SetMaintenance {
 }
 
 pub const MAINTENANCE: Endpoint<String, Empty, Empty, Maintenance> = Endpoint::get(
-    "/v1/nodes/{node}/maintenance",
-    "Get a node's maintenance state and the destinations of its virtual machines",
+    "/v1/hosts/{host}/maintenance",
+    "Get a host's maintenance state and the destinations of its virtual machines",
 );
 pub const MAINTAIN: Endpoint<String, Empty, SetMaintenance, Maintenance> = Endpoint::put(
-    "/v1/nodes/{node}/maintenance",
+    "/v1/hosts/{host}/maintenance",
     Role::Operator,
-    "Start or end maintenance, which evacuates the node's virtual machines",
+    "Start or end maintenance, which evacuates the host's virtual machines",
 )
 .dry_run();

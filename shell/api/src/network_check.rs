@@ -40,11 +40,11 @@ impl NetworkCheck {
 /// The state of one host's networks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HostNetworks {
-    /// Node ID.
-    pub node: u16,
-    /// Node name.
+    /// Host ID.
+    pub host: u16,
+    /// Host name.
     pub name: String,
-    /// The network between the nodes.
+    /// The network between the hosts.
     pub storage: NetworkResult,
     /// The guest networks, in the order of their names in the check.
     pub networks: Vec<NetworkResult>,

@@ -19,9 +19,9 @@ pub struct Network {
     pub vlan: Option<u16>,
     /// The VLANs of a trunk, such as `10,20-29`. The guests tag their frames themselves.
     pub trunk: Option<String>,
-    /// Nodes that have the bridge. Only these nodes can run the network's virtual machines.
-    pub nodes: Vec<u16>,
-    /// Nodes that lack the bridge.
+    /// Hosts that have the bridge. Only these hosts can run the network's virtual machines.
+    pub hosts: Vec<u16>,
+    /// Hosts that lack the bridge.
     pub missing: Vec<MissingBridge>,
     /// The virtual machines attached to the network.
     pub vms: Vec<String>,
@@ -44,8 +44,8 @@ impl Network {
 /// A host that lacks the bridge of a network.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MissingBridge {
-    /// Node ID.
-    pub node: u16,
+    /// Host ID.
+    pub host: u16,
     /// The reason why the bridge is missing.
     pub reason: String,
 }

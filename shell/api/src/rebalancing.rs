@@ -44,9 +44,9 @@ pub struct Rebalancing {
 pub struct DiskFill {
     /// Disk ID.
     pub id: String,
-    /// ID of the node that has the disk.
-    pub node: u16,
-    /// Path of the disk on its node.
+    /// ID of the host that has the disk.
+    pub host: u16,
+    /// Path of the disk on its host.
     pub path: String,
     /// Size in bytes.
     pub size: u64,

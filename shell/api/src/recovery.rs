@@ -1,4 +1,4 @@
-//! Reports of `holdfast recover`, which runs on a stopped node.
+//! Reports of `holdfast recover`, which runs on a stopped host.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,18 +9,18 @@ pub struct RecoverReport {
     pub cluster: String,
     /// Cluster name.
     pub name: String,
-    /// ID of the local node.
-    pub node: u16,
-    /// End of the node's Raft log, as `TERM.INDEX`. `None` if the node was never admitted to the control
+    /// ID of the local host.
+    pub host: u16,
+    /// End of the host's Raft log, as `TERM.INDEX`. `None` if the host was never admitted to the control
     /// plane.
     pub position: Option<String>,
     /// Voters of the control plane.
     pub voters: Vec<u16>,
-    /// Nodes that the operator declared lost.
+    /// Hosts that the operator declared lost.
     pub lost: Vec<u16>,
-    /// Volumes that may lose acknowledged writes, because those writes may exist only on the nodes in `lost`.
+    /// Volumes that may lose acknowledged writes, because those writes may exist only on the hosts in `lost`.
     pub losses: Vec<VolumeLoss>,
-    /// Ticket to pass to `holdfast recover --follow` on the other surviving nodes. `None` if the command
+    /// Ticket to pass to `holdfast recover --follow` on the other surviving hosts. `None` if the command
     /// changed nothing, as in a dry run.
     pub ticket: Option<String>,
     /// Path of a backup of the control plane database as it was before the recovery. `None` if the command
@@ -28,14 +28,14 @@ pub struct RecoverReport {
     pub backup_path: Option<String>,
 }
 
-/// The potential data loss of one volume due to lost nodes.
+/// The potential data loss of one volume due to lost hosts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VolumeLoss {
     /// Volume name.
     pub volume: String,
     /// Total number of segments.
     pub segments: u64,
-    /// Number of segments whose acknowledged writes may exist only on the lost nodes.
+    /// Number of segments whose acknowledged writes may exist only on the lost hosts.
     pub in_doubt: u64,
     /// Number of segments with no in-sync copy left.
     pub lost: u64,
@@ -44,9 +44,9 @@ pub struct VolumeLoss {
 /// The result of `holdfast recover --follow`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FollowReport {
-    /// ID of the local node.
-    pub node: u16,
-    /// ID of the node on which the control plane was recovered, and which the local node now follows.
+    /// ID of the local host.
+    pub host: u16,
+    /// ID of the host on which the control plane was recovered, and which the local host now follows.
     pub follows: u16,
     /// Path of a backup of the local control plane database as it was before this command.
     pub backup_path: String,

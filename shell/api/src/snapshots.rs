@@ -159,7 +159,7 @@ pub struct Rollback {
     /// Stop a running virtual machine like a power cut, and start it afterwards.
     #[serde(default)]
     pub restart: bool,
-    /// Proceed even if initiators are connected or a node does not answer. Their caches are then wrong.
+    /// Proceed even if initiators are connected or a host does not answer. Their caches are then wrong.
     #[serde(default)]
     pub force: bool,
     /// Proceed without the snapshot's `detached` and `missing` disks.

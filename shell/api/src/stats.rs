@@ -1,4 +1,4 @@
-//! Load statistics of the last few hours, for charts. The data comes from each node's flight recorder.
+//! Load statistics of the last few hours, for charts. The data comes from each host's flight recorder.
 
 use crate::endpoint::{Empty, Endpoint};
 use schemars::JsonSchema;
@@ -14,7 +14,7 @@ pub struct StatsQuery {
     pub hours: Option<u8>,
 }
 
-/// Load charts for the cluster, a node, a virtual machine or a volume. All charts share a time axis.
+/// Load charts for the cluster, a host, a virtual machine or a volume. All charts share a time axis.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Stats {
     /// Start time of the charts. Each data point covers an interval of `step_ms`, and the first interval
@@ -24,8 +24,8 @@ pub struct Stats {
     pub step_ms: u64,
     /// The charts.
     pub charts: Vec<Chart>,
-    /// Nodes that did not respond. The charts lack their data.
-    pub unreachable_nodes: Vec<u16>,
+    /// Hosts that did not respond. The charts lack their data.
+    pub unreachable_hosts: Vec<u16>,
 }
 
 /// A chart.
@@ -69,5 +69,5 @@ pub const CLUSTER_STATS: Endpoint<(), StatsQuery, Empty, Stats> =
     Endpoint::get("/v1/stats", "Get the cluster's I/O statistics for the last hours");
 pub const OBJECT_STATS: Endpoint<String, StatsQuery, Empty, Stats> = Endpoint::get(
     "/v1/stats/{object}",
-    "Get recent statistics of a virtual machine, node or volume; `volume:web` selects a volume",
+    "Get recent statistics of a virtual machine, host or volume; `volume:web` selects a volume",
 );

@@ -26,11 +26,11 @@ pub struct Task {
     pub id: u64,
     /// Human-readable description.
     pub description: String,
-    /// The node that executes the task.
-    pub node: u16,
+    /// The host that executes the task.
+    pub host: u16,
     /// Current state.
     pub state: TaskState,
-    /// Progress, if the executing node reports it.
+    /// Progress, if the executing host reports it.
     pub progress: Option<Progress>,
     /// Error message, if the task failed.
     pub error: Option<String>,

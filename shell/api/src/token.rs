@@ -56,14 +56,14 @@ pub enum TokenError {
     #[error("the token is damaged: check that you copied all of it")]
     Damaged,
     /// The text is not an admin token, which consists of two fields separated by a dot.
-    #[error("this is not an admin token (the content of admin.token in a node's data directory)")]
+    #[error("this is not an admin token (the content of admin.token in a host's data directory)")]
     NotAdmin,
 }
 
 /// A single-use token that lets a host join the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JoinToken {
-    /// API address of a node of the cluster.
+    /// API address of a host of the cluster.
     pub address: SocketAddr,
     /// Hash of the cluster's certificate authority.
     pub pin: CaPin,

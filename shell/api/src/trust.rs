@@ -1,4 +1,4 @@
-//! The cluster's authority and node keys, and their replacement after a break-in.
+//! The cluster's authority and host keys, and their replacement after a break-in.
 
 use crate::endpoint::{Empty, Endpoint, Role};
 use schemars::JsonSchema;
@@ -15,48 +15,48 @@ pub struct TrustStatus {
     pub reset_ms: Option<u64>,
     /// Phase of the reset in progress; null if none is in progress.
     pub phase: Option<TrustPhase>,
-    /// All nodes.
-    pub nodes: Vec<NodeTrust>,
+    /// All hosts.
+    pub hosts: Vec<HostTrust>,
 }
 
 /// A phase of a trust reset.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TrustPhase {
-    /// Each node creates a key.
+    /// Each host creates a key.
     CreatingKeys,
-    /// Each node stores the fingerprints of the others.
+    /// Each host stores the fingerprints of the others.
     LearningKeys,
-    /// Each node changes to its new key.
+    /// Each host changes to its new key.
     SwitchingKeys,
-    /// The old keys are revoked. Each node stores the new authority and admin token.
+    /// The old keys are revoked. Each host stores the new authority and admin token.
     ReplacingAuthority,
 }
 
-/// A node's key.
+/// A host's key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct NodeTrust {
-    /// Node ID.
+pub struct HostTrust {
+    /// Host ID.
     pub id: u16,
-    /// Node name.
+    /// Host name.
     pub name: String,
-    /// The node's standing.
+    /// The host's standing.
     pub state: TrustState,
-    /// SHA-256 of the node's public key; null if it has no valid key.
+    /// SHA-256 of the host's public key; null if it has no valid key.
     pub key: Option<String>,
 }
 
-/// A node's standing with the other nodes.
+/// A host's standing with the other hosts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum TrustState {
-    /// The node's key is valid.
+    /// The host's key is valid.
     Trusted,
-    /// The reset in progress waits for the node.
+    /// The reset in progress waits for the host.
     Awaited,
-    /// The node has missed a reset, and needs `holdfast trust rejoin`.
+    /// The host has missed a reset, and needs `holdfast trust rejoin`.
     LockedOut,
-    /// The node was expelled.
+    /// The host was expelled.
     Expelled,
 }
 
@@ -67,7 +67,7 @@ pub struct ResetTrust {
     /// Earliest time of the break-in. If omitted, objects of any age are listed for review.
     #[serde(default)]
     pub since_ms: Option<u64>,
-    /// IDs or names of nodes that are down, and that lose their keys at once. Every other node has ten minutes.
+    /// IDs or names of hosts that are down, and that lose their keys at once. Every other host has ten minutes.
     #[serde(default)]
     pub lock_out: Vec<String>,
 }
@@ -81,11 +81,11 @@ pub struct TrustReport {
     pub review: Vec<ReviewItem>,
     /// Secrets that every host could read, and that the reset cannot change.
     pub secrets: Vec<ExposedSecret>,
-    /// Volumes whose I/O waits for a node that the reset locks out.
+    /// Volumes whose I/O waits for a host that the reset locks out.
     pub waiting_volumes: Vec<String>,
-    /// Nodes that do not answer. The reset waits ten minutes for them, and then locks them out.
+    /// Hosts that do not answer. The reset waits ten minutes for them, and then locks them out.
     #[serde(default)]
-    pub absent_nodes: Vec<String>,
+    pub absent_hosts: Vec<String>,
 }
 
 /// An object that an intruder may have added.
@@ -95,7 +95,7 @@ pub struct ReviewItem {
     pub kind: String,
     /// The object's name.
     pub name: String,
-    /// Creation time, as the creating node has stated it; null if unknown.
+    /// Creation time, as the creating host has stated it; null if unknown.
     pub created_ms: Option<u64>,
 }
 
@@ -113,15 +113,15 @@ pub struct ExposedSecret {
 pub struct HostFingerprints {
     /// SHA-256 of the authority's certificate.
     pub authority: String,
-    /// SHA-256 of the node's public key.
+    /// SHA-256 of the host's public key.
     pub key: String,
 }
 
 pub const TRUST: Endpoint<(), Empty, Empty, TrustStatus> =
-    Endpoint::get("/v1/trust", "Get the fingerprints of the authority and the nodes");
+    Endpoint::get("/v1/trust", "Get the fingerprints of the authority and the hosts");
 pub const RESET_TRUST: Endpoint<(), Empty, ResetTrust, TrustReport> = Endpoint::post(
     "/v1/trust/reset",
     Role::Admin,
-    "Replace all keys and end all tokens, on a node's socket only",
+    "Replace all keys and end all tokens, on a host's socket only",
 )
 .dry_run();

@@ -29,13 +29,13 @@ pub struct AddVmDisk {
     /// volume.
     #[serde(default)]
     pub size: Option<u64>,
-    /// Number of copies of a new volume. Defaults to 3, or the number of nodes if that is smaller.
+    /// Number of copies of a new volume. Defaults to 3, or the number of hosts if that is smaller.
     #[serde(default)]
     pub copies: Option<u8>,
     /// Pool of a new volume. Defaults to that of the first disk, whose copies it also gets outside `default`.
     #[serde(default)]
     pub pool: Option<String>,
-    /// Attach an existing volume even if it has clients, or a node does not answer. Their writes fail while the
+    /// Attach an existing volume even if it has clients, or a host does not answer. Their writes fail while the
     /// virtual machine runs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,

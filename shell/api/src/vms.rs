@@ -54,8 +54,8 @@ pub struct Vm {
     pub state: VmState,
     /// The reason for the current state.
     pub reason: Option<String>,
-    /// The node that runs the virtual machine.
-    pub node: Option<u16>,
+    /// The host that runs the virtual machine.
+    pub host: Option<u16>,
     /// Fencing generation, which increases with each start and migration. The virtual machine's disks reject
     /// writes from older generations.
     pub generation: u64,
@@ -78,12 +78,12 @@ pub struct Vm {
     pub pending_config: Option<VmSettings>,
     /// ID of the task that creates the disks, while it is running.
     pub task: Option<u64>,
-    /// The node on which a pending virtual machine is about to start; null if it cannot start yet.
+    /// The host on which a pending virtual machine is about to start; null if it cannot start yet.
     pub starts_on: Option<u16>,
     /// True if a host has failed to start the virtual machine since it was last asked to run. `reason` says why.
     #[serde(default)]
     pub start_failed: bool,
-    /// Destination node of a migration in progress.
+    /// Destination host of a migration in progress.
     pub migration_target: Option<u16>,
     /// Details of the most recent stop.
     pub ended: Option<VmEnded>,
@@ -168,8 +168,8 @@ pub struct VmEnded {
     pub cause: String,
     /// Further details of the cause.
     pub reason: String,
-    /// The node on which the virtual machine stopped.
-    pub node: u16,
+    /// The host on which the virtual machine stopped.
+    pub host: u16,
     /// Time when the virtual machine stopped.
     pub at_ms: u64,
 }
@@ -199,7 +199,7 @@ pub struct CreateVm {
     /// Hardware UUID seen by the guest. Generated if omitted.
     #[serde(default)]
     pub uuid: Option<String>,
-    /// Number of copies of each disk. Defaults to 3, or the number of nodes if that is smaller.
+    /// Number of copies of each disk. Defaults to 3, or the number of hosts if that is smaller.
     #[serde(default)]
     pub copies: Option<u8>,
     /// Pool for the disks. Defaults to `default`.
@@ -229,7 +229,7 @@ pub struct CreateDisk {
     /// Size in bytes. Defaults to the size of the disk imported from `source`.
     #[serde(default)]
     pub size: Option<u64>,
-    /// File to import, on the node that receives the request. If omitted, the disk is empty.
+    /// File to import, on the host that receives the request. If omitted, the disk is empty.
     #[serde(default)]
     pub source: Option<String>,
     /// Format of `source`: `raw`, `qcow2`, `vmdk`, `vhdx` or `vpc`. If omitted, it is guessed from the content, which
@@ -284,7 +284,7 @@ pub struct CloudInit {
 /// Options for deleting a virtual machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DeleteVm {
-    /// Delete the virtual machine even if it is running, its disks have other clients, or a node does not answer.
+    /// Delete the virtual machine even if it is running, its disks have other clients, or a host does not answer.
     #[serde(default)]
     pub force: bool,
     /// Delete permanently, without keeping anything in the bin.
@@ -295,9 +295,9 @@ pub struct DeleteVm {
 /// A request to live-migrate a virtual machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MigrateVm {
-    /// Destination node, by ID or name. If omitted, the most suitable node is chosen.
+    /// Destination host, by ID or name. If omitted, the most suitable host is chosen.
     #[serde(default)]
-    pub node: Option<String>,
+    pub host: Option<String>,
 }
 
 /// A request to freeze the file systems of a guest.
@@ -369,7 +369,7 @@ pub const RESET: Endpoint<String, Empty, Empty, Vm> = Endpoint::post(
     "Reset a virtual machine immediately, like the reset button",
 );
 pub const MIGRATE_VM: Endpoint<String, Empty, MigrateVm, Task> =
-    Endpoint::post("/v1/vms/{vm}/migrate", Role::Operator, "Live-migrate a virtual machine to another node")
+    Endpoint::post("/v1/vms/{vm}/migrate", Role::Operator, "Live-migrate a virtual machine to another host")
         .dry_run()
         .starts_task();
 pub const FREEZE_VM: Endpoint<String, Empty, FreezeVm, Frozen> =

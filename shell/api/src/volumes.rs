@@ -42,8 +42,8 @@ pub struct VolumeDetail {
     /// Summary of the volume.
     #[serde(flatten)]
     pub volume: Volume,
-    /// The volume's `iscsi://…` and `nbd://…` URLs for each node. They use loopback addresses, so each works
-    /// only on that node's own host.
+    /// The volume's `iscsi://…` and `nbd://…` URLs for each host. They use loopback addresses, so each works
+    /// only on that host's own host.
     pub urls: Vec<VolumeUrls>,
     /// The volume's segments, in order.
     pub segments: Vec<Segment>,
@@ -51,11 +51,11 @@ pub struct VolumeDetail {
     pub sessions: Vec<Session>,
 }
 
-/// The URLs at which a node serves a volume.
+/// The URLs at which a host serves a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct VolumeUrls {
-    /// Node ID.
-    pub node: u16,
+    /// Host ID.
+    pub host: u16,
     /// iSCSI URL.
     pub iscsi: String,
     /// NBD URL.
@@ -71,8 +71,8 @@ pub struct Session {
     pub initiator: String,
     /// The volume's name.
     pub volume: Option<String>,
-    /// ID of the node that the initiator is connected to.
-    pub node: u16,
+    /// ID of the host that the initiator is connected to.
+    pub host: u16,
 }
 
 /// A segment: a 1 GiB part of a volume, replicated as a unit.
@@ -80,7 +80,7 @@ pub struct Session {
 pub struct Segment {
     /// Index of the segment within the volume.
     pub index: u32,
-    /// ID of the node that the control plane last chose as the segment's owner. The owner orders the
+    /// ID of the host that the control plane last chose as the segment's owner. The owner orders the
     /// segment's writes.
     pub owner: u16,
     /// The latest epoch that the control plane has granted. An epoch is a period with a fixed owner and a
@@ -96,10 +96,10 @@ pub struct Segment {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum CopyState {
-    /// The copy is in the in-sync set, and its node is up.
+    /// The copy is in the in-sync set, and its host is up.
     #[default]
     InSync,
-    /// The copy is in the in-sync set, but its node or disk is unavailable.
+    /// The copy is in the in-sync set, but its host or disk is unavailable.
     Unavailable,
     /// The copy is being resynchronised.
     Resyncing,
@@ -110,8 +110,8 @@ pub enum CopyState {
 /// A copy of a segment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SegmentCopy {
-    /// The node that holds the copy.
-    pub node: u16,
+    /// The host that holds the copy.
+    pub host: u16,
     /// The disk that holds the copy.
     pub disk: String,
     /// Current state.
@@ -144,7 +144,7 @@ pub struct CreateVolume {
     /// Pool for the volume. Defaults to `default`.
     #[serde(default)]
     pub pool: Option<String>,
-    /// Number of copies. Defaults to 3, or the number of nodes if that is smaller.
+    /// Number of copies. Defaults to 3, or the number of hosts if that is smaller.
     #[serde(default)]
     pub copies: Option<u8>,
 }
@@ -161,7 +161,7 @@ pub struct ResizeVolume {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetCopies {
-    /// Number of copies, from 1 to 5, each on another node.
+    /// Number of copies, from 1 to 5, each on another host.
     pub copies: u8,
     /// Confirms that a volume may get fewer copies than it has. Without it, such a request is refused. It is also
     /// refused unless the volume was checked in the last 24 hours, except in a dry run.
@@ -180,7 +180,7 @@ pub struct ChangedCopies {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ResolveVolume {
-    /// ID or name of the node whose copies stay.
+    /// ID or name of the host whose copies stay.
     pub keep: String,
 }
 
@@ -188,7 +188,7 @@ pub struct ResolveVolume {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct DeleteVolume {
-    /// Delete the volume even if initiators are connected or a node does not respond. All its sessions are
+    /// Delete the volume even if initiators are connected or a host does not respond. All its sessions are
     /// closed.
     #[serde(default)]
     pub disconnect: bool,
@@ -231,7 +231,7 @@ pub const SET_VM_COPIES: Endpoint<String, Empty, SetCopies, ChangedCopies> = End
 pub const RESOLVE_VOLUME: Endpoint<String, Empty, ResolveVolume, Empty> = Endpoint::post(
     "/v1/volumes/{volume}/resolve",
     Role::Admin,
-    "Keep one node's copy of each segment whose copies differ, and rebuild the others from it",
+    "Keep one host's copy of each segment whose copies differ, and rebuild the others from it",
 )
 .dry_run();
 pub const CHECK_VOLUME: Endpoint<String, Empty, Empty, Task> = Endpoint::post(

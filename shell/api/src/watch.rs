@@ -5,9 +5,9 @@ use crate::alarms::Alarm;
 use crate::cluster::Cluster;
 use crate::disks::Disk;
 use crate::endpoint::{Empty, Endpoint};
+use crate::hosts::Host;
 use crate::images::Image;
 use crate::networks::Network;
-use crate::nodes::Node;
 use crate::pools::Pool;
 use crate::tasks::Task;
 use crate::vms::Vm;
@@ -57,7 +57,7 @@ pub type WatchEventStream = BoxStream<'static, WatchEvent>;
 #[serde(untagged)]
 pub enum Object {
     Cluster(Box<Cluster>),
-    Node(Node),
+    Host(Host),
     Pool(Pool),
     Disk(Disk),
     Volume(Volume),
@@ -75,7 +75,7 @@ impl Object {
     fn key(&self) -> ObjectKey {
         match self {
             Object::Cluster(_) => (ObjectType::Cluster, String::new()),
-            Object::Node(node) => (ObjectType::Node, node.id.to_string()),
+            Object::Host(host) => (ObjectType::Host, host.id.to_string()),
             Object::Pool(pool) => (ObjectType::Pool, pool.name.clone()),
             Object::Disk(disk) => (ObjectType::Disk, disk.id.clone()),
             Object::Volume(volume) => (ObjectType::Volume, volume.name.clone()),

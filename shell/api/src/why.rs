@@ -1,4 +1,4 @@
-//! Incident reports that explain what happened to a VM, node, volume or cluster, and why.
+//! Incident reports that explain what happened to a VM, host, volume or cluster, and why.
 
 use crate::endpoint::{Empty, Endpoint};
 use schemars::JsonSchema;
@@ -29,5 +29,5 @@ pub const WHY_CLUSTER: Endpoint<(), ClusterWhyQuery, Empty, Explanation> =
     Endpoint::get("/v1/why", "Explain the most important fault of the cluster");
 pub const WHY: Endpoint<String, WhyQuery, Empty, Explanation> = Endpoint::get(
     "/v1/why/{object}",
-    "Explain what happened to a virtual machine, node or volume; `volume:web` selects a volume",
+    "Explain what happened to a virtual machine, host or volume; `volume:web` selects a volume",
 );

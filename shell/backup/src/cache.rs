@@ -21,7 +21,7 @@ use crate::storage::{Files, file_name};
 use crate::{Repository, layout};
 
 const KINDS: [FileType; 3] = [FileType::Snapshot, FileType::Index, FileType::Pack];
-/// Space that the copies leave free, because the node keeps its own state in the same file system.
+/// Space that the copies leave free, because the host keeps its own state in the same file system.
 const FREE_BYTES_MIN: u64 = 1 << 30;
 /// Time after which the copies of a repository that no job opens are deleted.
 const KEEP_UNUSED: Duration = Duration::from_secs(35 * 24 * 3600);

@@ -266,7 +266,7 @@ impl Repository {
         let is_late = self.listing_deadline.is_some_and(|deadline| Instant::now() >= deadline);
         if is_late && done < total && self.has_new_copies.load(Ordering::Relaxed) {
             let message = format!(
-                "this node has read {done} of the {total} snapshot files at {}",
+                "this host has read {done} of the {total} snapshot files at {}",
                 self.storage.location
             );
             return Err(Error::new(ErrorKind::Unfinished, message));

@@ -78,7 +78,7 @@ fn plan(links: &[Link], owner: &str, network: &HostNetwork, uplink: &str) -> (Ve
     }
     if let Some(other) = own.filter(|link| !link.alias.is_empty() && link.alias != owner) {
         return refused(format!(
-            "device {} already exists and is managed by another program or node",
+            "device {} already exists and is managed by another program or host",
             other.name
         ));
     }

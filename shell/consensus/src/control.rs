@@ -1,11 +1,11 @@
-//! A node's handle to the control plane: starting, stopping, serving peers and proposing commands.
+//! A host's handle to the control plane: starting, stopping, serving peers and proposing commands.
 
 use crate::codec;
 use crate::group::Group;
 use crate::network::{Peers, Transport};
 use crate::pace::Pace;
 use crate::pre_vote::PreVotes;
-use crate::raft_types::{Raft, node_id, raft_id};
+use crate::raft_types::{Raft, host_id, raft_id};
 use crate::recover::GroupGeneration;
 use crate::state_machine::StateMachine;
 use crate::store::{DatabaseDamage, Loaded, LogStore, StoreError, WriteMonitor, Writer, put_both_aside};
@@ -16,7 +16,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_cluster::{ClusterMap, Command, CommandResult, ProposeError};
 use holdfast_director::LeaderSearch;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use openraft::error::{InitializeError, InstallSnapshotError, RaftError};
 use openraft::{BasicNode, Config, ServerState, SnapshotPolicy};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,16 +27,16 @@ use thiserror::Error;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// Configuration of the control plane on one node.
+/// Configuration of the control plane on one host.
 #[derive(Clone, Debug)]
 pub struct ControlConfig {
-    /// ID of this node.
-    pub node: NodeId,
+    /// ID of this host.
+    pub host: HostId,
     /// Directory of the control plane's database.
     pub dir: PathBuf,
     pub timings: Timings,
-    /// A nonce, chosen at each start, if this node has been a member of the Raft group. A missing or damaged
-    /// database then means that the node lost its Raft state and must be readmitted. `None` means that an
+    /// A nonce, chosen at each start, if this host has been a member of the Raft group. A missing or damaged
+    /// database then means that the host lost its Raft state and must be readmitted. `None` means that an
     /// empty database is expected.
     pub returning: Option<u64>,
 }
@@ -53,7 +53,7 @@ pub struct Timings {
     pub election_max: Duration,
     /// Timeout for a proposal, including retries. Slow disks extend it.
     pub propose: Duration,
-    /// Maximum number of log entries between snapshots. Half as many entries are retained for lagging nodes.
+    /// Maximum number of log entries between snapshots. Half as many entries are retained for lagging hosts.
     pub snapshot_every: u64,
 }
 
@@ -69,7 +69,7 @@ impl Default for Timings {
     }
 }
 
-/// Maximum number of Raft voters. More voters slow down commits without adding safety, so further nodes join
+/// Maximum number of Raft voters. More voters slow down commits without adding safety, so further hosts join
 /// as non-voting members.
 pub const MAX_VOTERS: usize = 7;
 /// Time after which a pending database write is reported as stalled.
@@ -79,9 +79,9 @@ const REPORT_STALL_AFTER: Duration = Duration::from_secs(2);
 pub(crate) const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay between attempts to reach the leader.
 const LEADER_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// Number of failed attempts to reach the leader after which this node asks all voters whether they lead.
+/// Number of failed attempts to reach the leader after which this host asks all voters whether they lead.
 const SEARCH_AFTER_ATTEMPTS: usize = 10;
-/// Maximum number of requests from other nodes that wait for Raft while its database cannot be written. Raft
+/// Maximum number of requests from other hosts that wait for Raft while its database cannot be written. Raft
 /// handles none in that time, and the leader repeats its request several times a second.
 const MAX_QUEUED_REQUESTS: usize = 16;
 /// Maximum number of proposals that a leader has handed to openraft. It flushes them one by one, and commits none while
@@ -113,29 +113,29 @@ pub struct ControlMetrics {
     pub applied: Option<u64>,
     /// The index of the last log entry that the latest snapshot covers.
     pub snapshot: Option<u64>,
-    /// The leader, as far as this node knows.
-    pub leader: Option<NodeId>,
+    /// The leader, as far as this host knows.
+    pub leader: Option<HostId>,
     pub is_leader: bool,
-    pub voters: Vec<NodeId>,
+    pub voters: Vec<HostId>,
     /// The non-voting members.
-    pub learners: Vec<NodeId>,
+    pub learners: Vec<HostId>,
     /// True during a voter change (joint consensus), when both the old and the new voters must form a
     /// majority.
     pub joint: bool,
-    /// The fatal error, such as a database failure, that stopped Raft on this node.
+    /// The fatal error, such as a database failure, that stopped Raft on this host.
     pub failed: Option<String>,
 }
 
-/// A node's handle to the control plane. Clones share the same state.
+/// A host's handle to the control plane. Clones share the same state.
 #[derive(Clone)]
 pub struct Control {
-    node: NodeId,
+    host: HostId,
     pub(crate) raft: Raft,
     pub(crate) peers: Peers,
     timings: Timings,
     damage: Option<DatabaseDamage>,
     pub(crate) writing: WriteMonitor,
-    /// A counter of other nodes' requests that wait for Raft. Each holds a permit.
+    /// A counter of other hosts' requests that wait for Raft. Each holds a permit.
     queue: Arc<Semaphore>,
     proposals: Arc<Semaphore>,
     pub(crate) pre_votes: Arc<PreVotes>,
@@ -145,19 +145,19 @@ pub struct Control {
 }
 
 impl Control {
-    /// Opens the database and starts Raft. A node without a log waits to be bootstrapped or added.
+    /// Opens the database and starts Raft. A host without a log waits to be bootstrapped or added.
     pub fn start(
         config: ControlConfig,
         transport: Arc<dyn Transport>,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
         async move {
-            let ControlConfig { node, dir, timings, returning } = config;
-            let (writer, mut loaded, damage) = open(&dir, node, returning.is_some())?;
+            let ControlConfig { host, dir, timings, returning } = config;
+            let (writer, mut loaded, damage) = open(&dir, host, returning.is_some())?;
             let forgot = returning.filter(|_| loaded.is_empty());
-            // Mark this node's vote for itself as uncommitted, so that it must win a new election. Otherwise
+            // Mark this host's vote for itself as uncommitted, so that it must win a new election. Otherwise
             // openraft would resume the stored leadership. If the database was restored from an older copy,
-            // the node would then reuse log IDs that its peers already have (decision 0046).
-            if let Some(vote) = loaded.vote.as_mut().filter(|vote| vote.leader_id.node_id == raft_id(node)) {
+            // the host would then reuse log IDs that its peers already have (decision 0046).
+            if let Some(vote) = loaded.vote.as_mut().filter(|vote| vote.leader_id.node_id == raft_id(host)) {
                 vote.committed = false;
             }
             let snapshot = loaded.snapshot.take();
@@ -168,12 +168,12 @@ impl Control {
             let peers = Peers { transport, map, group, pace: Pace::new(writer.monitor()) };
             let writing = writer.monitor();
             let log = LogStore::new(writer, loaded);
-            let raft_config = Arc::new(raft_config(&timings, node).validate()?);
-            let raft = Raft::new(raft_id(node), raft_config, peers.clone(), log.clone(), machine).await?;
+            let raft_config = Arc::new(raft_config(&timings, host).validate()?);
+            let raft = Raft::new(raft_id(host), raft_config, peers.clone(), log.clone(), machine).await?;
             let queue = Arc::new(Semaphore::new(Semaphore::MAX_PERMITS));
             let pre_votes = Arc::new(PreVotes::new(log));
             let control = Self {
-                node,
+                host,
                 raft,
                 peers,
                 timings,
@@ -192,40 +192,40 @@ impl Control {
     }
 
     /// Returns the database damage found at startup, if any. The database is mirrored in two files, and one
-    /// damaged file is repaired from the other. If both were unusable, this node has lost its Raft state.
+    /// damaged file is repaired from the other. If both were unusable, this host has lost its Raft state.
     pub fn damage(&self) -> Option<&DatabaseDamage> {
         self.damage.as_ref()
     }
 
     /// Returns the reason why database writes are failing or stalled, if they are. Until they resume, this
-    /// node looks slow to its peers.
+    /// host looks slow to its peers.
     pub fn write_stall_reason(&self) -> Option<String> {
         self.writing.stall_reason(REPORT_STALL_AFTER)
     }
 
-    /// Returns true if this node's database writes are slow, so another node should lead.
+    /// Returns true if this host's database writes are slow, so another host should lead.
     pub fn writes_slowly(&self) -> bool {
         self.writing.is_slow()
     }
 
-    /// Returns the number of requests from other nodes that wait for Raft.
+    /// Returns the number of requests from other hosts that wait for Raft.
     pub fn queued_requests(&self) -> usize {
         Semaphore::MAX_PERMITS - self.queue.available_permits()
     }
 
-    /// Returns true if this node lost its Raft state and is waiting to be readmitted.
+    /// Returns true if this host lost its Raft state and is waiting to be readmitted.
     pub fn has_lost_state(&self) -> bool {
         self.peers.group.lost_state_nonce().is_some()
     }
 
-    /// Makes this node a single-node cluster and proposes `command`. Safe to retry.
+    /// Makes this host a single-host cluster and proposes `command`. Safe to retry.
     pub fn bootstrap(&self, command: Command) -> BoxFuture<'_, Result<CommandResult, ProposeError>> {
         async move {
             let address = match &command {
                 Command::Bootstrap { first, .. } => first.address.clone(),
                 _ => String::new(),
             };
-            let members = BTreeMap::from([(raft_id(self.node), BasicNode::new(address))]);
+            let members = BTreeMap::from([(raft_id(self.host), BasicNode::new(address))]);
             match self.raft.initialize(members).await {
                 // `NotAllowed` means that the group is already initialised.
                 Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
@@ -237,17 +237,17 @@ impl Control {
         .boxed()
     }
 
-    /// Subscribes to this node's cluster map. Updates arrive in order but may lag behind the leader.
+    /// Subscribes to this host's cluster map. Updates arrive in order but may lag behind the leader.
     pub fn map(&self) -> watch::Receiver<Arc<ClusterMap>> {
         self.peers.map.clone()
     }
 
-    /// Returns the leader, as far as this node knows.
-    pub fn leader(&self) -> Option<NodeId> {
-        self.raft.metrics().borrow().current_leader.map(node_id)
+    /// Returns the leader, as far as this host knows.
+    pub fn leader(&self) -> Option<HostId> {
+        self.raft.metrics().borrow().current_leader.map(host_id)
     }
 
-    /// Returns true if this node believes that it is the leader.
+    /// Returns true if this host believes that it is the leader.
     pub fn is_leader(&self) -> bool {
         self.raft.metrics().borrow().state == ServerState::Leader
     }
@@ -258,10 +258,10 @@ impl Control {
         let _ = self.raft.trigger().elect().await;
     }
 
-    /// Returns true if this node has a log, which means that it was admitted to a Raft group.
+    /// Returns true if this host has a log, which means that it was admitted to a Raft group.
     pub fn has_joined(&self) -> BoxFuture<'_, bool> {
         async move {
-            // An error means that Raft has stopped. Treat the node as joined in that case.
+            // An error means that Raft has stopped. Treat the host as joined in that case.
             self.raft.is_initialized().await.unwrap_or(true)
         }
         .boxed()
@@ -280,8 +280,8 @@ impl Control {
         self.timings.propose + self.proposal_delay()
     }
 
-    pub fn node(&self) -> NodeId {
-        self.node
+    pub fn host(&self) -> HostId {
+        self.host
     }
 
     pub fn metrics(&self) -> ControlMetrics {
@@ -294,16 +294,16 @@ impl Control {
             last_log: m.last_log_index,
             applied: m.last_applied.map(|id| id.index),
             snapshot: m.snapshot.map(|id| id.index),
-            leader: m.current_leader.map(node_id),
+            leader: m.current_leader.map(host_id),
             is_leader: m.state == ServerState::Leader,
             voters: voters.into_iter().collect(),
-            learners: membership.learner_ids().map(node_id).collect(),
+            learners: membership.learner_ids().map(host_id).collect(),
             joint: membership.get_joint_config().len() > 1,
             failed: m.running_state.as_ref().err().map(ToString::to_string),
         }
     }
 
-    /// Stops Raft on this node. All acknowledged changes are already on disk.
+    /// Stops Raft on this host. All acknowledged changes are already on disk.
     pub fn stop(&self) -> BoxFuture<'_, ()> {
         async move {
             self.stop_pre_votes().await;
@@ -360,7 +360,7 @@ impl Control {
                 Some(Response::ReadIndex(version)) => ResponseAction::Return(version),
                 _ => ResponseAction::Retry,
             });
-            // Wait for the map and not for the log, because a node that cannot write fetches only maps.
+            // Wait for the map and not for the log, because a host that cannot write fetches only maps.
             let (version, mut maps) = (version.await?, self.map());
             let map = timeout(transfer, maps.wait_for(|map| map.version >= version)).await.ok()?.ok()?;
             Some(map.clone())
@@ -383,7 +383,7 @@ impl Control {
         let mut found = None;
         for turn in 0.. {
             if let Some(leader) = found.take().or_else(|| self.presumed_leader(turn)) {
-                let response = if leader == self.node {
+                let response = if leader == self.host {
                     let copy = copy_of(&request);
                     let served = before(deadline, self.serve_as_leader(request)).await;
                     request = copy;
@@ -403,7 +403,7 @@ impl Control {
             }
             self.leader_change(deadline()).await?;
             // After repeated failures, ask the voters for the leader. The leader's own messages may not reach
-            // this node, for example because this node has a new address.
+            // this host, for example because this host has a new address.
             if (turn + 1) % SEARCH_AFTER_ATTEMPTS == 0
                 && let LeaderSearch::Found(leader) =
                     timeout_at(deadline(), self.search_leader()).await.ok()?
@@ -428,15 +428,15 @@ impl Control {
         Some(())
     }
 
-    pub(crate) fn listed_address(&self, node: NodeId) -> String {
+    pub(crate) fn listed_address(&self, host: HostId) -> String {
         let metrics = self.raft.metrics();
         let m = metrics.borrow();
-        let listed = m.membership_config.membership().get_node(&raft_id(node));
+        let listed = m.membership_config.membership().get_node(&raft_id(host));
         listed.map(|n| n.addr.clone()).unwrap_or_default()
     }
 
     /// Handles a request from a peer. `from` must be the peer's verified identity.
-    pub fn serve(&self, from: NodeId, request: Bytes) -> BoxFuture<'_, Bytes> {
+    pub fn serve(&self, from: HostId, request: Bytes) -> BoxFuture<'_, Bytes> {
         async move {
             let readable = request.len() <= MAX_MESSAGE_BYTES;
             let response = match readable.then(|| codec::decode_message::<Request>(&request)) {
@@ -449,7 +449,7 @@ impl Control {
         .boxed()
     }
 
-    pub(crate) async fn answer(&self, from: NodeId, group: GroupGeneration, request: Request) -> Response {
+    pub(crate) async fn answer(&self, from: HostId, group: GroupGeneration, request: Request) -> Response {
         if self.peers.map.borrow().is_former_member(from) {
             return Response::Fault(Fault::Removed);
         }
@@ -464,7 +464,7 @@ impl Control {
                 let generation = self.peers.group.generation().0;
                 return Response::Fault(Fault::OtherGroup { generation });
             }
-            // The database has failed, which stops the control plane on this node.
+            // The database has failed, which stops the control plane on this host.
             Err(_) => return stopped(),
         }
         if request.vote().is_some_and(|vote| vote.leader_id.node_id != raft_id(from)) {
@@ -489,7 +489,7 @@ impl Control {
                 }
                 Err(RaftError::Fatal(_)) => stopped(),
             },
-            // Report success for a repeated readmission, because this node already participates in the group.
+            // Report success for a repeated readmission, because this host already participates in the group.
             Request::Readmit { .. } => Response::MemberChanged,
             Request::Elect => {
                 // Start an election without checking that the sender is the leader. Another sender gains
@@ -509,7 +509,7 @@ impl Control {
         }
         tokio::select! {
             response = self.dispatch_leader_request(request) => response,
-            // Stop waiting if this node's database stalls. The outcome is unknown, because the next leader
+            // Stop waiting if this host's database stalls. The outcome is unknown, because the next leader
             // may still commit the request.
             () = self.until_stalled() => Response::Unknown,
         }
@@ -528,7 +528,7 @@ impl Control {
                     tokio::spawn(async move { (timeout(limit, raft.client_write(command)).await, turn).0 });
                 match write.await {
                     Ok(Ok(Ok(written))) => Response::Proposed(written.data),
-                    // This node accepted the command as the leader, so the log entry may still be committed.
+                    // This host accepted the command as the leader, so the log entry may still be committed.
                     _ => Response::Unknown,
                 }
             }
@@ -538,8 +538,8 @@ impl Control {
             },
             Request::Map { than } => self.lead_map(than).await,
             Request::MapChunk { version, offset } => self.following.chunk(version, offset),
-            Request::AddMember { node, address, votes } => self.lead_add_member(node, address, votes).await,
-            Request::RemoveMember { node } => self.lead_remove_member(node).await,
+            Request::AddMember { host, address, votes } => self.lead_add_member(host, address, votes).await,
+            Request::RemoveMember { host } => self.lead_remove_member(host).await,
             Request::Append(_)
             | Request::Vote(_)
             | Request::Snapshot(_)
@@ -561,17 +561,17 @@ async fn before<T>(deadline: impl Fn() -> Instant, future: impl Future<Output = 
     }
 }
 
-/// Opens the database. If neither of its two mirrored files is usable and this node has been a member before,
+/// Opens the database. If neither of its two mirrored files is usable and this host has been a member before,
 /// moves them aside and starts empty.
 fn open(
     dir: &Path,
-    node: NodeId,
+    host: HostId,
     is_returning: bool,
 ) -> Result<(Writer, Loaded, Option<DatabaseDamage>), StoreError> {
-    match Writer::open(dir, node) {
+    match Writer::open(dir, host) {
         Err(StoreError::Corrupt { what, .. }) if is_returning => {
             let kept = put_both_aside(dir)?;
-            let (writer, loaded, _) = Writer::open(dir, node)?;
+            let (writer, loaded, _) = Writer::open(dir, host)?;
             Ok((writer, loaded, Some(DatabaseDamage { what, kept })))
         }
         other => other,
@@ -592,10 +592,10 @@ pub(crate) fn stopped() -> Response {
 fn copy_of(request: &Request) -> Request {
     match request {
         Request::Propose(command) => Request::Propose(command.clone()),
-        Request::AddMember { node, address, votes } => {
-            Request::AddMember { node: *node, address: address.clone(), votes: *votes }
+        Request::AddMember { host, address, votes } => {
+            Request::AddMember { host: *host, address: address.clone(), votes: *votes }
         }
-        Request::RemoveMember { node } => Request::RemoveMember { node: *node },
+        Request::RemoveMember { host } => Request::RemoveMember { host: *host },
         Request::Map { than } => Request::Map { than: *than },
         Request::MapChunk { version, offset } => Request::MapChunk { version: *version, offset: *offset },
         // `ReadIndex` is the only other request that is retried.
@@ -603,14 +603,14 @@ fn copy_of(request: &Request) -> Request {
     }
 }
 
-/// Returns the number of log entries between a node's snapshots. It differs from node to node by up to a quarter, so
+/// Returns the number of log entries between a host's snapshots. It differs from host to host by up to a quarter, so
 /// that they do not all stall on a large snapshot at once.
-fn snapshot_interval(timings: &Timings, node: NodeId) -> u64 {
+fn snapshot_interval(timings: &Timings, host: HostId) -> u64 {
     const STEPS: u64 = 101;
-    timings.snapshot_every - timings.snapshot_every * (u64::from(node.0) * 39 % STEPS) / (4 * STEPS)
+    timings.snapshot_every - timings.snapshot_every * (u64::from(host.0) * 39 % STEPS) / (4 * STEPS)
 }
 
-fn raft_config(timings: &Timings, node: NodeId) -> Config {
+fn raft_config(timings: &Timings, host: HostId) -> Config {
     let ms = |d: Duration| d.as_millis() as u64;
     Config {
         cluster_name: "holdfast".into(),
@@ -622,7 +622,7 @@ fn raft_config(timings: &Timings, node: NodeId) -> Config {
         max_payload_entries: MAX_APPEND_ENTRIES,
         install_snapshot_timeout: ms(SNAPSHOT_CHUNK_TIMEOUT),
         snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_interval(timings, node)),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(snapshot_interval(timings, host)),
         max_in_snapshot_log_to_keep: timings.snapshot_every / 2,
         replication_lag_threshold: timings.snapshot_every * 2,
         ..Config::default()
@@ -634,8 +634,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_of_a_hundred_nodes_stores_its_snapshot_at_another_entry() {
-        let intervals = (1..=100).map(|node| snapshot_interval(&Timings::default(), NodeId(node)));
+    fn each_of_a_hundred_hosts_stores_its_snapshot_at_another_entry() {
+        let intervals = (1..=100).map(|host| snapshot_interval(&Timings::default(), HostId(host)));
         assert_eq!(BTreeSet::from_iter(intervals).len(), 100);
     }
 }

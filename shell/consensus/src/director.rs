@@ -1,4 +1,4 @@
-//! The director task. It exchanges heartbeats on every node, and on the leader it proposes the resulting
+//! The director task. It exchanges heartbeats on every host, and on the leader it proposes the resulting
 //! commands, such as takeovers. The decision logic is in holdfast-director, and runs on another thread
 //! (planner.rs).
 
@@ -15,12 +15,12 @@ use holdfast_cluster::{
 };
 use holdfast_director::vms::PlannedStart;
 use holdfast_director::{
-    DeafnessTracker, Decision, DecisionOutcome, LeaderSearch, LeaderTimeouts, MajorityClock, NodeObservation,
+    DeafnessTracker, Decision, DecisionOutcome, HostObservation, LeaderSearch, LeaderTimeouts, MajorityClock,
 };
 use holdfast_liveness::{
     Detector, DetectorConfig, Liveness, LivenessChange, PathChange, PathConfig, PathEvent, Paths,
 };
-use holdfast_types::{NodeId, PeerPath, ProcessIncarnation, Time};
+use holdfast_types::{HostId, PeerPath, ProcessIncarnation, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub struct DirectorConfig {
     pub terms: LeaderTimeouts,
     /// This daemon's check of itself, sent with each heartbeat.
     pub service: watch::Receiver<ServiceReport>,
-    /// The guests and clients that this node does not serve, sent with each heartbeat.
+    /// The guests and clients that this host does not serve, sent with each heartbeat.
     pub clients: watch::Receiver<ClientReport>,
     /// The clock for failure detection and path selection. It counts from boot, like the engine's clock.
     pub now: fn() -> Time,
@@ -48,22 +48,22 @@ pub struct DirectorConfig {
 /// An observation or action of the director, for the event log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DirectorEvent {
-    /// The failure detector changed a node's liveness.
+    /// The failure detector changed a host's liveness.
     Liveness {
-        node: NodeId,
-        /// The node's new state.
+        host: HostId,
+        /// The host's new state.
         liveness: Liveness,
     },
-    /// This node sent no heartbeats for this long, which lets other nodes declare it dead.
+    /// This host sent no heartbeats for this long, which lets other hosts declare it dead.
     Paused(Duration),
     /// The path to a peer, or its packet loss, changed.
     Path(PathEvent),
-    /// This leader committed a batch of node state changes and grants.
+    /// This leader committed a batch of host state changes and grants.
     Directed {
-        /// Nodes that were marked as down.
-        down: Vec<NodeId>,
-        /// Nodes that were marked as up.
-        up: Vec<NodeId>,
+        /// Hosts that were marked as down.
+        down: Vec<HostId>,
+        /// Hosts that were marked as up.
+        up: Vec<HostId>,
         /// Number of accepted grants.
         grants: usize,
         /// Duration of the proposal.
@@ -73,18 +73,18 @@ pub enum DirectorEvent {
     Failed(ProposeError),
     /// Segments with too few reachable copies. Emitted when the list changes.
     Waiting(Vec<BlockedSegment>),
-    /// This node transferred its leadership because its database writes are slow.
+    /// This host transferred its leadership because its database writes are slow.
     PassedLeadSlow,
-    /// This node transferred its leadership because it is deaf: it reaches a majority but receives no
+    /// This host transferred its leadership because it is deaf: it reaches a majority but receives no
     /// heartbeats from it.
     PassedLeadDeaf,
-    /// This node transferred its leadership because one of its threads is stuck.
+    /// This host transferred its leadership because one of its threads is stuck.
     PassedLeadStuck,
     /// This leader committed replacements of lost copies.
     Replaced(Vec<Replacement>),
     /// Lost copies for which no replacement disk is available. Emitted when the list changes.
     Unplaced(Vec<Unplaced>),
-    /// The cluster switched to this format, because every node supports it.
+    /// The cluster switched to this format, because every host supports it.
     Raised(Format),
     /// This leader committed VM starts.
     Started(Vec<PlannedStart>),
@@ -118,13 +118,13 @@ pub struct Director {
     paths: Paths,
     /// Number of heartbeat rounds sent.
     beats: u64,
-    /// The content of each node's last heartbeat.
-    last_heartbeats: BTreeMap<NodeId, NodeObservation>,
+    /// The content of each host's last heartbeat.
+    last_heartbeats: BTreeMap<HostId, HostObservation>,
     /// Peers that report slow or stalled database writes, or a fault.
-    slow: BTreeSet<NodeId>,
+    slow: BTreeSet<HostId>,
     hearing: DeafnessTracker,
     majority: MajorityClock,
-    /// The leader search in progress, while this node is deaf.
+    /// The leader search in progress, while this host is deaf.
     search: Option<BoxFuture<'static, LeaderSearch>>,
     /// The earliest time for the next attempt to transfer leadership.
     next_transfer_at: Instant,
@@ -143,7 +143,7 @@ pub struct Director {
     proposal: Option<Proposal>,
     /// The earliest time for the next proposal after a failure.
     retry_at: Instant,
-    /// End of the pause that follows a planning pass with nothing to propose. A change in a node's liveness
+    /// End of the pause that follows a planning pass with nothing to propose. A change in a host's liveness
     /// ends the pause early.
     ///
     /// The pause keeps planning from using all the CPU time. Each map change triggers a pass, and a
@@ -167,7 +167,7 @@ impl Director {
         let map = control.map();
         let now = Instant::now();
         let detector = Detector::new((config.now)(), config.detector);
-        let paths = Paths::new((config.now)(), control.node(), config.paths);
+        let paths = Paths::new((config.now)(), control.host(), config.paths);
         let planner = Planner::new(config.terms, events.clone());
         Self {
             control,
@@ -208,7 +208,7 @@ impl Director {
             let mut ticks = tokio::time::interval(interval);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             let network = Arc::clone(&self.network);
-            self.watch_nodes();
+            self.watch_hosts();
             loop {
                 tokio::select! {
                     _ = ticks.tick() => self.tick(),
@@ -216,7 +216,7 @@ impl Director {
                         let is_beat = matches!(fact, HeartbeatEvent::Beat { .. });
                         self.on_heartbeat_event(fact);
                         // Tick early if a peer's heartbeat arrives in the second half of the interval. This
-                        // aligns the heartbeats of all nodes, so that each node wakes once per round instead
+                        // aligns the heartbeats of all hosts, so that each host wakes once per round instead
                         // of once per peer.
                         if is_beat && self.ticked.elapsed() >= interval / 2 {
                             ticks.reset();
@@ -227,7 +227,7 @@ impl Director {
                         if changed.is_err() {
                             return;
                         }
-                        self.watch_nodes();
+                        self.watch_hosts();
                         self.dirty = true;
                     }
                     result = pending(&mut self.search) => {
@@ -254,10 +254,10 @@ impl Director {
         let _ = self.events.try_send(event);
     }
 
-    fn watch_nodes(&mut self) {
-        let me = self.control.node();
+    fn watch_hosts(&mut self) {
+        let me = self.control.host();
         let map = self.map.borrow_and_update().clone();
-        let runs = map.nodes.values().filter(|n| n.id != me && n.incarnation.0 > 0);
+        let runs = map.hosts.values().filter(|n| n.id != me && n.incarnation.0 > 0);
         let others = runs.clone().map(|n| n.id);
         let now = (self.config.now)();
         for verdict in self.detector.watch(now, runs.map(|n| (n.id, n.incarnation))) {
@@ -265,8 +265,8 @@ impl Director {
         }
         self.paths.watch(now, others.clone());
         self.network.keep_paths(&others.collect());
-        self.last_heartbeats.retain(|node, _| map.nodes.contains_key(node));
-        self.slow.retain(|node| map.nodes.contains_key(node));
+        self.last_heartbeats.retain(|host, _| map.hosts.contains_key(host));
+        self.slow.retain(|host| map.hosts.contains_key(host));
         self.is_new_map = true;
     }
 
@@ -286,13 +286,13 @@ impl Director {
         match fact {
             HeartbeatEvent::Beat { from, path, beat } => {
                 let Ok(beat) = codec::decode::<Beat>(&beat) else { return };
-                let known = self.map.borrow().nodes.get(&from).map(|n| n.incarnation);
+                let known = self.map.borrow().hosts.get(&from).map(|n| n.incarnation);
                 // Ignore delayed heartbeats from an earlier daemon incarnation.
                 if known.is_some_and(|current| beat.incarnation >= current) {
                     self.detector.heartbeat(now, from);
                     self.majority.note_heartbeat(from, &self.map.borrow());
                     self.control.peers.pace.note(from, beat.status.flush_time);
-                    let lossy = beat.status.lossy.iter().map(|(node, _)| *node);
+                    let lossy = beat.status.lossy.iter().map(|(host, _)| *host);
                     let poor = lossy.chain(beat.status.broken.iter().copied()).collect();
                     self.paths.record_heartbeat(now, from, path, beat.deaf, poor);
                     match beat.status.slow || beat.status.write_stalled || beat.status.service.fault.is_some()
@@ -307,7 +307,7 @@ impl Director {
                     let (liveness, run, max_format) = (Liveness::Alive, beat.incarnation, beat.max_format);
                     self.last_heartbeats.insert(
                         from,
-                        NodeObservation {
+                        HostObservation {
                             liveness,
                             run,
                             max_format,
@@ -322,7 +322,7 @@ impl Director {
                 self.paths.sent(now, to, packets);
                 self.paths.set_acknowledged(to, is_acknowledged);
             }
-            HeartbeatEvent::Refused { node } => self.detector.refused(now, node),
+            HeartbeatEvent::Refused { host } => self.detector.refused(now, host),
         }
     }
 
@@ -333,15 +333,15 @@ impl Director {
         }
         self.ticked = Instant::now();
         for news in self.paths.tick((self.config.now)()) {
-            if let PathEvent::Changed(PathChange { node, path, .. }) = news {
-                self.network.use_path(node, path);
+            if let PathEvent::Changed(PathChange { host, path, .. }) = news {
+                self.network.use_path(host, path);
             }
             if news.should_report() {
-                tracing::info!(?news, "path to a node changed");
+                tracing::info!(?news, "path to a host changed");
                 self.emit(DirectorEvent::Path(news));
             }
         }
-        if !self.hearing.should_fall_silent(|node| self.liveness(node)) {
+        if !self.hearing.should_fall_silent(|host| self.liveness(host)) {
             self.send_beats();
         }
         let verdicts = self.detector.tick((self.config.now)());
@@ -349,7 +349,7 @@ impl Director {
         self.majority_time();
         for verdict in verdicts {
             self.on_liveness_change(verdict);
-            let dead_leader = self.control.leader() == Some(verdict.node);
+            let dead_leader = self.control.leader() == Some(verdict.host);
             if verdict.liveness == Liveness::Dead && dead_leader {
                 let is_first = self.first_in_line();
                 self.control.with_candidacy(|candidacy, _| candidacy.leader_died(is_first));
@@ -359,13 +359,13 @@ impl Director {
         if leads && self.hearing.should_resign(self.uptime()) {
             self.pass_lead(BTreeSet::new(), DirectorEvent::PassedLeadDeaf);
         } else if leads && let Some(event) = self.reason_not_to_lead() {
-            let is_better = |n: &NodeId| match event {
+            let is_better = |n: &HostId| match event {
                 DirectorEvent::PassedLeadSlow => {
                     !self.slow.contains(n) && self.control.peers.pace.has_proved_fast(*n)
                 }
                 _ => self.last_heartbeats.get(n).is_some_and(|last| last.service.fault.is_none()),
             };
-            let is_unfit = |n: &NodeId| self.liveness(*n) != Liveness::Alive || !is_better(n);
+            let is_unfit = |n: &HostId| self.liveness(*n) != Liveness::Alive || !is_better(n);
             let unfit = self.control.metrics().voters.into_iter().filter(is_unfit).collect();
             self.pass_lead(unfit, event);
         }
@@ -387,28 +387,28 @@ impl Director {
             .or(self.control.writes_slowly().then_some(DirectorEvent::PassedLeadSlow))
     }
 
-    fn on_liveness_change(&mut self, LivenessChange { node, liveness }: LivenessChange) {
-        tracing::info!(node = node.0, ?liveness, "failure detector");
+    fn on_liveness_change(&mut self, LivenessChange { host, liveness }: LivenessChange) {
+        tracing::info!(host = host.0, ?liveness, "failure detector");
         if liveness == Liveness::Dead {
-            self.control.peers.pace.note(node, None);
+            self.control.peers.pace.note(host, None);
         }
-        self.emit(DirectorEvent::Liveness { node, liveness });
+        self.emit(DirectorEvent::Liveness { host, liveness });
         self.dirty = true;
         (self.liveness_changed, self.idle_until) = (Instant::now(), Instant::now());
     }
 
-    /// Returns the node's liveness according to the failure detector. This node is always alive, and a node
+    /// Returns the host's liveness according to the failure detector. This host is always alive, and a host
     /// that has never started is suspect.
-    fn liveness(&self, node: NodeId) -> Liveness {
-        match node == self.control.node() {
+    fn liveness(&self, host: HostId) -> Liveness {
+        match host == self.control.host() {
             true => Liveness::Alive,
-            false => self.detector.liveness(node).unwrap_or(Liveness::Suspect),
+            false => self.detector.liveness(host).unwrap_or(Liveness::Suspect),
         }
     }
 
     fn check_hearing(&mut self) {
         let (now, group) = (self.uptime(), self.control.metrics());
-        let voters: Vec<Liveness> = group.voters.iter().map(|node| self.liveness(*node)).collect();
+        let voters: Vec<Liveness> = group.voters.iter().map(|host| self.liveness(*host)).collect();
         self.hearing.tick(now, &voters, group.is_leader);
         self.control.with_candidacy(|candidacy, _| candidacy.set_abstains(!self.hearing.may_stand(now)));
         if self.search.is_none() && self.hearing.wants_search(now) {
@@ -417,10 +417,10 @@ impl Director {
         }
     }
 
-    /// Starts transferring leadership to a voter outside `not_to`, and logs `event` once this node no longer
+    /// Starts transferring leadership to a voter outside `not_to`, and logs `event` once this host no longer
     /// leads.
-    fn pass_lead(&mut self, not_to: BTreeSet<NodeId>, event: DirectorEvent) {
-        let is_successor = |n: &NodeId| *n != self.control.node() && !not_to.contains(n);
+    fn pass_lead(&mut self, not_to: BTreeSet<HostId>, event: DirectorEvent) {
+        let is_successor = |n: &HostId| *n != self.control.host() && !not_to.contains(n);
         if Instant::now() < self.next_transfer_at || !self.control.metrics().voters.iter().any(is_successor) {
             return;
         }
@@ -431,21 +431,21 @@ impl Director {
         tokio::spawn(async move { control.hand_over_lead(&not_to).await });
     }
 
-    /// Returns true if this node is the live voter with the lowest ID, ranking slow nodes last. Only that
-    /// node triggers an early election, to avoid competing candidates.
+    /// Returns true if this host is the live voter with the lowest ID, ranking slow hosts last. Only that
+    /// host triggers an early election, to avoid competing candidates.
     fn first_in_line(&self) -> bool {
-        let alive = |n: &NodeId| self.liveness(*n) == Liveness::Alive;
-        let is_slow = |n: &NodeId| match *n == self.control.node() {
+        let alive = |n: &HostId| self.liveness(*n) == Liveness::Alive;
+        let is_slow = |n: &HostId| match *n == self.control.host() {
             true => self.reason_not_to_lead().is_some(),
             false => self.slow.contains(n),
         };
         let living = self.control.metrics().voters.into_iter().filter(alive);
-        !self.hearing.is_deaf() && living.min_by_key(|n| (is_slow(n), *n)) == Some(self.control.node())
+        !self.hearing.is_deaf() && living.min_by_key(|n| (is_slow(n), *n)) == Some(self.control.host())
     }
 
     fn send_beats(&mut self) {
         let now = (self.config.now)();
-        let (me, incarnation, knows) = (self.control.node(), self.config.incarnation, self.config.max_format);
+        let (me, incarnation, knows) = (self.control.host(), self.config.incarnation, self.config.max_format);
         self.beats += 1;
         let filler = filler(self.beats);
         let (broken, lossy) = (self.network.broken(), self.paths.lossy());
@@ -459,7 +459,7 @@ impl Director {
             clients: self.config.clients.borrow().clone(),
             service: *self.config.service.borrow(),
             map_version: map.version,
-            down: map.nodes.values().filter(|node| !node.state.is_responsive()).map(|node| node.id).collect(),
+            down: map.hosts.values().filter(|host| !host.state.is_responsive()).map(|host| host.id).collect(),
             lead: group.is_leader.then(|| (group.term, self.control.logged_voter_sets())),
         };
         self.network.record_status(me, said.clone());
@@ -469,11 +469,11 @@ impl Director {
             // Encoding plain numbers and bytes cannot fail.
             Bytes::from(codec::encode(&beat).unwrap_or_default())
         });
-        for node in map.members().filter(|n| n.id != me && n.incarnation.0 > 0) {
-            let beat = if self.paths.deaf_to(now, node.id) { &deaf } else { &hearing };
-            self.network.send(node.id, &node.address, PeerPath::Direct, beat.clone());
-            if self.paths.should_relay_heartbeat(now, node.id) {
-                self.network.send(node.id, &node.address, PeerPath::Relayed, beat.clone());
+        for host in map.members().filter(|n| n.id != me && n.incarnation.0 > 0) {
+            let beat = if self.paths.deaf_to(now, host.id) { &deaf } else { &hearing };
+            self.network.send(host.id, &host.address, PeerPath::Direct, beat.clone());
+            if self.paths.should_relay_heartbeat(now, host.id) {
+                self.network.send(host.id, &host.address, PeerPath::Relayed, beat.clone());
             }
         }
     }
@@ -483,7 +483,7 @@ impl Director {
         let wants_decision = self.wants_decision();
         let Some(planner) = self.planner.take_if(|_| wants_decision || self.is_new_map) else { return };
         self.dirty &= !wants_decision;
-        // A map that `watch_nodes` has not seen yet is observed too, so that no decision uses outdated timers.
+        // A map that `watch_hosts` has not seen yet is observed too, so that no decision uses outdated timers.
         let is_new_map = std::mem::take(&mut self.is_new_map) || self.map.has_changed().unwrap_or(false);
         let map = self.map.borrow().clone();
         let (now, proposal_delay) = (self.majority_time(), core(self.control.proposal_delay()));
@@ -493,7 +493,7 @@ impl Director {
         self.planning = Some(planner.run(job).map(move |done| (done, began.elapsed())).boxed());
     }
 
-    /// Returns true if this node is the leader, no proposal is in flight, and the next decision is due.
+    /// Returns true if this host is the leader, no proposal is in flight, and the next decision is due.
     fn wants_decision(&self) -> bool {
         let is_due =
             self.dirty && self.proposal.is_none() && Instant::now() >= self.retry_at.max(self.idle_until);
@@ -506,14 +506,14 @@ impl Director {
     /// Proposes a decision whose planning took `took`, unless it has become wrong in that time.
     fn propose(&mut self, decision: Decision, took: Duration) {
         if decision.commands.is_empty() || self.hearing.is_deaf() {
-            // Do not pause if a node's liveness changed while the planner was at work.
+            // Do not pause if a host's liveness changed while the planner was at work.
             if self.liveness_changed.elapsed() > took {
                 self.idle_until = Instant::now() + REST_FACTOR * took;
             }
             return;
         }
         if !self.control.is_leader()
-            || decision.silent.iter().any(|node| self.liveness(*node) == Liveness::Alive)
+            || decision.silent.iter().any(|host| self.liveness(*host) == Liveness::Alive)
         {
             self.dirty = true;
             return;
@@ -527,11 +527,11 @@ impl Director {
         self.proposal = Some(proposal.boxed());
     }
 
-    /// Returns this node's current observation of every node.
-    fn observations(&self, map: &ClusterMap) -> BTreeMap<NodeId, NodeObservation> {
-        let me = self.control.node();
-        let seen = |node: &NodeId| match *node == me {
-            true => NodeObservation {
+    /// Returns this host's current observation of every host.
+    fn observations(&self, map: &ClusterMap) -> BTreeMap<HostId, HostObservation> {
+        let me = self.control.host();
+        let seen = |host: &HostId| match *host == me {
+            true => HostObservation {
                 liveness: Liveness::Alive,
                 run: self.config.incarnation,
                 max_format: self.config.max_format,
@@ -540,13 +540,13 @@ impl Director {
                 awaited_since: None,
             },
             false => {
-                let liveness = self.hearing.verdict(self.uptime(), self.liveness(*node));
-                let unheard = NodeObservation::new(liveness, ProcessIncarnation(0));
-                let last = self.last_heartbeats.get(node).copied().unwrap_or(unheard);
-                NodeObservation { liveness, awaited_since: self.majority.awaited_since(*node), ..last }
+                let liveness = self.hearing.verdict(self.uptime(), self.liveness(*host));
+                let unheard = HostObservation::new(liveness, ProcessIncarnation(0));
+                let last = self.last_heartbeats.get(host).copied().unwrap_or(unheard);
+                HostObservation { liveness, awaited_since: self.majority.awaited_since(*host), ..last }
             }
         };
-        map.nodes.keys().map(|node| (*node, seen(node))).collect()
+        map.hosts.keys().map(|host| (*host, seen(host))).collect()
     }
 
     fn proposed(&mut self, done: Decision, took: Duration, result: Result<CommandResult, ProposeError>) {

@@ -1,47 +1,47 @@
-//! Tracks this node's Raft group, its membership status, and the nodes that lost their Raft state.
+//! Tracks this host's Raft group, its membership status, and the hosts that lost their Raft state.
 //!
 //! A member with an empty database has lost the record of its votes and acknowledgements. The group must
-//! treat it as down; otherwise a committed entry could be lost, or a term could have two leaders. The node
+//! treat it as down; otherwise a committed entry could be lost, or a term could have two leaders. The host
 //! therefore rejects all requests until the leader has removed it from the group. It is then readmitted like
-//! a new node.
+//! a new host.
 
 use crate::codec;
 use crate::recover::GroupGeneration;
 use crate::store::Writer;
 use crate::wire::Fault;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 
-/// This node's membership status, as reported by its peers.
+/// This host's membership status, as reported by its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MembershipStatus {
-    /// No peer has rejected this node.
+    /// No peer has rejected this host.
     Member,
-    /// This node was removed from the cluster.
+    /// This host was removed from the cluster.
     Removed,
     /// A peer belongs to a newer Raft group, created by a recovery after this group's majority was declared
     /// lost.
     Superseded,
 }
 
-/// The Raft group state shared by all code that sends or serves this node's requests.
+/// The Raft group state shared by all code that sends or serves this host's requests.
 #[derive(Clone)]
 pub(crate) struct Group(Arc<Inner>);
 
 struct Inner {
-    /// The group's generation. `None` until this node first joins a group.
+    /// The group's generation. `None` until this host first joins a group.
     generation: Mutex<Option<GroupGeneration>>,
-    /// A nonce that is set while this node has lost its Raft state. It changes at each start, so a
+    /// A nonce that is set while this host has lost its Raft state. It changes at each start, so a
     /// readmission meant for an earlier daemon incarnation is rejected.
     lost_state_nonce: Mutex<Option<u64>>,
     /// Peers that reported the loss of their Raft state.
-    peers_with_lost_state: watch::Sender<BTreeSet<NodeId>>,
+    peers_with_lost_state: watch::Sender<BTreeSet<HostId>>,
     /// Number of times that each peer's log was shorter than it had acknowledged.
-    reverted: watch::Sender<BTreeMap<NodeId, u64>>,
-    /// A lock held while this node joins its first group.
+    reverted: watch::Sender<BTreeMap<HostId, u64>>,
+    /// A lock held while this host joins its first group.
     entering: tokio::sync::Mutex<()>,
     writer: Writer,
     status: watch::Sender<MembershipStatus>,
@@ -60,7 +60,7 @@ impl Group {
         }))
     }
 
-    /// Returns the generation of this node's group, or zero if it has none yet.
+    /// Returns the generation of this host's group, or zero if it has none yet.
     pub(crate) fn generation(&self) -> GroupGeneration {
         self.known().unwrap_or_default()
     }
@@ -70,7 +70,7 @@ impl Group {
         *self.0.generation.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns true if this node accepts messages from the group `theirs`. A node without a group adopts the
+    /// Returns true if this host accepts messages from the group `theirs`. A host without a group adopts the
     /// first generation that it sees, and persists it before handling the message.
     pub(crate) async fn admits(&self, theirs: GroupGeneration) -> io::Result<bool> {
         if self.known().is_none() {
@@ -84,44 +84,44 @@ impl Group {
         Ok(self.known() == Some(theirs))
     }
 
-    /// Returns true if this node belongs to the group `theirs` or to no group yet.
+    /// Returns true if this host belongs to the group `theirs` or to no group yet.
     pub(crate) fn may_enter(&self, theirs: GroupGeneration) -> bool {
         self.known().is_none_or(|ours| ours == theirs)
     }
 
-    /// Returns this daemon incarnation's nonce if the node has lost its Raft state.
+    /// Returns this daemon incarnation's nonce if the host has lost its Raft state.
     pub(crate) fn lost_state_nonce(&self) -> Option<u64> {
         *self.0.lost_state_nonce.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records that this node was readmitted. From now on, its database holds all its votes and
+    /// Records that this host was readmitted. From now on, its database holds all its votes and
     /// acknowledgements.
     pub(crate) fn mark_readmitted(&self) {
         *self.0.lost_state_nonce.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
     /// Subscribes to the set of peers that lost their Raft state.
-    pub(crate) fn peers_with_lost_state(&self) -> watch::Receiver<BTreeSet<NodeId>> {
+    pub(crate) fn peers_with_lost_state(&self) -> watch::Receiver<BTreeSet<HostId>> {
         self.0.peers_with_lost_state.subscribe()
     }
 
     /// Records that a peer has its Raft state or was readmitted.
-    pub(crate) fn clear_lost_state(&self, node: NodeId) {
-        self.0.peers_with_lost_state.send_if_modified(|known| known.remove(&node));
+    pub(crate) fn clear_lost_state(&self, host: HostId) {
+        self.0.peers_with_lost_state.send_if_modified(|known| known.remove(&host));
     }
 
     /// Records that a peer's log is shorter than it had acknowledged.
-    pub(crate) fn reverted(&self, node: NodeId) {
-        self.0.reverted.send_modify(|known| *known.entry(node).or_default() += 1);
+    pub(crate) fn reverted(&self, host: HostId) {
+        self.0.reverted.send_modify(|known| *known.entry(host).or_default() += 1);
     }
 
     /// Subscribes to the number of times that each peer's log was shorter than it had acknowledged.
-    pub(crate) fn reversions(&self) -> watch::Receiver<BTreeMap<NodeId, u64>> {
+    pub(crate) fn reversions(&self) -> watch::Receiver<BTreeMap<HostId, u64>> {
         self.0.reverted.subscribe()
     }
 
     /// Updates the membership state from a peer's error response.
-    pub(crate) fn record_fault(&self, by: NodeId, fault: Fault) {
+    pub(crate) fn record_fault(&self, by: HostId, fault: Fault) {
         let standing = match fault {
             Fault::Removed => MembershipStatus::Removed,
             Fault::OtherGroup { generation }

@@ -10,11 +10,11 @@
 //! would instead cost the lease plus a random delay.
 
 use crate::Control;
-use crate::raft_types::{node_id, raft_id};
+use crate::raft_types::{host_id, raft_id};
 use crate::wire::Request;
 use futures::future::{BoxFuture, FutureExt};
-use holdfast_cluster::NodeState;
-use holdfast_types::NodeId;
+use holdfast_cluster::HostState;
+use holdfast_types::HostId;
 use openraft::ServerState;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,16 +30,16 @@ const ELECTED_WITHIN: Duration = Duration::from_secs(1);
 const MARGIN: Duration = Duration::from_millis(20);
 
 impl Control {
-    /// Transfers leadership to a voter outside `not_to`. Returns true on success, and false if this node is
+    /// Transfers leadership to a voter outside `not_to`. Returns true on success, and false if this host is
     /// not the leader or no successor took over.
-    pub fn hand_over_lead<'a>(&'a self, not_to: &'a BTreeSet<NodeId>) -> BoxFuture<'a, bool> {
+    pub fn hand_over_lead<'a>(&'a self, not_to: &'a BTreeSet<HostId>) -> BoxFuture<'a, bool> {
         async move {
             if !self.is_leader() || self.successor(not_to).is_none() {
                 return false;
             }
             self.raft.runtime_config().heartbeat(false);
             let handed = self.wait_for_lease_expiry().await && self.elect_successor(not_to).await;
-            // Re-enable Raft heartbeats, in case this node is still the leader.
+            // Re-enable Raft heartbeats, in case this host is still the leader.
             self.raft.runtime_config().heartbeat(true);
             handed
         }
@@ -63,9 +63,9 @@ impl Control {
         false
     }
 
-    async fn elect_successor(&self, not_to: &BTreeSet<NodeId>) -> bool {
+    async fn elect_successor(&self, not_to: &BTreeSet<HostId>) -> bool {
         let Some(successor) = self.successor(not_to) else { return false };
-        // A successor with a slow disk may still lack entries. It would depose this node, and lose the election.
+        // A successor with a slow disk may still lack entries. It would depose this host, and lose the election.
         if self.stored_log(successor) < self.pre_votes.log.last_log_id()
             && !self.peers.pace.has_proved_fast(successor)
         {
@@ -73,23 +73,23 @@ impl Control {
         }
         let address = self.peers.address(successor, &self.listed_address(successor));
         let asked = self.peers.call(successor, address, &Request::Elect, ELECTED_WITHIN).await;
-        let me = self.node();
+        let me = self.host();
         let mut metrics = self.raft.metrics();
-        let other = metrics.wait_for(|m| m.current_leader.is_some_and(|leader| node_id(leader) != me));
+        let other = metrics.wait_for(|m| m.current_leader.is_some_and(|leader| host_id(leader) != me));
         asked.is_ok() && timeout(ELECTED_WITHIN, other).await.is_ok_and(|known| known.is_ok())
     }
 
-    /// Returns a reachable voter other than this node and `not_to`. Prefers a fast disk, then the longest log.
-    fn successor(&self, not_to: &BTreeSet<NodeId>) -> Option<NodeId> {
+    /// Returns a reachable voter other than this host and `not_to`. Prefers a fast disk, then the longest log.
+    fn successor(&self, not_to: &BTreeSet<HostId>) -> Option<HostId> {
         let map = self.map().borrow().clone();
-        let up = |n: &NodeId| map.nodes.get(n).is_some_and(|node| node.state == NodeState::Up);
+        let up = |n: &HostId| map.hosts.get(n).is_some_and(|host| host.state == HostState::Up);
         let others =
-            self.metrics().voters.into_iter().filter(|n| *n != self.node() && up(n) && !not_to.contains(n));
-        others.max_by_key(|node| (self.peers.pace.has_proved_fast(*node), self.stored_log(*node)))
+            self.metrics().voters.into_iter().filter(|n| *n != self.host() && up(n) && !not_to.contains(n));
+        others.max_by_key(|host| (self.peers.pace.has_proved_fast(*host), self.stored_log(*host)))
     }
 
     /// Returns the last entry that a follower has stored, as far as this leader knows.
-    fn stored_log(&self, follower: NodeId) -> Option<openraft::LogId<u64>> {
+    fn stored_log(&self, follower: HostId) -> Option<openraft::LogId<u64>> {
         *self.raft.metrics().borrow().replication.as_ref()?.get(&raft_id(follower))?
     }
 }

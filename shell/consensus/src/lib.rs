@@ -1,12 +1,12 @@
 //! The control plane: a Raft group that orders the commands on the cluster map.
 //!
 //! This crate wraps openraft in its own types and stores the log and snapshots in redb. [`Control`] is a
-//! node's handle to the group. It forwards proposals to the leader, publishes the map, and serves requests
-//! from peers. [`Director`] runs the failure detector on every node, and proposes the resulting commands on
+//! host's handle to the group. It forwards proposals to the leader, publishes the map, and serves requests
+//! from peers. [`Director`] runs the failure detector on every host, and proposes the resulting commands on
 //! the leader.
 //!
-//! Promise: an acknowledged command is on stable storage on a majority, and every node applies the same
-//! commands in the same order. [`Control::map`] may be stale on any node, so every critical command is a
+//! Promise: an acknowledged command is on stable storage on a majority, and every host applies the same
+//! commands in the same order. [`Control::map`] may be stale on any host, so every critical command is a
 //! compare-and-set.
 //!
 //! The meaning of commands is defined in holdfast-cluster. The caller provides the networking through a

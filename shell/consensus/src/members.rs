@@ -1,18 +1,18 @@
 //! Membership changes of the Raft group, which the leader performs.
 //!
-//! A removed node receives no more messages and would wait for a leader forever. It therefore learns of its
-//! removal from the responses to its own requests. A node that lost its Raft state (group.rs) is removed and
+//! A removed host receives no more messages and would wait for a leader forever. It therefore learns of its
+//! removal from the responses to its own requests. A host that lost its Raft state (group.rs) is removed and
 //! then readmitted.
 
 use crate::Control;
 use crate::control::{MAX_VOTERS, ResponseAction, stopped};
 use crate::group::MembershipStatus;
-use crate::raft_types::{node_id, raft_id};
+use crate::raft_types::{host_id, raft_id};
 use crate::recover::GroupGeneration;
 use crate::wire::{Fault, Request, Response};
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_director::VoterSwap;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::raft::AppendEntriesRequest;
 use openraft::{BasicNode, ChangeMembers};
@@ -34,50 +34,50 @@ pub enum MembershipError {
     /// No leader is available.
     #[error("the control plane has no majority at present")]
     Unavailable,
-    /// The node did not catch up, or another membership change took too long.
-    #[error("timed out adding node {node} to the control plane")]
-    TimedOut { node: NodeId },
-    /// The node still has the log of a Raft group that a recovery has replaced, so it can never catch up.
+    /// The host did not catch up, or another membership change took too long.
+    #[error("timed out adding host {host} to the control plane")]
+    TimedOut { host: HostId },
+    /// The host still has the log of a Raft group that a recovery has replaced, so it can never catch up.
     #[error(
-        "node {node} has control plane state from before a recovery: stop its daemon and run `holdfast \
+        "host {host} has control plane state from before a recovery: stop its daemon and run `holdfast \
          recover --follow TICKET` there"
     )]
-    OtherGroup { node: NodeId },
+    OtherGroup { host: HostId },
 }
 
 impl Control {
-    /// Adds a running node to the Raft group. It catches up as a learner, then becomes a voter if there are
-    /// fewer than `MAX_VOTERS`. A node that lost its Raft state is removed first. Safe to retry.
-    pub fn add_voter(&self, node: NodeId, address: String) -> BoxFuture<'_, Result<(), MembershipError>> {
+    /// Adds a running host to the Raft group. It catches up as a learner, then becomes a voter if there are
+    /// fewer than `MAX_VOTERS`. A host that lost its Raft state is removed first. Safe to retry.
+    pub fn add_voter(&self, host: HostId, address: String) -> BoxFuture<'_, Result<(), MembershipError>> {
         async move {
-            self.change_members(node, Request::AddMember { node: raft_id(node), address, votes: true }).await
+            self.change_members(host, Request::AddMember { host: raft_id(host), address, votes: true }).await
         }
         .boxed()
     }
 
-    /// Works like [`Control::add_voter`], but gives the node no vote.
-    pub fn add_learner(&self, node: NodeId, address: String) -> BoxFuture<'_, Result<(), MembershipError>> {
-        self.change_members(node, Request::AddMember { node: raft_id(node), address, votes: false }).boxed()
+    /// Works like [`Control::add_voter`], but gives the host no vote.
+    pub fn add_learner(&self, host: HostId, address: String) -> BoxFuture<'_, Result<(), MembershipError>> {
+        self.change_members(host, Request::AddMember { host: raft_id(host), address, votes: false }).boxed()
     }
 
-    /// Removes a node from the Raft group. Safe to retry.
-    pub fn remove_voter(&self, node: NodeId) -> BoxFuture<'_, Result<(), MembershipError>> {
-        async move { self.change_members(node, Request::RemoveMember { node: raft_id(node) }).await }.boxed()
+    /// Removes a host from the Raft group. Safe to retry.
+    pub fn remove_voter(&self, host: HostId) -> BoxFuture<'_, Result<(), MembershipError>> {
+        async move { self.change_members(host, Request::RemoveMember { host: raft_id(host) }).await }.boxed()
     }
 
-    /// Returns the sets of voters in this node's log.
-    pub(crate) fn logged_voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
+    /// Returns the sets of voters in this host's log.
+    pub(crate) fn logged_voter_sets(&self) -> Vec<BTreeSet<HostId>> {
         let membership = self.raft.metrics().borrow().membership_config.clone();
         membership
             .membership()
             .get_joint_config()
             .iter()
-            .map(|set| set.iter().copied().map(node_id).collect())
+            .map(|set| set.iter().copied().map(host_id).collect())
             .collect()
     }
 
     /// Returns the non-voters whose logs are current. Only the leader knows any.
-    pub fn voter_candidates(&self) -> Vec<NodeId> {
+    pub fn voter_candidates(&self) -> Vec<HostId> {
         let metrics = self.raft.metrics();
         let m = metrics.borrow();
         let end = |id: &u64| Some(m.replication.as_ref()?.get(id).copied()??.index + MAX_LAG);
@@ -85,7 +85,7 @@ impl Control {
             .membership()
             .learner_ids()
             .filter(|id| end(id) >= m.last_log_index)
-            .map(node_id)
+            .map(host_id)
             .collect()
     }
 
@@ -97,20 +97,20 @@ impl Control {
                 .metrics()
                 .voters
                 .into_iter()
-                .map(|node| raft_id(if node == swap.from { swap.to } else { node }));
+                .map(|host| raft_id(if host == swap.from { swap.to } else { host }));
             let change = self.raft.change_membership(ChangeMembers::ReplaceAllVoters(voters.collect()), true);
             matches!(timeout(self.proposal_timeout(), change).await, Ok(Ok(_)))
         }
         .boxed()
     }
 
-    async fn change_members(&self, node: NodeId, request: Request) -> Result<(), MembershipError> {
+    async fn change_members(&self, host: HostId, request: Request) -> Result<(), MembershipError> {
         let mut tried = false;
         let answer =
             self.with_leader(JOIN_TIMEOUT + self.proposal_timeout(), request, |response| match response {
                 Some(Response::MemberChanged) => ResponseAction::Return(Ok(())),
                 Some(Response::Fault(Fault::OtherGroup { .. })) => {
-                    ResponseAction::Return(Err(MembershipError::OtherGroup { node }))
+                    ResponseAction::Return(Err(MembershipError::OtherGroup { host }))
                 }
                 Some(Response::NotLeader) => ResponseAction::Retry,
                 _ => {
@@ -120,7 +120,7 @@ impl Control {
             });
         match answer.await {
             Some(answer) => answer,
-            None if tried => Err(MembershipError::TimedOut { node }),
+            None if tried => Err(MembershipError::TimedOut { host }),
             None => Err(MembershipError::Unavailable),
         }
     }
@@ -135,23 +135,23 @@ impl Control {
         .boxed()
     }
 
-    /// Subscribes to this node's membership status, as reported by its peers.
+    /// Subscribes to this host's membership status, as reported by its peers.
     pub fn membership_status(&self) -> watch::Receiver<MembershipStatus> {
         self.peers.group.membership_status()
     }
 
-    /// Queries one peer, selected by `turn`, to find out whether this node is still a member. The result
+    /// Queries one peer, selected by `turn`, to find out whether this host is still a member. The result
     /// appears in `membership_status`.
     ///
-    /// Without this query, a non-voting node would never learn of its removal: it receives no more messages
-    /// and sends none. A node that lost its Raft state has no member list and picks the peer from `known`.
-    pub fn ask_whether_removed(&self, turn: usize, known: Vec<(NodeId, String)>) -> BoxFuture<'_, ()> {
+    /// Without this query, a non-voting host would never learn of its removal: it receives no more messages
+    /// and sends none. A host that lost its Raft state has no member list and picks the peer from `known`.
+    pub fn ask_whether_removed(&self, turn: usize, known: Vec<(HostId, String)>) -> BoxFuture<'_, ()> {
         async move {
             let metrics = self.metrics();
             let members = metrics.voters.into_iter().chain(metrics.learners);
-            let listed: Vec<_> = members.map(|node| (node, self.listed_address(node))).collect();
+            let listed: Vec<_> = members.map(|host| (host, self.listed_address(host))).collect();
             let mut others = if listed.is_empty() { known } else { listed };
-            others.retain(|(node, _)| *node != self.node());
+            others.retain(|(host, _)| *host != self.host());
             if others.is_empty() {
                 return;
             }
@@ -164,10 +164,10 @@ impl Control {
         .boxed()
     }
 
-    /// Waits until this node no longer lists `node` as a member. Returns false on timeout.
-    pub fn has_left(&self, node: NodeId, wait: Duration) -> BoxFuture<'_, bool> {
+    /// Waits until this host no longer lists `host` as a member. Returns false on timeout.
+    pub fn has_left(&self, host: HostId, wait: Duration) -> BoxFuture<'_, bool> {
         async move {
-            let id = raft_id(node);
+            let id = raft_id(host);
             let mut metrics = self.raft.metrics();
             let gone = metrics.wait_for(|m| m.membership_config.membership().get_node(&id).is_none());
             timeout(wait, gone).await.is_ok_and(|known| known.is_ok())
@@ -175,13 +175,13 @@ impl Control {
         .boxed()
     }
 
-    pub(crate) async fn lead_add_member(&self, node: u64, address: String, votes: bool) -> Response {
-        timeout(JOIN_TIMEOUT, self.add_member(node, address, votes)).await.unwrap_or(Response::Unknown)
+    pub(crate) async fn lead_add_member(&self, host: u64, address: String, votes: bool) -> Response {
+        timeout(JOIN_TIMEOUT, self.add_member(host, address, votes)).await.unwrap_or(Response::Unknown)
     }
 
-    pub(crate) async fn lead_remove_member(&self, node: u64) -> Response {
-        let gone = BTreeSet::from([node]);
-        let change = match self.is_voter(node) {
+    pub(crate) async fn lead_remove_member(&self, host: u64) -> Response {
+        let gone = BTreeSet::from([host]);
+        let change = match self.is_voter(host) {
             true => ChangeMembers::RemoveVoters(gone),
             false => ChangeMembers::RemoveNodes(gone),
         };
@@ -203,88 +203,88 @@ impl Control {
     }
 
     /// Subscribes to the set of peers that report having lost their Raft state. The leader readmits them.
-    pub fn peers_with_lost_state(&self) -> watch::Receiver<BTreeSet<NodeId>> {
+    pub fn peers_with_lost_state(&self) -> watch::Receiver<BTreeSet<HostId>> {
         self.peers.group.peers_with_lost_state()
     }
 
-    /// Subscribes to per-follower counts of log reversions that this node detected as the leader.
+    /// Subscribes to per-follower counts of log reversions that this host detected as the leader.
     ///
     /// A reversion means that a follower's log is shorter than it acknowledged. Its disk lost flushed data,
     /// or an older backup was restored. The missing entries are sent again.
-    pub fn reversions(&self) -> watch::Receiver<BTreeMap<NodeId, u64>> {
+    pub fn reversions(&self) -> watch::Receiver<BTreeMap<HostId, u64>> {
         self.peers.group.reversions()
     }
 
-    async fn add_member(&self, node: u64, address: String, votes: bool) -> Response {
-        let forgets = self.peers_with_lost_state().borrow().contains(&node_id(node));
-        if self.is_in_newest_voter_set(node) && !forgets {
+    async fn add_member(&self, host: u64, address: String, votes: bool) -> Response {
+        let forgets = self.peers_with_lost_state().borrow().contains(&host_id(host));
+        if self.is_in_newest_voter_set(host) && !forgets {
             return self.lead_end_joint().await;
         }
-        // Probe the node with a harmless request before adding it. The response reveals whether it belongs to
+        // Probe the host with a harmless request before adding it. The response reveals whether it belongs to
         // another Raft group or has lost its Raft state.
         let asked =
-            self.peers.call(node_id(node), address.clone(), &Request::ReadIndex, self.proposal_timeout());
+            self.peers.call(host_id(host), address.clone(), &Request::ReadIndex, self.proposal_timeout());
         match asked.await {
             Ok(Response::Fault(other @ Fault::OtherGroup { .. })) => return Response::Fault(other),
             Ok(Response::Fault(Fault::Forgot { nonce })) => {
-                match self.readmit(node, address.clone(), nonce).await {
+                match self.readmit(host, address.clone(), nonce).await {
                     Response::MemberChanged => {}
                     other => return other,
                 }
             }
-            Ok(_) => self.peers.group.clear_lost_state(node_id(node)),
-            // Give up for now. The node reported the loss of its Raft state, and cannot be readmitted while
+            Ok(_) => self.peers.group.clear_lost_state(host_id(host)),
+            // Give up for now. The host reported the loss of its Raft state, and cannot be readmitted while
             // it is unreachable.
             Err(_) if forgets => return Response::Unknown,
             Err(_) => {}
         }
-        if self.is_in_newest_voter_set(node) {
+        if self.is_in_newest_voter_set(host) {
             return self.lead_end_joint().await;
         }
-        if let Err(e) = self.raft.add_learner(node, BasicNode::new(address), true).await {
+        if let Err(e) = self.raft.add_learner(host, BasicNode::new(address), true).await {
             return member_answer(Err(e));
         }
         if !votes || self.metrics().voters.len() >= MAX_VOTERS {
             return self.lead_end_joint().await;
         }
-        let voter = ChangeMembers::AddVoterIds(BTreeSet::from([node]));
+        let voter = ChangeMembers::AddVoterIds(BTreeSet::from([host]));
         member_answer(self.raft.change_membership(voter, true).await.map(|_| ()))
     }
 
-    /// Removes a node that lost its Raft state from the group, then lets its current daemon incarnation
+    /// Removes a host that lost its Raft state from the group, then lets its current daemon incarnation
     /// participate again.
     ///
-    /// The order matters: the node's lost votes and acknowledgements must stop counting before it issues new
+    /// The order matters: the host's lost votes and acknowledgements must stop counting before it issues new
     /// ones.
-    async fn readmit(&self, node: u64, address: String, nonce: u64) -> Response {
-        if self.is_member(node) {
-            match self.lead_remove_member(node).await {
+    async fn readmit(&self, host: u64, address: String, nonce: u64) -> Response {
+        if self.is_member(host) {
+            match self.lead_remove_member(host).await {
                 Response::MemberChanged => {}
                 other => return other,
             }
         }
-        // Confirm with a majority that this node still leads and that the peer is no longer a member. A
+        // Confirm with a majority that this host still leads and that the peer is no longer a member. A
         // deposed leader must not readmit the peer, because the current leader may still count it as a
         // member.
-        if self.raft.ensure_linearizable().await.is_err() || self.is_member(node) {
+        if self.raft.ensure_linearizable().await.is_err() || self.is_member(host) {
             return Response::NotLeader;
         }
         let vote = self.raft.metrics().borrow().vote;
         let request = Request::Readmit { nonce, vote };
-        match self.peers.call(node_id(node), address, &request, self.proposal_timeout()).await {
+        match self.peers.call(host_id(host), address, &request, self.proposal_timeout()).await {
             Ok(Response::MemberChanged) => {
-                self.peers.group.clear_lost_state(node_id(node));
+                self.peers.group.clear_lost_state(host_id(host));
                 Response::MemberChanged
             }
             _ => Response::Unknown,
         }
     }
 
-    /// Handles a request while this node has lost its Raft state. Rejects everything except the leader's
+    /// Handles a request while this host has lost its Raft state. Rejects everything except the leader's
     /// `Readmit` with the current nonce.
     pub(crate) async fn serve_with_lost_state(
         &self,
-        from: NodeId,
+        from: HostId,
         group: GroupGeneration,
         nonce: u64,
         request: Request,
@@ -296,7 +296,7 @@ impl Control {
         if vote.leader_id.node_id != raft_id(from) {
             return Response::Fault(Fault::Impostor);
         }
-        // An empty append persists the leader's vote, so this node cannot vote for another candidate in that
+        // An empty append persists the leader's vote, so this host cannot vote for another candidate in that
         // term.
         let append =
             AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
@@ -309,27 +309,27 @@ impl Control {
         Response::MemberChanged
     }
 
-    fn is_member(&self, node: u64) -> bool {
+    fn is_member(&self, host: u64) -> bool {
         let metrics = self.raft.metrics();
         let m = metrics.borrow();
-        m.membership_config.membership().get_node(&node).is_some()
+        m.membership_config.membership().get_node(&host).is_some()
     }
 
-    fn is_voter(&self, node: u64) -> bool {
+    fn is_voter(&self, host: u64) -> bool {
         let metrics = self.raft.metrics();
         let m = metrics.borrow();
-        m.membership_config.membership().voter_ids().any(|id| id == node)
+        m.membership_config.membership().voter_ids().any(|id| id == host)
     }
 
-    /// Returns true if the node is a voter and remains one after any voter change in progress.
-    fn is_in_newest_voter_set(&self, node: u64) -> bool {
+    /// Returns true if the host is a voter and remains one after any voter change in progress.
+    fn is_in_newest_voter_set(&self, host: u64) -> bool {
         let metrics = self.raft.metrics();
         let m = metrics.borrow();
         m.membership_config
             .membership()
             .get_joint_config()
             .last()
-            .is_some_and(|newest| newest.contains(&node))
+            .is_some_and(|newest| newest.contains(&host))
     }
 }
 
@@ -357,27 +357,27 @@ mod tests {
     impl Transport for Nobody {
         fn call(
             &self,
-            node: NodeId,
+            host: HostId,
             _: String,
             _: Bytes,
         ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
             let fault = TransportFault::NotSent { why: "there is nobody".into() };
-            std::future::ready(Err(TransportError { node, fault })).boxed()
+            std::future::ready(Err(TransportError { host, fault })).boxed()
         }
     }
 
     async fn start(dir: &Path, returning: Option<u64>) -> Control {
         let timings = Timings::default();
-        let config = ControlConfig { node: NodeId(2), dir: dir.into(), timings, returning };
+        let config = ControlConfig { host: HostId(2), dir: dir.into(), timings, returning };
         Control::start(config, Arc::new(Nobody)).await.expect("it starts")
     }
 
     #[tokio::test]
-    async fn a_node_with_lost_state_participates_only_after_readmission() {
+    async fn a_host_with_lost_state_participates_only_after_readmission() {
         let dir = tempfile::tempdir().expect("a folder");
         let control = start(dir.path(), Some(9)).await;
-        let ask = |from, request| control.answer(NodeId(from), GroupGeneration::default(), request);
-        let candidate = |term, node| VoteRequest { vote: Vote::new(term, node), last_log_id: None };
+        let ask = |from, request| control.answer(HostId(from), GroupGeneration::default(), request);
+        let candidate = |term, host| VoteRequest { vote: Vote::new(term, host), last_log_id: None };
         let readmit = |nonce, vote| Request::Readmit { nonce, vote };
         let forgot = Fault::Forgot { nonce: 9 };
         for (from, request, fault) in [
@@ -396,7 +396,7 @@ mod tests {
         }
         let answer = ask(1, readmit(9, Vote::new_committed(7, 1))).await;
         assert!(matches!(answer, Response::MemberChanged) && !control.has_lost_state(), "{answer:?}");
-        // The node may have voted in this term before it lost its state, so it must reject every candidate
+        // The host may have voted in this term before it lost its state, so it must reject every candidate
         // except the leader.
         let answer = ask(3, Request::Vote(candidate(7, 3))).await;
         assert!(matches!(&answer, Response::Vote(v) if !v.vote_granted), "{answer:?}");
@@ -408,18 +408,18 @@ mod tests {
         // this thread must still drop the tasks that keep the database open.
         let closed = tokio::task::spawn_blocking(move || file.lock()).await.expect("no panic");
         closed.expect("its thread lets go of it");
-        let opened = crate::store::open(dir.path(), NodeId(2)).expect("it opens");
+        let opened = crate::store::open(dir.path(), HostId(2)).expect("it opens");
         drop(opened.pair);
         assert_eq!(opened.loaded.vote, Some(Vote::new_committed(7, 1)));
         assert!(!start(dir.path(), Some(10)).await.has_lost_state());
     }
 
     #[tokio::test]
-    async fn a_new_node_needs_no_readmission() {
+    async fn a_new_host_needs_no_readmission() {
         let dir = tempfile::tempdir().expect("a folder");
         let control = start(dir.path(), None).await;
         let vote = VoteRequest { vote: Vote::new(7, 1), last_log_id: None };
-        let answer = control.answer(NodeId(1), GroupGeneration::default(), Request::Vote(vote)).await;
+        let answer = control.answer(HostId(1), GroupGeneration::default(), Request::Vote(vote)).await;
         assert!(matches!(answer, Response::Vote(_)) && !control.has_lost_state(), "{answer:?}");
     }
 }

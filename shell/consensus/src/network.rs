@@ -3,13 +3,13 @@
 use crate::codec;
 use crate::group::Group;
 use crate::pace::Pace;
-use crate::raft_types::{LogId, TypeConfig, node_id};
+use crate::raft_types::{LogId, TypeConfig, host_id};
 use crate::runtime::MAX_RPC_TIME;
 use crate::wire::{Fault, MAX_MESSAGE_BYTES, Request, Response};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_cluster::ClusterMap;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use openraft::error::{InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Unreachable};
 use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{
@@ -22,13 +22,13 @@ use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::watch;
 
-/// A transport for control plane requests to other nodes.
+/// A transport for control plane requests to other hosts.
 pub trait Transport: Send + Sync + 'static {
-    /// Sends a request to the node at `address` and returns its response. The receiver must pass the request
+    /// Sends a request to the host at `address` and returns its response. The receiver must pass the request
     /// to [`crate::Control::serve`], with a verified identity as `from`.
     fn call(
         &self,
-        to: NodeId,
+        to: HostId,
         address: String,
         request: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>>;
@@ -36,10 +36,10 @@ pub trait Transport: Send + Sync + 'static {
 
 /// The error for a request that received no response.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("node {node} {fault}")]
+#[error("host {host} {fault}")]
 pub struct TransportError {
     /// The destination of the request.
-    pub node: NodeId,
+    pub host: HostId,
     pub fault: TransportFault,
 }
 
@@ -52,8 +52,8 @@ pub enum TransportFault {
     /// The request may have been sent, but no response arrived.
     #[error("did not answer: {why}")]
     NoAnswer { why: String },
-    /// The request was not sent, because the destination knows this node as a former member.
-    #[error("says that this node was expelled or removed")]
+    /// The request was not sent, because the destination knows this host as a former member.
+    #[error("says that this host was expelled or removed")]
     Removed,
 }
 
@@ -90,30 +90,30 @@ impl CallError {
 pub(crate) struct Peers {
     pub(crate) transport: Arc<dyn Transport>,
     pub(crate) map: watch::Receiver<Arc<ClusterMap>>,
-    /// This node's Raft group state, which records the error responses of peers. A removed node receives no
+    /// This host's Raft group state, which records the error responses of peers. A removed host receives no
     /// more log entries, so it learns of its removal only from these responses.
     pub(crate) group: Group,
     pub(crate) pace: Pace,
 }
 
 impl Peers {
-    /// Returns the node's address from the map. Falls back to `otherwise`, the address in the Raft
+    /// Returns the host's address from the map. Falls back to `otherwise`, the address in the Raft
     /// membership.
-    pub(crate) fn address(&self, node: NodeId, otherwise: &str) -> String {
-        self.map.borrow().nodes.get(&node).map_or_else(|| otherwise.to_owned(), |n| n.address.clone())
+    pub(crate) fn address(&self, host: HostId, otherwise: &str) -> String {
+        self.map.borrow().hosts.get(&host).map_or_else(|| otherwise.to_owned(), |n| n.address.clone())
     }
 
     pub(crate) async fn call(
         &self,
-        to: NodeId,
+        to: HostId,
         address: String,
         request: &Request,
         timeout: Duration,
     ) -> Result<Response, CallError> {
-        // The transport learns of an expulsion a moment later. No log entry may reach the node in between.
+        // The transport learns of an expulsion a moment later. No log entry may reach the host in between.
         if self.map.borrow().is_expelled(to) {
             let fault = TransportFault::NotSent { why: "it was expelled".into() };
-            return Err(TransportError { node: to, fault }.into());
+            return Err(TransportError { host: to, fault }.into());
         }
         let bytes = codec::encode_message(self.group.generation(), request)?;
         if bytes.len() > MAX_MESSAGE_BYTES {
@@ -139,8 +139,8 @@ impl Peers {
 impl RaftNetworkFactory<TypeConfig> for Peers {
     type Network = Peer;
 
-    async fn new_client(&mut self, target: u64, node: &BasicNode) -> Peer {
-        Peer { peers: self.clone(), target, listed: node.addr.clone(), acknowledged: None }
+    async fn new_client(&mut self, target: u64, host: &BasicNode) -> Peer {
+        Peer { peers: self.clone(), target, listed: host.addr.clone(), acknowledged: None }
     }
 }
 
@@ -153,7 +153,7 @@ pub(crate) struct Peer {
     acknowledged: Option<LogId>,
 }
 
-/// Delay before retrying an unreachable node. It is short because the node may return at any moment.
+/// Delay before retrying an unreachable host. It is short because the host may return at any moment.
 const BACKOFF: Duration = Duration::from_millis(150);
 
 impl Peer {
@@ -162,7 +162,7 @@ impl Peer {
         request: Request,
         option: &RPCOption,
     ) -> Result<Response, RPCError<u64, BasicNode, E>> {
-        let to = node_id(self.target);
+        let to = host_id(self.target);
         let address = self.peers.address(to, &self.listed);
         // A late vote still counts. An append must end soon, because openraft waits for it when the members change.
         let limit = match request {
@@ -187,7 +187,7 @@ impl Peer {
             AppendEntriesResponse::Success => self.acknowledged = self.acknowledged.max(last),
             AppendEntriesResponse::PartialSuccess(upto) => self.acknowledged = self.acknowledged.max(*upto),
             AppendEntriesResponse::Conflict if before <= self.acknowledged => {
-                self.peers.group.reverted(node_id(self.target));
+                self.peers.group.reverted(host_id(self.target));
                 self.acknowledged = None;
             }
             AppendEntriesResponse::Conflict | AppendEntriesResponse::HigherVote(_) => {}

@@ -1,7 +1,7 @@
 //! The speed of the control plane's disks, from which its time limits follow (docs/decisions/0101).
 
 use crate::store::{SLOW_WRITE, WriteMonitor};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -11,11 +11,11 @@ const FLUSHES_PER_REQUEST: u32 = 3;
 /// Number of flushes for which a proposal may wait. It takes two itself, behind those of other proposals.
 const FLUSHES_PER_PROPOSAL: u32 = 10;
 
-/// The flush times of this node and of the peers that it hears. Clones share the same state.
+/// The flush times of this host and of the peers that it hears. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct Pace {
     own: WriteMonitor,
-    peers: Arc<Mutex<BTreeMap<NodeId, Duration>>>,
+    peers: Arc<Mutex<BTreeMap<HostId, Duration>>>,
 }
 
 impl Pace {
@@ -23,25 +23,25 @@ impl Pace {
         Self { own, peers: Arc::default() }
     }
 
-    fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeId, Duration>> {
+    fn peers(&self) -> MutexGuard<'_, BTreeMap<HostId, Duration>> {
         self.peers.lock().unwrap_or_else(|e| e.into_inner())
     }
 
     /// Records a peer's flush time. `None` means that the peer has not measured it yet, or is dead.
-    pub(crate) fn note(&self, node: NodeId, flush: Option<Duration>) {
+    pub(crate) fn note(&self, host: HostId, flush: Option<Duration>) {
         match flush {
-            Some(flush) => self.peers().insert(node, flush),
-            None => self.peers().remove(&node),
+            Some(flush) => self.peers().insert(host, flush),
+            None => self.peers().remove(&host),
         };
     }
 
-    pub(crate) fn has_proved_fast(&self, node: NodeId) -> bool {
-        self.peers().get(&node).is_some_and(|flush| *flush < SLOW_WRITE)
+    pub(crate) fn has_proved_fast(&self, host: HostId) -> bool {
+        self.peers().get(&host).is_some_and(|flush| *flush < SLOW_WRITE)
     }
 
-    /// Returns the time that disks may add to a request to this peer. An unknown disk is taken to be like this node's.
-    pub(crate) fn request_delay(&self, node: NodeId) -> Duration {
-        FLUSHES_PER_REQUEST * self.own.flush_time().max(self.peers().get(&node).copied().unwrap_or_default())
+    /// Returns the time that disks may add to a request to this peer. An unknown disk is taken to be like this host's.
+    pub(crate) fn request_delay(&self, host: HostId) -> Duration {
+        FLUSHES_PER_REQUEST * self.own.flush_time().max(self.peers().get(&host).copied().unwrap_or_default())
     }
 
     /// Returns the time that disks may add to a proposal. Slow disks of a minority of the peers add nothing.

@@ -4,8 +4,8 @@
 use crate::blocking::blocking;
 use crate::director::DirectorEvent;
 use holdfast_cluster::{BlockedSegment, ClusterMap, UnixSeconds, Unplaced};
-use holdfast_director::{Decision, Leader, LeaderTimeouts, NodeObservation};
-use holdfast_types::{Duration, NodeId, Time};
+use holdfast_director::{Decision, HostObservation, Leader, LeaderTimeouts};
+use holdfast_types::{Duration, HostId, Time};
 use std::collections::BTreeMap;
 use std::mem::take;
 use std::sync::Arc;
@@ -30,8 +30,8 @@ pub(crate) struct PlanningJob {
     pub proposal_failed: bool,
     /// See [`Leader::observe_proposal_delay`].
     pub proposal_delay: Duration,
-    /// The observed state of every node, if a decision is wanted.
-    pub decide_on: Option<BTreeMap<NodeId, NodeObservation>>,
+    /// The observed state of every host, if a decision is wanted.
+    pub decide_on: Option<BTreeMap<HostId, HostObservation>>,
 }
 
 impl Planner {
@@ -55,7 +55,7 @@ impl Planner {
         .await
     }
 
-    fn decide(&mut self, now: Time, map: &ClusterMap, seen: &BTreeMap<NodeId, NodeObservation>) -> Decision {
+    fn decide(&mut self, now: Time, map: &ClusterMap, seen: &BTreeMap<HostId, HostObservation>) -> Decision {
         let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let mut decision = self.leader.decide(now, UnixSeconds(since_1970.as_secs()), map, seen);
         // Events are dropped if the event log is lagging.

@@ -6,14 +6,14 @@ use crate::store::LogStore;
 use crate::wire::{Request, Response};
 use futures::stream::{FuturesUnordered, StreamExt};
 use holdfast_director::{Candidacy, is_majority};
-use holdfast_types::{NodeId, Time};
+use holdfast_types::{HostId, Time};
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-/// The state of a node's pre-votes.
+/// The state of a host's pre-votes.
 pub(crate) struct PreVotes {
     started: Instant,
     pub(crate) log: LogStore,
@@ -75,12 +75,12 @@ impl Control {
         }
     }
 
-    /// Answers the pre-vote of another node.
+    /// Answers the pre-vote of another host.
     pub(crate) fn answer_pre_vote(&self) -> Response {
         let since_majority = self.raft.metrics().borrow().millis_since_quorum_ack.map(Duration::from_millis);
         let leads = self.is_leader()
             && since_majority.is_some_and(|since| {
-                since < self.timings().election_max + self.peers.pace.request_delay(self.node())
+                since < self.timings().election_max + self.peers.pace.request_delay(self.host())
             });
         let follows = self.with_candidacy(|candidacy, now| candidacy.remaining_lease(now)).is_some();
         Response::PreVote { has_leader: leads || follows, last_log: self.pre_votes.log.last_log_id() }
@@ -109,25 +109,25 @@ impl Control {
         }
     }
 
-    /// Returns true if this node is a voter, and a majority of the voters has no leader and would vote for it.
+    /// Returns true if this host is a voter, and a majority of the voters has no leader and would vote for it.
     async fn pre_vote(&self) -> bool {
         let sets = self.logged_voter_sets();
-        let mut others: BTreeSet<NodeId> = sets.iter().flatten().copied().collect();
-        if !others.remove(&self.node()) {
+        let mut others: BTreeSet<HostId> = sets.iter().flatten().copied().collect();
+        if !others.remove(&self.host()) {
             return false;
         }
-        let ask = |node| async move {
-            let address = self.peers.address(node, &self.listed_address(node));
-            (node, self.peers.call(node, address, &Request::PreVote, self.timings().election_min).await)
+        let ask = |host| async move {
+            let address = self.peers.address(host, &self.listed_address(host));
+            (host, self.peers.call(host, address, &Request::PreVote, self.timings().election_min).await)
         };
         let mut answers: FuturesUnordered<_> = others.into_iter().map(ask).collect();
-        let mut agreeing = BTreeSet::from([self.node()]);
+        let mut agreeing = BTreeSet::from([self.host()]);
         while !is_majority(&agreeing, &sets) {
             match answers.next().await {
-                Some((node, Ok(Response::PreVote { has_leader: false, last_log })))
+                Some((host, Ok(Response::PreVote { has_leader: false, last_log })))
                     if last_log <= self.pre_votes.log.last_log_id() =>
                 {
-                    agreeing.insert(node);
+                    agreeing.insert(host);
                 }
                 Some(_) => {}
                 None => return false,

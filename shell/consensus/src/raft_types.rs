@@ -1,7 +1,7 @@
 //! openraft's generic types, instantiated for Holdfast. They are private to this crate.
 
 use holdfast_cluster::{Command, CommandError, CommandResult};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::io::Cursor;
 
 openraft::declare_raft_types!(
@@ -24,12 +24,12 @@ pub(crate) type StorageError = openraft::StorageError<u64>;
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, openraft::BasicNode>;
 pub(crate) type StoredMembership = openraft::StoredMembership<u64, openraft::BasicNode>;
 
-/// Converts a node ID to openraft's representation.
-pub(crate) fn raft_id(node: NodeId) -> u64 {
-    u64::from(node.0)
+/// Converts a host ID to openraft's representation.
+pub(crate) fn raft_id(host: HostId) -> u64 {
+    u64::from(host.0)
 }
 
-/// Converts an ID from [`raft_id`] back to a node ID. Out-of-range values map to 0, which no node has.
-pub(crate) fn node_id(id: u64) -> NodeId {
-    NodeId(u16::try_from(id).unwrap_or(0))
+/// Converts an ID from [`raft_id`] back to a host ID. Out-of-range values map to 0, which no host has.
+pub(crate) fn host_id(id: u64) -> HostId {
+    HostId(u16::try_from(id).unwrap_or(0))
 }

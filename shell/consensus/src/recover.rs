@@ -1,23 +1,23 @@
 //! Offline recovery of the control plane after the permanent loss of its majority.
 //!
 //! Without a majority, a Raft group can never elect a leader. [`StoppedControl::recover`] turns one stopped
-//! node's database into a new group with that node as the only member. The whole log is applied, because an
-//! entry may have been acknowledged without this node knowing it. [`holdfast_cluster::recover`] prevents the
+//! host's database into a new group with that host as the only member. The whole log is applied, because an
+//! entry may have been acknowledged without this host knowing it. [`holdfast_cluster::recover`] prevents the
 //! reuse of IDs and epochs.
 //!
-//! With several survivors, recovery must run on the node with the highest [`RaftPosition`]. By Raft's
-//! election restriction (§5.4.1), that node has every entry that any survivor knows to be committed. The
+//! With several survivors, recovery must run on the host with the highest [`RaftPosition`]. By Raft's
+//! election restriction (§5.4.1), that host has every entry that any survivor knows to be committed. The
 //! other survivors discard their logs ([`StoppedControl::follow`]) and join as new members.
 //!
-//! Each group has a generation and rejects messages from other generations. A node that was wrongly declared
+//! Each group has a generation and rejects messages from other generations. A host that was wrongly declared
 //! lost can therefore neither follow nor lead the new group.
 
 use crate::codec;
-use crate::raft_types::{StoredMembership, node_id, raft_id};
+use crate::raft_types::{StoredMembership, host_id, raft_id};
 use crate::state_machine::State;
 use crate::store::{Pair, Rewritten, StoreError, StoredSnapshot, open, rewrite};
 use holdfast_cluster::ClusterMap;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use openraft::{BasicNode, Membership};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -68,7 +68,7 @@ impl GroupGeneration {
         Self(((self.0 >> 32) + 1) << 32 | u64::from(drawn))
     }
 
-    /// Returns true if a node of this generation must treat its group as superseded by `other`.
+    /// Returns true if a host of this generation must treat its group as superseded by `other`.
     ///
     /// The group with more recoveries supersedes the other. Two different groups with the same recovery count
     /// supersede each other, because only the operator knows which is right.
@@ -77,12 +77,12 @@ impl GroupGeneration {
     }
 }
 
-/// The information that a surviving node needs to join a recovered group.
+/// The information that a surviving host needs to join a recovered group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecoveryTicket {
-    /// The node on which the recovery ran.
-    pub node: NodeId,
-    /// The position of the last entry in the Raft log of `node` at the time of the recovery.
+    /// The host on which the recovery ran.
+    pub host: HostId,
+    /// The position of the last entry in the Raft log of `host` at the time of the recovery.
     pub position: RaftPosition,
     /// The generation of the new group.
     pub generation: GroupGeneration,
@@ -90,7 +90,7 @@ pub struct RecoveryTicket {
 
 impl fmt::Display for RecoveryTicket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}-{:016x}", self.node, self.position, self.generation.0)
+        write!(f, "{}-{}-{:016x}", self.host, self.position, self.generation.0)
     }
 }
 
@@ -99,24 +99,24 @@ impl FromStr for RecoveryTicket {
     fn from_str(text: &str) -> Result<Self, ParseRecoveryError> {
         let mut parts = text.split('-');
         let mut part = || parts.next().ok_or(ParseRecoveryError);
-        let node = NodeId(part()?.parse().map_err(|_| ParseRecoveryError)?);
+        let host = HostId(part()?.parse().map_err(|_| ParseRecoveryError)?);
         let position = part()?.parse()?;
         let generation = GroupGeneration(u64::from_str_radix(part()?, 16).map_err(|_| ParseRecoveryError)?);
         if parts.next().is_some() || generation == GroupGeneration::default() {
             return Err(ParseRecoveryError);
         }
-        Ok(Self { node, position, generation })
+        Ok(Self { host, position, generation })
     }
 }
 
 /// The error for text that is not a valid log position or recovery ticket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("copy it exactly as `holdfast recover` printed it on the other node")]
+#[error("copy it exactly as `holdfast recover` printed it on the other host")]
 pub struct ParseRecoveryError;
 
-/// Exclusive access to a node's control plane database while its daemon is stopped.
+/// Exclusive access to a host's control plane database while its daemon is stopped.
 pub struct StoppedControl {
-    node: NodeId,
+    host: HostId,
     dir: PathBuf,
     pair: Pair,
     generation: GroupGeneration,
@@ -124,9 +124,9 @@ pub struct StoppedControl {
 }
 
 impl StoppedControl {
-    /// Opens the node's database in `dir` and applies its whole log.
-    pub fn open(dir: &Path, node: NodeId) -> Result<Self, StoreError> {
-        let opened = open(dir, node)?;
+    /// Opens the host's database in `dir` and applies its whole log.
+    pub fn open(dir: &Path, host: HostId) -> Result<Self, StoreError> {
+        let opened = open(dir, host)?;
         let (dir, pair, loaded) = (dir.to_owned(), opened.pair, opened.loaded);
         let mut state = State::from_snapshot(loaded.snapshot.as_ref())
             .map_err(|e| StoreError::Corrupt { path: dir.clone(), what: format!("snapshot: {e}") })?;
@@ -137,7 +137,7 @@ impl StoppedControl {
             // waiting for the answer.
             let _ = state.apply(entry);
         }
-        Ok(Self { node, dir, pair, generation, state })
+        Ok(Self { host, dir, pair, generation, state })
     }
 
     /// Returns the map after applying the whole log.
@@ -145,41 +145,41 @@ impl StoppedControl {
         &self.state.map
     }
 
-    /// Returns the end of the log, or `None` if this node was never admitted to a group.
+    /// Returns the end of the log, or `None` if this host was never admitted to a group.
     pub fn position(&self) -> Option<RaftPosition> {
         self.state.applied.map(|id| RaftPosition { term: id.leader_id.term, index: id.index })
     }
 
-    pub fn voters(&self) -> BTreeSet<NodeId> {
-        self.state.membership.voter_ids().map(node_id).collect()
+    pub fn voters(&self) -> BTreeSet<HostId> {
+        self.state.membership.voter_ids().map(host_id).collect()
     }
 
     /// Returns the sets of voters that each need a majority. There are two while the voters are being changed.
-    pub fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
+    pub fn voter_sets(&self) -> Vec<BTreeSet<HostId>> {
         let sets = self.state.membership.membership().get_joint_config().iter();
-        sets.map(|set| set.iter().copied().map(node_id).collect()).collect()
+        sets.map(|set| set.iter().copied().map(host_id).collect()).collect()
     }
 
     pub fn generation(&self) -> GroupGeneration {
         self.generation
     }
 
-    /// Creates a new Raft group with this node as the only member, and declares the `lost` nodes lost.
+    /// Creates a new Raft group with this host as the only member, and declares the `lost` hosts lost.
     /// `drawn` is the random part of the new group's generation.
     ///
     /// Returns the ticket with which other survivors join, and the path of a backup of the old database.
-    /// Returns `None` if this node has no log.
+    /// Returns `None` if this host has no log.
     pub fn recover(
         mut self,
-        lost: &BTreeSet<NodeId>,
+        lost: &BTreeSet<HostId>,
         drawn: u32,
     ) -> Result<Option<(RecoveryTicket, PathBuf)>, StoreError> {
         let (Some(last), Some(position)) = (self.state.applied, self.position()) else { return Ok(None) };
         let map = Arc::make_mut(&mut self.state.map);
         holdfast_cluster::recover(map, lost);
         let generation = self.generation.next(drawn);
-        let id = raft_id(self.node);
-        let address = map.nodes.get(&self.node).map(|n| n.address.clone()).unwrap_or_default();
+        let id = raft_id(self.host);
+        let address = map.hosts.get(&self.host).map(|n| n.address.clone()).unwrap_or_default();
         let members = BTreeMap::from([(id, BasicNode::new(address))]);
         let alone = Membership::new(vec![BTreeSet::from([id])], members);
         self.state.membership = StoredMembership::new(Some(last), alone);
@@ -187,15 +187,15 @@ impl StoppedControl {
             .map_err(|e| StoreError::Corrupt { path: self.dir.clone(), what: e.to_string() })?;
         let snapshot = StoredSnapshot { meta: self.state.meta(), data };
         let state = Rewritten::Alone { last, snapshot, generation };
-        let kept = rewrite(&self.dir, self.pair, self.node, state)?;
-        Ok(Some((RecoveryTicket { node: self.node, position, generation }, kept)))
+        let kept = rewrite(&self.dir, self.pair, self.host, state)?;
+        Ok(Some((RecoveryTicket { host: self.host, position, generation }, kept)))
     }
 
-    /// Discards this node's log, so that the node can join the ticket's group. Returns the path of a backup
+    /// Discards this host's log, so that the host can join the ticket's group. Returns the path of a backup
     /// of the old database.
     pub fn follow(self, ticket: &RecoveryTicket) -> Result<PathBuf, StoreError> {
         let state = Rewritten::Empty { generation: ticket.generation };
-        rewrite(&self.dir, self.pair, self.node, state)
+        rewrite(&self.dir, self.pair, self.host, state)
     }
 }
 
@@ -207,7 +207,7 @@ mod tests {
     fn tickets_and_positions_round_trip_and_other_text_is_refused() {
         let position = RaftPosition { term: 7, index: 1234 };
         let ticket =
-            RecoveryTicket { node: NodeId(3), position, generation: GroupGeneration(1 << 32 | 0xbeef) };
+            RecoveryTicket { host: HostId(3), position, generation: GroupGeneration(1 << 32 | 0xbeef) };
         assert_eq!(ticket.to_string(), "3-7.1234-000000010000beef");
         assert_eq!(ticket.to_string().parse(), Ok(ticket));
         assert_eq!("7.1234".parse(), Ok(position));

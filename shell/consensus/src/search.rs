@@ -1,6 +1,6 @@
-//! Finds the leader by asking the voters, over connections that this node opens.
+//! Finds the leader by asking the voters, over connections that this host opens.
 //!
-//! A node normally learns of a leader from its appends. Those do not arrive at a node with a new address, or behind a
+//! A host normally learns of a leader from its appends. Those do not arrive at a host with a new address, or behind a
 //! firewall that drops incoming connections.
 
 use crate::Control;
@@ -12,19 +12,19 @@ impl Control {
     /// Queries all other voters concurrently for the leader.
     pub(crate) async fn search_leader(&self) -> LeaderSearch {
         let voters = self.metrics().voters;
-        let ask = |node| async move {
-            let address = self.peers.address(node, &self.listed_address(node));
+        let ask = |host| async move {
+            let address = self.peers.address(host, &self.listed_address(host));
             // Use `ReadIndex` as the probe, because only a leader that has a majority answers it with an
             // index.
-            let limit = self.timings().election_min + self.peers.pace.request_delay(node);
-            (node, self.peers.call(node, address, &Request::ReadIndex, limit).await)
+            let limit = self.timings().election_min + self.peers.pace.request_delay(host);
+            (host, self.peers.call(host, address, &Request::ReadIndex, limit).await)
         };
         let mut answers: FuturesUnordered<_> =
-            voters.iter().copied().filter(|node| *node != self.node()).map(ask).collect();
-        let mut reached = usize::from(voters.contains(&self.node()));
-        while let Some((node, answer)) = answers.next().await {
+            voters.iter().copied().filter(|host| *host != self.host()).map(ask).collect();
+        let mut reached = usize::from(voters.contains(&self.host()));
+        while let Some((host, answer)) = answers.next().await {
             match answer {
-                Ok(Response::ReadIndex(_)) => return LeaderSearch::Found(node),
+                Ok(Response::ReadIndex(_)) => return LeaderSearch::Found(host),
                 Ok(Response::NotLeader) => reached += 1,
                 _ => {}
             }

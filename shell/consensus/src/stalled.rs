@@ -1,9 +1,9 @@
-//! Keeps a node working while its database cannot be written.
+//! Keeps a host working while its database cannot be written.
 //!
-//! openraft waits for every flush, as a leader and as a follower, so a stalled node learns of no further
-//! changes. The node therefore refuses to act as the leader. It tries the other voters in turn to find the
+//! openraft waits for every flush, as a leader and as a follower, so a stalled host learns of no further
+//! changes. The host therefore refuses to act as the leader. It tries the other voters in turn to find the
 //! leader, forwards its proposals there, and fetches the leader's map. This is safe because committed
-//! commands are final, whether or not this node has stored them. Its vote and log are unchanged when the
+//! commands are final, whether or not this host has stored them. Its vote and log are unchanged when the
 //! database recovers.
 
 use crate::Control;
@@ -14,18 +14,18 @@ use crate::wire::{MapChunk, Request, Response, SNAPSHOT_CHUNK_BYTES};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_cluster::ClusterMap;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep};
 
-/// Duration of a pending database write after which this node counts as stalled and relies on other voters.
+/// Duration of a pending database write after which this host counts as stalled and relies on other voters.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 /// Polling interval while the database is stalled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Maximum number of encoded maps that a leader holds for stalled nodes, and the time for which it holds an unread one.
+/// Maximum number of encoded maps that a leader holds for stalled hosts, and the time for which it holds an unread one.
 const MAX_OFFERS: usize = 3;
 const OFFER_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -33,11 +33,11 @@ const OFFER_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 struct HeardLeader {
     term: u64,
-    node: NodeId,
-    voter_sets: Vec<BTreeSet<NodeId>>,
+    host: HostId,
+    voter_sets: Vec<BTreeSet<HostId>>,
 }
 
-/// The state with which stalled nodes follow a leader.
+/// The state with which stalled hosts follow a leader.
 #[derive(Default)]
 pub(crate) struct Following {
     leader: Mutex<Option<HeardLeader>>,
@@ -48,10 +48,10 @@ pub(crate) struct Following {
 }
 
 impl Following {
-    pub(crate) fn note_leader(&self, term: u64, node: NodeId, voter_sets: &[BTreeSet<NodeId>]) {
+    pub(crate) fn note_leader(&self, term: u64, host: HostId, voter_sets: &[BTreeSet<HostId>]) {
         let mut leader = self.leader.lock().unwrap_or_else(|e| e.into_inner());
         if leader.as_ref().is_none_or(|known| known.term <= term) {
-            *leader = Some(HeardLeader { term, node, voter_sets: voter_sets.to_vec() });
+            *leader = Some(HeardLeader { term, host, voter_sets: voter_sets.to_vec() });
         }
     }
 
@@ -74,7 +74,7 @@ impl Following {
         }))
     }
 
-    /// Encodes a map and holds it until nobody reads it. A stalled node that has the newest offer displaces the oldest.
+    /// Encodes a map and holds it until nobody reads it. A stalled host that has the newest offer displaces the oldest.
     async fn offer(self: Arc<Self>, map: Arc<ClusterMap>, than: u64, first: oneshot::Sender<Response>) {
         let turn = self.encoding.lock().await;
         let newest = self.offers().keys().next_back().copied();
@@ -109,15 +109,15 @@ pub(crate) fn publish_map(shown: &watch::Sender<Arc<ClusterMap>>, map: &Arc<Clus
 }
 
 impl Control {
-    /// Returns true if this node's database is stalled and there are other voters to rely on.
+    /// Returns true if this host's database is stalled and there are other voters to rely on.
     pub(crate) fn is_stalled(&self) -> bool {
         self.writing.stall_reason(STALLED_AFTER).is_some()
             && self.raft.metrics().borrow().membership_config.voter_ids().count() > 1
     }
 
-    /// Returns the voters. There are two sets while they change. A stalled node's log misses such changes, so it believes
+    /// Returns the voters. There are two sets while they change. A stalled host's log misses such changes, so it believes
     /// the leader's heartbeats.
-    pub fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
+    pub fn voter_sets(&self) -> Vec<BTreeSet<HostId>> {
         let term = self.raft.metrics().borrow().current_term;
         let heard =
             self.is_stalled().then(|| self.following.leader()).flatten().filter(|leader| leader.term >= term);
@@ -134,21 +134,21 @@ impl Control {
         }
     }
 
-    /// Returns the node to contact as the leader. While its database is stalled, Raft learns of no new
-    /// leader. This node then asks the one that heartbeats name, and by `turn` each other voter.
-    pub(crate) fn presumed_leader(&self, turn: usize) -> Option<NodeId> {
+    /// Returns the host to contact as the leader. While its database is stalled, Raft learns of no new
+    /// leader. This host then asks the one that heartbeats name, and by `turn` each other voter.
+    pub(crate) fn presumed_leader(&self, turn: usize) -> Option<HostId> {
         if !self.is_stalled() {
             return self.leader();
         }
         let voters = self.metrics().voters;
-        let others = voters.into_iter().filter(|n| *n != self.node());
+        let others = voters.into_iter().filter(|n| *n != self.host());
 
         let others =
-            Vec::from_iter(self.following.leader().map(|leader| leader.node).into_iter().chain(others));
+            Vec::from_iter(self.following.leader().map(|leader| leader.host).into_iter().chain(others));
         others.get(turn % others.len().max(1)).copied()
     }
 
-    /// Builds the leader's response to a node whose database is stalled. The response has the first chunk
+    /// Builds the leader's response to a host whose database is stalled. The response has the first chunk
     /// of a map that is newer than version `than`.
     pub(crate) async fn lead_map(&self, than: u64) -> Response {
         let map = self.peers.map.borrow().clone();
@@ -161,13 +161,13 @@ impl Control {
         answer.await.unwrap_or(Response::Unknown)
     }
 
-    /// Suspends Raft heartbeats and polls the leader's map whenever this node's database is stalled. Runs
+    /// Suspends Raft heartbeats and polls the leader's map whenever this host's database is stalled. Runs
     /// until dropped.
     pub fn follow_while_stalled(&self) -> BoxFuture<'_, ()> {
         async move {
             loop {
                 self.until_stalled().await;
-                // Stop the Raft heartbeats, so that the other voters elect a new leader if this node leads.
+                // Stop the Raft heartbeats, so that the other voters elect a new leader if this host leads.
                 // openraft would keep sending heartbeats if it is not itself waiting for the stalled write.
                 self.raft.runtime_config().heartbeat(false);
                 while self.is_stalled() {

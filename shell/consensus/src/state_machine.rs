@@ -1,6 +1,6 @@
 //! The openraft state machine, which applies commands to the cluster map and takes snapshots of it.
 //!
-//! Subscribers see each batch of applied commands as one change. On a stalled node they may see the leader's
+//! Subscribers see each batch of applied commands as one change. On a stalled host they may see the leader's
 //! map early (stalled.rs), but the version never goes backwards.
 
 use crate::blocking::blocking;

@@ -6,12 +6,12 @@ use crate::raft_types::{Entry, LogId, Vote};
 use crate::recover::GroupGeneration;
 use crate::wire::{Request, Response};
 use holdfast_cluster::{ClusterMap, Command, CommandError, Format};
-use holdfast_types::{NodeId, ProcessIncarnation};
+use holdfast_types::{HostId, ProcessIncarnation};
 use openraft::raft::AppendEntriesRequest;
 use openraft::{BasicNode, EntryPayload, Membership};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A kind of value that a node receives from another node.
+/// A kind of value that a host receives from another host.
 #[derive(Clone, Copy, Debug)]
 pub enum Received {
     Request,
@@ -47,7 +47,7 @@ pub fn samples(command: Command, map: &ClusterMap) -> [(Received, Vec<u8>); 4] {
     let beat = Beat {
         incarnation: ProcessIncarnation(1),
         deaf: false,
-        status: HeartbeatStatus { broken: vec![NodeId(2)], ..HeartbeatStatus::default() },
+        status: HeartbeatStatus { broken: vec![HostId(2)], ..HeartbeatStatus::default() },
         filler: "filler".into(),
         max_format: Format::KNOWN,
     };

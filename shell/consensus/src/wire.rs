@@ -1,4 +1,4 @@
-//! Messages between control plane nodes: openraft's RPCs, and requests forwarded to the leader. Each exchange
+//! Messages between control plane hosts: openraft's RPCs, and requests forwarded to the leader. Each exchange
 //! is one request and one response, encoded by codec.rs.
 
 use crate::raft_types::{LogId, TypeConfig, Vote};
@@ -32,27 +32,27 @@ pub(crate) enum Request {
     Propose(Command),
     /// Asks the leader for the version that a map must have for a linearizable read.
     ReadIndex,
-    /// Asks the leader to add a node to the group, as a voter if the voter limit allows.
+    /// Asks the leader to add a host to the group, as a voter if the voter limit allows.
     AddMember {
-        node: u64,
+        host: u64,
         address: String,
-        /// False to leave the node a learner.
+        /// False to leave the host a learner.
         votes: bool,
     },
-    /// Asks the leader to remove a node from the group.
+    /// Asks the leader to remove a host from the group.
     RemoveMember {
-        node: u64,
+        host: u64,
     },
     /// Asks the receiver to start an election. A resigning leader sends this after its lease has expired.
     Elect,
-    /// Lets a node that lost its Raft state participate again, after the leader has removed it from the
-    /// group. `nonce` identifies the daemon incarnation. The node adopts `vote`, so it votes for no other
-    /// node in that term.
+    /// Lets a host that lost its Raft state participate again, after the leader has removed it from the
+    /// group. `nonce` identifies the daemon incarnation. The host adopts `vote`, so it votes for no other
+    /// host in that term.
     Readmit {
         nonce: u64,
         vote: Vote,
     },
-    /// Asks the leader for its map, if it is newer than version `than`. Used by nodes that cannot write their
+    /// Asks the leader for its map, if it is newer than version `than`. Used by hosts that cannot write their
     /// log.
     Map {
         than: u64,
@@ -118,7 +118,7 @@ pub(crate) struct MapChunk {
 pub(crate) enum Fault {
     /// The request cannot be decoded.
     Malformed,
-    /// The vote in the request names a node other than the sender.
+    /// The vote in the request names a host other than the sender.
     Impostor,
     /// The responder's control plane has stopped.
     Stopped,

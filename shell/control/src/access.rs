@@ -1,4 +1,4 @@
-//! The tokens that this node accepts, and the callers that they identify.
+//! The tokens that this host accepts, and the callers that they identify.
 
 use holdfast_api::endpoint::Role;
 use holdfast_api::token::{AdminToken, Secret, from_hex, to_hex};
@@ -199,7 +199,7 @@ impl AcceptedTokens {
     /// Validates a token and returns the caller that it identifies.
     pub fn authenticate(&self, text: &str) -> Result<Caller, ApiError> {
         let refused = |what: &str, hint: &str| Err(ApiError::new(ErrorKind::Unauthorized, what).hint(hint));
-        let help = "use admin.token from a node's data directory, or create a token with `holdfast api-token create`";
+        let help = "use admin.token from a host's data directory, or create a token with `holdfast api-token create`";
         if text.is_empty() {
             return refused("no token was given", help);
         }

@@ -1,12 +1,12 @@
-//! Keeps the API tokens of this node in sync with the cluster map.
+//! Keeps the API tokens of this host in sync with the cluster map.
 //!
-//! After the admin token is rotated, the map holds the hash of the new token, and every node accepts it
-//! immediately. Nodes fetch the token itself from each other to update the file that operators use. The token
+//! After the admin token is rotated, the map holds the hash of the new token, and every host accepts it
+//! immediately. Hosts fetch the token itself from each other to update the file that operators use. The token
 //! never appears in a log.
 
 use crate::Shared;
 use crate::access::NamedToken;
-use crate::node_requests::{NodeAnswer, NodeRequest};
+use crate::host_requests::{HostAnswer, HostRequest};
 use crate::services::Services;
 use crate::view::api_role;
 use anyhow::Context;
@@ -21,12 +21,12 @@ use tokio::time::timeout;
 const USAGE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// Minimum interval between reports of a token's use to the control plane, in seconds.
 const USAGE_REPORT_SECONDS: u64 = 3600;
-/// Delay between attempts to fetch a new admin token from other nodes.
+/// Delay between attempts to fetch a new admin token from other hosts.
 const FETCH_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Timeout for another node's answer with the admin token.
+/// Timeout for another host's answer with the admin token.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the admin token stored on this node, unless it is outdated or unreadable.
+/// Returns the admin token stored on this host, unless it is outdated or unreadable.
 pub async fn current(shared: &Shared) -> Option<AdminToken> {
     let token = shared.with_dir(|dir| dir.load_admin_token()).await.ok()?;
     let counts = shared.map().admin_token;
@@ -34,7 +34,7 @@ pub async fn current(shared: &Shared) -> Option<AdminToken> {
 }
 
 /// Makes the API accept the named tokens in the cluster map, and reports their use to the control plane. Runs
-/// until the node stops.
+/// until the host stops.
 pub async fn sync_named_tokens(services: Arc<Services>) -> anyhow::Result<()> {
     let mut maps = crate::members::recent_maps(&services).await?;
     let mut known = None;
@@ -67,14 +67,14 @@ pub async fn sync_named_tokens(services: Arc<Services>) -> anyhow::Result<()> {
     }
 }
 
-/// Keeps the accepted admin token and its file in sync with the cluster map. Runs until the node stops.
+/// Keeps the accepted admin token and its file in sync with the cluster map. Runs until the host stops.
 pub async fn sync_admin_token(services: Arc<Services>) -> anyhow::Result<()> {
     let mut maps = crate::members::recent_maps(&services).await?;
     let mut settled = None;
     loop {
         let counts = maps.borrow_and_update().admin_token;
         if counts == Some(TokenHash::REVOKED) {
-            // The hash also signs console sessions, so the expelled node must not know it.
+            // The hash also signs console sessions, so the expelled host must not know it.
             services.accepted.set_admin_hash(Secret::generate().hash());
             if let Err(error) = replace_revoked(&services).await {
                 tracing::warn!(%error, "cannot replace the revoked admin token yet");
@@ -93,7 +93,7 @@ pub async fn sync_admin_token(services: Arc<Services>) -> anyhow::Result<()> {
     }
 }
 
-/// Creates the admin token that follows an expulsion, if this node leads.
+/// Creates the admin token that follows an expulsion, if this host leads.
 async fn replace_revoked(shared: &Arc<Shared>) -> anyhow::Result<()> {
     if !shared.control.is_leader() {
         return Ok(());
@@ -102,7 +102,7 @@ async fn replace_revoked(shared: &Arc<Shared>) -> anyhow::Result<()> {
     // A trust reset creates its own token.
     if map.admin_token != Some(TokenHash::REVOKED)
         || map.trust.reset.is_some()
-        || map.is_expelled(shared.node)
+        || map.is_expelled(shared.host)
     {
         return Ok(());
     }
@@ -114,20 +114,20 @@ async fn replace_revoked(shared: &Arc<Shared>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Fetches the current admin token from other nodes. Returns true if the token was saved.
+/// Fetches the current admin token from other hosts. Returns true if the token was saved.
 async fn fetch(shared: &Arc<Shared>) -> bool {
     let map = shared.map();
     if map.lacks_authority() {
         return false;
     }
     let read = |_, answer| match answer {
-        NodeAnswer::AdminToken(text) => text?.parse::<AdminToken>().ok(),
+        HostAnswer::AdminToken(text) => text?.parse::<AdminToken>().ok(),
         _ => None,
     };
-    let others = map.nodes.keys().copied().filter(|node| *node != shared.node).collect();
-    // The caller repeats the request until a node with the token answers.
+    let others = map.hosts.keys().copied().filter(|host| *host != shared.host).collect();
+    // The caller repeats the request until a host with the token answers.
     let tokens =
-        shared.peers.ask_nodes(&map, others, FETCH_TIMEOUT, |_| NodeRequest::AdminToken, read).await.answered;
+        shared.peers.ask_hosts(&map, others, FETCH_TIMEOUT, |_| HostRequest::AdminToken, read).await.answered;
     let is_current = |token: &AdminToken| Some(TokenHash(token.secret.hash())) == shared.map().admin_token;
     let Some(token) = tokens.into_values().find(is_current) else { return false };
     let saved = shared.with_dir(move |dir| dir.save_admin_token(&token)).await;

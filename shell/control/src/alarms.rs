@@ -1,7 +1,7 @@
 //! Raises alarms and sends notifications.
 //!
 //! The leader checks for problems every second, updates the alarm registry and notifies the targets. Alarms
-//! matter most when quorum is lost. In that case, the node with the lowest ID in each partition sends
+//! matter most when quorum is lost. In that case, the host with the lowest ID in each partition sends
 //! notifications on its own.
 //!
 //! `core/alarm` decides when alarms begin and end, and how they are grouped into messages.
@@ -10,7 +10,7 @@ pub mod send;
 mod text;
 
 use crate::curl::without_secrets;
-use crate::node_requests::{NodeAnswer, NodeRequest};
+use crate::host_requests::{HostAnswer, HostRequest};
 use crate::services::Services;
 use crate::{Shared, health, unix_ms, unix_seconds, view};
 use futures::future::join_all;
@@ -19,10 +19,10 @@ use holdfast_alarm::{
     NotificationTarget, PartitionAlarms, Problem, due_messages,
 };
 use holdfast_api::alarms::{Acknowledged, AlarmTarget};
-use holdfast_cluster::{ClusterMap, Command, NodeFault};
+use holdfast_cluster::{ClusterMap, Command, HostFault};
 use holdfast_events::AlarmEvent;
 use holdfast_health::{HostFacts, SegmentHealth, SpaceHistory};
-use holdfast_types::{Growing, NodeId, UnixSeconds};
+use holdfast_types::{Growing, HostId, UnixSeconds};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -32,7 +32,7 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// Time for which the list of problems is cached while the cluster map is unchanged. Computing the list is
 /// expensive, because it simulates a VM failover for every host.
 const PROBLEM_CACHE_TTL: Duration = Duration::from_secs(5);
-/// Time without quorum after which a node evaluates alarms on its own. The first notification follows after
+/// Time without quorum after which a host evaluates alarms on its own. The first notification follows after
 /// the alarm's hold time and `COLLECT_SECONDS`.
 const NO_QUORUM_GRACE: Duration = Duration::from_secs(20);
 /// Interval between queries for each host's clock and certificate expiry.
@@ -55,7 +55,7 @@ pub fn shown_target(target: &NotificationTarget) -> AlarmTarget {
     AlarmTarget { name: target.name.clone(), kind: kind.into(), to, min_severity: target.min_severity }
 }
 
-/// Alarm state of this node that is not in the cluster map.
+/// Alarm state of this host that is not in the cluster map.
 #[derive(Default)]
 pub struct LocalAlarmState {
     /// The clock offset and certificate expiry of each host. Only the leader polls the hosts for them.
@@ -94,7 +94,7 @@ struct Notifier {
     debouncer: Debouncer,
     undelivered: Vec<Undelivered>,
     own: PartitionAlarms,
-    /// The last time at which a leader could record alarms, as far as this node knows.
+    /// The last time at which a leader could record alarms, as far as this host knows.
     registry_worked_at: Instant,
     /// True if the last tick could not update the registry.
     has_failed: bool,
@@ -103,7 +103,7 @@ struct Notifier {
     cached_problems: Option<(Arc<ClusterMap>, Instant, Vec<Problem>)>,
 }
 
-/// Raises alarms and sends notifications until the node stops.
+/// Raises alarms and sends notifications until the host stops.
 pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
     let mut notifier = Notifier {
         services,
@@ -129,16 +129,16 @@ impl Notifier {
         let has_leader =
             services.control.is_leader() || said.values().any(|it| it.lead.is_some() && !it.write_stalled);
         let is_overdue = self.registry_worked_at.elapsed() >= NO_QUORUM_GRACE;
-        // After a power cut, a node may never have had a majority.
+        // After a power cut, a host may never have had a majority.
         if alone.lost_majority() || !has_leader {
             self.debouncer = Debouncer::default();
-            let is_stuck = |node| {
-                said.get(node).is_some_and(|it| it.service.fault == Some(NodeFault::ControlThreadStuck))
+            let is_stuck = |host| {
+                said.get(host).is_some_and(|it| it.service.fault == Some(HostFault::ControlThreadStuck))
             };
-            let heard = map.nodes.keys().find(|node| !alone.silent.contains(node) && !is_stuck(*node));
-            let speaks = heard == Some(&services.node) && is_overdue;
+            let heard = map.hosts.keys().find(|host| !alone.silent.contains(host) && !is_stuck(*host));
+            let speaks = heard == Some(&services.host) && is_overdue;
             let has_own_alarms = speaks || self.own.registry().active().next().is_some();
-            // No alarm of the cluster dates the problems now, so every node keeps looking.
+            // No alarm of the cluster dates the problems now, so every host keeps looking.
             if has_own_alarms || health::first_seen(&services).is_due(now) {
                 let map = view::map_with_silent_down(&services, &alone);
                 let problems =
@@ -149,7 +149,7 @@ impl Notifier {
             }
             return;
         }
-        // A leader cannot commit while most data directories are full, although it hears their nodes.
+        // A leader cannot commit while most data directories are full, although it hears their hosts.
         let cannot_commit = is_overdue && self.has_failed && services.control.is_leader();
         let problems = if cannot_commit || self.own.is_busy() { self.problems(&map) } else { Vec::new() };
         self.tick_own(problems, !cannot_commit, now).await;
@@ -283,9 +283,9 @@ impl Notifier {
         let map = self.services.map();
         let asked = ask_hosts(&self.services, &map).await;
         // Keep the last facts about a host that is up but late. Its alarms would otherwise end and begin again.
-        let is_up = |node: &NodeId| map.is_responsive(*node);
+        let is_up = |host_id: &HostId| map.is_responsive(*host_id);
         let mut hosts = self.services.alarms.hosts.lock().unwrap_or_else(|e| e.into_inner());
-        hosts.retain(|host| asked.silent.get(&host.node).is_some_and(is_up));
+        hosts.retain(|host| asked.silent.get(&host.host).is_some_and(is_up));
         hosts.extend(asked.answered.into_values());
     }
 }
@@ -326,14 +326,14 @@ pub async fn ask_hosts(
     shared: &Shared,
     map: &holdfast_cluster::ClusterMap,
 ) -> crate::peers::Answers<HostFacts> {
-    let (nodes, begun) = (map.nodes.keys().copied().collect(), unix_ms());
-    let read = |node, answer| host_facts(node, answer, begun);
-    shared.peers.ask_nodes(map, nodes, HOST_POLL_TIMEOUT, |_| NodeRequest::Host, read).await
+    let (hosts, begun) = (map.hosts.keys().copied().collect(), unix_ms());
+    let read = |host, answer| host_facts(host, answer, begun);
+    shared.peers.ask_hosts(map, hosts, HOST_POLL_TIMEOUT, |_| HostRequest::Host, read).await
 }
 
 /// Reads a host's answer, which has just arrived, to a request that was sent at `begun`.
-fn host_facts(node: NodeId, answer: NodeAnswer, begun: u64) -> Option<HostFacts> {
-    let NodeAnswer::Host { clock_ms, certificate_ends, listen_error, lacks_time_server, missing_shards } =
+fn host_facts(host: HostId, answer: HostAnswer, begun: u64) -> Option<HostFacts> {
+    let HostAnswer::Host { clock_ms, certificate_ends, listen_error, lacks_time_server, missing_shards } =
         answer
     else {
         return None;
@@ -342,7 +342,7 @@ fn host_facts(node: NodeId, answer: NodeAnswer, begun: u64) -> Option<HostFacts>
     let between = begun.midpoint(unix_ms());
     let clock_ms = i64::try_from(clock_ms).ok()?.checked_sub(i64::try_from(between).ok()?)?;
     Some(HostFacts {
-        node,
+        host,
         clock_ms,
         certificate_ends: UnixSeconds(certificate_ends),
         listen_error,

@@ -1,19 +1,19 @@
 //! Implements `volume check` by checking each segment of the volume on its owner.
 //!
-//! The check waits for copies whose node has only just restarted. The report lists any copy that was still
+//! The check waits for copies whose host has only just restarted. The report lists any copy that was still
 //! skipped, with advice for the operator.
 
-use crate::node_requests::{NodeAnswer, NodeRequest};
+use crate::host_requests::{HostAnswer, HostRequest};
 use crate::services::Services;
 use crate::{Shared, disk_reports};
 use holdfast_api::checks::{CheckFinding, CheckReport};
 use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, CommandResult, CopyCommand, Difference, NodeState, TaskId};
+use holdfast_cluster::{ClusterMap, Command, CommandResult, CopyCommand, Difference, HostState, TaskId};
 use holdfast_engine::Input;
 use holdfast_replication::{CheckReport as Comparison, Verdict};
 use holdfast_types::{
-    BLOCK_BYTES, BlockContent, Duration as Pace, NodeId, ReplicaRef, SEGMENT_BYTES, SegmentCommandResult,
+    BLOCK_BYTES, BlockContent, Duration as Pace, HostId, ReplicaRef, SEGMENT_BYTES, SegmentCommandResult,
     SegmentInfo, SegmentKey, SnapshotNumber, VolumeId,
 };
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ use tokio::time::{Instant, sleep};
 /// Maximum number of findings listed in a report. Further findings are only counted. The longest report must fit
 /// into a task's result.
 const MAX_FINDINGS: usize = 150;
-/// Total time that a volume check spends retrying copies that could not be compared although their nodes are
+/// Total time that a volume check spends retrying copies that could not be compared although their hosts are
 /// up.
 const WAIT_FOR_COPIES: Duration = Duration::from_secs(30);
 /// Delay before a segment is checked again because some of its copies could not be compared.
@@ -46,8 +46,8 @@ const NOT_ACTIVE: &str = "the segment serves no I/O, and this copy may be outdat
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SegmentCheckResult {
     pub bytes: u64,
-    /// Nodes whose copies were not compared.
-    skipped: BTreeSet<NodeId>,
+    /// Hosts whose copies were not compared.
+    skipped: BTreeSet<HostId>,
     /// Number of blocks that could not be compared because writes kept changing them.
     unsettled: u64,
     pub findings: Vec<CheckFinding>,
@@ -55,7 +55,7 @@ pub struct SegmentCheckResult {
     pub(super) unlisted: u64,
 }
 
-/// Compares the copies of a segment, pausing for at least `pace` between extents. Returns `None` if this node
+/// Compares the copies of a segment, pausing for at least `pace` between extents. Returns `None` if this host
 /// does not own the segment.
 pub(super) async fn check_local(
     shared: &Shared,
@@ -79,7 +79,7 @@ pub(super) async fn check_local(
     if let Some(unreadable) = report.has_unreadable_block() {
         disk_reports::report_unreadable(shared, segment.segment, unreadable).await;
     }
-    let skipped = report.skipped.iter().map(|r| r.node).collect();
+    let skipped = report.skipped.iter().map(|r| r.host).collect();
     let (unsettled, unlisted) = (report.unsettled, report.unlisted());
     Some(SegmentCheckResult { bytes: report.bytes, skipped, unsettled, findings, unlisted })
 }
@@ -111,7 +111,7 @@ fn block_findings(map: &ClusterMap, segment: SegmentKey, report: &Comparison) ->
                 segment: segment.segment.index,
                 offset: start + difference.block.byte_offset(),
                 len: BLOCK_BYTES as u64,
-                node: replica.node.0,
+                host: replica.host.0,
                 disk: replica.disk.to_string(),
                 description: format!("{what}{place}"),
                 repaired: difference.healed.contains(replica),
@@ -193,8 +193,8 @@ pub(super) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId)
         }
         let mut checked = check_segment(services, info).await.map_err(|e| e.to_string())?;
         checked.findings = merge(std::mem::take(&mut earlier), checked.findings);
-        // Fetch the latest map the first time that a node's copy is skipped, to decide whether to wait for
-        // it. The local map may still show the node as down, although the user has already seen it come back.
+        // Fetch the latest map the first time that a host's copy is skipped, to decide whether to wait for
+        // it. The local map may still show the host as down, although the user has already seen it come back.
         let map = match checked.skipped.is_subset(&skipped) {
             true => services.map(),
             false => services.newest_map().await,
@@ -209,7 +209,7 @@ pub(super) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId)
             sleep(RETRY_DELAY).await;
             continue;
         }
-        let is_unchecked = current.active.set.iter().all(|copy| checked.skipped.contains(&copy.node));
+        let is_unchecked = current.active.set.iter().all(|copy| checked.skipped.contains(&copy.host));
         if is_stuck || is_unchecked {
             let problem = if is_stuck { NOT_ACTIVE } else { NOT_CHECKED };
             report.segments -= 1;
@@ -222,7 +222,7 @@ pub(super) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId)
         {
             checked.findings.splice(..0, segment_findings(current, volume.size, STILL_IN_DOUBT));
         }
-        behind.extend(current.members.iter().filter(|m| !current.active.set.contains(m)).map(|m| m.node));
+        behind.extend(current.members.iter().filter(|m| !current.active.set.contains(m)).map(|m| m.host));
         segments.pop_front();
         report.bytes += checked.bytes;
         report.busy_blocks += checked.unsettled;
@@ -237,11 +237,11 @@ pub(super) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId)
         services.vms.set_progress(task, progress);
     }
     let map = services.map();
-    report.skipped = skipped.iter().map(|node| why_skipped(&map, *node)).collect();
+    report.skipped = skipped.iter().map(|host| why_skipped(&map, *host)).collect();
     report
         .skipped
-        .extend(behind.difference(&skipped).map(|node| format!("a copy on node {node} is not in sync")));
-    report.skipped_nodes = skipped.union(&behind).map(|node| node.0).collect();
+        .extend(behind.difference(&skipped).map(|host| format!("a copy on host {host} is not in sync")));
+    report.skipped_hosts = skipped.union(&behind).map(|host| host.0).collect();
     Ok(json!(report).to_string())
 }
 
@@ -253,7 +253,7 @@ fn segment_findings(info: &SegmentInfo, volume_bytes: u64, problem: &str) -> Vec
         segment,
         offset,
         len: volume_bytes.saturating_sub(offset).min(SEGMENT_BYTES),
-        node: copy.node.0,
+        host: copy.host.0,
         disk: copy.disk.to_string(),
         description: problem.into(),
         repaired: false,
@@ -267,33 +267,33 @@ async fn check_segment(shared: &Shared, info: &SegmentInfo) -> Result<SegmentChe
         let owner = shared.map().segments.get(&info.key.segment).map(|s| s.granted.owner);
         let owner = owner
             .ok_or_else(|| ApiError::new(ErrorKind::NotFound, "the volume was deleted during the check"))?;
-        match shared.peers.call_node(owner, &NodeRequest::Check(info.key)).await? {
-            NodeAnswer::Checked(Some(checked)) => return Ok(checked),
+        match shared.peers.call_host(owner, &HostRequest::Check(info.key)).await? {
+            HostAnswer::Checked(Some(checked)) => return Ok(checked),
             _ => sleep(OWNER_RETRY_DELAY).await,
         }
     }
     let what = format!("segment {} has no owner that can check it now", info.key.segment.index);
     Err(ApiError::new(ErrorKind::Unavailable, what)
-        .hint("`holdfast status` shows which nodes or disks are unavailable"))
+        .hint("`holdfast status` shows which hosts or disks are unavailable"))
 }
 
-/// Returns the nodes in `skipped` that are up. A check waits for these nodes, because their copies should be
+/// Returns the hosts in `skipped` that are up. A check waits for these hosts, because their copies should be
 /// available soon.
-fn worth_waiting(map: &ClusterMap, skipped: &BTreeSet<NodeId>) -> Vec<u16> {
-    let up = |n: &&NodeId| map.nodes.get(n).is_some_and(|node| node.state == NodeState::Up);
+fn worth_waiting(map: &ClusterMap, skipped: &BTreeSet<HostId>) -> Vec<u16> {
+    let up = |n: &&HostId| map.hosts.get(n).is_some_and(|host| host.state == HostState::Up);
     skipped.iter().filter(up).map(|n| n.0).collect()
 }
 
-fn why_skipped(map: &ClusterMap, node: NodeId) -> String {
-    let Some(entry) = map.nodes.get(&node) else { return format!("node {node} was removed") };
-    let who = format!("node {node} ({})", entry.name);
+fn why_skipped(map: &ClusterMap, host: HostId) -> String {
+    let Some(entry) = map.hosts.get(&host) else { return format!("host {host} was removed") };
+    let who = format!("host {host} ({})", entry.name);
     match entry.state {
-        NodeState::Down => format!("{who} does not answer; start its daemon and check again"),
-        NodeState::Stopping | NodeState::Stopped => {
+        HostState::Down => format!("{who} does not answer; start its daemon and check again"),
+        HostState::Stopping | HostState::Stopped => {
             format!("{who} is stopped; start its daemon and check again")
         }
-        NodeState::Up => format!(
-            "the copy on {who} was incomplete or silent for {} s; inspect its disks with `holdfast node show {}`, \
+        HostState::Up => format!(
+            "the copy on {who} was incomplete or silent for {} s; inspect its disks with `holdfast host show {}`, \
              then check again",
             WAIT_FOR_COPIES.as_secs(),
             entry.name
@@ -306,11 +306,11 @@ mod tests {
     use super::*;
     use holdfast_types::{KeyHash, ProcessIncarnation};
 
-    fn map(states: &[NodeState]) -> ClusterMap {
+    fn map(states: &[HostState]) -> ClusterMap {
         let mut map = ClusterMap::default();
         for (i, state) in states.iter().enumerate() {
-            let id = NodeId(i as u16 + 1);
-            let node = holdfast_cluster::Node {
+            let id = HostId(i as u16 + 1);
+            let host = holdfast_cluster::Host {
                 id,
                 name: format!("n{}", i + 1),
                 address: String::new(),
@@ -331,7 +331,7 @@ mod tests {
                 guard: None,
                 witness: Default::default(),
             };
-            map.nodes.insert(id, node);
+            map.hosts.insert(id, host);
         }
         map
     }
@@ -350,19 +350,19 @@ mod tests {
     }
 
     #[test]
-    fn only_a_copy_whose_node_is_up_is_waited_for() {
-        let map = map(&[NodeState::Up, NodeState::Down, NodeState::Stopping, NodeState::Stopped]);
-        let all = map.nodes.keys().copied().collect();
+    fn only_a_copy_whose_host_is_up_is_waited_for() {
+        let map = map(&[HostState::Up, HostState::Down, HostState::Stopping, HostState::Stopped]);
+        let all = map.hosts.keys().copied().collect();
         assert_eq!(worth_waiting(&map, &all), [1]);
     }
 
     #[test]
     fn a_copy_that_was_left_out_is_named_with_what_to_do() {
-        let map = map(&[NodeState::Up, NodeState::Down, NodeState::Stopped]);
-        let said = [1, 2, 3, 4].map(|n| why_skipped(&map, NodeId(n)));
-        assert!(said[0].contains("n1") && said[0].contains("`holdfast node show n1`"), "{}", said[0]);
-        assert_eq!(said[1], "node 2 (n2) does not answer; start its daemon and check again");
-        assert_eq!(said[2], "node 3 (n3) is stopped; start its daemon and check again");
-        assert_eq!(said[3], "node 4 was removed");
+        let map = map(&[HostState::Up, HostState::Down, HostState::Stopped]);
+        let said = [1, 2, 3, 4].map(|n| why_skipped(&map, HostId(n)));
+        assert!(said[0].contains("n1") && said[0].contains("`holdfast host show n1`"), "{}", said[0]);
+        assert_eq!(said[1], "host 2 (n2) does not answer; start its daemon and check again");
+        assert_eq!(said[2], "host 3 (n3) is stopped; start its daemon and check again");
+        assert_eq!(said[3], "host 4 was removed");
     }
 }

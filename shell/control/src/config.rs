@@ -1,4 +1,4 @@
-//! The data directory of a node and its files.
+//! The data directory of a host and its files.
 //!
 //! The operator edits `holdfast.toml`, which is read at startup. Every error in it is reported with the line
 //! number and the allowed values. Holdfast itself maintains `disks.json` and `bootstrap.json`. These files
@@ -14,7 +14,7 @@ use holdfast_api::token::{AdminToken, from_hex, to_hex};
 use holdfast_atomic::{self as atomic, CheckedError, Damage};
 use holdfast_net::Roster;
 use holdfast_replication::ReadCheck;
-use holdfast_types::{ClusterId, DiskId, Duration, NodeId};
+use holdfast_types::{ClusterId, DiskId, Duration, HostId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -28,10 +28,10 @@ pub use file::{EXPLANATION, render};
 
 /// Default time for which the data thread polls before it sleeps.
 pub const BUSY_POLL: Duration = Duration::from_micros(100);
-/// Maximum length of a node, cluster, pool or volume name.
+/// Maximum length of a host, cluster, pool or volume name.
 pub const MAX_NAME: usize = 63;
 
-/// A node's data directory, with accessors for the files in it.
+/// A host's data directory, with accessors for the files in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataDir(PathBuf);
 
@@ -68,7 +68,7 @@ impl DataDir {
     pub fn admin_token_file(&self) -> PathBuf {
         self.0.join("admin.token")
     }
-    /// Returns the path of the file that lists this node's disks.
+    /// Returns the path of the file that lists this host's disks.
     pub fn disks_file(&self) -> PathBuf {
         self.0.join("disks.json")
     }
@@ -146,7 +146,7 @@ impl DataDir {
         written.map_err(|source| ConfigError::Io { path, source })
     }
 
-    /// Reads the list of this node's disks. The list is empty if the file was never written.
+    /// Reads the list of this host's disks. The list is empty if the file was never written.
     pub fn load_disks(&self) -> Result<Vec<LocalDisk>, ConfigError> {
         Ok(self.load(&self.disks_file())?.unwrap_or_default())
     }
@@ -243,7 +243,7 @@ pub struct DirLock {
 pub enum ConfigError {
     /// The configuration file does not exist.
     #[error(
-        "{dir} is not the data directory of a node; set up this host with `holdfast init` or `holdfast join`"
+        "{dir} is not the data directory of a host; set up this host with `holdfast init` or `holdfast join`"
     )]
     NotSetUp { dir: PathBuf },
     /// Another daemon has locked the directory.
@@ -269,12 +269,12 @@ pub enum ConfigError {
     )]
     UnknownAccount { account: String },
     #[error(
-        "this host lacks {address}, the node's address in holdfast.toml, without which the daemon serves nothing; \
+        "this host lacks {address}, the host's address in holdfast.toml, without which the daemon serves nothing; \
          bring the network up, or correct the file and restart the daemon"
     )]
     MissingAddress { address: IpAddr },
     /// `admin.token` does not contain a valid token.
-    #[error("{path}: not an admin token; copy the file from another node")]
+    #[error("{path}: not an admin token; copy the file from another host")]
     AdminToken { path: PathBuf },
     /// A checksummed file is damaged.
     #[error(transparent)]
@@ -287,21 +287,21 @@ pub enum ConfigError {
     Io { path: PathBuf, source: io::Error },
 }
 
-/// Returns false for an address on which no node can listen. A link-local IPv6 address would need its interface.
+/// Returns false for an address on which no host can listen. A link-local IPv6 address would need its interface.
 fn is_usable(address: IpAddr) -> bool {
     !address.is_multicast() && !matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
 }
 
-/// Returns true if others can connect to `address`, as they must to a node's own address and its management address.
+/// Returns true if others can connect to `address`, as they must to a host's own address and its management address.
 pub fn names_one_host(address: IpAddr) -> bool {
     is_usable(address) && !address.is_unspecified()
 }
 
-/// The TCP ports on which a node listens.
+/// The TCP ports on which a host listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ports {
-    /// Port for connections from other nodes.
-    pub node: u16,
+    /// Port for connections from other hosts.
+    pub host: u16,
     /// Port of the API over TLS.
     pub api: u16,
     /// Port of the metrics page.
@@ -312,16 +312,16 @@ pub struct Ports {
 
 impl Default for Ports {
     fn default() -> Self {
-        Self { node: 7400, api: 7402, metrics: 7403, iscsi: 3260, nbd: 10809 }
+        Self { host: 7400, api: 7402, metrics: 7403, iscsi: 3260, nbd: 10809 }
     }
 }
 
-/// The validated configuration of a node.
+/// The validated configuration of a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// The address at which other nodes reach this node.
+    /// The address at which other hosts reach this host.
     pub address: IpAddr,
-    /// The method by which a segment owner on this node confirms that it is still the owner before it serves
+    /// The method by which a segment owner on this host confirms that it is still the owner before it serves
     /// a read.
     pub reads: ReadCheck,
     pub ports: Ports,
@@ -341,13 +341,13 @@ pub struct Config {
     pub shards: Option<u8>,
     /// Share of the host's memory for the page caches of all disks.
     pub metadata_cache_percent: u64,
-    /// New addresses of nodes that could not announce them yet.
-    pub moved: BTreeMap<NodeId, IpAddr>,
+    /// New addresses of hosts that could not announce them yet.
+    pub moved: BTreeMap<HostId, IpAddr>,
     pub paths: HostPaths,
 }
 
 impl Config {
-    /// Returns the number of data threads with which a node that has so many disks starts on this host.
+    /// Returns the number of data threads with which a host that has so many disks starts on this host.
     pub fn shards_for(&self, disks: usize) -> u8 {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         self.shards.unwrap_or(holdfast_engine::shards::default_count(disks, processors))
@@ -372,9 +372,9 @@ impl Config {
             paths: HostPaths::new(Vec::new(), None),
         }
     }
-    /// Returns the address at which other nodes reach this node.
-    pub fn node_address(&self) -> SocketAddr {
-        SocketAddr::new(self.address, self.ports.node)
+    /// Returns the address at which other hosts reach this host.
+    pub fn host_address(&self) -> SocketAddr {
+        SocketAddr::new(self.address, self.ports.host)
     }
     pub fn api_address(&self) -> SocketAddr {
         SocketAddr::new(self.api, self.ports.api)
@@ -406,7 +406,7 @@ impl Config {
         let unknown = accounts.find(|account| holdfast_net::local_users::user_id(account).is_none());
         unknown.map_or(Ok(()), |account| Err(ConfigError::UnknownAccount { account: account.clone() }))
     }
-    /// Fails if this host lacks the node's address.
+    /// Fails if this host lacks the host's address.
     pub fn check_address(&self) -> Result<(), ConfigError> {
         match holdfast_net::listen::host_lacks(self.address) {
             true => Err(ConfigError::MissingAddress { address: self.address }),
@@ -426,13 +426,13 @@ impl Config {
     }
 }
 
-/// Returns the listen address for host-local services. A node with a loopback address uses that address, so
-/// that several nodes can share a host.
+/// Returns the listen address for host-local services. A host with a loopback address uses that address, so
+/// that several hosts can share a host.
 fn local_address(address: IpAddr) -> IpAddr {
     if address.is_loopback() { address } else { IpAddr::V4(Ipv4Addr::LOCALHOST) }
 }
 
-/// Returns true if `name` is valid for a node, cluster, pool or volume: 1 to 63 characters from a-z, 0-9 and
+/// Returns true if `name` is valid for a host, cluster, pool or volume: 1 to 63 characters from a-z, 0-9 and
 /// inner hyphens.
 pub fn is_valid_name(name: &str) -> bool {
     let inner = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-';
@@ -453,7 +453,7 @@ pub struct Boot {
     pub ended_well: bool,
 }
 
-/// The scrub progress of this node.
+/// The scrub progress of this host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ScrubState {
@@ -461,7 +461,7 @@ pub struct ScrubState {
     pub through_unix_seconds: u64,
 }
 
-/// A disk of this node.
+/// A disk of this host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LocalDisk {
@@ -488,30 +488,30 @@ pub struct Bootstrap {
     #[serde(with = "hex_cluster")]
     pub cluster: ClusterId,
     pub cluster_name: String,
-    pub node: NodeId,
+    pub host: HostId,
     /// Disks that the daemon must format and then add to `disks.json`. If a disk's superblock already holds
     /// the ID listed here, an interrupted first start has formatted that disk.
     pub disks: Vec<LocalDisk>,
     /// The pool to which `disks` are added.
     pub pool: String,
-    /// Whether the node creates a cluster or joins one.
+    /// Whether the host creates a cluster or joins one.
     pub start: BootstrapMode,
 }
 
-/// The way in which a new node becomes a cluster member.
+/// The way in which a new host becomes a cluster member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum BootstrapMode {
-    /// The node creates a new cluster.
+    /// The host creates a new cluster.
     Init {
-        /// The node's first name. Afterwards, only the cluster map has the name.
-        node_name: String,
+        /// The host's first name. Afterwards, only the cluster map has the name.
+        host_name: String,
         /// SHA-256 hash of the first join token's secret, in hexadecimal.
         token_hash: String,
         /// Expiry time of the join token, in Unix milliseconds.
         token_expires_ms: u64,
     },
-    /// The node joins the existing members listed in `members.json`.
+    /// The host joins the existing members listed in `members.json`.
     Join,
 }
 
@@ -537,12 +537,12 @@ hex_serde!(hex_disk, DiskId);
 
 hex_serde!(hex_cluster, ClusterId);
 
-/// Options for starting a node.
+/// Options for starting a host.
 #[derive(Clone, Debug)]
 pub struct RunOptions {
     /// The data directory.
     pub dir: PathBuf,
-    /// Time for which a node may be down before its copies are rebuilt on other nodes.
+    /// Time for which a host may be down before its copies are rebuilt on other hosts.
     pub replace_after: std::time::Duration,
     /// Time for which a disk must be slow before it is evacuated. Zero disables all automatic evacuations.
     pub evacuate_after: std::time::Duration,

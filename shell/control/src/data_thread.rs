@@ -4,14 +4,14 @@ use crate::disks::{self, disk_failed};
 use crate::services::Services;
 use crate::{RETRY_DELAY, Shared, check, disk_reports, proposals, sessions};
 use anyhow::Context;
-use holdfast_cluster::{ClusterMap, Command, CommandResult, CopyCommand, NodeCommand};
+use holdfast_cluster::{ClusterMap, Command, CommandResult, CopyCommand, HostCommand};
 use holdfast_data::Report;
 use holdfast_engine::shards::ShardId;
 use holdfast_engine::{EngineEvent, Input};
 use holdfast_net::Purpose;
 use holdfast_replication::ReplicationEvent;
 use holdfast_store::StoreEvent;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub async fn forward_maps(shared: Arc<Shared>) -> anyhow::Result<()> {
     }
 }
 
-fn data_addresses(map: &ClusterMap) -> BTreeMap<NodeId, SocketAddr> {
+fn data_addresses(map: &ClusterMap) -> BTreeMap<HostId, SocketAddr> {
     let data = |address: &str| Purpose::Data.address(address.parse().ok()?);
     map.members().filter_map(|n| Some((n.id, data(&n.address)?))).collect()
 }
@@ -52,7 +52,7 @@ pub async fn handle_reports(
                 // The receiving task lives as long as this task, so the send cannot fail.
                 let _ = proposals.send((number, command));
             }
-            // A node that owns segments but cannot serve them must not appear alive.
+            // A host that owns segments but cannot serve them must not appear alive.
             Report::Ended(shard) => anyhow::bail!("data thread {} has ended", shard.0),
             Report::RefreshMap(shard) => drop(tokio::spawn(fetch_map_for_engine(services.shared(), shard))),
             Report::RenewGateway { ended } => {
@@ -126,12 +126,12 @@ async fn fetch_map_for_engine(shared: Arc<Shared>, shard: ShardId) {
 }
 
 async fn renew_gateway(shared: Arc<Shared>) {
-    let Some(incarnation) = shared.map().nodes.get(&shared.node).map(|n| n.incarnation) else { return };
-    let command = Command::Node(NodeCommand::GatewayRenewed { node: shared.node, incarnation });
+    let Some(incarnation) = shared.map().hosts.get(&shared.host).map(|n| n.incarnation) else { return };
+    let command = Command::Host(HostCommand::GatewayRenewed { host: shared.host, incarnation });
     match shared.propose_until_done(command).await {
         Ok(CommandResult::Incarnation(run)) => {
-            tracing::info!(run = run.0, "this node's gateway has a new incarnation");
-            // The engine must first learn which VMs lost their disks while this node was away. The new
+            tracing::info!(run = run.0, "this host's gateway has a new incarnation");
+            // The engine must first learn which VMs lost their disks while this host was away. The new
             // incarnation releases their waiting requests otherwise.
             shared.data.input(Input::Map(shared.wait_for_newest_map().await));
             shared.data.input(Input::GatewayRenewed(run));
@@ -139,6 +139,6 @@ async fn renew_gateway(shared: Arc<Shared>) {
         Ok(_) => {
             tracing::error!("unexpected response from the control plane: expected a process incarnation")
         }
-        Err(error) => tracing::error!(%error, "cannot obtain a new incarnation for this node's gateway"),
+        Err(error) => tracing::error!(%error, "cannot obtain a new incarnation for this host's gateway"),
     }
 }

@@ -18,7 +18,7 @@ pub fn sibling_program(name: &str) -> PathBuf {
     beside.ok().filter(|path| path.exists()).unwrap_or_else(|| name.into())
 }
 
-/// The logs of a cluster's nodes, as files in memory.
+/// The logs of a cluster's hosts, as files in memory.
 #[derive(Default)]
 pub struct ClusterLogs {
     files: Vec<File>,
@@ -27,11 +27,11 @@ pub struct ClusterLogs {
 }
 
 impl ClusterLogs {
-    /// Adds the bundle of a node. Without a valid one, the node counts as silent.
-    pub fn add(&mut self, node: &str, bundle: Option<LogBundle>) -> io::Result<()> {
+    /// Adds the bundle of a host. Without a valid one, the host counts as silent.
+    pub fn add(&mut self, host: &str, bundle: Option<LogBundle>) -> io::Result<()> {
         match bundle.and_then(|bundle| STANDARD.decode(bundle.base64).ok()) {
-            Some(bytes) => self.files.push(in_memory(node, &bytes)?),
-            None => self.silent.push(node.to_owned()),
+            Some(bytes) => self.files.push(in_memory(host, &bytes)?),
+            None => self.silent.push(host.to_owned()),
         }
         Ok(())
     }
@@ -42,12 +42,12 @@ impl ClusterLogs {
         Ok(())
     }
 
-    /// Returns true if no node has sent its logs.
+    /// Returns true if no host has sent its logs.
     pub fn is_empty(&self) -> bool {
         self.files.is_empty()
     }
 
-    /// Returns the names of the nodes that have sent no logs.
+    /// Returns the names of the hosts that have sent no logs.
     pub fn silent(&self) -> &[String] {
         &self.silent
     }
@@ -58,7 +58,7 @@ impl ClusterLogs {
         let files = self.files.iter().map(|file| format!("--fetched={}", path(file)));
         files
             .chain(self.conclusion.iter().map(|file| format!("--conclusion={}", path(file))))
-            .chain(self.silent.iter().map(|node| format!("--silent={node}")))
+            .chain(self.silent.iter().map(|host| format!("--silent={host}")))
             .chain(time_argument("at", at_ms))
             .collect()
     }

@@ -1,4 +1,4 @@
-//! Collects this host's logs for other nodes. A child process does the work, so the daemon parses no log.
+//! Collects this host's logs for other hosts. A child process does the work, so the daemon parses no log.
 
 use crate::Shared;
 use crate::diagnose::{bundle, sibling_program, time_argument};
@@ -11,8 +11,8 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
 pub const PROGRAM: &str = "holdfast-diagnose";
-/// Maximum size of a node's bundle, and of all bundles together. One must fit into a frame in base64.
-pub const MAX_NODE_KIB: usize = 4 << 10;
+/// Maximum size of a host's bundle, and of all bundles together. One must fit into a frame in base64.
+pub const MAX_HOST_KIB: usize = 4 << 10;
 /// Timeout for a run of the program, including the wait for an earlier one. A client of the API waits 60 s.
 pub const RUN_TIMEOUT: Duration = Duration::from_secs(45);
 /// The child's nice value and OOM score. It must not inherit the daemon's privileges over the guests.
@@ -35,10 +35,10 @@ pub(super) async fn collect(shared: &Shared, request: LogRequest) -> Result<LogB
     let _turn =
         timeout_at(deadline, COLLECTING.lock()).await.map_err(|_| "it is busy with other collections")?;
     let mut command = Command::new(sibling_program(PROGRAM));
-    command.args(["collect", "--output=-", "--max-kib", &request.max_kib.min(MAX_NODE_KIB).to_string()]);
+    command.args(["collect", "--output=-", "--max-kib", &request.max_kib.min(MAX_HOST_KIB).to_string()]);
     command.arg("--dir").arg(shared.dir.path()).args(time_argument("at", request.at_ms));
     Some(run(command, deadline).await?)
-        .filter(|bytes| bytes.len() <= MAX_NODE_KIB << 10)
+        .filter(|bytes| bytes.len() <= MAX_HOST_KIB << 10)
         .map(|bytes| bundle(&bytes))
         .ok_or_else(|| "its bundle is too large".into())
 }

@@ -1,4 +1,4 @@
-//! Reports the health and free space of this node's disks to the control plane, for placement,
+//! Reports the health and free space of this host's disks to the control plane, for placement,
 //! `holdfast status` and the event log.
 //!
 //! A disk that hangs, becomes slow or recovers is reported immediately. Free space is reported less often, to
@@ -105,7 +105,7 @@ pub async fn wait_until_opened(shared: &Shared) {
     }
 }
 
-/// Remembers the damaged extent that an event reveals, if any. The disk may belong to another node, because
+/// Remembers the damaged extent that an event reveals, if any. The disk may belong to another host, because
 /// owners repair the blocks of all copies.
 pub fn note_damage(services: &Services, event: &EngineEvent) {
     let (disk, segment, extent) = match event {
@@ -182,12 +182,12 @@ fn free_space_to_report(disk: &Disk, usage: &Usage) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_types::{DiskId, DiskIncarnation, NodeId};
+    use holdfast_types::{DiskId, DiskIncarnation, HostId};
 
     fn disk(size: u64, free: u64) -> Disk {
         Disk {
             id: DiskId(1),
-            node: NodeId(1),
+            host: HostId(1),
             incarnation: DiskIncarnation(1),
             state: DiskState::Ok,
             size,

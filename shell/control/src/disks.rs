@@ -1,4 +1,4 @@
-//! Opens this node's disks, and drives the procedure that accepts or reformats them.
+//! Opens this host's disks, and drives the procedure that accepts or reformats them.
 //!
 //! A disk that cannot be opened is retried for as long as the daemon runs. A device may appear late at boot,
 //! or space may be freed in a full data directory. A failed disk may be reformatted once its data is no
@@ -38,7 +38,7 @@ const ATTACH_RETRY_DELAY: Duration = Duration::from_millis(300);
 /// Interval between two looks at the length of a disk file.
 const LENGTH_INTERVAL: Duration = Duration::from_secs(3);
 
-/// The control thread's state for this node's disks.
+/// The control thread's state for this host's disks.
 #[derive(Default)]
 pub struct LocalDisks {
     /// The disks that a task keeps trying to open.
@@ -117,7 +117,7 @@ impl LocalDisks {
         }
     }
 
-    /// Lists one of this node's disks at the path that an operator has named, and tries to open it there.
+    /// Lists one of this host's disks at the path that an operator has named, and tries to open it there.
     pub async fn adopt(
         &mut self,
         services: &Arc<Services>,
@@ -167,7 +167,7 @@ impl LocalDisks {
         let path = disk.path.display().to_string();
         let command = Command::Disk(DiskCommand::Add {
             disk: disk.id,
-            node: services.node,
+            host: services.host,
             size,
             path,
             pool: pool.into(),
@@ -183,9 +183,9 @@ impl LocalDisks {
             .linearizable_map()
             .await
             .and_then(|m| m.disks.get(&disk.id).map(|d| d.boot_nonce));
-        let (cluster, node, boot_nonce) = (services.map().cluster, services.node, known.unwrap_or(nonce));
+        let (cluster, host, boot_nonce) = (services.map().cluster, services.host, known.unwrap_or(nonce));
         self.save_nonces(services, disk.id, OpenNonces::accepted(boot_nonce)).await?;
-        let identity = DiskIdentity { cluster, node, disk: disk.id, incarnation, boot_nonce };
+        let identity = DiskIdentity { cluster, host, disk: disk.id, incarnation, boot_nonce };
         attach(services, disk.id, open_exclusively(&disk.path).await?, DiskOpen::Format(identity));
         self.list(services, &locate(disk.id, disk.path.clone()).await?).await
     }
@@ -210,7 +210,7 @@ impl LocalDisks {
     pub async fn supersede(&mut self, services: &Services, new: &LocalDisk) {
         let path = new.path.display().to_string();
         let map = services.map();
-        for disk in map.disks_of(services.node).filter(|d| d.path == path && d.id != new.id && d.serves()) {
+        for disk in map.disks_of(services.host).filter(|d| d.path == path && d.id != new.id && d.serves()) {
             refuse_disk(services, disk.id, &format!("disk {} was added at its path", new.id)).await;
         }
     }
@@ -434,13 +434,13 @@ pub async fn open_disks(
     listed.iter().for_each(|disk| disks.start_opening(services, disk.id, Some(hold.clone())));
     drop((disks, hold));
     holds.recv().await;
-    // Report this node's disks as missing if they are in the cluster map but not in `disks.json`.
+    // Report this host's disks as missing if they are in the cluster map but not in `disks.json`.
     let first = bootstrap.map_or(&[][..], |b| &b.disks);
     let is_unknown = |d: &&Disk| !listed.iter().chain(first).any(|of| of.id == d.id);
     let serves = |d: &&Disk| !matches!(d.state, DiskState::Failed | DiskState::Missing);
-    for disk in map.disks_of(services.node).filter(is_unknown).filter(serves) {
+    for disk in map.disks_of(services.host).filter(is_unknown).filter(serves) {
         let why = format!(
-            "{} is not listed in this node's disks.json: `holdfast disk add` was \
+            "{} is not listed in this host's disks.json: `holdfast disk add` was \
             interrupted, or disks.json was lost; `holdfast disk add PATH` takes the disk back",
             disk.path
         );

@@ -1,9 +1,9 @@
-//! The event log: cluster events as seen by this node, persisted across restarts. Events are stored as
+//! The event log: cluster events as seen by this host, persisted across restarts. Events are stored as
 //! `<crc32c> <json>` lines in files of about one megabyte. Only the newest few files are kept, so the size is
 //! always bounded.
 //!
 //! Guarantees:
-//! - Every appended event has a sequence number that is unique on this node.
+//! - Every appended event has a sequence number that is unique on this host.
 //! - A torn last line left by a crash is truncated.
 //! - A line with a bad checksum is counted and skipped.
 //! - Appending never waits for the disk. A background thread writes each event immediately and flushes
@@ -53,12 +53,12 @@ pub struct LogQuery {
     pub about: Option<String>,
 }
 
-/// The event log of one node. Cheap to clone.
+/// The event log of one host. Cheap to clone.
 #[derive(Clone)]
 pub struct EventLog(Arc<Shared>);
 
 struct Shared {
-    node: u16,
+    host: u16,
     inner: Mutex<Inner>,
     last: watch::Sender<u64>,
     /// Read access to the events already on disk.
@@ -88,18 +88,18 @@ impl Inner {
 
 impl EventLog {
     /// Opens the log in `folder`, creating the directory if needed.
-    pub fn open(folder: &Path, node: u16) -> Result<Self, EventLogError> {
+    pub fn open(folder: &Path, host: u16) -> Result<Self, EventLogError> {
         let (files, newest) = files::Files::open(folder, RECENT)?;
         let next_seq = files.next_seq().max(newest.back().map_or(1, |e| e.seq + 1));
         let (last, _) = watch::channel(next_seq - 1);
         let (written, damaged) = (files.written(), files.damaged());
         let inner = Inner { writer: writer::Writer::start(files)?, recent: newest, next_seq };
-        Ok(Self(Arc::new(Shared { node, inner: Mutex::new(inner), last, written, damaged })))
+        Ok(Self(Arc::new(Shared { host, inner: Mutex::new(inner), last, written, damaged })))
     }
 
-    /// Returns the ID of the node that owns the log.
-    pub fn node(&self) -> u16 {
-        self.0.node
+    /// Returns the ID of the host that owns the log.
+    pub fn host(&self) -> u16 {
+        self.0.host
     }
 
     /// Appends an event with the current time and returns its sequence number.
@@ -116,14 +116,14 @@ impl EventLog {
         let event = Event {
             seq,
             time_ms,
-            node: self.0.node,
+            host: self.0.host,
             level: event.level,
             actor: truncate_text(event.actor),
             kind: event.kind.to_owned(),
             message: truncate_text(event.message),
             reason: truncate_text(event.reason),
             subjects: event.subjects,
-            node_name: event.node_name,
+            host_name: event.host_name,
             clue: event.clue.and_then(|clue| serde_json::to_value(clue).ok()),
         };
         // Queue the event while still holding the lock, so that the writer thread receives events in sequence

@@ -1,4 +1,4 @@
-//! Writes this node's event log, and turns the reports of the node's parts into the events of `core/events`.
+//! Writes this host's event log, and turns the reports of the host's parts into the events of `core/events`.
 
 use crate::access::{Caller, SessionRejection};
 use crate::event_log::EventLog;
@@ -11,14 +11,14 @@ use holdfast_director::vms::PlannedStart;
 use holdfast_engine::{EngineEvent, FrontEndKind};
 use holdfast_events::{
     AlarmEvent, ConnectionEvent, CopyEvent, DatabaseEvent, DiskEvent, DiskRecovery, Entry, Event, EventLevel,
-    Exit, Hosts, LeaderEvent, NodeEvent, Object, PathChange, RebuildCause, RelayCause, StallEvent, VmEvent,
+    Exit, HostEvent, Hosts, LeaderEvent, Object, PathChange, RebuildCause, RelayCause, StallEvent, VmEvent,
 };
 use holdfast_health::{format_packet_loss, unplaced_problems};
 use holdfast_liveness::{Liveness, PathEvent, PathFault};
 use holdfast_net::RefusalReason;
 use holdfast_replication::ReplicationEvent;
 use holdfast_store::{OpenReport, StoreEvent};
-use holdfast_types::{DiskId, NodeId, PeerPath, SegmentId};
+use holdfast_types::{DiskId, HostId, PeerPath, SegmentId};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -31,7 +31,7 @@ const MAX_LISTED_VOLUMES: usize = 100;
 /// Interval between checks for counts of repeated events that are due.
 const REPEATS_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Writer for this node's event log. Cheap to clone.
+/// Writer for this host's event log. Cheap to clone.
 #[derive(Clone)]
 pub struct Events {
     log: EventLog,
@@ -95,8 +95,8 @@ impl Events {
 
     fn describe(&self, event: Event) -> Entry {
         let map = self.map.as_ref().map(|map| map.borrow().clone());
-        let name_of = |node| Some(map.as_ref()?.nodes.get(&node)?.name.clone());
-        event.describe(&Hosts::new(NodeId(self.log.node()), &name_of))
+        let name_of = |host| Some(map.as_ref()?.hosts.get(&host)?.name.clone());
+        event.describe(&Hosts::new(HostId(self.log.host()), &name_of))
     }
 
     fn repeats(&self) -> MutexGuard<'_, Repeats> {
@@ -124,11 +124,11 @@ impl Events {
         }
     }
 
-    /// Logs each SIGCONT, which tells a suspended daemon from a frozen host. Runs until the node stops.
+    /// Logs each SIGCONT, which tells a suspended daemon from a frozen host. Runs until the host stops.
     pub async fn log_continuations(self) -> anyhow::Result<()> {
         let mut signals = signal(SignalKind::from_raw(rustix::process::Signal::CONT.as_raw()))?;
         while signals.recv().await.is_some() {
-            self.record(NodeEvent::Continued);
+            self.record(HostEvent::Continued);
         }
         Ok(())
     }
@@ -163,7 +163,7 @@ impl Events {
 
     /// Logs a clean shutdown of the daemon and flushes the log.
     pub fn stopped(&self) {
-        self.record(NodeEvent::Stopped);
+        self.record(HostEvent::Stopped);
         self.log.flush();
     }
 
@@ -175,7 +175,7 @@ impl Events {
         self.record(DiskEvent::Opened { disk, recovery });
     }
 
-    /// Logs that this node lost its Raft state.
+    /// Logs that this host lost its Raft state.
     pub fn raft_state_lost(&self, damage: Option<&DatabaseDamage>) {
         self.record(damage.map_or(DatabaseEvent::Missing, |damage| DatabaseEvent::Damaged {
             damage: damage.what.to_string(),
@@ -193,13 +193,13 @@ impl Events {
     /// `findings`.
     pub fn scrubbed(&self, volume: &str, findings: &[CheckFinding], unlisted: u64) {
         let Some(first) = findings.first() else { return };
-        let CheckFinding { offset, node, disk, description, .. } = first;
+        let CheckFinding { offset, host, disk, description, .. } = first;
         self.record(CopyEvent::ScrubErrors {
             volume: volume.into(),
             segment: first.segment,
             bad: findings.len() as u64 + unlisted,
             repaired: findings.iter().filter(|finding| finding.repaired).count() as u64,
-            first: format!("byte {offset} on node {node}, disk {disk}: {description}"),
+            first: format!("byte {offset} on host {host}, disk {disk}: {description}"),
         });
     }
 
@@ -237,13 +237,13 @@ impl Events {
     /// Logs an event from the director.
     pub fn director(&self, map: &ClusterMap, event: &DirectorEvent) {
         match event {
-            DirectorEvent::Liveness { node, liveness } => {
+            DirectorEvent::Liveness { host, liveness } => {
                 let liveness = match liveness {
                     Liveness::Alive => holdfast_events::Liveness::Alive,
                     Liveness::Suspect => holdfast_events::Liveness::Suspect,
                     Liveness::Dead => holdfast_events::Liveness::Dead,
                 };
-                self.record(NodeEvent::Judged { node: *node, liveness });
+                self.record(HostEvent::Judged { host: *host, liveness });
             }
             DirectorEvent::Path(event) => self.record(path_change(event)),
             DirectorEvent::Directed { down, up, grants, took } => {
@@ -266,8 +266,8 @@ impl Events {
                 self.record(LeaderEvent::FormatRaised { format: format.to_string() })
             }
             DirectorEvent::Started(starts) => {
-                for PlannedStart { name, node, failed_host, .. } in starts {
-                    self.record(VmEvent::Started { node: *node, failed_host: *failed_host }.of(name));
+                for PlannedStart { name, host, failed_host, .. } in starts {
+                    self.record(VmEvent::Started { host: *host, failed_host: *failed_host }.of(name));
                 }
             }
             DirectorEvent::Reclaimed(deletion) => {
@@ -286,8 +286,8 @@ impl Events {
                 for copy in replaced {
                     self.record(CopyEvent::Rebuilding {
                         segment: copy.segment.segment,
-                        from: (copy.from.node, copy.from.disk),
-                        to: (copy.to.node, copy.to.disk),
+                        from: (copy.from.host, copy.from.disk),
+                        to: (copy.to.host, copy.to.disk),
                         cause: rebuild_cause(copy.reason),
                     });
                 }
@@ -397,24 +397,24 @@ fn with_change(entry: Entry, event: &ReplicationEvent) -> Entry {
         E::BadBlock { replica, .. } | E::Healed { replica, .. } => ("bad-block", replica),
         _ => return entry,
     };
-    entry.about("change", change).about("copy", replica.node)
+    entry.about("change", change).about("copy", replica.host)
 }
 
 fn path_change(event: &PathEvent) -> PathChange {
     match event {
-        PathEvent::Lossy(node, packets) => {
-            PathChange::Lossy { node: *node, loss: format_packet_loss(*packets) }
+        PathEvent::Lossy(host, packets) => {
+            PathChange::Lossy { host: *host, loss: format_packet_loss(*packets) }
         }
-        PathEvent::Clean(node) => PathChange::Clean { node: *node },
+        PathEvent::Clean(host) => PathChange::Clean { host: *host },
         PathEvent::Changed(change) if change.path == Some(PeerPath::Relayed) => {
             let cause = match change.fault {
                 Some(PathFault::Lossy) => RelayCause::Lossy,
                 Some(PathFault::ReportedByPeer) => RelayCause::ReportedByPeer,
                 Some(PathFault::Silent) | None => RelayCause::Silent,
             };
-            PathChange::Relayed { node: change.node, cause }
+            PathChange::Relayed { host: change.host, cause }
         }
-        PathEvent::Changed(change) => PathChange::Direct { node: change.node },
+        PathEvent::Changed(change) => PathChange::Direct { host: change.host },
     }
 }
 
@@ -424,7 +424,7 @@ fn rebuild_cause(reason: ReplacementReason) -> RebuildCause {
         ReplacementReason::Missing => RebuildCause::DiskMissing,
         ReplacementReason::Silent => RebuildCause::DiskSilent,
         ReplacementReason::NoRoom => RebuildCause::DiskFull,
-        ReplacementReason::Away => RebuildCause::NodeAway,
+        ReplacementReason::Away => RebuildCause::HostAway,
         ReplacementReason::Evacuating => RebuildCause::Evacuation,
         ReplacementReason::Balancing => RebuildCause::Rebalancing,
     }

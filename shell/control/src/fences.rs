@@ -1,4 +1,4 @@
-//! Writes session fences to the logs of segments that this node owns. A session fence is a log record after
+//! Writes session fences to the logs of segments that this host owns. A session fence is a log record after
 //! which an old initiator session can no longer write (replication.md H13).
 //!
 //! A segment without quorum commits its fence only when quorum returns, which may take hours. Requests that
@@ -34,7 +34,7 @@ impl Fences {
         self.0.lock().unwrap_or_else(|e| e.into_inner())
     }
 
-    /// Delivers the engine's result for a fence. `done` is false if this node no longer owns the segment.
+    /// Delivers the engine's result for a fence. `done` is false if this host no longer owns the segment.
     pub fn complete(&self, number: u64, done: bool) {
         if let Some((_, told)) = self.lock().remove(&number) {
             told.send_replace(Some(done));

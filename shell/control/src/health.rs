@@ -1,4 +1,4 @@
-//! Collects the cluster's problems as seen from this node, and tracks when each began.
+//! Collects the cluster's problems as seen from this host, and tracks when each began.
 
 use crate::services::Services;
 use crate::view::Connectivity;
@@ -6,45 +6,45 @@ use crate::{Shared, group, unix_seconds};
 use holdfast_alarm::{Alarm, Code, ObjectType, Problem, Subject};
 use holdfast_cluster::ClusterMap;
 use holdfast_health::{self as health, ClientWatch, FirstSeen, HealthFacts, SegmentHealth};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
-/// Interval between two looks at this node's guests and clients.
+/// Interval between two looks at this host's guests and clients.
 const CLIENT_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) fn first_seen(services: &Services) -> MutexGuard<'_, FirstSeen> {
     services.problems_since.lock().unwrap_or_else(|e| e.into_inner())
 }
 
-/// Returns all current problems. `alone` is set if this node cannot confirm that `map` is current.
-/// `preparing` lists the disks being prepared on nodes that have no disk yet.
+/// Returns all current problems. `alone` is set if this host cannot confirm that `map` is current.
+/// `preparing` lists the disks being prepared on hosts that have no disk yet.
 pub fn problems(
     services: &Services,
     map: &ClusterMap,
     segments: &SegmentHealth,
     alone: Option<&Connectivity>,
-    preparing: Vec<(NodeId, String)>,
+    preparing: Vec<(HostId, String)>,
 ) -> Vec<Problem> {
     let (voters, said) = (services.control.metrics().voters, services.peers.heartbeats().statuses());
-    let own = services.control.write_stall_reason().map(|why| (services.node, Some(why)));
-    let others = said.iter().filter(|(node, said)| said.write_stalled && **node != services.node);
+    let own = services.control.write_stall_reason().map(|why| (services.host, Some(why)));
+    let others = said.iter().filter(|(host, said)| said.write_stalled && **host != services.host);
     let hosts = services.alarms.hosts();
     let room = services.alarms.space_history();
     let mut problems = health::problems(&HealthFacts {
-        me: services.node,
+        me: services.host,
         now: unix_seconds(),
         map,
         segments: Cow::Borrowed(segments),
         voters: &voters,
         isolation: alone.map(|alone| isolation_reason(services, alone)),
-        write_failures: own.into_iter().chain(others.map(|(node, _)| (*node, None))).collect(),
+        write_failures: own.into_iter().chain(others.map(|(host, _)| (*host, None))).collect(),
         slow_to_write: said
             .iter()
             .filter(|(_, s)| s.slow && !s.write_stalled)
-            .map(|(node, _)| *node)
+            .map(|(host, _)| *host)
             .collect(),
         broken: services.peers.heartbeats().broken_paths(),
         lossy: services.peers.heartbeats().lossy_paths(),
@@ -53,8 +53,8 @@ pub fn problems(
         // A daemon sends no heartbeats until it has reached a majority.
         clients: said
             .iter()
-            .map(|(node, said)| (*node, said.clients.clone()))
-            .chain([(services.node, services.clients.borrow().clone())])
+            .map(|(host, said)| (*host, said.clients.clone()))
+            .chain([(services.host, services.clients.borrow().clone())])
             .collect(),
         hosts: &hosts,
         space_history: &room,
@@ -70,7 +70,7 @@ pub fn problems(
     let alarms = || map.alarms.iter().flat_map(|book| book.active());
     let by_key: BTreeMap<_, _> = alarms().map(|alarm| (alarm.key(), alarm)).collect();
     for problem in &mut problems {
-        // Prefer the alarm's start time, so that all nodes report the same time.
+        // Prefer the alarm's start time, so that all hosts report the same time.
         let since = by_key.get(&problem.key()).map(|alarm| alarm.since.as_millis());
         problem.since_ms = since.or(problem.since_ms);
     }
@@ -84,13 +84,13 @@ pub fn problems(
     problems
 }
 
-/// Keeps this node's report on its guests and clients current, until the node stops.
+/// Keeps this host's report on its guests and clients current, until the host stops.
 pub async fn watch_clients(services: Arc<Services>) -> anyhow::Result<()> {
     let mut watch = ClientWatch::default();
     loop {
         tokio::time::sleep(CLIENT_INTERVAL).await;
         let (requests, me) =
-            (services.data.oldest_requests().await, (services.node, services.control.is_leader()));
+            (services.data.oldest_requests().await, (services.host, services.control.is_leader()));
         let guest = |process| services.vms.guest_state(process);
         services.clients.send_replace(watch.report(
             holdfast_data::boot_time(),

@@ -42,7 +42,7 @@ impl HostPaths {
     /// Opens a file or a block device for reading.
     pub(crate) async fn open(&self, caller: &Caller, path: &str) -> Result<HeldFile, ApiError> {
         if !Path::new(path).is_absolute() {
-            let what = format!("{path:?} is not an absolute path of a file on the node's host");
+            let what = format!("{path:?} is not an absolute path of a file on the host");
             return Err(ApiError::new(ErrorKind::Invalid, what));
         }
         let place = if caller.is_at_socket { None } else { Some(self.locate(path)?) };
@@ -112,7 +112,7 @@ impl HostPaths {
         };
         self.allowed.iter().find_map(split).ok_or_else(|| {
             only_at_socket(format!("use {path}"))
-                .hint("run the command on that host without --node, or add the folder to paths.allowed in its holdfast.toml")
+                .hint("run the command on that host without --connect, or add the folder to paths.allowed in its holdfast.toml")
         })
     }
 }
@@ -141,7 +141,7 @@ pub(crate) fn open_file(path: &str, place: Option<&Place>) -> Result<File, ApiEr
     };
     let opened = open().map_err(|error| {
         ApiError::new(ErrorKind::Invalid, format!("{path}: {error}"))
-            .hint("the file must be on the host of the node that receives the request")
+            .hint("the file must be on the host of the host that receives the request")
     })?;
     opened.ok_or_else(|| only_at_socket(format!("read {path}, which leads out of its folder")))
 }
@@ -149,7 +149,7 @@ pub(crate) fn open_file(path: &str, place: Option<&Place>) -> Result<File, ApiEr
 /// Returns the refusal of an `action` that needs the Unix socket.
 pub(crate) fn only_at_socket(action: String) -> ApiError {
     ApiError::new(ErrorKind::Forbidden, format!("a request over the network cannot {action}"))
-        .hint("run the command on that host without --node")
+        .hint("run the command on that host without --connect")
 }
 
 /// Returns a path by which the daemon and its jobs reach a file that this process has open.

@@ -1,7 +1,7 @@
-//! The services of a node: disks, sessions, VMs, snapshots, backups, alarms, requests between nodes, and the event log.
+//! The services of a host: disks, sessions, VMs, snapshots, backups, alarms, requests between hosts, and the event log.
 //!
 //! [`Shared`] holds what every service needs. Each service owns its state, and [`services::Services`] lists them.
-//! This crate knows nothing of HTTP (see shell/server), and shell/node starts its tasks.
+//! This crate knows nothing of HTTP (see shell/server), and shell/daemon starts its tasks.
 #![forbid(unsafe_code)]
 
 pub mod access;
@@ -24,6 +24,7 @@ pub mod group;
 pub mod guard;
 pub mod health;
 pub mod host_paths;
+pub mod host_requests;
 mod listeners;
 pub mod liveness;
 pub mod login_links;
@@ -31,7 +32,6 @@ pub mod measurements;
 pub mod members;
 pub mod network_check;
 pub mod new_disk;
-pub mod node_requests;
 pub mod path_job;
 pub mod peers;
 pub mod preparing;
@@ -69,7 +69,7 @@ use holdfast_consensus::{Control, ProposeError, blocking};
 use holdfast_data::DataHandle;
 use holdfast_engine::EngineConfig;
 use holdfast_net::Identity;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use peers::PeerClient;
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,15 +79,15 @@ pub const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The parts that every service needs: identity, configuration, consensus, peers, data thread and events.
 pub struct Shared {
-    /// The ID of this node.
-    pub node: NodeId,
+    /// The ID of this host.
+    pub host: HostId,
     pub dir: DataDir,
     pub config: Config,
     pub options: RunOptions,
     pub engine: EngineConfig,
-    /// This node's certificate and key.
+    /// This host's certificate and key.
     pub identity: Identity,
-    /// This node's member of the Raft group.
+    /// This host's member of the Raft group.
     pub control: Control,
     pub peers: PeerClient,
     /// Handle to the data thread, which runs the engine.
@@ -97,12 +97,12 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// Returns this node's copy of the cluster map, which may be stale.
+    /// Returns this host's copy of the cluster map, which may be stale.
     pub fn map(&self) -> Arc<ClusterMap> {
         self.control.map().borrow().clone()
     }
 
-    /// Returns true if the node serves no real work, and so needs neither KVM nor time synchronisation.
+    /// Returns true if the host serves no real work, and so needs neither KVM nor time synchronisation.
     pub fn is_demo(&self) -> bool {
         self.options.is_demo || self.config.address.is_loopback()
     }
@@ -147,7 +147,7 @@ impl Shared {
         }
     }
 
-    /// Fails with an explanation if this node is no longer a cluster member.
+    /// Fails with an explanation if this host is no longer a cluster member.
     pub fn check_membership(&self) -> Result<(), ApiError> {
         match group::exclusion(*self.control.membership_status().borrow()) {
             Some(exclusion) => Err(ApiError::new(ErrorKind::Refused, exclusion.advice())),

@@ -1,7 +1,7 @@
-//! Tells on which of its addresses a node cannot listen, and binds the ports of the API, the metrics page and the pings.
+//! Tells on which of its addresses a host cannot listen, and binds the ports of the API, the metrics page and the pings.
 //!
 //! A socket for clients is bound even if the host lacks its address, and works as soon as the address appears. A taken port of
-//! these three never stops the daemon: the node retries.
+//! these three never stops the daemon: the host retries.
 
 use crate::config::Config;
 use holdfast_net::activation::bind_beside;
@@ -15,14 +15,14 @@ use tokio::net::TcpListener;
 
 const BIND_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// The sockets that the node could not bind yet.
+/// The sockets that the host could not bind yet.
 #[derive(Default)]
 pub struct Listeners {
     errors: Mutex<BTreeMap<SocketAddr, String>>,
 }
 
 impl Listeners {
-    /// Returns the addresses on which the node cannot listen now, each with the reason.
+    /// Returns the addresses on which the host cannot listen now, each with the reason.
     pub fn error(&self, config: &Config) -> Option<String> {
         let missing = config.missing_listen_addresses();
         let missing = missing.iter().map(|address| format!("{address}, because its host lacks this address"));
@@ -44,7 +44,7 @@ impl Listeners {
             match open(address) {
                 Ok(listener) => {
                     if self.errors().remove(&address).is_some() {
-                        tracing::info!(%address, "the node listens now");
+                        tracing::info!(%address, "the host listens now");
                     }
                     return listener;
                 }

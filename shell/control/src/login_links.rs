@@ -1,4 +1,4 @@
-//! The unused login links of this node. A link admits one browser, and expires within minutes.
+//! The unused login links of this host. A link admits one browser, and expires within minutes.
 //!
 //! A link is stored under a hash of its code and the session key. A new session key thus voids all links.
 
@@ -10,13 +10,13 @@ use holdfast_api::token::Secret;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::ConsoleCertificate;
 use holdfast_net::pin::hmac_sha256;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard};
 
-/// Maximum number of unused login links of one token on a node. A further link invalidates its oldest.
+/// Maximum number of unused login links of one token on a host. A further link invalidates its oldest.
 const MAX_LINKS: usize = 64;
 
 /// The identity that a login link grants.
@@ -29,7 +29,7 @@ pub struct ConsoleUser {
     pub role: Role,
 }
 
-/// Unused login links. A link is known only to the node that created it.
+/// Unused login links. A link is known only to the host that created it.
 #[derive(Default)]
 pub struct Links(Mutex<VecDeque<PendingLink>>);
 
@@ -40,9 +40,9 @@ struct PendingLink {
 }
 
 impl Links {
-    /// Returns the node that created the link with this code.
-    pub fn creator(code: &str) -> Option<NodeId> {
-        code.split_once('-')?.0.parse().ok().map(NodeId)
+    /// Returns the host that created the link with this code.
+    pub fn creator(code: &str) -> Option<HostId> {
+        code.split_once('-')?.0.parse().ok().map(HostId)
     }
 
     /// Returns the text that opens the link with this code, if it was created under `session_key`.
@@ -51,12 +51,12 @@ impl Links {
         hmac_sha256(session_key.as_bytes(), format!("link {code}").as_bytes())
     }
 
-    /// Creates a link for `caller` on `node`, which listens on `api`.
+    /// Creates a link for `caller` on `host`, which listens on `api`.
     pub fn create(
         &self,
         caller: &Caller,
         asked: CreateLoginLink,
-        node: NodeId,
+        host: HostId,
         api: SocketAddr,
         certificate: Option<&ConsoleCertificate>,
         session_key: &str,
@@ -73,7 +73,7 @@ impl Links {
             let what = format!("{} cannot grant a higher role than its own", caller.who);
             return Err(ApiError::new(ErrorKind::Forbidden, what).hint("request a lower role").field("role"));
         }
-        let (code, now) = (format!("{node}-{}", Secret::generate().to_hex()), now_seconds());
+        let (code, now) = (format!("{host}-{}", Secret::generate().to_hex()), now_seconds());
         let expires = now + LINK_SECONDS;
         let guest = ConsoleUser { who: caller.who.clone(), token: caller.token.clone(), role };
         let mut waiting = self.waiting();
@@ -130,7 +130,7 @@ mod tests {
     fn a_login_link_works_once_and_expires() {
         let (links, api) = (Links::default(), "192.0.2.1:7402".parse().unwrap());
         let make = |role| {
-            links.create(&Caller::at_socket(), CreateLoginLink { role }, NodeId(1), api, None, "key").unwrap()
+            links.create(&Caller::at_socket(), CreateLoginLink { role }, HostId(1), api, None, "key").unwrap()
         };
         let link = make(Some(Role::Viewer));
         assert!(link.url.starts_with("https://192.0.2.1:7402/login?code="));
@@ -149,17 +149,17 @@ mod tests {
         let viewer = Caller { who: "graphs".into(), ..Caller::default() };
         let asked = CreateLoginLink { role: Some(Role::Operator) };
         assert_eq!(
-            links.create(&viewer, asked, NodeId(1), api, None, "key").err().map(|e| e.kind),
+            links.create(&viewer, asked, HostId(1), api, None, "key").err().map(|e| e.kind),
             Some(ErrorKind::Forbidden)
         );
         assert_eq!(
             links
-                .create(&viewer, CreateLoginLink::default(), NodeId(1), api, None, "key")
+                .create(&viewer, CreateLoginLink::default(), HostId(1), api, None, "key")
                 .ok()
                 .map(|l| l.role),
             Some(Role::Viewer)
         );
         let session = Caller { session_until: Some(1), ..Caller::at_socket() };
-        assert!(links.create(&session, CreateLoginLink::default(), NodeId(1), api, None, "key").is_err());
+        assert!(links.create(&session, CreateLoginLink::default(), HostId(1), api, None, "key").is_err());
     }
 }

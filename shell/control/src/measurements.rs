@@ -1,11 +1,11 @@
-//! A node's part in `holdfast cluster test`: the counters of its disks, the speed of its links, and test data.
+//! A host's part in `holdfast cluster test`: the counters of its disks, the speed of its links, and test data.
 
 use crate::services::Services;
 use crate::{Shared, worker};
 use anyhow::Context;
 use holdfast_api::ApiError;
-use holdfast_net::{NodeStream, Purpose, connect};
-use holdfast_types::{ExtentIndex, NodeId, ProcessIncarnation, VolumeId};
+use holdfast_net::{HostStream, Purpose, connect};
+use holdfast_types::{ExtentIndex, HostId, ProcessIncarnation, VolumeId};
 use holdfast_worker::VolumeJob;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -18,12 +18,12 @@ const LINK_TIME: Duration = Duration::from_secs(2);
 pub const LINK_TIMEOUT: Duration = Duration::from_secs(30);
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// A node's counters since its daemon started.
+/// A host's counters since its daemon started.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Counters {
     /// The number of durable writes of each disk's journal, and their total time in microseconds, by disk ID.
     pub flushes: BTreeMap<String, (u64, u64)>,
-    /// The bytes that this node's clients have read from the volume.
+    /// The bytes that this host's clients have read from the volume.
     pub read_bytes: u64,
 }
 
@@ -46,9 +46,9 @@ pub(crate) async fn counters(shared: &Shared, volume: Option<VolumeId>) -> Optio
     Some(Counters { flushes: flushes.collect(), read_bytes: read.sum() })
 }
 
-/// Sends chunks of zeros straight to a node, and then one that begins with a 1, which that node answers.
-pub(crate) async fn link(shared: &Shared, to: NodeId) -> anyhow::Result<Link> {
-    let address = shared.map().nodes.get(&to).context("the node was removed")?.address.parse()?;
+/// Sends chunks of zeros straight to a host, and then one that begins with a 1, which that host answers.
+pub(crate) async fn link(shared: &Shared, to: HostId) -> anyhow::Result<Link> {
+    let address = shared.map().hosts.get(&to).context("the host was removed")?.address.parse()?;
     let mut stream =
         connect(&shared.identity, to, address, Purpose::Throughput, ProcessIncarnation(0)).await?;
     let (began, mut chunk, mut bits) = (Instant::now(), vec![0; CHUNK_BYTES], 0);
@@ -71,7 +71,7 @@ pub(crate) async fn link(shared: &Shared, to: NodeId) -> anyhow::Result<Link> {
 }
 
 /// Is the other end of [`link`].
-pub(crate) async fn receive(mut stream: NodeStream) -> std::io::Result<()> {
+pub(crate) async fn receive(mut stream: HostStream) -> std::io::Result<()> {
     let mut chunk = vec![0; CHUNK_BYTES];
     while chunk[0] == 0 {
         timeout(LINK_TIMEOUT, stream.read_exact(&mut chunk)).await??;

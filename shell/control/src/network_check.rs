@@ -1,18 +1,18 @@
 //! Runs this host's network probes and, on the leader, the rounds that judge them (docs/decisions/0076).
 
-use crate::node_requests::{NodeAnswer, NodeRequest};
+use crate::host_requests::{HostAnswer, HostRequest};
 use crate::peers::REPORT_TIMEOUT;
 use crate::services::Services;
 use crate::{Shared, guard, health, unix_ms, unix_seconds, view};
 use holdfast_alarm::{Alarm, Code, Problem};
 use holdfast_api::network_check::{HostNetworks, NetworkCheck, NetworkState};
-use holdfast_cluster::{ClusterMap, Network, Node, NodeState};
+use holdfast_cluster::{ClusterMap, Host, HostState, Network};
 use holdfast_health::SegmentHealth;
 use holdfast_net::{Authority, pin};
 use holdfast_netcheck::{CellState, GuestNetwork, HostReport, Judge, Key, Order, Scope, Topology};
 use holdfast_network::Vlans;
 use holdfast_probes::{HostProbes, ProbedNetwork, Situation};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -53,13 +53,13 @@ pub struct NetworkChecker {
 }
 
 impl NetworkChecker {
-    /// Returns the faults that this node has found as the leader, or else those of the active alarms.
+    /// Returns the faults that this host has found as the leader, or else those of the active alarms.
     pub fn problems(&self, map: &ClusterMap) -> Vec<Problem> {
         let judge = self.judge();
         if judge.rounds() == 0 { alarmed(map) } else { judge.problems().cloned().collect() }
     }
 
-    pub(super) fn storage_devices(&self) -> BTreeMap<NodeId, String> {
+    pub(super) fn storage_devices(&self) -> BTreeMap<HostId, String> {
         self.probes.get().map(HostProbes::storage_devices).unwrap_or_default()
     }
 
@@ -74,7 +74,7 @@ impl NetworkChecker {
     }
 }
 
-/// Checks the networks until the node stops.
+/// Checks the networks until the host stops.
 pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
     let lead = async {
         loop {
@@ -99,12 +99,12 @@ async fn probe(services: &Services) {
         Ok(authority) => probe_key(&authority),
         Err(error) => return tracing::warn!(%error, "cannot check this host's networks"),
     };
-    let new = || HostProbes::new(key, services.node, services.config.node_address(), services.vms.bridges());
+    let new = || HostProbes::new(key, services.host, services.config.host_address(), services.vms.bridges());
     let probes = services.network_check.probes.get_or_init(new);
     let peers = || {
         let map = services.map();
-        let others = map.members().filter(|node| node.id != services.node);
-        others.filter_map(|node| Some((node.id, node.address.parse().ok()?))).collect()
+        let others = map.members().filter(|host| host.id != services.host);
+        others.filter_map(|host| Some((host.id, host.address.parse().ok()?))).collect()
     };
     let look = async {
         loop {
@@ -115,25 +115,25 @@ async fn probe(services: &Services) {
                 probes.set_ping_key(probe_key(&authority));
                 keyed_for = current;
             }
-            probes.look(situation(&services.map(), services.node), guard::raised_links(services)).await;
+            probes.look(situation(&services.map(), services.host), guard::raised_links(services)).await;
             sleep(LOOK_INTERVAL).await;
         }
     };
     let ping = async {
         let socket =
-            services.listeners.bind_with(services.config.node_address(), holdfast_probes::ping_socket).await;
+            services.listeners.bind_with(services.config.host_address(), holdfast_probes::ping_socket).await;
         probes.ping(socket, unix_ms(), peers).await;
     };
     tokio::join!(ping, look);
 }
 
-fn situation(map: &ClusterMap, me: NodeId) -> Situation {
+fn situation(map: &ClusterMap, me: HostId) -> Situation {
     let network =
         |it: &Network| (it.id, ProbedNetwork { bridge: it.bridge.clone(), vlans: it.vlans.clone() });
     let raised = alarmed(map)
         .into_iter()
-        .filter(|it| it.code == Code::SwitchPortRaised && it.subject.nodes().eq([me]));
-    let own = map.vms.values().filter(|vm| vm.run.is_some_and(|run| run.node == me));
+        .filter(|it| it.code == Code::SwitchPortRaised && it.subject.hosts().eq([me]));
+    let own = map.vms.values().filter(|vm| vm.run.is_some_and(|run| run.host == me));
     let used =
         own.flat_map(|vm| &vm.spec.interfaces).filter_map(|it| Some(map.networks.get(&it.network)?.id));
     Situation {
@@ -141,7 +141,7 @@ fn situation(map: &ClusterMap, me: NodeId) -> Situation {
         now: holdfast_data::boot_time(),
         clock: unix_seconds(),
         networks: map.networks.values().map(|it| network(it)).collect(),
-        has_peers: map.nodes.len() > 1,
+        has_peers: map.hosts.len() > 1,
         raised_ports: raised.filter_map(|it| it.subject.link_name().map(String::from)).collect(),
     }
 }
@@ -153,14 +153,14 @@ fn topology(map: &ClusterMap) -> Topology {
         access_vlan: if let Vlans::Access(id) = it.vlans { Some(id) } else { None },
         trunk: if let Vlans::Trunk(set) = &it.vlans { set.iter().collect() } else { Vec::new() },
         hosts: map
-            .nodes
+            .hosts
             .keys()
             .copied()
-            .filter(|node| map.host(*node).is_some_and(|host| host.networks.contains(&it.id)))
+            .filter(|member| map.capabilities(*member).is_some_and(|host| host.networks.contains(&it.id)))
             .collect(),
     };
     Topology {
-        hosts: map.nodes.values().map(|node| (node.id, node.name.clone())).collect(),
+        hosts: map.hosts.values().map(|member| (member.id, member.name.clone())).collect(),
         networks: map.networks.values().map(|it| (it.id, network(it))).collect(),
     }
 }
@@ -174,12 +174,12 @@ async fn round(services: &Arc<Services>) {
     let (map, mut secret) = (services.map(), [0; 32]);
     pin::random(&mut secret);
     let (key, topology) = (Key::new(secret), topology(&map));
-    let all = BTreeSet::from_iter(map.members().map(|node| node.id));
+    let all = BTreeSet::from_iter(map.members().map(|host| host.id));
     let probing = if map.networks.is_empty() { BTreeSet::new() } else { all.clone() };
     let read = |reply| if let CheckReply::Listening(networks) = reply { Some(networks) } else { None };
     let listening = ask(services, probing, REPORT_TIMEOUT, |_| CheckRequest::Listen(key), read).await;
     let orders = services.network_check.judge().plan(&topology, &listening);
-    let send = |node| CheckRequest::Send(key, orders[&node].clone());
+    let send = |host| CheckRequest::Send(key, orders[&host].clone());
     let sent = ask(services, orders.keys().copied().collect(), REPORT_TIMEOUT, send, Some).await;
     sleep(TRAVEL_TIME).await;
     let read = |reply| if let CheckReply::Report(report) = reply { Some(report) } else { None };
@@ -187,24 +187,24 @@ async fn round(services: &Arc<Services>) {
     // The frames of a late host may still be under way.
     reports
         .iter_mut()
-        .filter(|(node, _)| !sent.contains_key(node))
+        .filter(|(host, _)| !sent.contains_key(host))
         .for_each(|(_, report)| report.taps.clear());
     services.network_check.judge().conclude(&topology, reports, &alarmed(&services.map()));
 }
 
 async fn ask<T>(
     shared: &Arc<Shared>,
-    nodes: BTreeSet<NodeId>,
+    hosts: BTreeSet<HostId>,
     within: Duration,
-    request: impl Fn(NodeId) -> CheckRequest,
+    request: impl Fn(HostId) -> CheckRequest,
     read: impl Fn(CheckReply) -> Option<T>,
-) -> BTreeMap<NodeId, T> {
-    let read = |_, answer| if let NodeAnswer::Network(reply) = answer { read(reply?) } else { None };
-    let request = |node| NodeRequest::Network(request(node));
-    shared.peers.ask_nodes(&shared.map(), nodes, within, request, read).await.answered
+) -> BTreeMap<HostId, T> {
+    let read = |_, answer| if let HostAnswer::Network(reply) = answer { read(reply?) } else { None };
+    let request = |host| HostRequest::Network(request(host));
+    shared.peers.ask_hosts(&shared.map(), hosts, within, request, read).await.answered
 }
 
-/// Serves another node's request. Returns `None` if this node does not probe, or is not the leader.
+/// Serves another host's request. Returns `None` if this host does not probe, or is not the leader.
 pub(super) async fn serve(services: &Services, request: CheckRequest) -> Option<CheckReply> {
     let probes = services.network_check.probes.get();
     match request {
@@ -215,9 +215,9 @@ pub(super) async fn serve(services: &Services, request: CheckRequest) -> Option<
         }
         CheckRequest::Report(key) => {
             let (map, broken, me) =
-                (services.map(), services.peers.heartbeats().broken_paths(), services.node);
-            let is_up = |node| map.nodes.get(&node).is_some_and(|it| it.state != NodeState::Down);
-            let has_direct_path = |node| is_up(node) && !broken.contains(&(me.min(node), me.max(node)));
+                (services.map(), services.peers.heartbeats().broken_paths(), services.host);
+            let is_up = |host| map.hosts.get(&host).is_some_and(|it| it.state != HostState::Down);
+            let has_direct_path = |host| is_up(host) && !broken.contains(&(me.min(host), me.max(host)));
             Some(CheckReply::Report(probes?.report(key, has_direct_path)))
         }
         CheckRequest::Table => services.control.is_leader().then(|| CheckReply::Table(table(services))),
@@ -229,26 +229,27 @@ fn table(services: &Services) -> NetworkCheck {
     let mut faults = health::problems(services, &map, &SegmentHealth::new(&map), None, Vec::new());
     faults.retain(|problem| problem.code.is_network_fault());
     let judge = services.network_check.judge();
-    let result = |node, scope, is_missing| match judge.cell(node, scope) {
+    let result = |member, scope, is_missing| match judge.cell(member, scope) {
         CellState::Faulty(code) => code.into(),
         _ if is_missing => NetworkState::Missing.into(),
         CellState::Sound => NetworkState::Ok.into(),
         CellState::Checking => NetworkState::Checking.into(),
         CellState::Untested => NetworkState::Untested.into(),
     };
-    let host = |node: &Node| {
-        let lacks =
-            |network: &Network| map.host(node.id).is_some_and(|it| it.lacks_network(network).is_some());
+    let host = |member: &Host| {
+        let lacks = |network: &Network| {
+            map.capabilities(member.id).is_some_and(|it| it.lacks_network(network).is_some())
+        };
         let mut of_heartbeats = faults.iter().filter(|fault| !fault.code.is_from_network_check());
-        let path = of_heartbeats.find(|fault| fault.subject.nodes().any(|end| end == node.id));
+        let path = of_heartbeats.find(|fault| fault.subject.hosts().any(|end| end == member.id));
         HostNetworks {
-            node: node.id.0,
-            name: node.name.clone(),
-            storage: path.map_or_else(|| result(node.id, Scope::Storage, false), |fault| fault.code.into()),
+            host: member.id.0,
+            name: member.name.clone(),
+            storage: path.map_or_else(|| result(member.id, Scope::Storage, false), |fault| fault.code.into()),
             networks: map
                 .networks
                 .values()
-                .map(|it| result(node.id, Scope::Guest(it.id), lacks(it)))
+                .map(|it| result(member.id, Scope::Guest(it.id), lacks(it)))
                 .collect(),
         }
     };

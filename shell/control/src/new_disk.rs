@@ -102,11 +102,11 @@ pub enum RefusedReason {
         if .0.is_empty() { String::new() } else { format!(" ({})", .0.join(", ")) }
     )]
     HoldsData(Vec<String>),
-    /// A Holdfast node has formatted the disk.
+    /// A Holdfast host has formatted the disk.
     #[error(
-        "holds data already, as disk {} of node {} in cluster {}; use another disk, or add --wipe-disk to \
+        "holds data already, as disk {} of host {} in cluster {}; use another disk, or add --wipe-disk to \
          destroy that data",
-        .0.disk, .0.node, .0.cluster
+        .0.disk, .0.host, .0.cluster
     )]
     Owned(Box<DiskIdentity>),
     /// A build with another disk format has formatted the disk.
@@ -122,7 +122,7 @@ pub enum RefusedReason {
     InUse,
     /// The disk was written to between `init` or `join` and the daemon's first start.
     #[error(
-        "was empty when this node was set up, but holds data now and is not formatted; put an empty disk at this path and \
+        "was empty when this host was set up, but holds data now and is not formatted; put an empty disk at this path and \
          start the daemon again"
     )]
     UsedSinceSetup,
@@ -227,7 +227,7 @@ impl DiskSpec {
 }
 
 impl ClaimedDisk {
-    /// Returns the id in the disk's superblock, if a Holdfast node formatted it.
+    /// Returns the id in the disk's superblock, if a Holdfast host formatted it.
     pub fn formatted_as(&self) -> Option<DiskId> {
         match &self.existing {
             Some((_, Content::Holdfast(identity))) => Some(identity.disk),
@@ -281,7 +281,7 @@ fn make_private(path: &std::path::Path) -> std::io::Result<()> {
     Ok(())
 }
 
-/// Refuses a disk that was written to after `init` or `join` checked it. Another node may have taken it, or a
+/// Refuses a disk that was written to after `init` or `join` checked it. Another host may have taken it, or a
 /// reboot may have renamed the devices. `resumes` is set if an earlier start may have begun to format the
 /// disk.
 pub(crate) fn check_still_unused(disk: &LocalDisk, resumes: bool) -> Result<(), DiskRefused> {

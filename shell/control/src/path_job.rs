@@ -109,7 +109,7 @@ async fn ask<T: DeserializeOwned + Send + 'static>(
     };
     converse.await.map_err(|error| {
         ApiError::new(ErrorKind::Refused, format!("the process that reads {name} failed: {error}"))
-            .hint("see this node's log, and try again")
+            .hint("see this host's log, and try again")
     })?
 }
 

@@ -1,6 +1,6 @@
 //! Drives the state machines of `holdfast-procedures` with the real clock, consensus and peers.
 
-use crate::{Shared, node_requests};
+use crate::{Shared, host_requests};
 use futures::future::{BoxFuture, OptionFuture, abortable};
 use futures::stream::{FuturesUnordered, StreamExt};
 use holdfast_data::boot_time;
@@ -66,7 +66,7 @@ fn execute<'a, A>(
             map.map_or(Answer::Unknown, Answer::Map)
         }),
         Order::Fence { owner, segment, target } => {
-            Box::pin(async move { Answer::Is(node_requests::fence(shared, owner, segment, target).await) })
+            Box::pin(async move { Answer::Is(host_requests::fence(shared, owner, segment, target).await) })
         }
         Order::Act(action) => act(action),
     }

@@ -1,6 +1,6 @@
-//! Batches the proposals of this node's segment owners, and the reports of freed copies.
+//! Batches the proposals of this host's segment owners, and the reports of freed copies.
 //!
-//! A node shutdown, a takeover or a volume deletion affects many segments at once. Queued commands are
+//! A host shutdown, a takeover or a volume deletion affects many segments at once. Queued commands are
 //! combined into one proposal, so hundreds of segments need only a few consensus rounds.
 
 use crate::Shared;
@@ -44,7 +44,7 @@ pub async fn run(
     Ok(())
 }
 
-/// Reports copies that were freed on this node's disks to the control plane.
+/// Reports copies that were freed on this host's disks to the control plane.
 pub async fn run_freed(
     shared: Arc<Shared>,
     mut freed: mpsc::UnboundedReceiver<CopyCommand>,

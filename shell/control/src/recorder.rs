@@ -1,10 +1,10 @@
-//! Connects the flight recorder to this node's heartbeat data and disk list.
+//! Connects the flight recorder to this host's heartbeat data and disk list.
 
 use crate::Shared;
 use crate::liveness::heartbeat::Heartbeats;
 use holdfast_cluster::ClusterMap;
 use holdfast_recorder::{Peer, RecordData, Recorder, SampleSource, StatsRequest, Sums, records, stats};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
@@ -15,25 +15,25 @@ use tokio::task::spawn_blocking;
 /// MiB file.
 static READERS: Semaphore = Semaphore::const_new(1);
 
-/// Aggregates this node's flight recorder data. Returns `None` if the recorder cannot be read.
+/// Aggregates this host's flight recorder data. Returns `None` if the recorder cannot be read.
 pub async fn read_stats(shared: &Shared, asked: StatsRequest) -> Option<Vec<Sums>> {
     read(shared, move |ring| stats(records(ring), &asked)).await
 }
 
-struct Node {
-    node: NodeId,
+struct Host {
+    host: HostId,
     heartbeats: Arc<Heartbeats>,
     map: watch::Receiver<Arc<ClusterMap>>,
     notes: Receiver<Vec<RecordData>>,
 }
 
 /// Starts the flight recorder, which runs until the returned handle is dropped. Besides its own samples, it
-/// stores the records that arrive on `notes`. Returns `None` on failure; the node then runs without a
+/// stores the records that arrive on `notes`. Returns `None` on failure; the host then runs without a
 /// recorder.
 pub fn start(shared: &Shared, notes: Receiver<Vec<RecordData>>) -> Option<Recorder> {
     let (heartbeats, map) = (shared.peers.heartbeats().clone(), shared.control.map());
-    let node = Node { node: shared.node, heartbeats, map, notes };
-    let started = Recorder::start(shared.dir.recorder(), node);
+    let host = Host { host: shared.host, heartbeats, map, notes };
+    let started = Recorder::start(shared.dir.recorder(), host);
     started.inspect_err(|error| tracing::warn!(%error, "cannot start the flight recorder")).ok()
 }
 
@@ -52,20 +52,20 @@ pub async fn read<T: Send + 'static>(
     spawn_blocking(read).await.ok()?
 }
 
-impl SampleSource for Node {
+impl SampleSource for Host {
     fn peers(&mut self) -> Vec<Peer> {
         let map = self.map.borrow().clone();
         let (heard, packets) = (self.heartbeats.last_received(), self.heartbeats.packets());
-        let peer = |node: &NodeId| {
-            let (sent, lost) = packets.get(node).copied().unwrap_or_default();
-            let silent_ms = heard.get(node).map(|at| at.elapsed().as_millis() as u64);
-            Peer { node: node.0, silent_ms, sent, lost }
+        let peer = |host: &HostId| {
+            let (sent, lost) = packets.get(host).copied().unwrap_or_default();
+            let silent_ms = heard.get(host).map(|at| at.elapsed().as_millis() as u64);
+            Peer { host: host.0, silent_ms, sent, lost }
         };
-        map.nodes.keys().filter(|node| **node != self.node).map(peer).collect()
+        map.hosts.keys().filter(|host| **host != self.host).map(peer).collect()
     }
 
     fn disks(&mut self) -> Vec<PathBuf> {
-        self.map.borrow().disks_of(self.node).map(|disk| PathBuf::from(&disk.path)).collect()
+        self.map.borrow().disks_of(self.host).map(|disk| PathBuf::from(&disk.path)).collect()
     }
 
     fn take_records(&mut self) -> Vec<RecordData> {

@@ -9,7 +9,7 @@ use crate::events::Events;
 use crate::services::Services;
 use holdfast_events::PathChange;
 use holdfast_net::{ConnectError, RefusalReason, RefusalStats};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -99,10 +99,10 @@ impl LoggedRefusals {
     }
 }
 
-/// Rate-limited logger for outgoing connections that the peer rejected or that reached the wrong node.
+/// Rate-limited logger for outgoing connections that the peer rejected or that reached the wrong host.
 pub struct ConnectFailureLog {
     events: Events,
-    limiter: Mutex<RateLimiter<NodeId>>,
+    limiter: Mutex<RateLimiter<HostId>>,
 }
 
 impl ConnectFailureLog {
@@ -110,9 +110,9 @@ impl ConnectFailureLog {
         Self { events, limiter: Mutex::default() }
     }
 
-    /// Logs a failed connection if it was rejected or reached the wrong node. Ignores other errors, because
-    /// the failure detector already reports unresponsive nodes.
-    pub fn report(&self, to: NodeId, error: &ConnectError) {
+    /// Logs a failed connection if it was rejected or reached the wrong host. Ignores other errors, because
+    /// the failure detector already reports unresponsive hosts.
+    pub fn report(&self, to: HostId, error: &ConnectError) {
         let refused = matches!(error, ConnectError::NotThePeer { .. } | ConnectError::PeerRefuses { .. });
         let mut told = self.limiter.lock().unwrap_or_else(|e| e.into_inner());
         if refused && told.try_acquire(Instant::now(), to) {
@@ -123,7 +123,7 @@ impl ConnectFailureLog {
                 } => "; a host that was down during a trust reset needs `holdfast trust rejoin`",
                 _ => "",
             };
-            self.events.record(PathChange::NoConnection { node: to, reason: format!("{error}{advice}") });
+            self.events.record(PathChange::NoConnection { host: to, reason: format!("{error}{advice}") });
         }
     }
 }

@@ -40,37 +40,37 @@ fn field(error: &CommandError) -> Option<&'static str> {
 fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
     use CommandError as E;
     use ErrorKind::{Conflict, Invalid, NotFound, Refused, TokenExpired, TokenUsed, Unauthorized};
-    let another_token = "create a new token with `holdfast token create` on a node of the cluster";
+    let another_token = "create a new token with `holdfast token create` on a host of the cluster";
     let (kind, next) = match error {
         E::BadName { .. } | E::BadSize { .. } | E::BadCopies { .. } | E::BadChapSecret { .. } => {
             (Invalid, "choose another value")
         }
         E::TooLong { .. } => (Invalid, "use a shorter value"),
-        E::NameTaken { what: ObjectType::Node, .. } => (
+        E::NameTaken { what: ObjectType::Host, .. } => (
             Conflict,
-            "choose another name with --node-name; hosts cloned from one image often share a host name",
+            "choose another name with --host-name; hosts cloned from one image often share a host name",
         ),
         E::NameTaken { .. } => (Conflict, "choose another name"),
         E::UuidTaken { .. } => (Conflict, "delete that virtual machine first"),
         E::DiskTaken { .. } => (Conflict, "use another disk"),
         E::NoSuchName { what, .. } => return (NotFound, list_hint(*what)),
-        E::NoSuchNode(_) => return (NotFound, list_hint(ObjectType::Node)),
+        E::NoSuchHost(_) => return (NotFound, list_hint(ObjectType::Host)),
         E::NoSuchDisk(_) => return (NotFound, list_hint(ObjectType::Disk)),
         E::NoSuchVolume(_) => return (NotFound, list_hint(ObjectType::Volume)),
         E::NotEnoughDisks { pool, have, need, .. } if have < need && pool != DEFAULT_POOL => {
             return (
                 Refused,
-                format!("ask for fewer copies, or run `holdfast disk add --pool {pool}` on another node"),
+                format!("ask for fewer copies, or run `holdfast disk add --pool {pool}` on another host"),
             );
         }
         E::NotEnoughDisks { have, need, .. } if have < need => {
-            (Refused, "ask for fewer copies, or add a disk on another node (`holdfast disk add` there)")
+            (Refused, "ask for fewer copies, or add a disk on another host (`holdfast disk add` there)")
         }
-        E::NotEnoughDisks { .. } => (Refused, "start the nodes that are down; `holdfast node ls` lists them"),
+        E::NotEnoughDisks { .. } => (Refused, "start the hosts that are down; `holdfast host ls` lists them"),
         E::TrustResetRuns => (Refused, "try again when `holdfast trust status` shows that it has finished"),
-        E::TrustNeedsMajority => (Refused, "start the nodes that are down; `holdfast node ls` lists them"),
+        E::TrustNeedsMajority => (Refused, "start the hosts that are down; `holdfast host ls` lists them"),
         E::RejoinNeedsMajority { .. } => {
-            (Refused, "start the nodes that are down; a node that is not locked out needs no rejoin")
+            (Refused, "start the hosts that are down; a host that is not locked out needs no rejoin")
         }
         E::CannotRejoin { .. } => (Refused, "reinstall the host, and add it with `holdfast join`"),
         E::DefaultPool => (Refused, "leave it empty if you do not need it"),
@@ -94,22 +94,22 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::LimitReached { .. } => {
             (Refused, "remove those that you no longer need; unused join tokens expire within a day")
         }
-        E::NodeAnswers { node } => {
-            return (Refused, format!("stop it first: `holdfast node stop {node}`"));
+        E::HostAnswers { host } => {
+            return (Refused, format!("stop it first: `holdfast host stop {host}`"));
         }
         E::HostIsOn { .. } => {
-            (Refused, "power the host off, and wait until `holdfast node ls` shows it as down")
+            (Refused, "power the host off, and wait until `holdfast host ls` shows it as down")
         }
-        E::GuestMayRun { node, .. } => {
-            return (Refused, format!("power its host off, then run `holdfast node confirm-off {node}`"));
+        E::GuestMayRun { host, .. } => {
+            return (Refused, format!("power its host off, then run `holdfast host confirm-off {host}`"));
         }
         E::BadTakeoverTime { .. } => {
             (Invalid, "choose a time that is longer than your network takes to recover")
         }
-        E::NodeExpelled(_) => (Refused, "reinstall its host, and join it as a new node"),
-        E::NodeInUse { .. } => (
+        E::HostExpelled(_) => (Refused, "reinstall its host, and join it as a new host"),
+        E::HostInUse { .. } => (
             Refused,
-            "its copies are rebuilt once it has been down for a while, if nodes without a copy have space; \
+            "its copies are rebuilt once it has been down for a while, if hosts without a copy have space; \
              a volume that has no other copy must be deleted first, also from the bin; see `holdfast status`",
         ),
         E::DiskInUse { .. } => (
@@ -135,7 +135,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         }
         E::CopiesAreFreed { .. } => (Refused, "try again in a moment"),
         E::CopiesDiffer { name } => {
-            return (Refused, format!("choose one first with `holdfast volume resolve {name} --keep NODE`"));
+            return (Refused, format!("choose one first with `holdfast volume resolve {name} --keep HOST`"));
         }
         E::NothingToResolve { name, .. } | E::CopiesAreEqual { name } => {
             return (Refused, format!("`holdfast volume check {name}` compares them"));
@@ -144,7 +144,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::TokenUsed { .. } => (TokenUsed, another_token),
         E::TokenExpired => (TokenExpired, another_token),
         E::NotBootstrapped => {
-            (Refused, "the first node is still initialising the cluster: retry in a moment")
+            (Refused, "the first host is still initialising the cluster: retry in a moment")
         }
         E::BadVm { .. } => (Invalid, "choose another number"),
         E::NoSuchVm(_) => return (NotFound, list_hint(ObjectType::Vm)),
@@ -224,7 +224,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         // Give only a generic hint. These errors normally go to daemons that acted on stale information, not
         // to operators.
         E::AlreadyBootstrapped { .. }
-        | E::StaleNode { .. }
+        | E::StaleHost { .. }
         | E::StaleDisk { .. }
         | E::NoSuchTombstone(_)
         | E::StaleVm { .. }
@@ -242,7 +242,7 @@ pub fn api_error(error: ProposeError) -> ApiError {
     let (kind, next) = match &error {
         ProposeError::Rejected(refused) => return rejected(refused.clone()),
         ProposeError::Unavailable => {
-            (ErrorKind::Unavailable, "`holdfast status` shows which nodes are unreachable")
+            (ErrorKind::Unavailable, "`holdfast status` shows which hosts are unreachable")
         }
         ProposeError::Unknown => {
             (ErrorKind::Unknown, "check whether the change was applied before you retry")

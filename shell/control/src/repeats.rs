@@ -25,7 +25,7 @@ const COUNT_LOGINS_FOR: Duration = Duration::from_secs(3600);
 /// A name that is equal for events of a segment that repeat each other.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Topic {
-    /// The leader's grants while no node has come or gone.
+    /// The leader's grants while no host has come or gone.
     Grants,
     /// A token's login links or logins.
     Login {

@@ -1,10 +1,10 @@
-//! Background scrub. Once per period, it reads and compares all copies of every segment that this node owns.
+//! Background scrub. Once per period, it reads and compares all copies of every segment that this host owns.
 //!
 //! Scrubbing finds corruption in rarely read blocks while good copies still exist. It runs the same
 //! comparison as `volume check`, but throttled and one segment at a time. Bad blocks are logged as events,
 //! and repaired if a good copy exists.
 //!
-//! The node persists the time up to which all due scrubs are complete. After downtime, it catches up on at
+//! The host persists the time up to which all due scrubs are complete. After downtime, it catches up on at
 //! most one period.
 
 use crate::check::check_local;
@@ -27,7 +27,7 @@ const PACE_BEHIND: Pace = Pace::from_millis(10);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(60);
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Scrub totals of this node since the daemon started.
+/// Scrub totals of this host since the daemon started.
 #[derive(Debug, Default)]
 pub struct ScrubCounters {
     segments: AtomicU64,
@@ -51,7 +51,7 @@ impl ScrubCounters {
     }
 }
 
-/// Scrubs segments as they become due. Runs until the node stops.
+/// Scrubs segments as they become due. Runs until the host stops.
 pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
     let every = services.options.scrub_every.as_secs();
     if every == 0 {
@@ -74,10 +74,10 @@ pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
         }
         // Catch up on at most one scrub period. The upper bound `now` matters if the clock was set back.
         through = through.clamp(earliest, now);
-        let due = due_for_scrub(&services.map(), services.node, through, now, every);
+        let due = due_for_scrub(&services.map(), services.host, through, now, every);
         let any = !due.is_empty();
         for (at, segment) in due {
-            // Scrub faster if the segment is long overdue. If `check_local` returns `None`, another node has
+            // Scrub faster if the segment is long overdue. If `check_local` returns `None`, another host has
             // become the owner and will scrub the segment when it is next due.
             let behind = unix_seconds().0.saturating_sub(at.0) > every / 10;
             let pace = if behind { PACE_BEHIND } else { PACE };

@@ -9,18 +9,18 @@ use crate::{Shared, alarms, disk_reports, disk_search, guard, network_check, pre
 use std::sync::Arc;
 use tokio::sync::Notify;
 
-/// The services of a node. Code that needs none of their state takes only [`Shared`].
+/// The services of a host. Code that needs none of their state takes only [`Shared`].
 pub struct Services {
     shared: Arc<Shared>,
-    /// This node's disks and the nonces with which they were opened.
+    /// This host's disks and the nonces with which they were opened.
     pub disks: tokio::sync::Mutex<LocalDisks>,
     /// The incarnation of this daemon, once it has registered. Until then, the map has that of an earlier daemon.
     pub incarnation: tokio::sync::watch::Sender<Option<holdfast_types::ProcessIncarnation>>,
     /// True until the first start after `init` or `join` has opened all disks.
     pub is_new: std::sync::atomic::AtomicBool,
-    /// Notified when this node receives a stop request.
+    /// Notified when this host receives a stop request.
     stop: Notify,
-    /// The guards of other hosts that this node witnesses.
+    /// The guards of other hosts that this host witnesses.
     pub(crate) witnesses: Witnesses,
     pub listeners: Listeners,
     /// Scrub counters for the metrics page.
@@ -36,7 +36,7 @@ pub struct Services {
     pub(crate) disk_sockets: Arc<holdfast_qemu::DiskSockets>,
     /// The time when each current problem was first seen.
     pub(crate) problems_since: std::sync::Mutex<holdfast_health::FirstSeen>,
-    /// The guests and clients that this node does not serve.
+    /// The guests and clients that this host does not serve.
     pub clients: tokio::sync::watch::Sender<holdfast_cluster::ClientReport>,
     /// Alarm state that is not in the cluster map.
     pub alarms: alarms::LocalAlarmState,
@@ -86,14 +86,14 @@ impl Services {
 
     /// Returns true if the task has not ended, and is assigned to this daemon.
     pub fn executes(&self, task: &holdfast_cluster::Task) -> bool {
-        task.ended.is_none() && task.node == self.node && Some(task.run) == *self.incarnation.borrow()
+        task.ended.is_none() && task.host == self.host && Some(task.run) == *self.incarnation.borrow()
     }
 
     pub(crate) fn request_stop(&self) {
         self.stop.notify_one();
     }
 
-    /// Waits until this node is asked to stop.
+    /// Waits until this host is asked to stop.
     pub async fn stop_requested(&self) {
         self.stop.notified().await;
     }

@@ -1,7 +1,7 @@
 //! Drives the procedures that register, fence and end initiator sessions.
 
 use crate::procedures::drive;
-use crate::{Shared, node_requests};
+use crate::{Shared, host_requests};
 use holdfast_cluster::FenceTarget;
 use holdfast_data::boot_time;
 use holdfast_engine::{Input, Registration};
@@ -64,7 +64,7 @@ async fn act(shared: &Arc<Shared>, action: SessionAction) -> Answer {
         }
         SessionAction::IsLoggedIn(connection) => shared.data.is_logged_in(connection).await.into(),
         SessionAction::IsInitiatorAlive(session) => {
-            node_requests::is_initiator_alive(shared, session).await.into()
+            host_requests::is_initiator_alive(shared, session).await.into()
         }
     }
 }
@@ -79,7 +79,7 @@ pub(super) async fn is_initiator_alive(shared: &Shared, target: FenceTarget) -> 
 
 /// Periodically ends abandoned sessions. Never returns.
 pub async fn end_abandoned_sessions(shared: Arc<Shared>) {
-    let procedure = EndAbandonedSessions::new(shared.node, SCAN_INTERVAL);
+    let procedure = EndAbandonedSessions::new(shared.host, SCAN_INTERVAL);
     drive(&shared, procedure, |ListSessions| Box::pin(list_sessions(&shared))).await;
 }
 

@@ -1,4 +1,4 @@
-//! Reads what this node's drives say of themselves, through smartctl(8), and reports it to the control plane.
+//! Reads what this host's drives say of themselves, through smartctl(8), and reports it to the control plane.
 
 use crate::Shared;
 use holdfast_bridges::program;
@@ -31,7 +31,7 @@ const NVME_WARNINGS: [(u64, &str); 4] = [
 const ATA_ENDURANCE: [&str; 4] =
     ["Wear_Leveling_Count", "Media_Wearout_Indicator", "Percent_Lifetime_Remain", "SSD_Life_Left"];
 
-/// Reports the drives' changes until the node stops. A drive that hangs delays no other.
+/// Reports the drives' changes until the host stops. A drive that hangs delays no other.
 pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut readings: BTreeMap<DiskId, JoinHandle<()>> = BTreeMap::new();
     loop {

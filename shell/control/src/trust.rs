@@ -1,6 +1,6 @@
-//! Executes this node's steps of a trust reset. [`TrustFacts::next_step`] decides them.
+//! Executes this host's steps of a trust reset. [`TrustFacts::next_step`] decides them.
 
-use crate::node_requests::{NodeAnswer, NodeRequest};
+use crate::host_requests::{HostAnswer, HostRequest};
 use crate::peers::REPORT_TIMEOUT;
 use crate::services::Services;
 use crate::{Shared, admin, members};
@@ -15,10 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Delay before a node that waits, or whose step has failed, looks again.
+/// Delay before a host that waits, or whose step has failed, looks again.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// An authority on its way to another node. `Debug` hides it.
+/// An authority on its way to another host. `Debug` hides it.
 #[derive(Serialize, Deserialize)]
 pub struct AuthorityPem {
     certificate: String,
@@ -31,12 +31,12 @@ impl fmt::Debug for AuthorityPem {
     }
 }
 
-/// Returns the hash of the authority for a new token. This node may not have fetched that authority yet.
+/// Returns the hash of the authority for a new token. This host may not have fetched that authority yet.
 pub async fn pin(shared: &Shared) -> CaPin {
     shared.newest_map().await.trust.authority.map_or_else(|| shared.identity.pin(), CaPin)
 }
 
-/// Returns the secret with which all nodes sign the sessions of the web console.
+/// Returns the secret with which all hosts sign the sessions of the web console.
 pub fn session_secret(authority: &Authority) -> String {
     authority.secret_for("sessions of the web console")
 }
@@ -48,7 +48,7 @@ pub(crate) async fn share_authority(shared: &Shared) -> Option<AuthorityPem> {
         .then(|| AuthorityPem { certificate: authority.certificate_pem().into(), key: authority.key_pem() })
 }
 
-/// Takes part in trust resets until the node stops.
+/// Takes part in trust resets until the host stops.
 pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
     let mut maps = services.control.map();
     let has_work = |map: &Arc<ClusterMap>| {
@@ -58,7 +58,7 @@ pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
     loop {
         drop(maps.wait_for(has_work).await.context("consensus has ended")?);
         let Some(map) = services.control.linearizable_map().await else {
-            // Time without a majority counts against no node.
+            // Time without a majority counts against no host.
             seen = None;
             sleep(POLL_INTERVAL).await;
             continue;
@@ -92,7 +92,7 @@ async fn read_facts(shared: &Shared, map: &ClusterMap, waited: Duration) -> anyh
     let (stored, group) =
         (shared.with_dir(|dir| dir.load_members()).await.ok().flatten(), shared.control.metrics());
     Ok(TrustFacts {
-        node: shared.node,
+        host: shared.host,
         key: shared.identity.key(),
         next_key: next_key.map(|key| key.hash()),
         has_stored_roster: stored.is_some_and(|stored| stored.members == members::roster(map).members),
@@ -103,7 +103,7 @@ async fn read_facts(shared: &Shared, map: &ClusterMap, waited: Duration) -> anyh
     })
 }
 
-/// Executes the next step. Returns false if the node has to wait.
+/// Executes the next step. Returns false if the host has to wait.
 async fn step(services: &Services, map: Arc<ClusterMap>, waited: Duration) -> anyhow::Result<bool> {
     let Some(step) = read_facts(services, &map, waited).await?.next_step(&map) else {
         return Ok(false);
@@ -150,18 +150,18 @@ async fn install(services: &Services, authority: Authority) -> anyhow::Result<()
     let (identity, secret) = (services.identity.clone(), session_secret(&authority));
     blocking(move || identity.replace_authority(&authority)).await?;
     services.accepted.set_session_secret(secret);
-    tracing::info!(authority = %services.identity.pin(), key = %services.identity.key(), "this node has a new authority");
+    tracing::info!(authority = %services.identity.pin(), key = %services.identity.key(), "this host has a new authority");
     Ok(())
 }
 
 async fn fetch_authority(shared: &Shared, map: &ClusterMap) -> anyhow::Result<Authority> {
     let read = |_, answer| match answer {
-        NodeAnswer::Authority(pem) => pem,
+        HostAnswer::Authority(pem) => pem,
         _ => None,
     };
-    let others = map.trusted_nodes().filter(|node| *node != shared.node).collect();
-    let answers = shared.peers.ask_nodes(map, others, REPORT_TIMEOUT, |_| NodeRequest::Authority, read).await;
+    let others = map.trusted_hosts().filter(|host| *host != shared.host).collect();
+    let answers = shared.peers.ask_hosts(map, others, REPORT_TIMEOUT, |_| HostRequest::Authority, read).await;
     let mut parsed =
         answers.answered.into_values().filter_map(|pem| Authority::from_pem(&pem.certificate, &pem.key).ok());
-    parsed.find(|it| Some(it.pin().0) == map.trust.authority).context("no node has sent the new authority")
+    parsed.find(|it| Some(it.pin().0) == map.trust.authority).context("no host has sent the new authority")
 }

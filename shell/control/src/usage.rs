@@ -1,6 +1,6 @@
-//! Records this node's initiator I/O and VM load in the flight recorder once per minute.
+//! Records this host's initiator I/O and VM load in the flight recorder once per minute.
 //!
-//! All nodes sample on the full minute of their wall clock, so that their records can be added up.
+//! All hosts sample on the full minute of their wall clock, so that their records can be added up.
 
 use crate::services::Services;
 use crate::unix_ms;
@@ -27,7 +27,7 @@ struct Totals {
     vms: Option<BTreeMap<u64, (VmId, Load)>>,
 }
 
-/// Sends usage records to the flight recorder every minute until the node stops.
+/// Sends usage records to the flight recorder every minute until the host stops.
 pub async fn record(services: Arc<Services>, recorder: SyncSender<Vec<RecordData>>) -> anyhow::Result<()> {
     let mut before = totals(&services).await;
     loop {

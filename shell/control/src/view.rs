@@ -8,14 +8,14 @@ use holdfast_api::cluster::{Cluster, SegmentCounts, Status};
 use holdfast_api::endpoint::Role;
 use holdfast_api::rebalancing::BalanceState;
 use holdfast_api::volumes::{self, CopyState, VolumeUrls};
-use holdfast_api::{disks, nodes as api_nodes, pools as api_pools};
+use holdfast_api::{disks, hosts as api_hosts, pools as api_pools};
 use holdfast_checksum::crc32c;
 use holdfast_cluster::{
-    ClusterMap, ConsoleCertificate, DiskState, MoveObstacle, NodeState, Waiting, plan_balance,
+    ClusterMap, ConsoleCertificate, DiskState, HostState, MoveObstacle, Waiting, plan_balance,
     unmovable_copies,
 };
 use holdfast_health::{Health, SegmentHealth, UnhealthySegments, health};
-use holdfast_types::{DiskId, NodeId, ReplicaRef, SegmentInfo};
+use holdfast_types::{DiskId, HostId, ReplicaRef, SegmentInfo};
 use serde::Serialize;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Time without a heartbeat after which a node counts as silent. Equals ten heartbeats, as in the failure
+/// Time without a heartbeat after which a host counts as silent. Equals ten heartbeats, as in the failure
 /// detector.
 const SILENT_AFTER: Duration = Duration::from_secs(1);
 
@@ -43,63 +43,63 @@ pub fn balance_state(map: &ClusterMap, pool: &str) -> (BalanceState, String) {
     }
     if plan_balance(map, pool, 0, 1).is_empty() {
         let reason = "no move would help: the emptier disks are too small for the copies, slow or failing, or \
-                      their nodes already have a copy of each segment; add a disk to the node with the fullest disk";
+                      their hosts already have a copy of each segment; add a disk to the host with the fullest disk";
         return (BalanceState::Uneven, reason.into());
     }
     let reason = match map.move_obstacle(pool) {
         None => return moving,
-        Some(MoveObstacle::NodeAway(node)) => format!("node {node} is not up, or is in maintenance"),
+        Some(MoveObstacle::HostAway(host)) => format!("host {host} is not up, or is in maintenance"),
         Some(MoveObstacle::Repair) => "copies must first be rebuilt or evacuated".into(),
     };
     (BalanceState::Waiting, reason)
 }
 
-fn node_state(state: NodeState) -> api_nodes::NodeState {
+fn host_state(state: HostState) -> api_hosts::HostState {
     match state {
-        NodeState::Up => api_nodes::NodeState::Up,
-        NodeState::Down => api_nodes::NodeState::Down,
-        NodeState::Stopping => api_nodes::NodeState::Stopping,
-        NodeState::Stopped => api_nodes::NodeState::Stopped,
+        HostState::Up => api_hosts::HostState::Up,
+        HostState::Down => api_hosts::HostState::Down,
+        HostState::Stopping => api_hosts::HostState::Stopping,
+        HostState::Stopped => api_hosts::HostState::Stopped,
     }
 }
 
-pub fn nodes(map: &ClusterMap, leader: Option<NodeId>, voters: &[NodeId]) -> Vec<api_nodes::Node> {
-    let owned = map.owned_by_node();
-    map.nodes.values().map(|n| node(map, n, leader, voters, &owned)).collect()
+pub fn hosts(map: &ClusterMap, leader: Option<HostId>, voters: &[HostId]) -> Vec<api_hosts::Host> {
+    let owned = map.owned_by_host();
+    map.hosts.values().map(|n| host(map, n, leader, voters, &owned)).collect()
 }
 
-/// `owned` is the result of [`ClusterMap::owned_by_node`].
-pub fn node(
+/// `owned` is the result of [`ClusterMap::owned_by_host`].
+pub fn host(
     map: &ClusterMap,
-    node: &holdfast_cluster::Node,
-    leader: Option<NodeId>,
-    voters: &[NodeId],
-    owned: &BTreeMap<NodeId, u64>,
-) -> api_nodes::Node {
-    api_nodes::Node {
-        id: node.id.0,
-        name: node.name.clone(),
-        address: node.address.clone(),
-        state: if node.is_expelled { api_nodes::NodeState::Expelled } else { node_state(node.state) },
-        leader: leader == Some(node.id) && node.state.is_responsive(),
-        voter: voters.contains(&node.id),
-        failure_domain: node.failure_domain.clone(),
-        fault: node.service.fault.map(|fault| fault.to_string()),
-        incarnation: node.incarnation.0,
-        disks: map.disks_of(node.id).count() as u32,
-        owned_segments: owned.get(&node.id).copied().unwrap_or(0),
-        copies: map.disks_of(node.id).map(|disk| map.copies_on_disk(disk)).sum(),
-        maintenance: map.is_in_maintenance(node.id),
-        quarantine_reason: map.quarantine_reason(node.id),
-        guard: map.guard(node.id).map(|summary| guard(map, node.id, summary)),
+    host: &holdfast_cluster::Host,
+    leader: Option<HostId>,
+    voters: &[HostId],
+    owned: &BTreeMap<HostId, u64>,
+) -> api_hosts::Host {
+    api_hosts::Host {
+        id: host.id.0,
+        name: host.name.clone(),
+        address: host.address.clone(),
+        state: if host.is_expelled { api_hosts::HostState::Expelled } else { host_state(host.state) },
+        leader: leader == Some(host.id) && host.state.is_responsive(),
+        voter: voters.contains(&host.id),
+        failure_domain: host.failure_domain.clone(),
+        fault: host.service.fault.map(|fault| fault.to_string()),
+        incarnation: host.incarnation.0,
+        disks: map.disks_of(host.id).count() as u32,
+        owned_segments: owned.get(&host.id).copied().unwrap_or(0),
+        copies: map.disks_of(host.id).map(|disk| map.copies_on_disk(disk)).sum(),
+        maintenance: map.is_in_maintenance(host.id),
+        quarantine_reason: map.quarantine_reason(host.id),
+        guard: map.guard(host.id).map(|summary| guard(map, host.id, summary)),
     }
 }
 
-fn guard(map: &ClusterMap, host: NodeId, summary: &holdfast_alarm::GuardSummary) -> api_nodes::Guard {
+fn guard(map: &ClusterMap, host: HostId, summary: &holdfast_alarm::GuardSummary) -> api_hosts::Guard {
     let witnessed = holdfast_health::witness_findings(map, host);
     let witnesses = crate::guard::witness::running_witnesses(map, host);
     let findings =
-        witnessed.iter().copied().chain(&summary.findings).cloned().map(|finding| api_nodes::HostFinding {
+        witnessed.iter().copied().chain(&summary.findings).cloned().map(|finding| api_hosts::HostFinding {
             id: finding.id,
             severity: finding.severity,
             text: finding.text,
@@ -108,17 +108,17 @@ fn guard(map: &ClusterMap, host: NodeId, summary: &holdfast_alarm::GuardSummary)
         });
     let open =
         summary.approvals.iter().filter(|it| it.ended.is_none() && it.until() >= crate::unix_seconds());
-    let approvals = open.map(|approval| api_nodes::HostApproval {
+    let approvals = open.map(|approval| api_hosts::HostApproval {
         id: holdfast_guard_core::approval_key(approval).id().into(),
         text: approval.to_string(),
         until_ms: approval.until().as_millis(),
     });
-    api_nodes::Guard {
+    api_hosts::Guard {
         approvals: approvals.collect(),
         running: summary.is_running,
         findings: findings.collect(),
         total: summary.total + witnessed.len() as u32,
-        witnesses: witnesses.iter().map(|node| node.0).collect(),
+        witnesses: witnesses.iter().map(|host_id| host_id.0).collect(),
         not_checked: summary.not_checked.clone(),
     }
 }
@@ -153,7 +153,7 @@ fn disk_with(
     });
     disks::Disk {
         id: disk.id.to_string(),
-        node: disk.node.0,
+        host: disk.host.0,
         path: disk.path.clone(),
         state: match disk.state {
             _ if evacuation.is_some() && copies == 0 => disks::DiskState::Evacuated,
@@ -207,7 +207,7 @@ pub fn pools(map: &ClusterMap) -> Vec<api_pools::Pool> {
     map.pools.keys().map(pool).collect()
 }
 
-/// Sets the time when each pool will be full, from this node's history of free space.
+/// Sets the time when each pool will be full, from this host's history of free space.
 pub fn add_forecasts(services: &Services, map: &ClusterMap, pools: &mut [api_pools::Pool]) {
     let history = services.alarms.space_history();
     for pool in pools {
@@ -228,7 +228,7 @@ fn copy_state(map: &ClusterMap, info: &SegmentInfo, copy: &ReplicaRef) -> CopySt
 /// Converts a segment to its API representation, without resync progress.
 pub fn segment(map: &ClusterMap, info: &SegmentInfo) -> volumes::Segment {
     let copy = |r: &ReplicaRef| volumes::SegmentCopy {
-        node: r.node.0,
+        host: r.host.0,
         disk: r.disk.to_string(),
         state: copy_state(map, info, r),
         resync: None,
@@ -276,40 +276,40 @@ fn volume_with_health(
     }
 }
 
-/// Returns the iSCSI and NBD URLs of a volume for each node. The URLs contain a loopback address, so they
-/// work only on that node's own host.
+/// Returns the iSCSI and NBD URLs of a volume for each host. The URLs contain a loopback address, so they
+/// work only on that host's own host.
 pub fn urls(map: &ClusterMap, name: &str, ports: Ports) -> Vec<VolumeUrls> {
     let host = |address: &str| {
         let ip = address.parse::<SocketAddr>().map(|a| a.ip()).ok();
         ip.filter(IpAddr::is_loopback).map_or_else(|| "127.0.0.1".to_owned(), |ip| ip.to_string())
     };
-    let url = |n: &holdfast_cluster::Node| VolumeUrls {
-        node: n.id.0,
+    let url = |n: &holdfast_cluster::Host| VolumeUrls {
+        host: n.id.0,
         iscsi: format!("iscsi://{}:{}/{}{name}/0", host(&n.address), ports.iscsi, holdfast_iscsi::IQN_PREFIX),
         nbd: format!("nbd://{}:{}/{name}", host(&n.address), ports.nbd),
     };
     map.members().map(url).collect()
 }
 
-/// This node's connectivity to the other nodes, based on received heartbeats.
+/// This host's connectivity to the other hosts, based on received heartbeats.
 pub struct Connectivity {
-    /// Time since this node last had heartbeats from a majority of voters. `None` if it never had them since
+    /// Time since this host last had heartbeats from a majority of voters. `None` if it never had them since
     /// the daemon started.
     pub age: Option<Duration>,
-    /// Nodes without a recent heartbeat.
-    pub silent: Vec<NodeId>,
-    /// Number of reachable voters, including this node, and the total number of voters.
+    /// Hosts without a recent heartbeat.
+    pub silent: Vec<HostId>,
+    /// Number of reachable voters, including this host, and the total number of voters.
     pub voters: (usize, usize),
 }
 
-/// Returns the local cluster map for display. If quorum is lost, silent nodes are marked as down. The map
+/// Returns the local cluster map for display. If quorum is lost, silent hosts are marked as down. The map
 /// cannot record failures without quorum, and would otherwise look healthy.
 pub fn observed_map(shared: &Shared) -> Arc<ClusterMap> {
     let alone = Connectivity::now(shared);
     if alone.lost_majority() { map_with_silent_down(shared, &alone) } else { shared.map() }
 }
 
-/// Returns the local cluster map with the silent nodes marked as down.
+/// Returns the local cluster map with the silent hosts marked as down.
 pub fn map_with_silent_down(shared: &Shared, alone: &Connectivity) -> Arc<ClusterMap> {
     Arc::new(mark_down(&shared.map(), &alone.silent))
 }
@@ -320,13 +320,13 @@ impl Connectivity {
         let (map, control) = (shared.map(), shared.control.metrics());
         let heard = shared.peers.heartbeats().last_received();
         let now = Instant::now();
-        let hears = |n: &NodeId| {
-            *n == shared.node || heard.get(n).is_some_and(|at| now.duration_since(*at) < SILENT_AFTER)
+        let hears = |n: &HostId| {
+            *n == shared.host || heard.get(n).is_some_and(|at| now.duration_since(*at) < SILENT_AFTER)
         };
-        let silent: Vec<NodeId> = map.nodes.keys().filter(|n| !hears(n)).copied().collect();
+        let silent: Vec<HostId> = map.hosts.keys().filter(|n| !hears(n)).copied().collect();
         let voters = (control.voters.iter().filter(|n| hears(n)).count(), control.voters.len());
         let age =
-            last_majority_contact(&control.voters, shared.node, &heard, now).map(|at| now.duration_since(at));
+            last_majority_contact(&control.voters, shared.host, &heard, now).map(|at| now.duration_since(at));
         Self { age, silent, voters }
     }
 
@@ -334,43 +334,43 @@ impl Connectivity {
         2 * self.voters.0 > self.voters.1
     }
 
-    /// Returns true if this node had contact with a majority of voters and has lost it. Querying the control
+    /// Returns true if this host had contact with a majority of voters and has lost it. Querying the control
     /// plane is then pointless.
     pub fn lost_majority(&self) -> bool {
         self.age.is_some_and(|age| age >= SILENT_AFTER)
     }
 }
 
-fn mark_down(map: &ClusterMap, silent: &[NodeId]) -> ClusterMap {
+fn mark_down(map: &ClusterMap, silent: &[HostId]) -> ClusterMap {
     let mut map = map.clone();
-    for node in silent {
-        if let Some(node) = map.nodes.get_mut(node).filter(|n| n.state.is_responsive()) {
-            node.state = NodeState::Down;
+    for host in silent {
+        if let Some(host) = map.hosts.get_mut(host).filter(|n| n.state.is_responsive()) {
+            host.state = HostState::Down;
         }
     }
     map
 }
 
-/// Returns the time when this node last had heartbeats from a majority of voters.
+/// Returns the time when this host last had heartbeats from a majority of voters.
 fn last_majority_contact(
-    voters: &[NodeId],
-    me: NodeId,
-    heard: &BTreeMap<NodeId, Instant>,
+    voters: &[HostId],
+    me: HostId,
+    heard: &BTreeMap<HostId, Instant>,
     now: Instant,
 ) -> Option<Instant> {
-    let at = |n: &NodeId| if *n == me { Some(now) } else { heard.get(n).copied() };
+    let at = |n: &HostId| if *n == me { Some(now) } else { heard.get(n).copied() };
     let mut times: Vec<Instant> = voters.iter().filter_map(at).collect();
     times.sort_unstable_by(|a, b| b.cmp(a));
     times.get(voters.len() / 2).copied()
 }
 
-/// Builds the cluster summary. `alone` is set if this node cannot reach a majority.
+/// Builds the cluster summary. `alone` is set if this host cannot reach a majority.
 pub fn cluster_summary(
     map: &ClusterMap,
     segments: &SegmentHealth,
-    leader: Option<NodeId>,
+    leader: Option<HostId>,
     alone: Option<&Connectivity>,
-    answered_by: NodeId,
+    answered_by: HostId,
     problems: Vec<Problem>,
 ) -> Cluster {
     Cluster {
@@ -382,26 +382,26 @@ pub fn cluster_summary(
         control_quorum: alone.is_none(),
         map_version: map.version,
         map_age_ms: alone.and_then(|a| a.age).map(|age| age.as_millis() as u64),
-        unreachable_nodes: alone.map_or_else(Vec::new, |a| a.silent.iter().map(|n| n.0).collect()),
+        unreachable_hosts: alone.map_or_else(Vec::new, |a| a.silent.iter().map(|n| n.0).collect()),
         health: api_health(health(&problems)),
         problems,
         segments: segment_counts(map, segments),
     }
 }
 
-/// Builds the cluster summary together with all nodes, pools and volumes.
+/// Builds the cluster summary together with all hosts, pools and volumes.
 pub fn status(
     map: &ClusterMap,
     segments: &SegmentHealth,
-    leader: Option<NodeId>,
-    voters: &[NodeId],
+    leader: Option<HostId>,
+    voters: &[HostId],
     alone: Option<&Connectivity>,
-    answered_by: NodeId,
+    answered_by: HostId,
     problems: Vec<Problem>,
 ) -> Status {
     Status {
         whole: cluster_summary(map, segments, leader, alone, answered_by, problems),
-        nodes: nodes(map, leader.filter(|_| alone.is_none()), voters),
+        hosts: hosts(map, leader.filter(|_| alone.is_none()), voters),
         pools: pools(map),
         volumes: volumes(map, segments).collect(),
     }
@@ -456,13 +456,13 @@ mod tests {
     fn the_last_contact_with_a_majority_is_that_with_its_stalest_member() {
         let now = Instant::now();
         let ago = |s| now.checked_sub(Duration::from_secs(s)).expect("the machine runs for longer");
-        let voters: Vec<NodeId> = (1..=5).map(NodeId).collect();
-        let heard = BTreeMap::from([(2, 7), (3, 0), (4, 9)].map(|(n, s)| (NodeId(n), ago(s))));
-        assert_eq!(last_majority_contact(&voters, NodeId(1), &heard, now), Some(ago(7)));
-        // Node 9 is not a voter, so it must hear from three of the five voters. The expected result is the
+        let voters: Vec<HostId> = (1..=5).map(HostId).collect();
+        let heard = BTreeMap::from([(2, 7), (3, 0), (4, 9)].map(|(n, s)| (HostId(n), ago(s))));
+        assert_eq!(last_majority_contact(&voters, HostId(1), &heard, now), Some(ago(7)));
+        // Host 9 is not a voter, so it must hear from three of the five voters. The expected result is the
         // third most recent heartbeat, which is nine seconds old.
-        assert_eq!(last_majority_contact(&voters, NodeId(9), &heard, now), Some(ago(9)));
-        assert_eq!(last_majority_contact(&voters, NodeId(1), &BTreeMap::new(), now), None);
-        assert_eq!(last_majority_contact(&[NodeId(1)], NodeId(1), &BTreeMap::new(), now), Some(now));
+        assert_eq!(last_majority_contact(&voters, HostId(9), &heard, now), Some(ago(9)));
+        assert_eq!(last_majority_contact(&voters, HostId(1), &BTreeMap::new(), now), None);
+        assert_eq!(last_majority_contact(&[HostId(1)], HostId(1), &BTreeMap::new(), now), Some(now));
     }
 }

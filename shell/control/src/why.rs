@@ -1,4 +1,4 @@
-//! Reads this node's events and flight recorder data for `holdfast why`.
+//! Reads this host's events and flight recorder data for `holdfast why`.
 
 use crate::event_log::LogQuery;
 use crate::{Shared, recorder};
@@ -7,7 +7,7 @@ use holdfast_why::RecorderHistory;
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
-/// A request for a node's recorded history.
+/// A request for a host's recorded history.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub enum HistoryRequest {
     /// Requests all events that have a clue.
@@ -23,7 +23,7 @@ pub enum HistoryReply {
     Recorded(Option<RecorderHistory>),
 }
 
-/// Serves a `HistoryRequest` from this node's records.
+/// Serves a `HistoryRequest` from this host's records.
 pub(super) async fn read_history(shared: &Shared, asked: HistoryRequest) -> HistoryReply {
     match asked {
         HistoryRequest::Events => HistoryReply::Events(events(shared).await),

@@ -92,7 +92,7 @@ pub(super) async fn outcome<T: DeserializeOwned>(
             io::ErrorKind::OutOfMemory => {
                 format!("if `journalctl -k` confirms that, raise MemoryMax of {}", unit::JOBS)
             }
-            _ => format!("see this node's log; if you have replaced {BACKUP_PROGRAM}, restart the daemon"),
+            _ => format!("see this host's log; if you have replaced {BACKUP_PROGRAM}, restart the daemon"),
         };
         failed(error).hint(next)
     })

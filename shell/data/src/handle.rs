@@ -7,7 +7,7 @@ use holdfast_engine::shards::{Dispatcher, Layout};
 use holdfast_engine::status::{DiskStatus, EngineStatus};
 use holdfast_engine::{DiskOpen, Engine, Input};
 use holdfast_types::{
-    ConnectionId, DiskId, NodeId, ProcessId, ProcessIncarnation, SessionId, Time, VolumeId,
+    ConnectionId, DiskId, HostId, ProcessId, ProcessIncarnation, SessionId, Time, VolumeId,
 };
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -79,7 +79,7 @@ impl DataHandle {
     }
 
     /// Replaces the set of peers.
-    pub fn set_peers(&self, peers: &BTreeMap<NodeId, SocketAddr>) {
+    pub fn set_peers(&self, peers: &BTreeMap<HostId, SocketAddr>) {
         self.0.mailboxes.post_to_all(|| Mail::Peers(peers.clone()));
     }
 

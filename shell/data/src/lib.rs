@@ -42,7 +42,7 @@ pub enum Report {
     },
     /// The engine needs the latest cluster map. The reply is [`Input::MapRefreshDone`].
     RefreshMap(ShardId),
-    /// This node's gateway needs a new ID. See [`DataHandle::begins_renewal`].
+    /// This host's gateway needs a new ID. See [`DataHandle::begins_renewal`].
     RenewGateway { ended: ProcessIncarnation },
     /// A session must be registered. The reply is [`Input::SessionRegistered`] or [`Input::SessionMoved`].
     RegisterSession { connection: ConnectionId, registration: Registration },
@@ -65,7 +65,7 @@ pub enum Report {
     Checked {
         /// The request ID.
         number: u64,
-        /// The result, or `None` if another node has become the segment's owner.
+        /// The result, or `None` if another host has become the segment's owner.
         report: Option<holdfast_replication::CheckReport>,
     },
     /// The answer to a query about a segment's snapshots.
@@ -90,7 +90,7 @@ pub enum Report {
 /// wrong address is detected before anything runs.
 pub struct DataOptions {
     pub engine: EngineConfig,
-    /// This node's certificate.
+    /// This host's certificate.
     pub identity: Identity,
     /// The listen address for data connections from peers.
     pub peer_address: SocketAddr,
@@ -111,10 +111,10 @@ pub struct DataOptions {
 /// Starts the data threads and returns their handle and a channel of their reports. The channel is unbounded,
 /// which is safe: most reports belong to the engines' limited in-flight operations, and events are rare.
 pub async fn start(options: DataOptions) -> anyhow::Result<(DataHandle, mpsc::UnboundedReceiver<Report>)> {
-    let (node, shards) = (options.engine.node, options.engine.shards);
+    let (host, shards) = (options.engine.host, options.engine.shards);
     let (mailboxes, mail) = Mailboxes::new(shards);
     let (reports, receive_reports) = mpsc::unbounded_channel();
-    let handle = DataHandle::new(Dispatcher::new(node, shards), mailboxes.clone());
+    let handle = DataHandle::new(Dispatcher::new(host, shards), mailboxes.clone());
     let peer_socket = Listener::bind_socket(options.peer_address)?;
     let quota = Quota::new(options.max_initiators);
     let setup = Arc::new(shard::Setup {

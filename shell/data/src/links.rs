@@ -1,7 +1,7 @@
-//! Links to peers. Each shard dials two connections to every other node, one for client I/O and one for bulk
+//! Links to peers. Each shard dials two connections to every other host, one for client I/O and one for bulk
 //! copies. Neither kind of traffic can then delay the other in a queue or a socket.
 //!
-//! A node sends only on connections that it dialled, and receives only on connections that peers dialled. A
+//! A host sends only on connections that it dialled, and receives only on connections that peers dialled. A
 //! link is up while both of its connections are up. The link is re-established when the heartbeats select a
 //! different route to the peer.
 
@@ -9,9 +9,9 @@ use crate::inbox::Inbox;
 use bytes::Bytes;
 use holdfast_engine::shards::ShardId;
 use holdfast_engine::{Input, Lane};
-use holdfast_net::{Dialled, FrameWriter, Identity, NodeStream, Purpose, Route, dial, outdated};
+use holdfast_net::{Dialled, FrameWriter, HostStream, Identity, Purpose, Route, dial, outdated};
 use holdfast_replication::wire::Frame;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -24,7 +24,7 @@ use tokio::task::{JoinHandle, JoinSet};
 /// Initial delay after a failed connection attempt. The delay doubles up to [`MAX_RETRY_DELAY`].
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(20);
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Time that a restarted node needs for the handshakes of one link. Further shards delay their retries by it, so that
+/// Time that a restarted host needs for the handshakes of one link. Further shards delay their retries by it, so that
 /// they do not crowd each other out.
 const HANDSHAKE_TIME: Duration = Duration::from_millis(2);
 /// Maximum bytes queued on a connection before the link counts as lost. Each owner already limits its
@@ -37,7 +37,7 @@ pub struct Links {
     shard: (ShardId, u8),
     identity: Identity,
     inbox: Rc<Inbox>,
-    peers: BTreeMap<NodeId, Peer>,
+    peers: BTreeMap<HostId, Peer>,
     /// True if a writer task was woken since the last [`Self::take_woken`].
     has_woken: bool,
 }
@@ -73,28 +73,28 @@ impl Links {
 
     /// Dials new peers and peers with a changed address, and disconnects from peers that are no longer
     /// listed.
-    pub fn set_peers(&mut self, mut peers: BTreeMap<NodeId, SocketAddr>) {
-        peers.remove(&self.identity.node());
-        self.peers.retain(|node, peer| {
-            let keep = peers.get(node) == Some(&peer.address);
+    pub fn set_peers(&mut self, mut peers: BTreeMap<HostId, SocketAddr>) {
+        peers.remove(&self.identity.host());
+        self.peers.retain(|host, peer| {
+            let keep = peers.get(host) == Some(&peer.address);
             if !keep {
                 peer.task.abort();
                 if peer.lanes[0].up.get() {
-                    self.inbox.put(Input::LinkDown(*node));
+                    self.inbox.put(Input::LinkDown(*host));
                 }
             }
             keep
         });
         let (ShardId(shard), shards) = self.shard;
         let extra_delay = MAX_RETRY_DELAY.min(HANDSHAKE_TIME * u32::from(shard) * peers.len() as u32);
-        for (node, address) in peers {
-            self.peers.entry(node).or_insert_with(|| {
+        for (host, address) in peers {
+            self.peers.entry(host).or_insert_with(|| {
                 let lanes = [Rc::new(LaneQueue::default()), Rc::new(LaneQueue::default())];
                 let dial = Dial {
                     greeting: [shard, shards],
                     extra_delay,
                     identity: self.identity.clone(),
-                    node,
+                    host,
                     address,
                     inbox: self.inbox.clone(),
                     lanes: lanes.clone(),
@@ -106,7 +106,7 @@ impl Links {
 
     /// Queues a frame. If the link is down, the frame is dropped; the engine is notified of the link state
     /// and resends.
-    pub fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) {
+    pub fn send(&mut self, to: HostId, lane: Lane, frame: Frame) {
         let Some(peer) = self.peers.get(&to) else { return };
         let queue = &peer.lanes[lane_index(lane)];
         if !queue.up.get() {
@@ -135,7 +135,7 @@ struct Dial {
     greeting: [u8; 2],
     extra_delay: Duration,
     identity: Identity,
-    node: NodeId,
+    host: HostId,
     address: SocketAddr,
     inbox: Rc<Inbox>,
     lanes: [Rc<LaneQueue>; 2],
@@ -164,7 +164,7 @@ impl Dial {
                     self.set_up(false);
                 }
                 Err(error) => {
-                    tracing::debug!(node = self.node.0, %error, "no link");
+                    tracing::debug!(host = self.host.0, %error, "no link");
                     tokio::time::sleep(self.extra_delay).await;
                 }
             }
@@ -174,29 +174,29 @@ impl Dial {
     }
 
     async fn dial(&self) -> Result<[Dialled; 2], holdfast_net::ConnectError> {
-        let to = |purpose| dial(&self.identity, self.node, self.address, purpose);
+        let to = |purpose| dial(&self.identity, self.host, self.address, purpose);
         let [data, bulk] = PURPOSES.map(to);
         let (data, bulk) = tokio::try_join!(data, bulk)?;
         Ok([data, bulk])
     }
 
     async fn outdated(&self, route: Route, purpose: Purpose) {
-        outdated(&self.identity, route, self.node, self.address, purpose).await;
+        outdated(&self.identity, route, self.host, self.address, purpose).await;
     }
 
     fn set_up(&self, up: bool) {
-        tracing::debug!(node = self.node.0, up, "link");
+        tracing::debug!(host = self.host.0, up, "link");
         for queue in &self.lanes {
             queue.up.set(up);
             queue.bytes.set(0);
             queue.frames.borrow_mut().clear();
         }
-        self.inbox.put(if up { Input::LinkUp(self.node) } else { Input::LinkDown(self.node) });
+        self.inbox.put(if up { Input::LinkUp(self.host) } else { Input::LinkDown(self.host) });
     }
 }
 
 /// Writes queued frames until the connection fails.
-async fn write(mut stream: WriteHalf<NodeStream>, greeting: [u8; 2], queue: Rc<LaneQueue>) {
+async fn write(mut stream: WriteHalf<HostStream>, greeting: [u8; 2], queue: Rc<LaneQueue>) {
     // The greeting also tells the peer that all further replies use this connection.
     if stream.write_all(&greeting).await.is_err() {
         return;
@@ -217,8 +217,8 @@ async fn write(mut stream: WriteHalf<NodeStream>, greeting: [u8; 2], queue: Rc<L
     }
 }
 
-/// Waits until the connection ends or the queue overflows. The peer never sends on a connection that this node dialled.
-async fn watch(mut stream: ReadHalf<NodeStream>, queue: Rc<LaneQueue>) {
+/// Waits until the connection ends or the queue overflows. The peer never sends on a connection that this host dialled.
+async fn watch(mut stream: ReadHalf<HostStream>, queue: Rc<LaneQueue>) {
     tokio::select! {
         () = queue.overflow.notified() => {}
         _ = stream.read_u8() => {}

@@ -9,7 +9,7 @@ use holdfast_disk::OpenDisk;
 use holdfast_engine::route::sessions::SessionTransfer;
 use holdfast_engine::shards::{ShardId, ShardMessage};
 use holdfast_engine::{DiskOpen, Engine, Input};
-use holdfast_types::{ConnectionId, DiskId, NodeId, ProcessId};
+use holdfast_types::{ConnectionId, DiskId, HostId, ProcessId};
 use std::collections::BTreeMap;
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, oneshot};
 
 /// Bytes of messages from which a shard's queue counts as full.
 const MAX_MAIL_BYTES: usize = 32 << 20;
-/// The share of a queue that a login takes. Logins that wait for a hung shard must not use up the node's connections.
+/// The share of a queue that a login takes. Logins that wait for a hung shard must not use up the host's connections.
 const LOGIN_BYTES: usize = MAX_MAIL_BYTES / 64;
 /// Number of probes in a row that a shard must miss to count as hung.
 const HUNG_AFTER_PROBES: u32 = 2;
@@ -51,7 +51,7 @@ pub(crate) enum Mail {
         listener: std::os::unix::net::UnixListener,
         closed: oneshot::Receiver<()>,
     },
-    Peers(BTreeMap<NodeId, SocketAddr>),
+    Peers(BTreeMap<HostId, SocketAddr>),
     Probe,
     /// Only the shard that has the connection answers.
     PingInitiator {

@@ -5,7 +5,7 @@ use crate::inbox::Inbox;
 use crate::mail::{Mail, Mailboxes};
 use holdfast_engine::shards::ShardId;
 use holdfast_engine::{Input, Lane, PeerConnection};
-use holdfast_net::{Accepted, FrameReader, Listener, NodeStream, Purpose};
+use holdfast_net::{Accepted, FrameReader, HostStream, Listener, Purpose};
 use std::io;
 use std::net::TcpStream;
 use std::rc::Rc;
@@ -21,7 +21,7 @@ const CONGESTION_PAUSE: Duration = Duration::from_millis(1);
 /// An accepted connection.
 pub(crate) struct Incoming {
     from: PeerConnection,
-    stream: NodeStream,
+    stream: HostStream,
     /// The argument for [`Mailboxes::working_shard`].
     preferred: usize,
     /// A second handle, through which another thread can close the connection.
@@ -50,10 +50,10 @@ impl Receivers {
     }
 
     pub(crate) fn adopt(&self, incoming: Incoming) {
-        let (receivers, node) = (self.clone(), incoming.from.node);
+        let (receivers, host) = (self.clone(), incoming.from.host);
         tokio::task::spawn_local(async move {
             if let Err(error) = receivers.receive(incoming).await {
-                tracing::debug!(node = node.0, %error, "a peer's connection ended");
+                tracing::debug!(host = host.0, %error, "a peer's connection ended");
             }
         });
     }
@@ -63,7 +63,7 @@ impl Receivers {
         stream.move_to_this_runtime()?;
         // Earlier frames may be lost. Only the I/O connection carries replies to client requests.
         if from.lane == Lane::Io {
-            self.inbox.put(Input::PeerUp(from.node));
+            self.inbox.put(Input::PeerUp(from.host));
         }
         let (mut reader, mut bytes) = (FrameReader::new(stream), 0);
         while let Some(frame) = reader.read().await? {
@@ -86,17 +86,17 @@ impl Receivers {
 
 /// Reads which of how many shards has dialled, and posts the connection to its reader.
 async fn assign(accepted: Accepted, mailboxes: Mailboxes) -> io::Result<()> {
-    let Accepted { node, purpose, number, mut stream, .. } = accepted;
+    let Accepted { host, purpose, number, mut stream, .. } = accepted;
     let lane = match purpose {
         Purpose::Data => Lane::Io,
         Purpose::Bulk => Lane::Bulk,
         _ => return Ok(()),
     };
     let (shard, shards) = (ShardId(stream.read_u8().await?), stream.read_u8().await?);
-    let preferred = usize::from(node.0) * usize::from(shards) + shard.index();
+    let preferred = usize::from(host.0) * usize::from(shards) + shard.index();
     let (reader, socket) = (mailboxes.working_shard(preferred), Arc::new(stream.duplicate_socket()?));
     mailboxes.watch_socket(reader, &socket);
-    let from = PeerConnection { node, shard, lane, number };
+    let from = PeerConnection { host, shard, lane, number };
     mailboxes.post(reader, Mail::Peer(Box::new(Incoming { from, stream, preferred, _socket: socket })));
     Ok(())
 }

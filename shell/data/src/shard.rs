@@ -271,7 +271,7 @@ impl Shard {
             Mail::Session { socket, session } => self.listening.adopt(*socket, session, inputs),
             Mail::Input(input) => {
                 // Close the sessions of disconnected clients before the gateway gets its new ID. They may
-                // have left while this node was considered down, and their leftover requests must not
+                // have left while this host was considered down, and their leftover requests must not
                 // continue under the new ID.
                 if matches!(input, Input::GatewayRenewed(_)) {
                     inputs.extend(self.listening.take_hung_up().into_iter().map(Input::SessionClosed));

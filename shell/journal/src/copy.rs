@@ -3,7 +3,7 @@
 use crate::{decode, encode, open};
 use holdfast_atomic::{self as atomic, CheckedError, PRIVATE};
 use holdfast_guard_core::{Entry, WitnessMemory};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
@@ -28,24 +28,24 @@ struct State {
 /// The folder of one host's copy, which need not exist yet.
 #[derive(Clone, Debug)]
 pub struct JournalCopy {
-    host: NodeId,
+    host: HostId,
     folder: PathBuf,
 }
 
 impl JournalCopy {
-    /// Returns the copy of a host's journal below a node's data directory.
-    pub fn new(data: &Path, host: NodeId) -> JournalCopy {
+    /// Returns the copy of a host's journal below a host's data directory.
+    pub fn new(data: &Path, host: HostId) -> JournalCopy {
         JournalCopy { host, folder: data.join(COPIES).join(host.to_string()) }
     }
 
-    /// Returns all copies below a node's data directory, the host with the highest ID first.
+    /// Returns all copies below a host's data directory, the host with the highest ID first.
     pub fn all(data: &Path) -> io::Result<Vec<JournalCopy>> {
         let hosts =
             numbers(&data.join(COPIES), "")?.into_iter().rev().filter_map(|id| u16::try_from(id).ok());
-        Ok(hosts.map(|id| JournalCopy::new(data, NodeId(id))).collect())
+        Ok(hosts.map(|id| JournalCopy::new(data, HostId(id))).collect())
     }
 
-    pub fn host(&self) -> NodeId {
+    pub fn host(&self) -> HostId {
         self.host
     }
 
@@ -142,7 +142,7 @@ mod tests {
     #[test]
     fn a_copy_survives_a_torn_line_and_foreign_names_and_lists_each_entry_once() {
         let data = tempfile::tempdir().unwrap();
-        let (copy, memory) = (JournalCopy::new(data.path(), NodeId(2)), WitnessMemory::default());
+        let (copy, memory) = (JournalCopy::new(data.path(), HostId(2)), WitnessMemory::default());
         let record = Record::new(RecordKind::Guard, UnixSeconds(1), "/", "started");
         let first = Entry::after(None, record.clone());
         let both = [first.clone(), Entry::after(Some(&first), record)];

@@ -1,10 +1,10 @@
 //! Ends a connection when the roster no longer accepts its peer's ID and key.
 //!
-//! Every [`crate::NodeStream`] holds an [`Admission`]. After a revocation, all its reads and writes fail, including
+//! Every [`crate::HostStream`] holds an [`Admission`]. After a revocation, all its reads and writes fail, including
 //! those that are waiting and those of data that has already arrived.
 
 use crate::roster::{Membership, Roster};
-use holdfast_types::{KeyHash, NodeId};
+use holdfast_types::{HostId, KeyHash};
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -19,20 +19,20 @@ pub(crate) enum Half {
 
 /// A peer's right to use one connection.
 pub(crate) struct Admission {
-    node: NodeId,
+    host: HostId,
     key: KeyHash,
     is_revoked: AtomicBool,
     waiting: Mutex<[Option<Waker>; 2]>,
 }
 
 impl Admission {
-    pub(crate) fn new(node: NodeId, key: KeyHash) -> Self {
-        Self { node, key, is_revoked: AtomicBool::new(false), waiting: Mutex::default() }
+    pub(crate) fn new(host: HostId, key: KeyHash) -> Self {
+        Self { host, key, is_revoked: AtomicBool::new(false), waiting: Mutex::default() }
     }
 
     /// Revokes the admission if `roster` rejects the peer. A roster that does not know the peer is merely older.
     pub(crate) fn review(&self, roster: &Roster) {
-        if matches!(roster.membership(self.node, self.key), Membership::Removed | Membership::OtherKey) {
+        if matches!(roster.membership(self.host, self.key), Membership::Removed | Membership::OtherKey) {
             self.is_revoked.store(true, Ordering::SeqCst);
             let waiting = std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
             waiting.into_iter().flatten().for_each(Waker::wake);
@@ -61,7 +61,7 @@ impl Admission {
         if !self.is_revoked.load(Ordering::SeqCst) {
             return Ok(());
         }
-        let what = format!("the key of node {} is no longer accepted", self.node);
+        let what = format!("the key of host {} is no longer accepted", self.host);
         Err(io::Error::new(io::ErrorKind::ConnectionAborted, what))
     }
 }

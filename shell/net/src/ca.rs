@@ -1,14 +1,14 @@
 //! The cluster's certificate authority (CA). `init` creates its self-signed certificate, and the CA issues
-//! the node certificates. All keys are ECDSA P-256.
+//! the host certificates. All keys are ECDSA P-256.
 //!
-//! Every node holds the CA key, so any node can admit another or renew its own certificate while the others
+//! Every host holds the CA key, so any host can admit another or renew its own certificate while the others
 //! are down. Anyone who can read `ca.key` can therefore issue certificates. The file is as sensitive as the
 //! disks, which the same user could read anyway.
 
 use crate::name;
 use crate::roster::PUBLIC_KEY_BYTES;
 use holdfast_atomic as atomic;
-use holdfast_types::{ClusterId, KeyHash, NodeId};
+use holdfast_types::{ClusterId, HostId, KeyHash};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
     KeyPair, KeyUsagePurpose, PublicKeyData, SignatureAlgorithm,
@@ -22,8 +22,8 @@ use time::{Duration, OffsetDateTime};
 
 /// Lifetime of the CA certificate.
 const AUTHORITY_DAYS: i64 = 3650;
-/// Lifetime of a node certificate. `Identity::renew_if_due` renews the certificate when a third remains.
-pub const NODE_DAYS: i64 = 365;
+/// Lifetime of a host certificate. `Identity::renew_if_due` renews the certificate when a third remains.
+pub const HOST_DAYS: i64 = 365;
 /// Start of every certificate's validity. It does not depend on the issuer's clock, because a clock that is
 /// ahead would otherwise produce a certificate that no other host accepts.
 const VALID_FROM: OffsetDateTime = OffsetDateTime::UNIX_EPOCH.saturating_add(Duration::DAY);
@@ -40,7 +40,7 @@ pub enum PkiError {
         /// A description of the expected content.
         expected: &'static str,
     },
-    /// `ca.key` does not match `ca.pem`, or `node.key` does not match `node.pem`.
+    /// `ca.key` does not match `ca.pem`, or `host.key` does not match `host.pem`.
     #[error("{path}: this key belongs to another certificate")]
     KeyMismatch {
         /// The key file.
@@ -68,14 +68,14 @@ impl Validity {
     }
 }
 
-/// A node's private key. It never leaves the node.
-pub struct NodeKey(KeyPair);
+/// A host's private key. It never leaves the host.
+pub struct HostKey(KeyPair);
 
-impl NodeKey {
+impl HostKey {
     pub fn generate() -> Result<Self, PkiError> {
         Ok(Self(KeyPair::generate()?))
     }
-    /// Returns the public key, which a joining node sends to obtain its certificate. The node need not prove
+    /// Returns the public key, which a joining host sends to obtain its certificate. The host need not prove
     /// that it holds the private key, because the certificate is useless without it.
     pub fn public(&self) -> &[u8] {
         self.0.public_key_raw()
@@ -88,7 +88,7 @@ impl NodeKey {
     pub fn to_pem(&self) -> String {
         self.0.serialize_pem()
     }
-    /// Loads a key in the format of [`NodeKey::to_pem`].
+    /// Loads a key in the format of [`HostKey::to_pem`].
     pub fn load(path: &Path) -> Result<Self, PkiError> {
         let pem = read_text(path)?;
         let malformed = || PkiError::Malformed { path: path.into(), expected: "a private key in PEM" };
@@ -96,7 +96,7 @@ impl NodeKey {
     }
 }
 
-/// Another node's public key, as received over the network.
+/// Another host's public key, as received over the network.
 struct PublicPoint<'a>(&'a [u8]);
 
 impl PublicKeyData for PublicPoint<'_> {
@@ -145,7 +145,7 @@ impl Authority {
         })
     }
 
-    /// Parses the contents of `ca.pem` and `ca.key`. A joining node receives the CA in this form.
+    /// Parses the contents of `ca.pem` and `ca.key`. A joining host receives the CA in this form.
     pub fn from_pem(certificate_pem: &str, key_pem: &str) -> Result<Self, AuthorityPemError> {
         let certificate = CertificateDer::from_pem_slice(certificate_pem.as_bytes());
         let certificate = certificate.map_err(|_| AuthorityPemError::Certificate)?.into_owned();
@@ -181,25 +181,25 @@ impl Authority {
         self.issuer.key().serialize_pem()
     }
 
-    /// Derives a secret specific to `purpose` from the CA key. All nodes get the same value.
+    /// Derives a secret specific to `purpose` from the CA key. All hosts get the same value.
     pub fn secret_for(&self, purpose: &str) -> String {
         crate::pin::hmac_sha256(self.issuer.key().serialized_der(), purpose.as_bytes())
     }
 
-    /// Issues a PEM certificate for `node` and its public key ([`NodeKey::public`]).
-    pub fn issue(&self, node: NodeId, public_key: &[u8]) -> Result<String, PkiError> {
-        self.issue_for(node, public_key, Validity::days_from_now(NODE_DAYS))
+    /// Issues a PEM certificate for `host` and its public key ([`HostKey::public`]).
+    pub fn issue(&self, host: HostId, public_key: &[u8]) -> Result<String, PkiError> {
+        self.issue_for(host, public_key, Validity::days_from_now(HOST_DAYS))
     }
 
     /// Issues a certificate like [`Self::issue`], with an explicit validity period.
-    pub fn issue_for(&self, node: NodeId, public_key: &[u8], validity: Validity) -> Result<String, PkiError> {
+    pub fn issue_for(&self, host: HostId, public_key: &[u8], validity: Validity) -> Result<String, PkiError> {
         if public_key.len() != PUBLIC_KEY_BYTES || public_key[0] != 4 {
             return Err(PkiError::PublicKey);
         }
-        let node_name = name::node_name(self.cluster, node);
-        let mut params = CertificateParams::new([node_name.clone(), name::api_name(self.cluster)])?;
+        let host_name = name::host_name(self.cluster, host);
+        let mut params = CertificateParams::new([host_name.clone(), name::api_name(self.cluster)])?;
         params.distinguished_name = DistinguishedName::new();
-        params.distinguished_name.push(DnType::CommonName, node_name);
+        params.distinguished_name.push(DnType::CommonName, host_name);
         params.not_before = validity.from;
         params.not_after = validity.until;
         params.use_authority_key_identifier_extension = true;
@@ -259,7 +259,7 @@ pub(crate) fn certificate_has_key(certificate: &CertificateDer<'_>, key: &KeyPai
     }
 }
 
-impl NodeKey {
+impl HostKey {
     /// Returns true if `certificate` was issued for this key.
     pub(crate) fn is_key_of(&self, certificate: &CertificateDer<'_>) -> bool {
         certificate_has_key(certificate, &self.0)

@@ -1,14 +1,14 @@
 //! Connects to a peer.
 //!
-//! A connection succeeds only if the peer's certificate names the intended node and the peer accepts the
+//! A connection succeeds only if the peer's certificate names the intended host and the peer accepts the
 //! hello. Errors distinguish the causes: a refused connection shows that the process is not running, while a
 //! timeout shows nothing.
 
 use crate::hello::{ANSWER_BYTES, Hello, HelloResponse, Purpose};
 use crate::roster::{Membership, key_of};
-use crate::stream::{Socket, between_nodes};
-use crate::{Identity, NodeStream, name};
-use holdfast_types::{KeyHash, NodeId, PeerPath, ProcessIncarnation};
+use crate::stream::{Socket, between_hosts};
+use crate::{HostStream, Identity, name};
+use holdfast_types::{HostId, KeyHash, PeerPath, ProcessIncarnation};
 use rustls::{AlertDescription, CertificateError};
 use std::io;
 use std::net::SocketAddr;
@@ -22,28 +22,28 @@ use tokio_rustls::TlsConnector;
 /// Timeout for the TCP connection, and separately for the handshake.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The reason why connecting to a node failed. In each variant, `node` and `address` identify the intended
+/// The reason why connecting to a host failed. In each variant, `host` and `address` identify the intended
 /// peer.
 #[derive(Debug, Error)]
 pub enum ConnectError {
     /// The host refused the TCP connection, so the daemon is not running.
-    #[error("node {node} at {address}: connection refused")]
-    Refused { node: NodeId, address: SocketAddr },
+    #[error("host {host} at {address}: connection refused")]
+    Refused { host: HostId, address: SocketAddr },
     /// The attempt timed out. The daemon may or may not be running.
-    #[error("node {node} at {address}: no answer in time ({stage})")]
-    TimedOut { node: NodeId, address: SocketAddr, stage: ConnectStage },
+    #[error("host {host} at {address}: no answer in time ({stage})")]
+    TimedOut { host: HostId, address: SocketAddr, stage: ConnectStage },
     /// Any other network error.
-    #[error("node {node} at {address}: {source}")]
-    Network { node: NodeId, address: SocketAddr, source: io::Error },
-    /// The peer at this address is not the intended node.
-    #[error("node {node} at {address}: {reason}")]
-    NotThePeer { node: NodeId, address: SocketAddr, reason: PeerMismatch },
-    /// The direct path is broken, and none of the relays that were tried can reach the node.
-    #[error("node {node} at {address}: unreachable, both directly and through other nodes")]
-    NoRelay { node: NodeId, address: SocketAddr },
-    /// The peer rejected this node.
-    #[error("node {node} at {address} refuses this node: {reason}")]
-    PeerRefuses { node: NodeId, address: SocketAddr, reason: Rejection },
+    #[error("host {host} at {address}: {source}")]
+    Network { host: HostId, address: SocketAddr, source: io::Error },
+    /// The peer at this address is not the intended host.
+    #[error("host {host} at {address}: {reason}")]
+    NotThePeer { host: HostId, address: SocketAddr, reason: PeerMismatch },
+    /// The direct path is broken, and none of the relays that were tried can reach the host.
+    #[error("host {host} at {address}: unreachable, both directly and through other hosts")]
+    NoRelay { host: HostId, address: SocketAddr },
+    /// The peer rejected this host.
+    #[error("host {host} at {address} refuses this host: {reason}")]
+    PeerRefuses { host: HostId, address: SocketAddr, reason: Rejection },
 }
 
 /// The stage at which a connection attempt timed out.
@@ -57,19 +57,19 @@ pub enum ConnectStage {
     Handshake,
 }
 
-/// The reason why a peer is not accepted as the intended node.
+/// The reason why a peer is not accepted as the intended host.
 #[derive(Clone, Debug, PartialEq, Error)]
 pub enum PeerMismatch {
     /// The peer's certificate was not issued by this cluster.
     #[error("its certificate does not belong to this cluster")]
     OtherCluster,
-    /// The peer's certificate names another node of this cluster.
-    #[error("its certificate names another node")]
-    OtherNode,
-    /// The certificate names the intended node, but its key is not the one recorded in the member list.
-    #[error("its key does not match the node named in its certificate")]
+    /// The peer's certificate names another host of this cluster.
+    #[error("its certificate names another host")]
+    OtherHost,
+    /// The certificate names the intended host, but its key is not the one recorded in the member list.
+    #[error("its key does not match the host named in its certificate")]
     OtherKey,
-    /// The intended node is not in this node's member list.
+    /// The intended host is not in this host's member list.
     #[error("it is not a member of this cluster")]
     NotAMember,
     /// The peer's certificate has expired or is not valid yet. A host's clock may be wrong.
@@ -80,25 +80,25 @@ pub enum PeerMismatch {
     NotHoldfast(rustls::Error),
 }
 
-/// The reason why the peer rejected this node.
+/// The reason why the peer rejected this host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Rejection {
-    /// This node's certificate belongs to another cluster.
-    #[error("this node's certificate belongs to another cluster")]
+    /// This host's certificate belongs to another cluster.
+    #[error("this host's certificate belongs to another cluster")]
     OtherCluster,
-    /// This node's certificate has expired or is not valid yet.
-    #[error("this node's certificate has expired or is not valid yet (check the clocks of both hosts)")]
+    /// This host's certificate has expired or is not valid yet.
+    #[error("this host's certificate has expired or is not valid yet (check the clocks of both hosts)")]
     Expired,
-    /// This node's certificate and its `Hello` message name different nodes.
-    #[error("this node's certificate names another node")]
-    OtherNode,
-    /// The peer's member list has no entry with this node's ID and key.
-    #[error("it does not know this node as a member, or has a different key for it")]
+    /// This host's certificate and its `Hello` message name different hosts.
+    #[error("this host's certificate names another host")]
+    OtherHost,
+    /// The peer's member list has no entry with this host's ID and key.
+    #[error("it does not know this host as a member, or has a different key for it")]
     NotAMember,
-    #[error("this node was expelled or removed from the cluster")]
+    #[error("this host was expelled or removed from the cluster")]
     Removed,
     /// The peer uses another protocol version.
-    #[error("it speaks version {0} of the protocol; run the same version of Holdfast on every node")]
+    #[error("it speaks version {0} of the protocol; run the same version of Holdfast on every host")]
     Version(u16),
     /// Any other TLS alert.
     #[error("TLS alert {0:?}")]
@@ -108,46 +108,46 @@ pub enum Rejection {
     Garbled,
 }
 
-/// Connects directly to node `to` at `address`. `incarnation` identifies this node's daemon incarnation.
+/// Connects directly to host `to` at `address`. `incarnation` identifies this host's daemon incarnation.
 pub async fn connect(
     identity: &Identity,
-    to: NodeId,
+    to: HostId,
     address: SocketAddr,
     purpose: Purpose,
     incarnation: ProcessIncarnation,
-) -> Result<NodeStream, ConnectError> {
+) -> Result<HostStream, ConnectError> {
     check_not_removed(identity, to, address)?;
-    let attempt = Attempt { node: to, address };
+    let attempt = Attempt { host: to, address };
     let socket = timeout(CONNECT_TIMEOUT, TcpStream::connect(address))
         .await
         .map_err(|_| attempt.timed_out(ConnectStage::Connect))?
         .map_err(|e| attempt.network(e))?;
-    let socket = between_nodes(socket).map_err(|e| attempt.network(e))?;
-    let hello = Hello { purpose, node: identity.node(), incarnation, path: PeerPath::Direct };
+    let socket = between_hosts(socket).map_err(|e| attempt.network(e))?;
+    let hello = Hello { purpose, host: identity.host(), incarnation, path: PeerPath::Direct };
     connect_over(identity, to, address, socket, hello).await
 }
 
-/// Refuses to contact a former member. Its address may belong to an intruder, or to a new node.
+/// Refuses to contact a former member. Its address may belong to an intruder, or to a new host.
 pub(crate) fn check_not_removed(
     identity: &Identity,
-    node: NodeId,
+    host: HostId,
     address: SocketAddr,
 ) -> Result<(), ConnectError> {
-    match identity.members().roster().is_some_and(|roster| roster.has_removed(node)) {
-        true => Err(Attempt { node, address }.mismatch(PeerMismatch::NotAMember)),
+    match identity.members().roster().is_some_and(|roster| roster.has_removed(host)) {
+        true => Err(Attempt { host, address }.mismatch(PeerMismatch::NotAMember)),
         false => Ok(()),
     }
 }
 
-/// Performs the handshake with node `to` over an already connected `socket`.
+/// Performs the handshake with host `to` over an already connected `socket`.
 pub(crate) async fn connect_over(
     identity: &Identity,
-    to: NodeId,
+    to: HostId,
     address: SocketAddr,
     socket: Socket,
     hello: Hello,
-) -> Result<NodeStream, ConnectError> {
-    let attempt = Attempt { node: to, address };
+) -> Result<HostStream, ConnectError> {
+    let attempt = Attempt { host: to, address };
     // Nothing repeats these connections, and a host that starts a guest for them is busy.
     let is_single =
         matches!(hello.purpose, Purpose::Console | Purpose::Memory | Purpose::Screen | Purpose::Throughput);
@@ -160,7 +160,7 @@ pub(crate) async fn connect_over(
 /// The intended peer of a connection attempt, used as context for errors.
 #[derive(Clone, Copy)]
 struct Attempt {
-    node: NodeId,
+    host: HostId,
     address: SocketAddr,
 }
 
@@ -170,13 +170,13 @@ impl Attempt {
         identity: &Identity,
         socket: Socket,
         hello: Hello,
-    ) -> Result<NodeStream, ConnectError> {
-        let name = name::server_name(name::node_name(identity.cluster(), self.node));
+    ) -> Result<HostStream, ConnectError> {
+        let name = name::server_name(name::host_name(identity.cluster(), self.host));
         let connector = TlsConnector::from(identity.connector());
         let mut stream = connector.connect(name, socket).await.map_err(|e| self.tls(e))?;
         let certificate = stream.get_ref().1.peer_certificates().and_then(|c| c.first());
         let key = certificate.map_or(KeyHash::default(), |c| key_of(c));
-        match identity.members().membership(self.node, key).await {
+        match identity.members().membership(self.host, key).await {
             Membership::Member => {}
             Membership::OtherKey => return Err(self.mismatch(PeerMismatch::OtherKey)),
             Membership::Removed | Membership::Unknown => return Err(self.mismatch(PeerMismatch::NotAMember)),
@@ -186,12 +186,12 @@ impl Attempt {
         let mut answer = [0; ANSWER_BYTES];
         stream.read_exact(&mut answer).await.map_err(|e| self.tls(e))?;
         match HelloResponse::decode(&answer) {
-            Some(HelloResponse::Welcome) => Ok(NodeStream::new(
+            Some(HelloResponse::Welcome) => Ok(HostStream::new(
                 tokio_rustls::TlsStream::Client(stream),
-                identity.members().admit(self.node, key),
+                identity.members().admit(self.host, key),
             )),
             Some(HelloResponse::OtherVersion(v)) => Err(self.refused(Rejection::Version(v))),
-            Some(HelloResponse::OtherNode) => Err(self.refused(Rejection::OtherNode)),
+            Some(HelloResponse::OtherHost) => Err(self.refused(Rejection::OtherHost)),
             Some(HelloResponse::Removed) => Err(self.refused(Rejection::Removed)),
             Some(HelloResponse::NotAMember) => Err(self.refused(Rejection::NotAMember)),
             Some(HelloResponse::Garbage | HelloResponse::Unreachable) | None => {
@@ -201,27 +201,27 @@ impl Attempt {
     }
 
     fn timed_out(self, stage: ConnectStage) -> ConnectError {
-        ConnectError::TimedOut { node: self.node, address: self.address, stage }
+        ConnectError::TimedOut { host: self.host, address: self.address, stage }
     }
     fn network(self, source: io::Error) -> ConnectError {
-        let Attempt { node, address } = self;
+        let Attempt { host, address } = self;
         match source.kind() {
-            io::ErrorKind::ConnectionRefused => ConnectError::Refused { node, address },
+            io::ErrorKind::ConnectionRefused => ConnectError::Refused { host, address },
             io::ErrorKind::TimedOut => self.timed_out(ConnectStage::Connect),
-            _ => ConnectError::Network { node, address, source },
+            _ => ConnectError::Network { host, address, source },
         }
     }
     fn refused(self, reason: Rejection) -> ConnectError {
-        ConnectError::PeerRefuses { node: self.node, address: self.address, reason }
+        ConnectError::PeerRefuses { host: self.host, address: self.address, reason }
     }
     fn mismatch(self, reason: PeerMismatch) -> ConnectError {
-        ConnectError::NotThePeer { node: self.node, address: self.address, reason }
+        ConnectError::NotThePeer { host: self.host, address: self.address, reason }
     }
 
     /// Classifies an I/O error from a TLS stream, which may wrap a TLS error.
     fn tls(self, error: io::Error) -> ConnectError {
         let Some(tls) = tls_error(&error) else {
-            return ConnectError::Network { node: self.node, address: self.address, source: error };
+            return ConnectError::Network { host: self.host, address: self.address, source: error };
         };
         match tls {
             rustls::Error::AlertReceived(alert) => self.refused(rejection(*alert)),
@@ -238,7 +238,7 @@ pub(crate) fn tls_error(error: &io::Error) -> Option<&rustls::Error> {
 
 fn rejection(alert: AlertDescription) -> Rejection {
     match alert {
-        // The peer sends one of these alerts if this node's certificate comes from a CA other than its own.
+        // The peer sends one of these alerts if this host's certificate comes from a CA other than its own.
         // The exact alert depends on whether the two CAs have the same name.
         AlertDescription::UnknownCA | AlertDescription::DecryptError | AlertDescription::BadCertificate => {
             Rejection::OtherCluster
@@ -256,7 +256,7 @@ pub(crate) fn mismatch(error: &CertificateError) -> PeerMismatch {
         | CertificateError::NotValidYet
         | CertificateError::NotValidYetContext { .. } => PeerMismatch::Expired,
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-            PeerMismatch::OtherNode
+            PeerMismatch::OtherHost
         }
         CertificateError::UnknownIssuer | CertificateError::BadSignature => PeerMismatch::OtherCluster,
         other => PeerMismatch::NotHoldfast(rustls::Error::InvalidCertificate(other.clone())),

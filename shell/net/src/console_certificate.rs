@@ -1,6 +1,6 @@
 //! Validates and serves the operator's certificate for the console and the API.
 //!
-//! A client gets this certificate only if it asks for its name (SNI, RFC 6066 3). All other clients get the node's
+//! A client gets this certificate only if it asks for its name (SNI, RFC 6066 3). All other clients get the host's
 //! certificate, so tokens keep their pin. The client decides whether it trusts the issuer; this module does not.
 //! No error quotes the PEM input, which may contain the key.
 
@@ -138,13 +138,13 @@ fn seconds(time: SystemTime) -> UnixSeconds {
 /// The certificates of the API server. A change applies to new connections.
 #[derive(Debug)]
 pub struct ApiCertificates {
-    node: Arc<dyn ResolvesServerCert>,
+    host: Arc<dyn ResolvesServerCert>,
     installed: RwLock<Option<(String, Arc<CertifiedKey>)>>,
 }
 
 impl ApiCertificates {
-    pub(crate) fn new(node: Arc<dyn ResolvesServerCert>) -> Self {
-        Self { node, installed: RwLock::default() }
+    pub(crate) fn new(host: Arc<dyn ResolvesServerCert>) -> Self {
+        Self { host, installed: RwLock::default() }
     }
 
     /// Serves a [`Validated`] certificate, even if it has expired since.
@@ -155,7 +155,7 @@ impl ApiCertificates {
         Ok(())
     }
 
-    /// Serves the node's certificate to all clients.
+    /// Serves the host's certificate to all clients.
     pub fn remove(&self) {
         *self.installed.write().unwrap_or_else(PoisonError::into_inner) = None;
     }
@@ -166,7 +166,7 @@ impl ResolvesServerCert for ApiCertificates {
         match &*self.installed.read().unwrap_or_else(PoisonError::into_inner) {
             // rustls has converted the client's name to lower case.
             Some((name, key)) if hello.server_name() == Some(name) => Some(key.clone()),
-            _ => self.node.resolve(hello),
+            _ => self.host.resolve(hello),
         }
     }
 }

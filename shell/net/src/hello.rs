@@ -1,18 +1,18 @@
-//! The hello exchange that follows the TLS handshake between nodes.
+//! The hello exchange that follows the TLS handshake between hosts.
 //!
-//! The connecting node sends 18 bytes with the connection's purpose, its node ID and its daemon incarnation.
+//! The connecting host sends 18 bytes with the connection's purpose, its host ID and its daemon incarnation.
 //! The ID must match its certificate. The peer replies with 8 bytes that accept the connection or give the
 //! reason for rejecting it.
 
-use holdfast_types::{NodeId, PeerPath, ProcessIncarnation};
+use holdfast_types::{HostId, PeerPath, ProcessIncarnation};
 use std::fmt;
 use std::net::SocketAddr;
 
-/// Version of the protocol between nodes, including the frames.
-pub const WIRE_VERSION: u16 = 4;
+/// Version of the protocol between hosts, including the frames.
+pub const WIRE_VERSION: u16 = 5;
 const HELLO_MAGIC: [u8; 4] = *b"HFhi";
 const ANSWER_MAGIC: [u8; 4] = *b"HFok";
-/// Offset of a node's data port from its main port.
+/// Offset of a host's data port from its main port.
 pub const DATA_PORT_OFFSET: u16 = 1;
 /// Size of an encoded hello.
 pub const HELLO_BYTES: usize = 18;
@@ -30,7 +30,7 @@ pub enum Purpose {
     Control,
     /// Heartbeats, and nothing that could delay them.
     Heartbeat,
-    /// A connection that the accepting node forwards to a third node.
+    /// A connection that the accepting host forwards to a third host.
     Relay,
     /// The serial console of a VM.
     Console,
@@ -55,11 +55,11 @@ impl Purpose {
         Purpose::Throughput,
     ];
 
-    /// Returns the address for this purpose, given a node's main address. `Data` and `Bulk` use a separate
+    /// Returns the address for this purpose, given a host's main address. `Data` and `Bulk` use a separate
     /// port.
-    pub fn address(self, node: SocketAddr) -> Option<SocketAddr> {
+    pub fn address(self, host: SocketAddr) -> Option<SocketAddr> {
         let offset = if matches!(self, Purpose::Data | Purpose::Bulk) { DATA_PORT_OFFSET } else { 0 };
-        Some(SocketAddr::new(node.ip(), node.port().checked_add(offset)?))
+        Some(SocketAddr::new(host.ip(), host.port().checked_add(offset)?))
     }
 
     pub(crate) const fn code(self) -> u8 {
@@ -96,13 +96,13 @@ impl fmt::Display for Purpose {
     }
 }
 
-/// The first message from the connecting node.
+/// The first message from the connecting host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello {
     pub purpose: Purpose,
-    /// The connecting node.
-    pub node: NodeId,
-    /// The connecting node's daemon incarnation.
+    /// The connecting host.
+    pub host: HostId,
+    /// The connecting host's daemon incarnation.
     pub incarnation: ProcessIncarnation,
     /// The kind of path that the connection takes: direct or relayed.
     pub path: PeerPath,
@@ -126,7 +126,7 @@ impl Hello {
         out[4..6].copy_from_slice(&WIRE_VERSION.to_le_bytes());
         out[6] = self.purpose.code();
         out[7] = u8::from(self.path == PeerPath::Relayed);
-        out[8..10].copy_from_slice(&self.node.0.to_le_bytes());
+        out[8..10].copy_from_slice(&self.host.0.to_le_bytes());
         out[10..18].copy_from_slice(&self.incarnation.0.to_le_bytes());
         out
     }
@@ -149,7 +149,7 @@ impl Hello {
         incarnation.copy_from_slice(&bytes[10..18]);
         Ok(Hello {
             purpose,
-            node: NodeId(u16::from_le_bytes([bytes[8], bytes[9]])),
+            host: HostId(u16::from_le_bytes([bytes[8], bytes[9]])),
             incarnation: ProcessIncarnation(u64::from_le_bytes(incarnation)),
             path,
         })
@@ -163,15 +163,15 @@ pub enum HelloResponse {
     Welcome,
     /// The responder uses this protocol version instead.
     OtherVersion(u16),
-    /// The certificate and the hello name different nodes.
-    OtherNode,
+    /// The certificate and the hello name different hosts.
+    OtherHost,
     /// The hello was invalid for another reason.
     Garbage,
-    /// The connecting node is not a cluster member, or its key does not match.
+    /// The connecting host is not a cluster member, or its key does not match.
     NotAMember,
-    /// The relay cannot forward the connection to the requested node.
+    /// The relay cannot forward the connection to the requested host.
     Unreachable,
-    /// The connecting node was expelled or removed.
+    /// The connecting host was expelled or removed.
     Removed,
 }
 
@@ -180,7 +180,7 @@ impl HelloResponse {
         let (code, version) = match self {
             HelloResponse::Welcome => (0u8, WIRE_VERSION),
             HelloResponse::OtherVersion(v) => (1, v),
-            HelloResponse::OtherNode => (2, WIRE_VERSION),
+            HelloResponse::OtherHost => (2, WIRE_VERSION),
             HelloResponse::Garbage => (3, WIRE_VERSION),
             HelloResponse::NotAMember => (4, WIRE_VERSION),
             HelloResponse::Unreachable => (5, WIRE_VERSION),
@@ -198,7 +198,7 @@ impl HelloResponse {
         match bytes[6] {
             0 => Some(HelloResponse::Welcome),
             1 => Some(HelloResponse::OtherVersion(u16::from_le_bytes([bytes[4], bytes[5]]))),
-            2 => Some(HelloResponse::OtherNode),
+            2 => Some(HelloResponse::OtherHost),
             3 => Some(HelloResponse::Garbage),
             4 => Some(HelloResponse::NotAMember),
             5 => Some(HelloResponse::Unreachable),
@@ -217,7 +217,7 @@ mod tests {
         for purpose in Purpose::ALL {
             for path in [PeerPath::Direct, PeerPath::Relayed] {
                 let hello =
-                    Hello { purpose, node: NodeId(513), incarnation: ProcessIncarnation(1 << 40), path };
+                    Hello { purpose, host: HostId(513), incarnation: ProcessIncarnation(1 << 40), path };
                 assert_eq!(Hello::decode(&hello.encode()), Ok(hello));
             }
         }
@@ -227,7 +227,7 @@ mod tests {
     fn a_hello_of_another_version_or_shape_is_refused_by_name() {
         let hello = Hello {
             purpose: Purpose::Data,
-            node: NodeId(1),
+            host: HostId(1),
             incarnation: ProcessIncarnation(1),
             path: PeerPath::Direct,
         };
@@ -248,7 +248,7 @@ mod tests {
         let all = [
             HelloResponse::Welcome,
             HelloResponse::OtherVersion(7),
-            HelloResponse::OtherNode,
+            HelloResponse::OtherHost,
             HelloResponse::Garbage,
             HelloResponse::NotAMember,
             HelloResponse::Unreachable,

@@ -1,17 +1,17 @@
-//! A node's identity: its certificate, its key and the CA that it trusts. They are read from `identity/` in
-//! the data directory. The certificate is the only source of the node ID and cluster ID.
+//! A host's identity: its certificate, its key and the CA that it trusts. They are read from `identity/` in
+//! the data directory. The certificate is the only source of the host ID and cluster ID.
 //!
 //! Peers use TLS 1.3 with mutual authentication. Session resumption is disabled, so every connection is fully
 //! verified.
 
-use crate::ca::{Authority, NodeKey, PkiError, dns_names, read_text, write};
+use crate::ca::{Authority, HostKey, PkiError, dns_names, read_text, write};
 use crate::console_certificate::ApiCertificates;
 use crate::paths::Paths;
 use crate::peer_verifier::PeerVerifier;
 use crate::roster::{Members, key_of};
 use crate::{CaPin, name, replacement, x509};
 use holdfast_atomic as atomic;
-use holdfast_types::{ClusterId, KeyHash, NodeId};
+use holdfast_types::{ClusterId, HostId, KeyHash};
 use rustls::client::ResolvesClientCert;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::{CryptoProvider, ring};
@@ -26,7 +26,7 @@ use std::time::{Duration, SystemTime};
 use thiserror::Error;
 
 /// Remaining validity below which a certificate is renewed.
-const RENEW_BEFORE: Duration = Duration::from_secs(crate::ca::NODE_DAYS as u64 * 24 * 3600 / 3);
+const RENEW_BEFORE: Duration = Duration::from_secs(crate::ca::HOST_DAYS as u64 * 24 * 3600 / 3);
 
 /// The reason why an identity cannot be used.
 #[derive(Debug, Error)]
@@ -34,8 +34,8 @@ pub enum IdentityError {
     /// A file could not be read, written or understood.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// The certificate does not name a node of a cluster.
-    #[error("{path}: the certificate names no node of a cluster")]
+    /// The certificate does not name a host of a cluster.
+    #[error("{path}: the certificate names no host of a cluster")]
     NoName {
         /// The certificate file.
         path: PathBuf,
@@ -45,7 +45,7 @@ pub enum IdentityError {
     OtherCluster {
         /// The certificate file.
         path: PathBuf,
-        /// The cluster named in the node certificate.
+        /// The cluster named in the host certificate.
         certificate: ClusterId,
         /// The cluster named in the CA certificate.
         authority: ClusterId,
@@ -59,14 +59,14 @@ pub enum IdentityError {
     },
 }
 
-/// This node's credentials for connections with its peers. Cheap to clone.
+/// This host's credentials for connections with its peers. Cheap to clone.
 #[derive(Clone)]
 pub struct Identity(Arc<Inner>);
 
 struct Inner {
     folder: PathBuf,
     cluster: ClusterId,
-    node: NodeId,
+    host: HostId,
     /// Held while the files change.
     writing: Mutex<()>,
     current: Arc<CurrentKey>,
@@ -78,26 +78,26 @@ struct Inner {
 }
 
 impl Identity {
-    /// Creates a new identity in `folder`: the node's key and certificate, and the CA's key and certificate.
-    pub fn create(folder: &Path, authority: &Authority, node: NodeId) -> Result<Self, IdentityError> {
-        let key = NodeKey::generate()?;
-        let certificate = authority.issue(node, key.public())?;
+    /// Creates a new identity in `folder`: the host's key and certificate, and the CA's key and certificate.
+    pub fn create(folder: &Path, authority: &Authority, host: HostId) -> Result<Self, IdentityError> {
+        let key = HostKey::generate()?;
+        let certificate = authority.issue(host, key.public())?;
         authority.save(folder)?;
         Self::store(folder, &key, &certificate)?;
         Self::load(folder)
     }
 
-    /// Writes the node's key and certificate into `folder`, which must already contain the CA.
-    pub fn store(folder: &Path, key: &NodeKey, certificate_pem: &str) -> Result<(), IdentityError> {
-        write(&folder.join("node.key"), &key.to_pem(), atomic::PRIVATE)?;
-        write(&folder.join("node.pem"), certificate_pem, atomic::PUBLIC)?;
+    /// Writes the host's key and certificate into `folder`, which must already contain the CA.
+    pub fn store(folder: &Path, key: &HostKey, certificate_pem: &str) -> Result<(), IdentityError> {
+        write(&folder.join("host.key"), &key.to_pem(), atomic::PRIVATE)?;
+        write(&folder.join("host.pem"), certificate_pem, atomic::PUBLIC)?;
         Ok(())
     }
 
-    /// Reads the fingerprints of the authority and of the node's key. A daemon may be running.
+    /// Reads the fingerprints of the authority and of the host's key. A daemon may be running.
     pub fn fingerprints(folder: &Path) -> Result<(CaPin, KeyHash), IdentityError> {
         let authority = read_certificate(&folder.join("ca.pem"))?;
-        Ok((CaPin::from_certificate(&authority), NodeKey::load(&folder.join("node.key"))?.hash()))
+        Ok((CaPin::from_certificate(&authority), HostKey::load(&folder.join("host.key"))?.hash()))
     }
 
     /// Reads the identity in `folder`, after it has finished an interrupted replacement.
@@ -105,11 +105,11 @@ impl Identity {
         replacement::finish(folder)?;
         let authority = read_certificate(&folder.join("ca.pem"))?;
         let (certificate, key) = read_pair(folder)?;
-        let path = folder.join("node.pem");
+        let path = folder.join("host.pem");
         let names = dns_names(&certificate);
-        let (cluster, node) = names
+        let (cluster, host) = names
             .iter()
-            .find_map(|n| name::parse_node_name(n))
+            .find_map(|n| name::parse_host_name(n))
             .ok_or_else(|| IdentityError::NoName { path: path.clone() })?;
         let of_authority = crate::ca::authority_cluster(&authority);
         if let Some(a) = of_authority.filter(|a| *a != cluster) {
@@ -126,7 +126,7 @@ impl Identity {
         Ok(Self(Arc::new(Inner {
             folder: folder.into(),
             cluster,
-            node,
+            host,
             writing: Mutex::default(),
             api_certificates: Arc::new(ApiCertificates::new(current.clone())),
             current,
@@ -145,22 +145,22 @@ impl Identity {
             return Ok(false);
         }
         self.change_files(|folder| {
-            let key = NodeKey::load(&folder.join("node.key"))?;
-            let pem = Authority::load(folder)?.issue(self.0.node, key.public())?;
-            write(&folder.join("node.pem"), &pem, atomic::PUBLIC)
+            let key = HostKey::load(&folder.join("host.key"))?;
+            let pem = Authority::load(folder)?.issue(self.0.host, key.public())?;
+            write(&folder.join("host.pem"), &pem, atomic::PUBLIC)
         })?;
         Ok(true)
     }
 
     /// Stores another key, and presents it on new connections.
-    pub fn replace_key(&self, key: &NodeKey) -> Result<(), IdentityError> {
-        self.change_files(|folder| replacement::replace(folder, &Authority::load(folder)?, self.0.node, key))
+    pub fn replace_key(&self, key: &HostKey) -> Result<(), IdentityError> {
+        self.change_files(|folder| replacement::replace(folder, &Authority::load(folder)?, self.0.host, key))
     }
 
     /// Stores another authority, and presents a certificate from it on new connections.
     pub fn replace_authority(&self, authority: &Authority) -> Result<(), IdentityError> {
         self.change_files(|folder| {
-            replacement::replace(folder, authority, self.0.node, &NodeKey::load(&folder.join("node.key"))?)
+            replacement::replace(folder, authority, self.0.host, &HostKey::load(&folder.join("host.key"))?)
         })
     }
 
@@ -184,18 +184,18 @@ impl Identity {
     pub fn cluster(&self) -> ClusterId {
         self.0.cluster
     }
-    pub fn node(&self) -> NodeId {
-        self.0.node
+    pub fn host(&self) -> HostId {
+        self.0.host
     }
-    /// Returns the hash of this node's public key.
+    /// Returns the hash of this host's public key.
     pub fn key(&self) -> KeyHash {
         key_of(&self.0.current.get().cert[0])
     }
-    /// Returns this node's view of the cluster membership.
+    /// Returns this host's view of the cluster membership.
     pub fn members(&self) -> &Members {
         &self.0.members
     }
-    /// Returns the paths to the other nodes.
+    /// Returns the paths to the other hosts.
     pub fn paths(&self) -> &Paths {
         &self.0.paths
     }
@@ -229,7 +229,7 @@ impl Identity {
     }
 }
 
-/// The current key, with the node's certificate and then the CA's. A renewal or a trust reset replaces them.
+/// The current key, with the host's certificate and then the CA's. A renewal or a trust reset replaces them.
 #[derive(Debug)]
 pub(crate) struct CurrentKey(RwLock<Arc<CertifiedKey>>);
 
@@ -280,9 +280,9 @@ fn read_certificate(path: &Path) -> Result<CertificateDer<'static>, PkiError> {
 }
 
 fn read_pair(folder: &Path) -> Result<(CertificateDer<'static>, PrivateKeyDer<'static>), PkiError> {
-    let certificate = read_certificate(&folder.join("node.pem"))?;
-    let path = folder.join("node.key");
-    if !NodeKey::load(&path)?.is_key_of(&certificate) {
+    let certificate = read_certificate(&folder.join("host.pem"))?;
+    let path = folder.join("host.key");
+    if !HostKey::load(&path)?.is_key_of(&certificate) {
         return Err(PkiError::KeyMismatch { path });
     }
     let text = read_text(&path)?;
@@ -306,7 +306,7 @@ pub(crate) fn roots(authority: &CertificateDer<'static>) -> Result<Arc<RootCertS
     Ok(Arc::new(roots))
 }
 
-/// Returns the crypto provider for connections between nodes. It prefers AES-128, which is secure enough and
+/// Returns the crypto provider for connections between hosts. It prefers AES-128, which is secure enough and
 /// cheaper per replicated byte than AES-256.
 fn peer_provider() -> CryptoProvider {
     use ring::cipher_suite::{TLS13_AES_128_GCM_SHA256, TLS13_AES_256_GCM_SHA384};

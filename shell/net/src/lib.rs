@@ -1,12 +1,12 @@
-//! Transport between nodes: certificates, mutual TLS, frames and listeners.
+//! Transport between hosts: certificates, mutual TLS, frames and listeners.
 //!
 //! Guarantees:
-//! - A stream from [`connect`] or [`Listener`] leads to a node of this cluster. The certificate names that
-//!   node, and its key matches the [`Roster`].
+//! - A stream from [`connect`] or [`Listener`] leads to a host of this cluster. The certificate names that
+//!   host, and its key matches the [`Roster`].
 //! - Frames arrive complete and in order, or not at all.
 //! - An unauthenticated, malformed or silent connection uses bounded resources for a bounded time.
 //!
-//! A stream fails as soon as the roster no longer accepts its peer. A removed node learns only of its removal.
+//! A stream fails as soon as the roster no longer accepts its peer. A removed host learns only of its removal.
 //!
 //! This crate does not retry, adds no keepalive beyond TCP's, and does not interpret frames.
 #![deny(unsafe_code)]
@@ -35,19 +35,19 @@ pub mod stream;
 mod tcp_info;
 mod x509;
 
-pub use ca::{Authority, NodeKey, PkiError};
+pub use ca::{Authority, HostKey, PkiError};
 pub use connect::{ConnectError, connect};
 pub use frame::{Frame, FrameError, FrameReader, FrameWriter, MAX_PAYLOAD_BYTES};
 pub use hello::Purpose;
 pub use identity::{Identity, IdentityError};
 pub use listen::{Accepted, ListenError, Listener};
 pub use local_users::LocalUsers;
-pub use moved::MovedNodes;
+pub use moved::MovedHosts;
 pub use netlink::{host_addresses, is_local};
 pub use paths::{Paths, Route};
 pub use pin::CaPin;
 pub use refusals::{RefusalReason, RefusalStats, Refusals};
 pub use relay::{Dialled, dial, dial_relayed, outdated};
 pub use roster::{Member, Members, Membership, Roster};
-pub use stream::NodeStream;
+pub use stream::HostStream;
 pub use tcp_info::{Delivery, acknowledged};

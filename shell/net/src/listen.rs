@@ -10,9 +10,9 @@ use crate::connect::{PeerMismatch, mismatch, tls_error};
 use crate::hello::{BadHello, HELLO_BYTES, Hello, HelloResponse, Purpose};
 use crate::refusals::{RefusalReason, Refusals};
 use crate::roster::{Membership, key_of};
-use crate::stream::between_nodes;
-use crate::{Identity, NodeStream, name, relay};
-use holdfast_types::{NodeId, PeerPath, ProcessIncarnation};
+use crate::stream::between_hosts;
+use crate::{HostStream, Identity, name, relay};
+use holdfast_types::{HostId, PeerPath, ProcessIncarnation};
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
@@ -61,8 +61,8 @@ pub struct ListenError {
 
 /// An authenticated incoming connection.
 pub struct Accepted {
-    /// The node named in the peer's certificate.
-    pub node: NodeId,
+    /// The host named in the peer's certificate.
+    pub host: HostId,
     pub purpose: Purpose,
     /// The daemon incarnation that the peer reported.
     pub incarnation: ProcessIncarnation,
@@ -70,7 +70,7 @@ pub struct Accepted {
     pub path: PeerPath,
     /// A number above those of all connections whose handshake was complete when this one was dialled.
     pub number: u64,
-    pub stream: NodeStream,
+    pub stream: HostStream,
 }
 
 /// A listening socket for peers, with its running handshakes. Dropping it closes the socket.
@@ -181,15 +181,15 @@ async fn accept_loop(
 async fn handshake(socket: TcpStream, identity: &Identity) -> Result<Accepted, RefusalReason> {
     static HANDSHAKES: AtomicU64 = AtomicU64::new(0);
     let number = HANDSHAKES.fetch_add(1, Ordering::Relaxed);
-    let socket = between_nodes(socket).map_err(|_| RefusalReason::Closed)?;
+    let socket = between_hosts(socket).map_err(|_| RefusalReason::Closed)?;
     let acceptor = TlsAcceptor::from(identity.acceptor());
     let mut stream = acceptor.accept(socket).await.map_err(|e| refusal(&e))?;
     let certificate = stream.get_ref().1.peer_certificates().and_then(|c| c.first().cloned());
     let certificate = certificate.ok_or(RefusalReason::NoCertificate)?;
-    let (cluster, node) = dns_names(&certificate)
+    let (cluster, host) = dns_names(&certificate)
         .iter()
-        .find_map(|n| name::parse_node_name(n))
-        .ok_or(RefusalReason::OtherNode)?;
+        .find_map(|n| name::parse_host_name(n))
+        .ok_or(RefusalReason::OtherHost)?;
     if cluster != identity.cluster() {
         return Err(RefusalReason::OtherCluster);
     }
@@ -197,13 +197,13 @@ async fn handshake(socket: TcpStream, identity: &Identity) -> Result<Accepted, R
     stream.read_exact(&mut bytes).await.map_err(|e| refusal(&e))?;
     let key = key_of(&certificate);
     let (answer, result) = match Hello::decode(&bytes) {
-        Ok(hello) if hello.node == node => match identity.members().membership(node, key).await {
+        Ok(hello) if hello.host == host => match identity.members().membership(host, key).await {
             Membership::Member => (HelloResponse::Welcome, Ok(hello)),
             Membership::Removed => (HelloResponse::Removed, Err(RefusalReason::NotAMember)),
             Membership::Unknown => (HelloResponse::NotAMember, Err(RefusalReason::NotAMember)),
             Membership::OtherKey => (HelloResponse::NotAMember, Err(RefusalReason::OtherKey)),
         },
-        Ok(_) => (HelloResponse::OtherNode, Err(RefusalReason::OtherNode)),
+        Ok(_) => (HelloResponse::OtherHost, Err(RefusalReason::OtherHost)),
         Err(BadHello::Version(_)) => {
             (HelloResponse::OtherVersion(crate::hello::WIRE_VERSION), Err(RefusalReason::OtherVersion))
         }
@@ -215,9 +215,9 @@ async fn handshake(socket: TcpStream, identity: &Identity) -> Result<Accepted, R
     stream.flush().await.map_err(|e| refusal(&e))?;
     let hello = result?;
     let stream =
-        NodeStream::new(tokio_rustls::TlsStream::Server(stream), identity.members().admit(node, key));
+        HostStream::new(tokio_rustls::TlsStream::Server(stream), identity.members().admit(host, key));
     let Hello { purpose, incarnation, path, .. } = hello;
-    Ok(Accepted { node, purpose, incarnation, path, number, stream })
+    Ok(Accepted { host, purpose, incarnation, path, number, stream })
 }
 
 fn refusal(error: &io::Error) -> RefusalReason {
@@ -226,7 +226,7 @@ fn refusal(error: &io::Error) -> RefusalReason {
         Some(rustls::Error::NoCertificatesPresented) => RefusalReason::NoCertificate,
         Some(rustls::Error::InvalidCertificate(e)) => match mismatch(e) {
             PeerMismatch::OtherCluster => RefusalReason::OtherCluster,
-            PeerMismatch::OtherNode => RefusalReason::OtherNode,
+            PeerMismatch::OtherHost => RefusalReason::OtherHost,
             PeerMismatch::OtherKey => RefusalReason::OtherKey,
             PeerMismatch::NotAMember => RefusalReason::NotAMember,
             PeerMismatch::Expired => RefusalReason::Expired,

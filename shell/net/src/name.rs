@@ -1,30 +1,30 @@
 //! The DNS names in certificates.
 //!
-//! A node certificate contains `node-<id>.<cluster>.holdfast` and `api.<cluster>.holdfast`, with the cluster
-//! ID as 32 hex digits. Peers verify the first name. API clients verify the second, because any node can
+//! A host certificate contains `host-<id>.<cluster>.holdfast` and `api.<cluster>.holdfast`, with the cluster
+//! ID as 32 hex digits. Peers verify the first name. API clients verify the second, because any host can
 //! serve them. Certificates never contain addresses.
 
-use holdfast_types::{ClusterId, NodeId};
+use holdfast_types::{ClusterId, HostId};
 use rustls_pki_types::ServerName;
 
 const SUFFIX: &str = "holdfast";
 
-/// Returns the name that identifies a node to its peers.
-pub fn node_name(cluster: ClusterId, node: NodeId) -> String {
-    format!("node-{node}.{cluster}.{SUFFIX}")
+/// Returns the name that identifies a host to its peers.
+pub fn host_name(cluster: ClusterId, host: HostId) -> String {
+    format!("host-{host}.{cluster}.{SUFFIX}")
 }
 
-/// Returns the API name, which all nodes of a cluster share.
+/// Returns the API name, which all hosts of a cluster share.
 pub fn api_name(cluster: ClusterId) -> String {
     format!("api.{cluster}.{SUFFIX}")
 }
 
-/// Parses a name created by [`node_name`].
-pub fn parse_node_name(name: &str) -> Option<(ClusterId, NodeId)> {
+/// Parses a name created by [`host_name`].
+pub fn parse_host_name(name: &str) -> Option<(ClusterId, HostId)> {
     let (first, cluster) = split(name)?;
-    let digits = first.strip_prefix("node-")?;
-    let node = digits.parse::<u16>().ok().filter(|n| *n > 0 && n.to_string() == digits)?;
-    Some((cluster, NodeId(node)))
+    let digits = first.strip_prefix("host-")?;
+    let host = digits.parse::<u16>().ok().filter(|n| *n > 0 && n.to_string() == digits)?;
+    Some((cluster, HostId(host)))
 }
 
 /// Parses a name created by [`api_name`].
@@ -53,27 +53,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_name_round_trips() {
+    fn a_host_name_round_trips() {
         let cluster = ClusterId(0x00ab);
-        assert_eq!(parse_node_name(&node_name(cluster, NodeId(7))), Some((cluster, NodeId(7))));
+        assert_eq!(parse_host_name(&host_name(cluster, HostId(7))), Some((cluster, HostId(7))));
         assert_eq!(parse_api_name(&api_name(cluster)), Some(cluster));
-        let _ = server_name(node_name(ClusterId(u128::MAX), NodeId(u16::MAX)));
+        let _ = server_name(host_name(ClusterId(u128::MAX), HostId(u16::MAX)));
     }
 
     #[test]
     fn foreign_names_are_not_parsed() {
         let c = "000000000000000000000000000000ab";
         for bad in [
-            format!("node-0.{c}.holdfast"),
-            format!("node-07.{c}.holdfast"),
-            format!("node-65536.{c}.holdfast"),
-            format!("node-1.{c}.example"),
-            format!("node-1.{c}.holdfast.example"),
-            "node-1.ab.holdfast".into(),
-            format!("node-1.+{}.holdfast", &c[1..]),
+            format!("host-0.{c}.holdfast"),
+            format!("host-07.{c}.holdfast"),
+            format!("host-65536.{c}.holdfast"),
+            format!("host-1.{c}.example"),
+            format!("host-1.{c}.holdfast.example"),
+            "host-1.ab.holdfast".into(),
+            format!("host-1.+{}.holdfast", &c[1..]),
             String::new(),
         ] {
-            assert_eq!(parse_node_name(&bad), None, "{bad}");
+            assert_eq!(parse_host_name(&bad), None, "{bad}");
         }
     }
 }

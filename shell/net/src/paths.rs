@@ -1,37 +1,37 @@
-//! The shared table of paths to other nodes.
+//! The shared table of paths to other hosts.
 //!
-//! The heartbeat code publishes here whether each node is reachable directly or through a relay. Users of a
+//! The heartbeat code publishes here whether each host is reachable directly or through a relay. Users of a
 //! connection on an outdated path close it and reconnect. This module also limits how many connections this
-//! node relays for others.
+//! host relays for others.
 
 use crate::Purpose;
-use holdfast_types::{NodeId, PeerPath};
+use holdfast_types::{HostId, PeerPath};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 
-/// Minimum interval between attempts to connect through a relay to a node that heartbeats do not reach.
+/// Minimum interval between attempts to connect through a relay to a host that heartbeats do not reach.
 const DETOUR_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// Maximum number of connections that a node relays at a time. Further requests are refused. Two nodes with
+/// Maximum number of connections that a host relays at a time. Further requests are refused. Two hosts with
 /// eight shards each need 36.
 pub const MAX_RELAYS: usize = 1024;
 
-/// The table of paths to other nodes. Clones are cheap and share the same state.
+/// The table of paths to other hosts. Clones are cheap and share the same state.
 #[derive(Clone)]
 pub struct Paths(Arc<Inner>);
 
-/// The path to each node that this node has sent heartbeats to. `None` means that no path reaches that node.
-type PathTable = BTreeMap<NodeId, Option<PeerPath>>;
+/// The path to each host that this host has sent heartbeats to. `None` means that no path reaches that host.
+type PathTable = BTreeMap<HostId, Option<PeerPath>>;
 
 struct Inner {
     known: watch::Sender<PathTable>,
-    /// The time of the last attempt to connect through a relay, for each unreachable node and purpose.
-    last_detour_attempt: Mutex<BTreeMap<(NodeId, Purpose), Instant>>,
-    /// Number of detours to each node: connections that use a relay although heartbeats have found no broken
+    /// The time of the last attempt to connect through a relay, for each unreachable host and purpose.
+    last_detour_attempt: Mutex<BTreeMap<(HostId, Purpose), Instant>>,
+    /// Number of detours to each host: connections that use a relay although heartbeats have found no broken
     /// path.
-    detours: Mutex<BTreeMap<NodeId, usize>>,
+    detours: Mutex<BTreeMap<HostId, usize>>,
     relays: Arc<Semaphore>,
 }
 
@@ -39,7 +39,7 @@ struct Inner {
 /// heartbeats have found no broken path.
 pub(crate) struct Detour {
     paths: Paths,
-    to: NodeId,
+    to: HostId,
 }
 
 impl Drop for Detour {
@@ -55,8 +55,8 @@ impl Drop for Detour {
 /// The route that a connection takes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Route {
-    /// The relaying node, or `None` for a direct connection.
-    pub relay: Option<NodeId>,
+    /// The relaying host, or `None` for a direct connection.
+    pub relay: Option<HostId>,
     /// True if the path that the heartbeats have chosen did not work, so that the connection takes the other one.
     pub is_detour: bool,
 }
@@ -80,37 +80,37 @@ impl Default for Paths {
 }
 
 impl Paths {
-    /// Records the path to a node. `None` means that the node is unreachable.
-    pub fn set(&self, to: NodeId, path: Option<PeerPath>) {
+    /// Records the path to a host. `None` means that the host is unreachable.
+    pub fn set(&self, to: HostId, path: Option<PeerPath>) {
         self.0.known.send_modify(|known| {
             known.insert(to, path);
         });
     }
 
-    /// Removes the entries of all nodes except `nodes`.
-    pub fn retain(&self, nodes: &BTreeSet<NodeId>) {
+    /// Removes the entries of all hosts except `hosts`.
+    pub fn retain(&self, hosts: &BTreeSet<HostId>) {
         self.0.known.send_if_modified(|known| {
             let before = known.len();
-            known.retain(|node, _| nodes.contains(node));
+            known.retain(|host, _| hosts.contains(host));
             known.len() != before
         });
         self.0
             .last_detour_attempt
             .lock()
             .unwrap_or_else(|e| e.into_inner())
-            .retain(|(node, _), _| nodes.contains(node));
+            .retain(|(host, _), _| hosts.contains(host));
     }
 
-    /// Returns the path to a node, if heartbeats have found one.
-    pub fn get(&self, to: NodeId) -> Option<PeerPath> {
+    /// Returns the path to a host, if heartbeats have found one.
+    pub fn get(&self, to: HostId) -> Option<PeerPath> {
         self.0.known.borrow().get(&to).copied().flatten()
     }
 
     /// Returns true if a failed direct connection may be retried through a relay.
     ///
-    /// If heartbeats do not reach the node, it is probably down, so retries are rate-limited. They are not
-    /// forbidden, because the node may have just started.
-    pub(crate) fn may_make_detour(&self, to: NodeId, purpose: Purpose) -> bool {
+    /// If heartbeats do not reach the host, it is probably down, so retries are rate-limited. They are not
+    /// forbidden, because the host may have just started.
+    pub(crate) fn may_make_detour(&self, to: HostId, purpose: Purpose) -> bool {
         let is_heard = self.0.known.borrow().get(&to).is_none_or(Option::is_some);
         if is_heard {
             return true;
@@ -124,31 +124,31 @@ impl Paths {
         is_due
     }
 
-    /// Returns the nodes that need a relay for at least one purpose.
-    pub fn relayed(&self) -> Vec<NodeId> {
+    /// Returns the hosts that need a relay for at least one purpose.
+    pub fn relayed(&self) -> Vec<HostId> {
         let known = self.0.known.borrow();
         let broken =
-            known.iter().filter(|(_, path)| **path == Some(PeerPath::Relayed)).map(|(node, _)| *node);
+            known.iter().filter(|(_, path)| **path == Some(PeerPath::Relayed)).map(|(host, _)| *host);
         let detours = self.0.detours.lock().unwrap_or_else(|e| e.into_inner());
         broken.chain(detours.keys().copied()).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// Records that a connection to `to` fell back to a relay ([`Route::is_detour`]). Hold the guard for the
     /// lifetime of the connection.
-    pub(crate) fn detour(&self, to: NodeId) -> Detour {
+    pub(crate) fn detour(&self, to: HostId) -> Detour {
         *self.0.detours.lock().unwrap_or_else(|e| e.into_inner()).entry(to).or_default() += 1;
         Detour { paths: self.clone(), to }
     }
 
     /// Waits until heartbeats report a path to `to` other than `used`. Cancel safe.
-    pub(crate) async fn path_changed(&self, used: PeerPath, to: NodeId) {
+    pub(crate) async fn path_changed(&self, used: PeerPath, to: HostId) {
         let is_other = |known: &PathTable| known.get(&to).copied().flatten().is_some_and(|path| path != used);
         let mut known = self.0.known.subscribe();
         // The wait cannot fail, because `self` keeps the channel's sender alive.
         let _ = known.wait_for(is_other).await;
     }
 
-    /// Waits until heartbeats stop reaching the route's relay node directly, after having reached it. Never
+    /// Waits until heartbeats stop reaching the route's relay host directly, after having reached it. Never
     /// returns for a route without a relay. Cancel safe.
     pub async fn relay_lost(&self, route: Route) {
         let Some(relay) = route.relay else { return std::future::pending().await };
@@ -162,7 +162,7 @@ impl Paths {
         let _ = known.wait_for(is_lost).await;
     }
 
-    /// Returns the number of connections that this node is relaying for others.
+    /// Returns the number of connections that this host is relaying for others.
     pub fn relays(&self) -> usize {
         MAX_RELAYS - self.0.relays.available_permits()
     }

@@ -1,7 +1,7 @@
 //! Verifies a peer's certificate.
 //!
-//! A peer whose key is in the roster may come with any authority, because the key identifies it. Nodes can thus change
-//! their authority in any order. Every other peer needs this node's authority even to be told why it is refused.
+//! A peer whose key is in the roster may come with any authority, because the key identifies it. Hosts can thus change
+//! their authority in any order. Every other peer needs this host's authority even to be told why it is refused.
 
 use crate::ca::dns_names;
 use crate::identity::{CurrentKey, roots};
@@ -17,7 +17,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use std::fmt;
 use std::sync::Arc;
 
-/// The verifier for both ends of a connection between nodes.
+/// The verifier for both ends of a connection between hosts.
 pub(crate) struct PeerVerifier {
     provider: Arc<CryptoProvider>,
     own: Arc<CurrentKey>,
@@ -34,10 +34,10 @@ impl PeerVerifier {
         peer: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
     ) -> Result<Arc<RootCertStore>, Error> {
-        let named = dns_names(peer).iter().find_map(|it| name::parse_node_name(it));
+        let named = dns_names(peer).iter().find_map(|it| name::parse_host_name(it));
         let is_member = named
             .zip(self.members.roster())
-            .is_some_and(|((_, node), roster)| roster.membership(node, key_of(peer)) == Membership::Member);
+            .is_some_and(|((_, host), roster)| roster.membership(host, key_of(peer)) == Membership::Member);
         match chain.first().filter(|_| is_member) {
             Some(authority) => roots(&authority.clone().into_owned()),
             None => roots(&self.own.authority()),

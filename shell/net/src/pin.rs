@@ -1,5 +1,5 @@
 //! CA pinning. A client knows only the SHA-256 of the cluster's CA certificate, from a join token or admin
-//! token. It verifies a node's certificate chain against that hash and accepts any node of the cluster.
+//! token. It verifies a host's certificate chain against that hash and accepts any host of the cluster.
 
 use crate::ca::dns_names;
 use crate::identity::{anonymous_client, roots};
@@ -29,7 +29,7 @@ impl CaPin {
         Self(sha256(authority))
     }
 
-    /// Returns a TLS configuration that trusts any node with a certificate from the pinned CA. It sends no
+    /// Returns a TLS configuration that trusts any host with a certificate from the pinned CA. It sends no
     /// client certificate.
     pub fn client(self) -> Result<Arc<ClientConfig>, Error> {
         Ok(Arc::new(anonymous_client(Arc::new(PinVerifier { pin: self }))?))

@@ -1,4 +1,4 @@
-//! Counts refused connections by reason. All listeners of a node share one table. The task that reports
+//! Counts refused connections by reason. All listeners of a host share one table. The task that reports
 //! refusals to the operator waits for changes to it.
 
 use std::collections::BTreeMap;
@@ -21,14 +21,14 @@ pub enum RefusalReason {
     /// The certificate has expired or is not valid yet.
     #[error("its certificate has expired or is not valid yet")]
     Expired,
-    /// The certificate and the hello name different nodes.
-    #[error("its certificate does not match the node that it claims to be")]
-    OtherNode,
-    /// The certificate belongs to this cluster, but its node was removed or never admitted.
+    /// The certificate and the hello name different hosts.
+    #[error("its certificate does not match the host that it claims to be")]
+    OtherHost,
+    /// The certificate belongs to this cluster, but its host was removed or never admitted.
     #[error("it is not a member of this cluster")]
     NotAMember,
     /// The certificate names a member, but its key is not the one recorded in the member list.
-    #[error("its key does not match the node named in its certificate")]
+    #[error("its key does not match the host named in its certificate")]
     OtherKey,
     /// Another version of the protocol.
     #[error("it speaks another version of the protocol")]
@@ -45,8 +45,8 @@ pub enum RefusalReason {
     /// An initiator from another host, while no CHAP secret is set.
     #[error("initiators on other hosts need CHAP, and no secret is set")]
     ChapNotSet,
-    /// This node has reached its limit of initiator connections.
-    #[error("too many initiators are connected for this node's open file limit")]
+    /// This host has reached its limit of initiator connections.
+    #[error("too many initiators are connected for this host's open file limit")]
     TooMany,
     /// An initiator on this host, whose account the operator has not listed.
     #[error("the initiator runs under a local account that is not admitted")]
@@ -60,29 +60,29 @@ impl RefusalReason {
     pub const fn advice(self) -> &'static str {
         match self {
             RefusalReason::Expired => {
-                "compare the clocks of both hosts; a node renews its certificate while it runs"
+                "compare the clocks of both hosts; a host renews its certificate while it runs"
             }
-            RefusalReason::OtherCluster => "a node of another cluster is configured to reach this address",
-            RefusalReason::OtherVersion => "run the same version on every node",
-            RefusalReason::OtherNode => {
-                "if a data directory was copied from another node, join that host again with an empty one"
+            RefusalReason::OtherCluster => "a host of another cluster is configured to reach this address",
+            RefusalReason::OtherVersion => "run the same version on every host",
+            RefusalReason::OtherHost => {
+                "if a data directory was copied from another host, join that host again with an empty one"
             }
             RefusalReason::NotAMember => {
-                "`holdfast node ls` lists the members; if that host's node was removed, stop its daemon"
+                "`holdfast host ls` lists the members; if that host's daemon was removed, stop its daemon"
             }
             RefusalReason::OtherKey => {
                 "the certificate was issued with the cluster's CA key, which every current or former \
                  member has; find out what runs at that address"
             }
             RefusalReason::NoCertificate => {
-                "the peer is not a node: find out which program connects from that address"
+                "the peer is not a host: find out which program connects from that address"
             }
             RefusalReason::ChapFailed => {
                 "compare the initiator's user and secret with those given to `holdfast chap set`"
             }
             RefusalReason::ChapNotSet => "set a CHAP secret with `holdfast chap set`",
             RefusalReason::TooMany => {
-                "`holdfast node show` lists the sessions: close idle ones, or raise the daemon's open file \
+                "`holdfast host show` lists the sessions: close idle ones, or raise the daemon's open file \
                  limit (LimitNOFILE in its unit, `ulimit -Hn` in a shell)"
             }
             RefusalReason::LocalUser => {
@@ -98,7 +98,7 @@ impl RefusalReason {
         RefusalReason::NoCertificate,
         RefusalReason::OtherCluster,
         RefusalReason::Expired,
-        RefusalReason::OtherNode,
+        RefusalReason::OtherHost,
         RefusalReason::NotAMember,
         RefusalReason::OtherKey,
         RefusalReason::OtherVersion,
@@ -118,7 +118,7 @@ impl RefusalReason {
             RefusalReason::NoCertificate => "no-certificate",
             RefusalReason::OtherCluster => "other-cluster",
             RefusalReason::Expired => "expired",
-            RefusalReason::OtherNode => "other-node",
+            RefusalReason::OtherHost => "other-host",
             RefusalReason::NotAMember => "not-a-member",
             RefusalReason::OtherKey => "other-key",
             RefusalReason::OtherVersion => "other-version",

@@ -1,4 +1,4 @@
-//! Relays connections through a third node when two nodes cannot reach each other.
+//! Relays connections through a third host when two hosts cannot reach each other.
 //!
 //! The caller connects to the relay and asks it to connect to the destination. The caller then runs a second
 //! TLS handshake with the destination inside that connection, so the relay is trusted only to forward bytes.
@@ -13,8 +13,8 @@ use crate::connect::{CONNECT_TIMEOUT, ConnectError, ConnectStage, check_not_remo
 use crate::hello::{ANSWER_BYTES, Hello, HelloResponse, Purpose};
 use crate::paths::Route;
 use crate::stream::{configure, relayed};
-use crate::{Identity, NodeStream};
-use holdfast_types::{NodeId, PeerPath, ProcessIncarnation};
+use crate::{HostStream, Identity};
+use holdfast_types::{HostId, PeerPath, ProcessIncarnation};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional_with_sizes};
@@ -27,7 +27,7 @@ const RELAY_CANDIDATES: usize = 3;
 /// Time for which a relay may try alone, because each attempt costs two handshakes (as in RFC 8305, section 5).
 const RELAY_HEAD_START: Duration = Duration::from_millis(100);
 /// Timeout for a relay to connect to the destination. It is shorter than `CONNECT_TIMEOUT`, for which the
-/// requesting node waits.
+/// requesting host waits.
 const REACH_TIMEOUT: Duration = Duration::from_millis(500);
 /// Initial delay before a connection that makes a detour tries the chosen path again. The delay is
 /// short, because a daemon that has just started soon becomes reachable. It doubles up to
@@ -43,15 +43,15 @@ const REQUEST_BYTES: usize = 4;
 
 /// An outgoing connection and its route.
 pub struct Dialled {
-    pub stream: NodeStream,
+    pub stream: HostStream,
     pub route: Route,
 }
 
-/// Connects to node `to`, directly or through a relay as needed. `address` is the node's own address, with
+/// Connects to host `to`, directly or through a relay as needed. `address` is the host's own address, with
 /// the port for `purpose`.
 pub async fn dial(
     identity: &Identity,
-    to: NodeId,
+    to: HostId,
     address: SocketAddr,
     purpose: Purpose,
 ) -> Result<Dialled, ConnectError> {
@@ -76,7 +76,7 @@ pub async fn dial(
         // more handshakes would make that worse.
         ConnectError::TimedOut { stage: ConnectStage::Handshake, .. } => known.is_none(),
         ConnectError::TimedOut { .. } | ConnectError::Network { .. } => true,
-        // After a refusal, try a relay only if heartbeats reach the node. Its daemon is then running, so
+        // After a refusal, try a relay only if heartbeats reach the host. Its daemon is then running, so
         // something on the path must have refused the connection.
         ConnectError::Refused { .. } => known.is_some(),
         ConnectError::NotThePeer { .. } | ConnectError::PeerRefuses { .. } | ConnectError::NoRelay { .. } => {
@@ -88,13 +88,13 @@ pub async fn dial(
     }
     let Ok(mut dialled) = dial_relayed(identity, to, address, purpose).await else { return Err(error) };
     dialled.route.is_detour = true;
-    tracing::warn!(node = to.0, %purpose, %error, "the direct path is failing; relaying through another node");
+    tracing::warn!(host = to.0, %purpose, %error, "the direct path is failing; relaying through another host");
     Ok(dialled)
 }
 
 /// Waits until a connection should be replaced, because the path has changed or its relay is lost. Poll this
 /// for the lifetime of the connection. Cancel safe.
-pub async fn outdated(identity: &Identity, route: Route, to: NodeId, address: SocketAddr, purpose: Purpose) {
+pub async fn outdated(identity: &Identity, route: Route, to: HostId, address: SocketAddr, purpose: Purpose) {
     let paths = identity.paths();
     let other_way = async {
         if !route.is_detour {
@@ -125,10 +125,10 @@ pub async fn outdated(identity: &Identity, route: Route, to: NodeId, address: So
     }
 }
 
-/// Connects to node `to` through the first relay that succeeds.
+/// Connects to host `to` through the first relay that succeeds.
 pub async fn dial_relayed(
     identity: &Identity,
-    to: NodeId,
+    to: HostId,
     address: SocketAddr,
     purpose: Purpose,
 ) -> Result<Dialled, ConnectError> {
@@ -150,7 +150,7 @@ pub async fn dial_relayed(
         let Some(ended) = ended else { break };
         match ended {
             Ok(Ok(dialled)) => return Ok(dialled),
-            // Give up if the peer is the wrong node or rejects this node. Trying another relay would lead to
+            // Give up if the peer is the wrong host or rejects this host. Trying another relay would lead to
             // the same peer.
             Ok(Err(error @ (ConnectError::NotThePeer { .. } | ConnectError::PeerRefuses { .. }))) => {
                 return Err(error);
@@ -158,45 +158,45 @@ pub async fn dial_relayed(
             Ok(Err(_)) | Err(_) => {}
         }
     }
-    Err(ConnectError::NoRelay { node: to, address })
+    Err(ConnectError::NoRelay { host: to, address })
 }
 
-/// Returns the relay candidates and their addresses, directly reachable nodes first. The member list is
-/// rotated by the two node IDs, so different pairs of nodes prefer different relays.
-fn relays(identity: &Identity, to: NodeId, purpose: Purpose) -> Vec<(NodeId, SocketAddr)> {
+/// Returns the relay candidates and their addresses, directly reachable hosts first. The member list is
+/// rotated by the two host IDs, so different pairs of hosts prefer different relays.
+fn relays(identity: &Identity, to: HostId, purpose: Purpose) -> Vec<(HostId, SocketAddr)> {
     let Some(roster) = identity.members().roster() else { return Vec::new() };
-    let me = identity.node();
-    let is_third = |node: &NodeId| *node != me && *node != to;
+    let me = identity.host();
+    let is_third = |host: &HostId| *host != me && *host != to;
     let at = |address: &str| purpose.address(address.parse().ok()?);
-    let mut third: Vec<(NodeId, SocketAddr)> = roster
+    let mut third: Vec<(HostId, SocketAddr)> = roster
         .members
         .iter()
-        .filter(|(node, _)| is_third(node))
-        .filter_map(|(node, member)| Some((*node, at(&member.address)?)))
+        .filter(|(host, _)| is_third(host))
+        .filter_map(|(host, member)| Some((*host, at(&member.address)?)))
         .collect();
     if !third.is_empty() {
         let first = usize::from(me.0.wrapping_add(to.0)) % third.len();
         third.rotate_left(first);
     }
-    let rank = |node: &NodeId| match identity.paths().get(*node) {
+    let rank = |host: &HostId| match identity.paths().get(*host) {
         Some(PeerPath::Direct) => 0,
         None => 1,
         Some(PeerPath::Relayed) => 2,
     };
-    third.sort_by_key(|(node, _)| rank(node));
+    third.sort_by_key(|(host, _)| rank(host));
     third.truncate(RELAY_CANDIDATES);
     third
 }
 
 async fn connect_via_relay(
     identity: &Identity,
-    (relay, at): (NodeId, SocketAddr),
-    to: NodeId,
+    (relay, at): (HostId, SocketAddr),
+    to: HostId,
     address: SocketAddr,
     purpose: Purpose,
-) -> Result<NodeStream, ConnectError> {
+) -> Result<HostStream, ConnectError> {
     let mut stream = connect(identity, relay, at, Purpose::Relay, ProcessIncarnation(0)).await?;
-    let no_relay = || ConnectError::NoRelay { node: to, address };
+    let no_relay = || ConnectError::NoRelay { host: to, address };
     let asked = async {
         stream.write_all(&request(to, purpose)).await?;
         stream.flush().await?;
@@ -208,19 +208,19 @@ async fn connect_via_relay(
         Ok(Ok(Some(HelloResponse::Welcome))) => {}
         _ => return Err(no_relay()),
     }
-    tracing::debug!(node = to.0, relay = relay.0, %purpose, "relayed");
+    tracing::debug!(host = to.0, relay = relay.0, %purpose, "relayed");
     let hello =
-        Hello { purpose, node: identity.node(), incarnation: ProcessIncarnation(0), path: PeerPath::Relayed };
+        Hello { purpose, host: identity.host(), incarnation: ProcessIncarnation(0), path: PeerPath::Relayed };
     connect_over(identity, to, address, relayed(stream), hello).await
 }
 
-fn request(to: NodeId, purpose: Purpose) -> [u8; REQUEST_BYTES] {
+fn request(to: HostId, purpose: Purpose) -> [u8; REQUEST_BYTES] {
     let [low, high] = to.0.to_le_bytes();
     [purpose.code(), 0, low, high]
 }
 
 /// Serves a member's relay request, forwarding bytes until either side closes.
-pub(crate) async fn serve(mut stream: NodeStream, identity: &Identity) -> std::io::Result<()> {
+pub(crate) async fn serve(mut stream: HostStream, identity: &Identity) -> std::io::Result<()> {
     let mut request = [0; REQUEST_BYTES];
     timeout(REQUEST_TIMEOUT, stream.read_exact(&mut request)).await??;
     let reached = match target(&request, identity) {
@@ -240,13 +240,13 @@ pub(crate) async fn serve(mut stream: NodeStream, identity: &Identity) -> std::i
 }
 
 /// Returns the destination address of a relay request, or `None` if the request is not allowed. The
-/// destination must be another cluster member, and this node must not need a relay to reach it.
+/// destination must be another cluster member, and this host must not need a relay to reach it.
 fn target(request: &[u8; REQUEST_BYTES], identity: &Identity) -> Option<SocketAddr> {
     let [code, zero, low, high] = *request;
-    let node = NodeId(u16::from_le_bytes([low, high]));
+    let host = HostId(u16::from_le_bytes([low, high]));
     let purpose = Purpose::from_code(code).filter(|p| *p != Purpose::Relay && zero == 0)?;
     let roster = identity.members().roster()?;
-    let is_broken = identity.paths().get(node) == Some(PeerPath::Relayed);
-    let member = roster.members.get(&node).filter(|_| node != identity.node() && !is_broken)?;
+    let is_broken = identity.paths().get(host) == Some(PeerPath::Relayed);
+    let member = roster.members.get(&host).filter(|_| host != identity.host() && !is_broken)?;
     purpose.address(member.address.parse().ok()?)
 }

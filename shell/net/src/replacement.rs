@@ -1,10 +1,10 @@
-//! Replaces the files of `identity/` together, and keeps a node's next key until then.
+//! Replaces the files of `identity/` together, and keeps a host's next key until then.
 //!
 //! The new contents first go into one file. After a power cut, [`crate::Identity::load`] finishes the work from it.
 
-use crate::ca::{Authority, NodeKey, PkiError, read_text, write};
+use crate::ca::{Authority, HostKey, PkiError, read_text, write};
 use holdfast_atomic as atomic;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::io::{self, ErrorKind::NotFound};
 use std::path::{Path, PathBuf};
 
@@ -14,23 +14,23 @@ const SEPARATOR: &str = "#\n";
 const FILES: [(&str, u32); 4] = [
     ("ca.key", atomic::PRIVATE),
     ("ca.pem", atomic::PUBLIC),
-    ("node.key", atomic::PRIVATE),
-    ("node.pem", atomic::PUBLIC),
+    ("host.key", atomic::PRIVATE),
+    ("host.pem", atomic::PUBLIC),
 ];
 const NEXT_KEY_PREFIX: &str = "next-";
 
 /// Stores `authority`, `key` and a new certificate in `folder`, and deletes any next key.
-pub fn replace(folder: &Path, authority: &Authority, node: NodeId, key: &NodeKey) -> Result<(), PkiError> {
-    write_journal(folder, authority, node, key)?;
+pub fn replace(folder: &Path, authority: &Authority, host: HostId, key: &HostKey) -> Result<(), PkiError> {
+    write_journal(folder, authority, host, key)?;
     finish(folder)
 }
 
-fn write_journal(folder: &Path, authority: &Authority, node: NodeId, key: &NodeKey) -> Result<(), PkiError> {
+fn write_journal(folder: &Path, authority: &Authority, host: HostId, key: &HostKey) -> Result<(), PkiError> {
     let texts = [
         authority.key_pem(),
         authority.certificate_pem().into(),
         key.to_pem(),
-        authority.issue(node, key.public())?,
+        authority.issue(host, key.public())?,
     ];
     if texts.iter().any(|text| text.contains(SEPARATOR)) {
         return Err(PkiError::Malformed {
@@ -67,12 +67,12 @@ fn clean_up(folder: &Path) -> io::Result<()> {
 
 /// Stores a new key for the trust reset with this number.
 pub fn create_next_key(folder: &Path, reset: u64) -> Result<(), PkiError> {
-    write(&next_key_file(folder, reset), &NodeKey::generate()?.to_pem(), atomic::PRIVATE)
+    write(&next_key_file(folder, reset), &HostKey::generate()?.to_pem(), atomic::PRIVATE)
 }
 
 /// Reads the key for the trust reset with this number, if there is one.
-pub fn next_key(folder: &Path, reset: u64) -> Result<Option<NodeKey>, PkiError> {
-    if_present(NodeKey::load(&next_key_file(folder, reset)))
+pub fn next_key(folder: &Path, reset: u64) -> Result<Option<HostKey>, PkiError> {
+    if_present(HostKey::load(&next_key_file(folder, reset)))
 }
 
 fn next_key_file(folder: &Path, reset: u64) -> PathBuf {
@@ -96,11 +96,11 @@ mod tests {
     fn a_replacement_that_is_cut_after_any_file_is_finished_at_the_next_start() {
         for written in 0..=FILES.len() {
             let folder = tempfile::tempdir().unwrap();
-            let (folder, key) = (folder.path(), NodeKey::generate().unwrap());
+            let (folder, key) = (folder.path(), HostKey::generate().unwrap());
             let [old, new] = [(); 2].map(|()| Authority::create(ClusterId(1)).unwrap());
-            Identity::create(folder, &old, NodeId(1)).unwrap();
+            Identity::create(folder, &old, HostId(1)).unwrap();
             create_next_key(folder, 7).unwrap();
-            write_journal(folder, &new, NodeId(1), &key).unwrap();
+            write_journal(folder, &new, HostId(1), &key).unwrap();
             let journal = read_text(&folder.join(JOURNAL)).unwrap();
             for ((name, mode), text) in FILES.into_iter().zip(journal.split(SEPARATOR)).take(written) {
                 write(&folder.join(name), text, mode).unwrap();

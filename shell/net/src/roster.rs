@@ -1,13 +1,13 @@
-//! The roster: a node's list of cluster members, with their addresses and key hashes.
+//! The roster: a host's list of cluster members, with their addresses and key hashes.
 //!
-//! A certificate from the cluster's CA is not enough to be admitted. Every node holds the CA key, including
+//! A certificate from the cluster's CA is not enough to be admitted. Every host holds the CA key, including
 //! hosts that have since been removed.
 //!
-//! A roster can be stale: a node that was down does not know the hosts that joined in the meantime. An
-//! unknown peer therefore waits briefly, so that the node can refresh its roster from known members.
+//! A roster can be stale: a host that was down does not know the hosts that joined in the meantime. An
+//! unknown peer therefore waits briefly, so that the host can refresh its roster from known members.
 
 use crate::admission::Admission;
-use holdfast_types::{KeyHash, NodeId};
+use holdfast_types::{HostId, KeyHash};
 use rustls_pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -19,7 +19,7 @@ use tokio::time::timeout;
 /// Time to wait for an updated member list before an unknown peer is rejected. It is shorter than the
 /// handshake timeout.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(700);
-/// Size of a public key as an uncompressed P-256 point. These are the last bytes of a node certificate's
+/// Size of a public key as an uncompressed P-256 point. These are the last bytes of a host certificate's
 /// `SubjectPublicKeyInfo`.
 pub(crate) const PUBLIC_KEY_BYTES: usize = 65;
 /// Size of the `SubjectPublicKeyInfo` of a P-256 key. A longer key of another type could end with a member's point.
@@ -30,11 +30,11 @@ const KEY_INFO_BYTES: usize = 91;
 pub struct Roster {
     /// The version of the cluster map that this roster was taken from.
     pub version: u64,
-    /// The next node ID to be assigned. A node with this or a higher ID counts as unknown rather than
+    /// The next host ID to be assigned. A host with this or a higher ID counts as unknown rather than
     /// removed.
-    pub next_node: u16,
-    /// Every node that was admitted, and neither expelled nor removed.
-    pub members: BTreeMap<NodeId, Member>,
+    pub next_host: u16,
+    /// Every host that was admitted, and neither expelled nor removed.
+    pub members: BTreeMap<HostId, Member>,
 }
 
 /// A member's entry in the roster.
@@ -59,7 +59,7 @@ impl Member {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Membership {
     Member,
-    /// The node is a former member.
+    /// The host is a former member.
     Removed,
     /// The ID belongs to a member, but the key does not match.
     OtherKey,
@@ -69,17 +69,17 @@ pub enum Membership {
 
 impl Roster {
     /// Returns true for a former member. The roster from a join has version zero and cannot tell, because it may lack
-    /// a node that joined at the same time.
-    pub fn has_removed(&self, node: NodeId) -> bool {
-        self.version > 0 && (1..self.next_node).contains(&node.0) && !self.members.contains_key(&node)
+    /// a host that joined at the same time.
+    pub fn has_removed(&self, host: HostId) -> bool {
+        self.version > 0 && (1..self.next_host).contains(&host.0) && !self.members.contains_key(&host)
     }
 
-    /// Returns the membership status of `node` with `key`.
-    pub fn membership(&self, node: NodeId, key: KeyHash) -> Membership {
-        match self.members.get(&node) {
+    /// Returns the membership status of `host` with `key`.
+    pub fn membership(&self, host: HostId, key: KeyHash) -> Membership {
+        match self.members.get(&host) {
             Some(member) if member.has_key(key) => Membership::Member,
             Some(_) => Membership::OtherKey,
-            None if self.has_removed(node) => Membership::Removed,
+            None if self.has_removed(host) => Membership::Removed,
             None => Membership::Unknown,
         }
     }
@@ -132,8 +132,8 @@ impl Members {
     }
 
     /// Registers a connection to a verified peer.
-    pub(crate) fn admit(&self, node: NodeId, key: KeyHash) -> Arc<Admission> {
-        let admission = Arc::new(Admission::new(node, key));
+    pub(crate) fn admit(&self, host: HostId, key: KeyHash) -> Arc<Admission> {
+        let admission = Arc::new(Admission::new(host, key));
         let mut admitted = self.0.admitted.lock().unwrap_or_else(PoisonError::into_inner);
         admitted.retain(|other| other.strong_count() > 0);
         admitted.push(Arc::downgrade(&admission));
@@ -153,15 +153,15 @@ impl Members {
         self.0.unknown_peer.notified().await;
     }
 
-    /// Returns the membership status of `node` with `key`. If either is unknown, first waits briefly for a
+    /// Returns the membership status of `host` with `key`. If either is unknown, first waits briefly for a
     /// roster refresh.
-    pub(crate) async fn membership(&self, node: NodeId, key: KeyHash) -> Membership {
+    pub(crate) async fn membership(&self, host: HostId, key: KeyHash) -> Membership {
         let mut rosters = self.0.roster.subscribe();
         let mut judged = Membership::Unknown;
         let settled = async {
             loop {
                 if let Some(roster) = rosters.borrow_and_update().as_ref() {
-                    judged = roster.membership(node, key);
+                    judged = roster.membership(host, key);
                     match judged {
                         Membership::Member | Membership::Removed => return,
                         Membership::OtherKey | Membership::Unknown => self.0.unknown_peer.notify_one(),
@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn a_roster_from_a_later_build_may_have_more_fields() {
         let member = Member { address: "10.0.0.1:7400".into(), key: KeyHash([1; 32]), next_key: None };
-        let roster = Roster { version: 9, next_node: 2, members: [(NodeId(1), member)].into() };
+        let roster = Roster { version: 9, next_host: 2, members: [(HostId(1), member)].into() };
         let mut later = serde_json::to_value(&roster).unwrap();
         (later["new"], later["members"]["1"]["new"]) = (1.into(), 1.into());
         assert_eq!(serde_json::from_value::<Roster>(later).unwrap(), roster);
@@ -193,9 +193,9 @@ mod tests {
     fn a_roster_distinguishes_current_removed_changed_and_unknown_members() {
         let member =
             |n| Member { address: format!("10.0.0.{n}:7400"), key: KeyHash([n; 32]), next_key: None };
-        let members = [(NodeId(1), member(1)), (NodeId(3), member(3))].into();
-        let roster = Roster { version: 9, next_node: 4, members };
-        let judge = |node, key| roster.membership(NodeId(node), KeyHash([key; 32]));
+        let members = [(HostId(1), member(1)), (HostId(3), member(3))].into();
+        let roster = Roster { version: 9, next_host: 4, members };
+        let judge = |host, key| roster.membership(HostId(host), KeyHash([key; 32]));
         assert_eq!(judge(1, 1), Membership::Member);
         assert_eq!(judge(3, 1), Membership::OtherKey);
         assert!(

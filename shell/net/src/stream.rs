@@ -1,4 +1,4 @@
-//! A mutual TLS stream between two nodes. Nagle's algorithm is disabled, so small frames are sent
+//! A mutual TLS stream between two hosts. Nagle's algorithm is disabled, so small frames are sent
 //! immediately. TCP keepalive detects a dead host within seconds, even on an idle connection.
 //!
 //! The TLS library reads only 4 KiB at a time, so the socket is buffered. A single system call then fetches
@@ -18,8 +18,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsStream;
 
 /// Time after which unacknowledged data breaks the connection (`TCP_USER_TIMEOUT`). The failure detector
-/// notices a dead node sooner, but watches only its own connections. This timeout catches a single broken TCP
-/// flow to a node that is otherwise reachable.
+/// notices a dead host sooner, but watches only its own connections. This timeout catches a single broken TCP
+/// flow to a host that is otherwise reachable.
 const USER_TIMEOUT_MS: u32 = 2_000;
 /// Idle time before the first keepalive probe. Further probes follow every [`KEEPALIVE_INTERVAL`].
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(5);
@@ -41,23 +41,23 @@ const RECEIVE_BYTES: usize = 64 << 10;
 /// Maximum number of bytes that are encrypted for one system call. They take memory only until they are sent.
 const SEND_BYTES: usize = 320 << 10;
 
-/// The transport underneath TLS between two nodes.
+/// The transport underneath TLS between two hosts.
 pub(crate) enum Wire {
     Tcp(TcpStream),
     /// A stream to a relay, which forwards the data and sees only ciphertext.
-    Relayed(Box<NodeStream>),
+    Relayed(Box<HostStream>),
 }
 
 /// A [`Wire`] with a read buffer.
 pub(crate) type Socket = BufReader<Wire>;
 
-/// A verified stream to a node of this cluster.
-pub struct NodeStream {
+/// A verified stream to a host of this cluster.
+pub struct HostStream {
     tls: TlsStream<Socket>,
     admission: Arc<Admission>,
 }
 
-impl NodeStream {
+impl HostStream {
     pub(crate) fn new(stream: impl Into<TlsStream<Socket>>, admission: Arc<Admission>) -> Self {
         let mut tls = stream.into();
         match &mut tls {
@@ -91,12 +91,12 @@ impl NodeStream {
     }
 
     /// Splits the stream into a read half and a write half for use by separate tasks.
-    pub fn into_split(self) -> (ReadHalf<NodeStream>, WriteHalf<NodeStream>) {
+    pub fn into_split(self) -> (ReadHalf<HostStream>, WriteHalf<HostStream>) {
         tokio::io::split(self)
     }
 }
 
-/// Sets the socket options for a connection between nodes.
+/// Sets the socket options for a connection between hosts.
 pub fn configure(socket: &TcpStream) -> io::Result<()> {
     keep_alive(socket, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_COUNT)?;
     sockopt::set_tcp_user_timeout(socket, USER_TIMEOUT_MS)?;
@@ -118,14 +118,14 @@ fn keep_alive(socket: &TcpStream, idle: Duration, interval: Duration, count: u32
     Ok(())
 }
 
-/// Prepares a direct TCP connection as the transport for TLS between nodes.
-pub(crate) fn between_nodes(socket: TcpStream) -> io::Result<Socket> {
+/// Prepares a direct TCP connection as the transport for TLS between hosts.
+pub(crate) fn between_hosts(socket: TcpStream) -> io::Result<Socket> {
     configure(&socket)?;
     Ok(BufReader::with_capacity(RECEIVE_BYTES, Wire::Tcp(socket)))
 }
 
 /// Wraps a stream to a relay as the transport for TLS with the destination.
-pub(crate) fn relayed(stream: NodeStream) -> Socket {
+pub(crate) fn relayed(stream: HostStream) -> Socket {
     BufReader::with_capacity(RECEIVE_BYTES, Wire::Relayed(Box::new(stream)))
 }
 
@@ -175,14 +175,14 @@ impl AsyncWrite for Wire {
     }
 }
 
-impl AsyncRead for NodeStream {
+impl AsyncRead for HostStream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let Self { tls, admission } = self.get_mut();
         admission.poll(Half::Read, cx, |cx| Pin::new(tls).poll_read(cx, buf))
     }
 }
 
-impl AsyncWrite for NodeStream {
+impl AsyncWrite for HostStream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let Self { tls, admission } = self.get_mut();
         admission.poll(Half::Write, cx, |cx| Pin::new(tls).poll_write(cx, buf))

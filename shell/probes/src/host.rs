@@ -10,7 +10,7 @@ use holdfast_guard_core::RaisedLink;
 use holdfast_netcheck::{
     AddressWatch, DeviceFault, DeviceWatch, HostReport, Key, Order, Pinger, Scope, probe_mac,
 };
-use holdfast_types::{NodeId, Time, UnixSeconds};
+use holdfast_types::{HostId, Time, UnixSeconds};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
@@ -36,7 +36,7 @@ pub struct Situation {
 #[derive(Debug)]
 pub struct HostProbes {
     key: Key,
-    node: NodeId,
+    host: HostId,
     address: SocketAddr,
     bridges: Arc<Bridges>,
     pinger: Mutex<Pinger>,
@@ -89,8 +89,8 @@ impl Looks {
 }
 
 impl HostProbes {
-    /// Takes a key that all nodes of the cluster share, and this node's address.
-    pub fn new(key: Key, node: NodeId, address: SocketAddr, bridges: Arc<Bridges>) -> Self {
+    /// Takes a key that all hosts of the cluster share, and this host's address.
+    pub fn new(key: Key, host: HostId, address: SocketAddr, bridges: Arc<Bridges>) -> Self {
         let looks = Looks {
             survey: Survey::default(),
             devices: DeviceWatch::default(),
@@ -98,10 +98,10 @@ impl HostProbes {
             wire: None,
             failing: BTreeSet::new(),
         };
-        let pinger = Pinger::new(key, node, address.is_ipv4()).into();
+        let pinger = Pinger::new(key, host, address.is_ipv4()).into();
         Self {
             key,
-            node,
+            host,
             address,
             bridges,
             pinger,
@@ -117,12 +117,12 @@ impl HostProbes {
         lock(&self.pinger).set_key(key);
     }
 
-    /// Pings the other nodes for ever. `first_round` must differ at each start.
+    /// Pings the other hosts for ever. `first_round` must differ at each start.
     pub async fn ping(
         &self,
         socket: UdpSocket,
         first_round: u64,
-        peers: impl Fn() -> BTreeMap<NodeId, SocketAddr>,
+        peers: impl Fn() -> BTreeMap<HostId, SocketAddr>,
     ) {
         pings::run(socket, self.address, &self.pinger, first_round, peers).await;
     }
@@ -183,7 +183,7 @@ impl HostProbes {
             // Each further tap would wait for the same hanging program.
             let hangs = kept.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::TimedOut);
             if has_peers && status.networks.contains(id) && !hangs {
-                let mac = probe_mac(&self.key, *id, self.node);
+                let mac = probe_mac(&self.key, *id, self.host);
                 kept = self.taps.keep(&self.bridges, &looks.survey, *id, network, mac).await.and(kept);
             }
         }
@@ -200,15 +200,15 @@ impl HostProbes {
     }
 
     /// Ends the round with this key, and returns all observations.
-    pub fn report(&self, key: Key, has_direct_path: impl Fn(NodeId) -> bool) -> HostReport {
+    pub fn report(&self, key: Key, has_direct_path: impl Fn(HostId) -> bool) -> HostReport {
         let mut report = lock(&self.pinger).report(has_direct_path);
         (report.faults, report.taps) = (lock(&self.faults).clone(), self.taps.report(key));
         report.unplugged = lock(&self.unplugged).clone();
         report
     }
 
-    /// Returns the storage device of each node, as far as it is known.
-    pub fn storage_devices(&self) -> BTreeMap<NodeId, String> {
+    /// Returns the storage device of each host, as far as it is known.
+    pub fn storage_devices(&self) -> BTreeMap<HostId, String> {
         lock(&self.pinger).devices().collect()
     }
 

@@ -1,8 +1,8 @@
-//! The UDP socket of the storage network's pings. It has the number of the node's control port.
+//! The UDP socket of the storage network's pings. It has the number of the host's control port.
 
 use crate::lock;
 use holdfast_netcheck::Pinger;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use rustix::net::sockopt::{self, Ipv4PathMtuDiscovery, Ipv6PathMtuDiscovery};
 use std::collections::BTreeMap;
 use std::io;
@@ -35,7 +35,7 @@ pub(crate) async fn run(
     address: SocketAddr,
     pinger: &Mutex<Pinger>,
     mut round: u64,
-    peers: impl Fn() -> BTreeMap<NodeId, SocketAddr>,
+    peers: impl Fn() -> BTreeMap<HostId, SocketAddr>,
 ) {
     // This fails only while the runtime shuts down.
     let _ = socket.writable().await;
@@ -43,11 +43,11 @@ pub(crate) async fn run(
         round = round.wrapping_add(1);
         let peers = peers();
         // A datagram that this host's firewall refuses is lost like any other.
-        let send = |(node, datagram): &(NodeId, Vec<u8>)| {
-            drop(peers.get(node).map(|to| socket.try_send_to(datagram, *to)))
+        let send = |(host, datagram): &(HostId, Vec<u8>)| {
+            drop(peers.get(host).map(|to| socket.try_send_to(datagram, *to)))
         };
         let mtus =
-            peers.iter().filter_map(|(node, to)| Some((*node, route_mtu(address, *to).ok()?))).collect();
+            peers.iter().filter_map(|(host, to)| Some((*host, route_mtu(address, *to).ok()?))).collect();
         let pings = lock(pinger).begin_round(round, &mtus);
         for burst in pings.chunks(BURST) {
             burst.iter().for_each(send);

@@ -11,7 +11,7 @@ const WINDOW_MS: u64 = 600_000;
 /// Largest gap between samples that still counts as continuous recording. It exceeds the one-second sample
 /// interval, because a busy host may skip samples.
 const GAP_MS: u64 = 5_000;
-/// Time without heartbeats after which a node counts as silent. `STUCK_SECONDS` is the corresponding
+/// Time without heartbeats after which a host counts as silent. `STUCK_SECONDS` is the corresponding
 /// threshold for disks.
 const SILENT_MS: u64 = 3_000;
 const STUCK_SECONDS: u32 = 3;
@@ -90,9 +90,9 @@ impl History {
         let Some(silent_ms) = peer.silent_ms else { return };
         let heard_ms = at_ms.saturating_sub(silent_ms);
         let silences = &mut self.recorded.silences;
-        let open = silences.iter_mut().rfind(|s| s.node == peer.node).filter(|s| s.until_ms.is_none());
+        let open = silences.iter_mut().rfind(|s| s.host == peer.host).filter(|s| s.until_ms.is_none());
         match (open, silent_ms >= SILENT_MS) {
-            (None, true) => push(silences, Silence { node: peer.node, since_ms: heard_ms, until_ms: None }),
+            (None, true) => push(silences, Silence { host: peer.host, since_ms: heard_ms, until_ms: None }),
             (Some(silence), false) => silence.until_ms = Some(heard_ms),
             _ => {}
         }
@@ -153,7 +153,7 @@ mod tests {
             let at_ms = NOON + at * 1000;
             // Heartbeats stop after second 5 and resume in second 12.
             let silent_ms = if (5..12).contains(&at) { (at - 5) * 1000 } else { 0 };
-            let peer = Peer { node: 2, silent_ms: Some(silent_ms), sent: 0, lost: 0 };
+            let peer = Peer { host: 2, silent_ms: Some(silent_ms), sent: 0, lost: 0 };
             let answered = u32::from(at < 8);
             let disk = DiskUse { name: "sdb".into(), is_ours: true, answered, took_us: 0, queue: 7 };
             let link = Link { name: "eth0".into(), up: at < 9, ..Link::default() };
@@ -162,7 +162,7 @@ mod tests {
             records.extend(notes.map(|data| Record { at_ms, data }));
         }
         let told = history(records.into_iter(), NOON);
-        let silence = Silence { node: 2, since_ms: NOON + 5_000, until_ms: Some(NOON + 12_000) };
+        let silence = Silence { host: 2, since_ms: NOON + 5_000, until_ms: Some(NOON + 12_000) };
         assert_eq!(told.silences, [silence]);
         let stuck = StuckDisk { name: "sdb".into(), since_ms: NOON + 8_000, seconds: 11, queue: 7 };
         assert_eq!(told.disks, [stuck]);

@@ -16,7 +16,7 @@ pub struct Record {
 pub enum RecordData {
     /// Host-wide measurements.
     Vitals(Vitals),
-    /// Heartbeat statistics for the other nodes.
+    /// Heartbeat statistics for the other hosts.
     Peers(Vec<Peer>),
     /// The state of a network interface, recorded on change and periodically.
     Link(Link),
@@ -26,7 +26,7 @@ pub enum RecordData {
     Kernel(KernelMessage),
     /// Number of kernel messages dropped by the rate limit.
     KernelLeftOut(u32),
-    /// Volume I/O that this node served to initiators during one minute.
+    /// Volume I/O that this host served to initiators during one minute.
     Volumes {
         /// The minute that this record covers, in minutes since 1970.
         minute: u64,
@@ -79,14 +79,14 @@ pub struct Vitals {
     pub lost: u32,
 }
 
-/// Heartbeat statistics for another node.
+/// Heartbeat statistics for another host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
-    /// Node ID.
-    pub node: u16,
-    /// Milliseconds since the node's last heartbeat. `None` if none has arrived since this daemon started.
+    /// Host ID.
+    pub host: u16,
+    /// Milliseconds since the host's last heartbeat. `None` if none has arrived since this daemon started.
     pub silent_ms: Option<u64>,
-    /// Number of heartbeat packets sent to the node since this daemon started.
+    /// Number of heartbeat packets sent to the host since this daemon started.
     pub sent: u64,
     /// Number of sent heartbeat packets that were lost.
     pub lost: u64,

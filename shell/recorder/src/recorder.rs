@@ -35,9 +35,9 @@ const SCAN_CHUNK_BYTES: usize = 1 << 20;
 /// A source of data that only the daemon has. The recorder polls it every second, and its methods must not
 /// block.
 pub trait SampleSource: Send + 'static {
-    /// Returns heartbeat statistics for the other nodes.
+    /// Returns heartbeat statistics for the other hosts.
     fn peers(&mut self) -> Vec<Peer>;
-    /// Returns the paths of this node's disks.
+    /// Returns the paths of this host's disks.
     fn disks(&mut self) -> Vec<PathBuf>;
     /// Returns additional records produced since the last call. Each record must fit in one block.
     fn take_records(&mut self) -> Vec<RecordData>;

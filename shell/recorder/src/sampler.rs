@@ -103,7 +103,7 @@ pub(crate) fn boot() -> u32 {
 }
 
 impl<S: SampleSource> Sampler<S> {
-    /// Creates a sampler. `folder` is the node's data directory.
+    /// Creates a sampler. `folder` is the host's data directory.
     pub(crate) fn new(source: S, folder: &Path) -> Self {
         let now = clock_ms(ClockId::Boottime);
         let mut sampler = Self {

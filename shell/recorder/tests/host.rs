@@ -6,11 +6,11 @@ use holdfast_recorder::{Peer, Record, RecordData, Recorder, SampleSource, record
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-struct Node(PathBuf);
+struct Host(PathBuf);
 
-impl SampleSource for Node {
+impl SampleSource for Host {
     fn peers(&mut self) -> Vec<Peer> {
-        vec![Peer { node: 2, silent_ms: Some(40), sent: 10, lost: 1 }]
+        vec![Peer { host: 2, silent_ms: Some(40), sent: 10, lost: 1 }]
     }
     fn disks(&mut self) -> Vec<PathBuf> {
         vec![self.0.clone()]
@@ -50,7 +50,7 @@ fn a_power_cut_loses_only_the_second_that_was_being_written() {
     let power = PowerCut::mount(&mount, &backing).expect("FUSE mounts (package fuse3, as root)");
     for seed in 0..6 {
         let file = mount.join("recorder.ring");
-        let recorder = Recorder::start(file.clone(), Node(mount.clone())).expect("threads can be had");
+        let recorder = Recorder::start(file.clone(), Host(mount.clone())).expect("threads can be had");
         let count = recorded(&file).1 + 2;
         wait_for_samples(&file, count);
         // Freeze the file system repeatedly until it holds unflushed data, so that the power cut falls
@@ -77,7 +77,7 @@ fn a_power_cut_loses_only_the_second_that_was_being_written() {
 fn a_host_is_recorded_also_by_the_next_daemon_and_the_file_keeps_its_size() {
     let folder = tempfile::tempdir().expect("there is room");
     let file = folder.path().join("recorder.ring");
-    let start = || Recorder::start(file.clone(), Node(folder.path().to_owned())).expect("threads can be had");
+    let start = || Recorder::start(file.clone(), Host(folder.path().to_owned())).expect("threads can be had");
     let first = start();
     let before = wait_for_samples(&file, 2);
     let size = std::fs::metadata(&file).expect("it is there").len();
@@ -95,7 +95,7 @@ fn a_host_is_recorded_also_by_the_next_daemon_and_the_file_keeps_its_size() {
     assert_eq!(runs.len(), 2, "two daemons of one boot: {runs:?}");
     assert_eq!(runs[0].0, runs[1].0);
     let has = |is_it: fn(&RecordData) -> bool| after.iter().any(|record| is_it(&record.data));
-    assert!(has(|what| matches!(what, RecordData::Peers(peers) if peers[0].node == 2)));
+    assert!(has(|what| matches!(what, RecordData::Peers(peers) if peers[0].host == 2)));
     let messages = after.iter().filter_map(|record| match &record.data {
         RecordData::Kernel(message) => Some(message.sequence),
         _ => None,

@@ -1,6 +1,6 @@
-//! The context of an API request: its caller, its dry run, and the services of the node.
+//! The context of an API request: its caller, its dry run, and the services of the host.
 //!
-//! Any node can serve a request, because proposals are forwarded to the leader.
+//! Any host can serve a request, because proposals are forwarded to the leader.
 
 use crate::handlers::joining::JoinLookup;
 use crate::handlers::vms::Creations;
@@ -27,7 +27,7 @@ struct RequestState {
     dry_run_map: Mutex<Option<Arc<ClusterMap>>>,
 }
 
-/// The node as one request sees it. The handlers are its methods.
+/// The host as one request sees it. The handlers are its methods.
 #[derive(Clone)]
 pub(crate) struct Context {
     pub(crate) services: Arc<Services>,

@@ -1,7 +1,7 @@
 //! The API server. It has three listeners:
 //! - A Unix socket with HTTP/1.1. No token is needed, because the file mode admits only root.
 //! - A TLS port with HTTP/1.1 or HTTP/2, which also serves the web console. Every API request except `join`
-//!   needs a token or a console session. A node with a management address serves only `join` on its other address.
+//!   needs a token or a console session. A host with a management address serves only `join` on its other address.
 //! - A separate port for the metrics page.
 //!
 //! The server limits the number of connections, concurrent requests per connection, request size, and the
@@ -59,8 +59,8 @@ pub enum Access {
     Token(AcceptedTokens),
 }
 
-/// Builds the API router for `node`.
-pub(crate) fn router(node: Context, access: Access) -> Router {
+/// Builds the API router for `host`.
+pub(crate) fn router(host: Context, access: Access) -> Router {
     // Build the document only once, because anyone may request it.
     static DOCUMENT: LazyLock<String> =
         LazyLock::new(|| openapi::document(env!("CARGO_PKG_VERSION")).to_string());
@@ -79,10 +79,10 @@ pub(crate) fn router(node: Context, access: Access) -> Router {
         .method_not_allowed_fallback(|| async { error_response(no_such_method()) })
         .layer(middleware::from_fn_with_state(access, identify))
         .layer(middleware::from_fn(discard_unread_body))
-        .with_state(node)
+        .with_state(host)
 }
 
-/// Restricts `router` to join requests, for the storage address of a node that has a management address.
+/// Restricts `router` to join requests, for the storage address of a host that has a management address.
 pub fn only_joins(router: Router) -> Router {
     let filter = |request: Request, next: Next| async move {
         if request.uri().path() == joining::JOIN.path {
@@ -90,7 +90,7 @@ pub fn only_joins(router: Router) -> Router {
         }
         error_response(
             ApiError::new(ErrorKind::Forbidden, "this address serves only joining hosts")
-                .hint("use the node's management address"),
+                .hint("use the host's management address"),
         )
     };
     router.layer(middleware::from_fn(filter)).layer(middleware::from_fn(discard_unread_body))

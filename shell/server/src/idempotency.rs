@@ -1,5 +1,5 @@
 //! Idempotent requests. A client that gets no response to a POST with `Idempotency-Key: …` can retry with the
-//! same key. The request is executed once, and for one day every node returns the same response to retries.
+//! same key. The request is executed once, and for one day every host returns the same response to retries.
 
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode, header};
@@ -51,7 +51,7 @@ pub(crate) fn replay_response(status: u16, body: Vec<u8>) -> Response {
 }
 
 /// Returns the response to the retry of a request that returned a secret. Stored responses are in the cluster
-/// map, and so in every node's database and its backups.
+/// map, and so in every host's database and its backups.
 pub(crate) fn secret_not_stored() -> ApiError {
     ApiError::new(
         ErrorKind::Conflict,

@@ -1,4 +1,4 @@
-//! The HTTP server of a node: the API, the login, the web console and the metrics page.
+//! The HTTP server of a host: the API, the login, the web console and the metrics page.
 //!
 //! shell/api declares the endpoints, and `handlers` binds each of them to a function. Every request gets a response
 //! within its limits, or is rejected with a typed error.
@@ -8,12 +8,12 @@ mod connections;
 mod console;
 mod context;
 pub mod handlers;
+mod host_metrics;
 pub mod http;
 mod idempotency;
 mod lifetime;
 pub mod listen;
 mod metrics;
-mod node_metrics;
 pub mod openapi;
 mod pages;
 mod quotas;

@@ -1,11 +1,11 @@
 //! Opens the listeners of the API and the metrics page.
 //!
-//! An address that is missing or in use never stops the daemon. The node retries, and reports the error.
+//! An address that is missing or in use never stops the daemon. The host retries, and reports the error.
 
 use crate::context::Context;
 use crate::handlers::certificate;
+use crate::host_metrics;
 use crate::http::{self, Access};
-use crate::node_metrics;
 use anyhow::Context as _;
 use holdfast_control::services::Services;
 use holdfast_net::LocalUsers;
@@ -14,14 +14,14 @@ use std::sync::Arc;
 /// Serves the API on the Unix socket and over TLS, and serves the metrics page.
 pub async fn serve(services: Arc<Services>) -> anyhow::Result<()> {
     let config = &services.config;
-    let node = Context::new(&services);
+    let host = Context::new(&services);
     let readers = config.metrics_users.clone();
     let readers = tokio::task::spawn_blocking(move || LocalUsers::resolve(&readers)).await?;
     let socket = services.dir.api_socket();
     let unix =
         http::bind_unix(&socket).await.with_context(|| format!("cannot listen on {}", socket.display()))?;
     let tls = services.identity.api_acceptor()?;
-    let router = http::router(node.clone(), Access::Token(services.accepted.clone()));
+    let router = http::router(host.clone(), Access::Token(services.accepted.clone()));
     let serve_tls = |address, router| {
         let (bound, tls) = (services.listeners.bind(address), tls.clone());
         async move { http::serve_tls(bound.await, tls, router).await }
@@ -33,14 +33,14 @@ pub async fn serve(services: Arc<Services>) -> anyhow::Result<()> {
     };
     let metrics = async {
         let page = services.listeners.bind(config.metrics_address()).await;
-        http::serve_metrics(page, http::metrics_router(node_metrics::make(&services)), readers).await;
+        http::serve_metrics(page, http::metrics_router(host_metrics::make(&services)), readers).await;
     };
     tokio::join!(
         certificate::follow_map(&services),
         serve_tls(config.api_address(), router.clone()),
         joins,
-        Box::pin(node.clone().run_cluster_tests()),
-        http::serve_unix(unix, http::router(node, Access::Socket)),
+        Box::pin(host.clone().run_cluster_tests()),
+        http::serve_unix(unix, http::router(host, Access::Socket)),
         metrics,
     );
     Ok(())

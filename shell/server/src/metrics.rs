@@ -1,5 +1,5 @@
 //! The metrics page: Prometheus text on a separate port, for local scrapers. Every metric has a help text and
-//! names its unit. Node components register their own metrics; this module adds the generic process metrics.
+//! names its unit. Host components register their own metrics; this module adds the generic process metrics.
 
 use futures::future::BoxFuture;
 use prometheus_client::collector::Collector;

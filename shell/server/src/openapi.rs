@@ -186,7 +186,7 @@ pub fn document(version: &str) -> Value {
         "info": {
             "title": "Holdfast",
             "version": version,
-            "description": "The API that every node serves. Sizes are in bytes, and times are in milliseconds since 1970 \
+            "description": "The API that every host serves. Sizes are in bytes, and times are in milliseconds since 1970 \
                  (UTC). Later versions may add fields and values, but do not rename them or change their \
                  meaning.",
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},

@@ -1,7 +1,7 @@
-//! Limits the requests of each token below the role admin, so that no such token can take the node from the others.
+//! Limits the requests of each token below the role admin, so that no such token can take the host from the others.
 //!
 //! A request holds a ticket until its response has been sent, which bounds the memory for a client that does not
-//! read. A query also waits for a turn, which bounds the work on this node and on the nodes that it asks.
+//! read. A query also waits for a turn, which bounds the work on this host and on the hosts that it asks.
 
 use crate::routes::Work;
 use bytes::Bytes;
@@ -14,9 +14,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, oneshot};
 
-/// Maximum number of a token's open requests on a node, including streams and VM consoles.
+/// Maximum number of a token's open requests on a host, including streams and VM consoles.
 const MAX_OPEN_REQUESTS: usize = 64;
-/// Number of a token's queries that a node works on at once.
+/// Number of a token's queries that a host works on at once.
 const TURNS: u32 = 8;
 /// Ratio of a turn's rest to its computing time. All turns of a token together get half of the thread.
 const REST_FACTOR: u32 = 2 * TURNS - 1;
@@ -41,7 +41,7 @@ impl Quotas {
         let ticket = self.admit_always(caller);
         // The table holds a reference too.
         if ticket.0.as_ref().is_some_and(|account| Arc::strong_count(account) - 1 > MAX_OPEN_REQUESTS) {
-            let what = format!("{} has {MAX_OPEN_REQUESTS} open requests on this node", caller.who);
+            let what = format!("{} has {MAX_OPEN_REQUESTS} open requests on this host", caller.who);
             return Err(ApiError::new(ErrorKind::TooManyRequests, what)
                 .hint("close streams or browser tabs, or give each client its own token"));
         }
@@ -62,7 +62,7 @@ impl Quotas {
 
 impl Ticket {
     /// Runs `work` in a turn, which then rests for at least `min_rest`. The work keeps its turn if the client hangs
-    /// up, because other threads and nodes would go on with their parts of it.
+    /// up, because other threads and hosts would go on with their parts of it.
     pub(crate) async fn run<T: Send + 'static>(
         &self,
         mut work: Work<T>,

@@ -1,5 +1,5 @@
 //! Builds the API routes from the endpoint declarations. Every request is parsed and authorised here before
-//! it reaches the node.
+//! it reaches the host.
 
 use crate::context::Context;
 use crate::http::{BODY_TIMEOUT, MAX_BODY_BYTES, error_response};
@@ -38,8 +38,8 @@ const MAX_SMALL_BODY_BYTES: usize = 16 << 10;
 /// A parsed request, as passed to an endpoint handler.
 pub(crate) struct ApiRequest<P, Q, B> {
     pub(crate) caller: Caller,
-    /// The node, which handles the request on behalf of the caller.
-    pub(crate) node: Context,
+    /// The host, which handles the request on behalf of the caller.
+    pub(crate) host: Context,
     /// Path parameters.
     pub(crate) path: P,
     pub(crate) query: Q,
@@ -87,8 +87,8 @@ impl Routes {
         F: Future<Output = Result<R, ApiError>> + Send + 'static,
     {
         let location = endpoint.location;
-        let prepare: Prepare<Reply> = Box::new(move |node, request| {
-            let work = handle(request.parse(node)?);
+        let prepare: Prepare<Reply> = Box::new(move |host, request| {
+            let work = handle(request.parse(host)?);
             Ok(Box::pin(async move {
                 let answer: A = work.await?.into();
                 let json = serde_json::to_vec(&answer).map_err(not_encoded)?;
@@ -110,8 +110,8 @@ impl Routes {
         A: Serialize + JsonSchema + 'static,
         F: Future<Output = Result<BoxStream<'static, A>, ApiError>> + Send + 'static,
     {
-        let prepare: Prepare<BoxStream<'static, String>> = Box::new(move |node, request| {
-            let work = handle(request.parse(node)?);
+        let prepare: Prepare<BoxStream<'static, String>> = Box::new(move |host, request| {
+            let work = handle(request.parse(host)?);
             let line = |item: A| serde_json::to_string(&item).unwrap_or_default();
             Ok(Box::pin(async move { Ok(work.await?.map(line).boxed()) }))
         });
@@ -129,14 +129,14 @@ impl Routes {
         F: Future<Output = Result<Console, ApiError>> + Send + 'static,
     {
         let prepare: Prepare<Console> =
-            Box::new(move |node, request| Ok(Box::pin(handle(request.parse(node)?))));
+            Box::new(move |host, request| Ok(Box::pin(handle(request.parse(host)?))));
         self.add(Operation::from_endpoint(endpoint).upgrades(), Handler::Socket(prepare))
     }
 
     fn add(mut self, operation: Operation, handler: Handler) -> Self {
         let handler = Arc::new(handler);
-        let respond = move |State(node): State<Context>, request: Request| async move {
-            serve(&operation, &handler, node, request).await.unwrap_or_else(error_response)
+        let respond = move |State(host): State<Context>, request: Request| async move {
+            serve(&operation, &handler, host, request).await.unwrap_or_else(error_response)
         };
         self.router = self.router.route(operation.path, on(filter(operation.verb), respond));
         self.operations.push(operation);
@@ -147,23 +147,23 @@ impl Routes {
 async fn serve(
     operation: &Operation,
     handler: &Handler,
-    node: Context,
+    host: Context,
     request: Request,
 ) -> Result<Response, ApiError> {
     let ticket = match request.extensions().get::<Result<Caller, ApiError>>() {
-        Some(Ok(caller)) => node.server.quotas.admit(caller)?,
+        Some(Ok(caller)) => host.server.quotas.admit(caller)?,
         _ => Ticket::default(),
     };
     // A request that waits for a task would only keep the token's other queries waiting.
     let needs_turn = operation.role == Some(Role::Viewer) && operation.path != TASK.path;
     let request = RawRequest::read(operation, request).await?;
-    let node = node.with_caller(request.caller.clone());
+    let host = host.with_caller(request.caller.clone());
     match handler {
         Handler::Reply(prepare) => {
-            let work = request.admit(operation, prepare(node.clone(), &request))?;
-            let work = request.audit_unknown_outcome(&node, work);
+            let work = request.admit(operation, prepare(host.clone(), &request))?;
+            let work = request.audit_unknown_outcome(&host, work);
             let reply = match request.idempotency_key(operation)? {
-                Some(key) => return execute_once(operation, &node, key, request.hash(), work, ticket).await,
+                Some(key) => return execute_once(operation, &host, key, request.hash(), work, ticket).await,
                 None if needs_turn => ticket.run(work, Duration::ZERO).await?,
                 None => work.await?,
             };
@@ -172,13 +172,13 @@ async fn serve(
         }
         Handler::Stream(prepare) => {
             let items =
-                ticket.run(request.admit(operation, prepare(node, &request))?, Duration::ZERO).await?;
+                ticket.run(request.admit(operation, prepare(host, &request))?, Duration::ZERO).await?;
             let accepts = request.head.headers.get(header::ACCEPT).and_then(|v| v.to_str().ok());
             let for_browser = accepts.is_some_and(|accepts| accepts.contains(EVENT_STREAM));
             Ok(lines(items.take_until(request.ended(ticket)).boxed(), for_browser))
         }
         Handler::Socket(prepare) => {
-            let open = request.admit(operation, prepare(node, &request))?;
+            let open = request.admit(operation, prepare(host, &request))?;
             request.upgrade(open, ticket).await
         }
     }
@@ -226,13 +226,13 @@ impl RawRequest {
 
     fn parse<P: PathParams, Q: DeserializeOwned, B: DeserializeOwned>(
         &self,
-        node: Context,
+        host: Context,
     ) -> Result<ApiRequest<P, Q, B>, ApiError> {
         let path = P::from_parts(&self.path)
             .ok_or_else(|| invalid(format!("invalid path: {:?} is not an ID", self.path.join("/"))))?;
         let query =
             serde_urlencoded::from_str(&self.query).map_err(|e| invalid(format!("invalid query: {e}")))?;
-        Ok(ApiRequest { caller: self.caller.clone(), node, path, query, body: parse(&self.body)? })
+        Ok(ApiRequest { caller: self.caller.clone(), host, path, query, body: parse(&self.body)? })
     }
 
     /// Drops the work if the request is too large, or has an option that the endpoint would ignore.
@@ -249,15 +249,15 @@ impl RawRequest {
     }
 
     /// Logs the author of a change whose outcome is unknown. A handler logs only the changes that it saw succeed.
-    fn audit_unknown_outcome(&self, node: &Context, work: Work<Reply>) -> Work<Reply> {
+    fn audit_unknown_outcome(&self, host: &Context, work: Work<Reply>) -> Work<Reply> {
         if self.caller.role <= Role::Viewer || self.head.method.is_safe() {
             return work;
         }
-        let (node, request) = (node.clone(), format!("{} {}", self.head.method, self.head.uri.path()));
+        let (host, request) = (host.clone(), format!("{} {}", self.head.method, self.head.uri.path()));
         Box::pin(async move {
             work.await.inspect_err(|error| {
                 if error.kind == ErrorKind::Unknown {
-                    node.audit(holdfast_events::ClusterAction::OutcomeUnknown { request });
+                    host.audit(holdfast_events::ClusterAction::OutcomeUnknown { request });
                 }
             })
         })
@@ -317,13 +317,13 @@ impl Reply {
 /// Executes a request with an idempotency key, or returns the stored response to an earlier attempt.
 async fn execute_once(
     operation: &Operation,
-    node: &Context,
+    host: &Context,
     key: [u8; 32],
     hash: u64,
     work: Work<Reply>,
     ticket: Ticket,
 ) -> Result<Response, ApiError> {
-    let attempt = match node.begin_request(key, hash).await? {
+    let attempt = match host.begin_request(key, hash).await? {
         IdempotencyLookup::Answered { status, body } => {
             return Ok(idempotency::replay_response(status, body));
         }
@@ -338,7 +338,7 @@ async fn execute_once(
         Err(error) if idempotency::is_retryable(error.kind) => None,
         Err(error) => stored_error(error),
     };
-    if let Err(error) = node.end_request(key, attempt, stored).await {
+    if let Err(error) = host.end_request(key, attempt, stored).await {
         tracing::warn!(%error, "cannot store the response to an idempotent request");
     }
     reply.map(|reply| reply.into_response(ticket))

@@ -1,6 +1,6 @@
 //! Web console sessions. Opening a login link (`handlers/login.rs`) sets a cookie with the user's name, role and
 //! expiry time. The signing key is derived from the certificate authority's key and the admin token. Every
-//! node can therefore verify the cookie without a session table. Rotating the admin token, or deleting the
+//! host can therefore verify the cookie without a session table. Rotating the admin token, or deleting the
 //! token that created the link, invalidates the session. A logout is recorded in the cluster map.
 //!
 //! Browsers also attach cookies to requests made by other sites. Modifying requests and WebSockets must
@@ -145,16 +145,16 @@ struct LoginQuery {
 /// Returns the login and logout routes.
 pub(crate) fn routes(accepted: &AcceptedTokens) -> Router<Context> {
     let accepted = accepted.clone();
-    let login = move |State(node): State<Context>,
+    let login = move |State(host): State<Context>,
                       Query(LoginQuery { code }): Query<LoginQuery>,
                       request: Request| {
         let accepted = accepted.clone();
         async move {
             let from = request.extensions().get::<ClientAddress>().map(|from| from.0);
-            let node = node.with_caller(Caller { from, ..Caller::default() });
+            let host = host.with_caller(Caller { from, ..Caller::default() });
             // The link and the cookie use the same key, even if it is replaced meanwhile.
             let key = accepted.session_key();
-            let guest = match node.open_login_link(code, &key).await {
+            let guest = match host.open_login_link(code, &key).await {
                 Ok(guest) => guest,
                 Err(error) => return web::error_page(StatusCode::UNAUTHORIZED, "Not logged in", &error),
             };
@@ -168,12 +168,12 @@ pub(crate) fn routes(accepted: &AcceptedTokens) -> Router<Context> {
     Router::new().route("/login", get(login)).route("/logout", post(logout))
 }
 
-async fn logout(State(node): State<Context>, mut request: Request) -> Response {
+async fn logout(State(host): State<Context>, mut request: Request) -> Response {
     if !is_same_origin(request.headers(), request.uri(), false) {
         return error_response(ApiError::new(ErrorKind::Forbidden, "cross-origin request refused"));
     }
     if let Some(Ok(caller)) = request.extensions_mut().remove::<Result<Caller, ApiError>>()
-        && let Err(error) = node.with_caller(caller).log_out().await
+        && let Err(error) = host.with_caller(caller).log_out().await
     {
         // The browser must forget its cookie all the same.
         tracing::warn!(%error, "cannot record a logout: a copy of its cookie stays valid");
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn every_node_takes_a_session_until_it_ends_or_the_admin_token_is_replaced() {
+    fn every_host_takes_a_session_until_it_ends_or_the_admin_token_is_replaced() {
         let (one, other) = (accepted(1), accepted(1));
         let cookie = session("operator", false, now_seconds() + 60).signed(&one.session_key());
         let look = request(Method::GET, &[]);

@@ -1,4 +1,4 @@
-//! Serves the web console. `build.rs` embeds the files in the daemon, so every node can serve them without
+//! Serves the web console. `build.rs` embeds the files in the daemon, so every host can serve them without
 //! internet access.
 //!
 //! The HTML page is generated for each request and never cached. All other files have the build hash in their

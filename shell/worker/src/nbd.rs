@@ -1,4 +1,4 @@
-//! A blocking NBD client with one request in flight, for this node's own server. Source: the NBD protocol document,
+//! A blocking NBD client with one request in flight, for this host's own server. Source: the NBD protocol document,
 //! "Fixed newstyle negotiation" and "Structured reply chunk message".
 
 use bytes::{Buf, BufMut};
@@ -61,7 +61,7 @@ impl Nbd {
     fn take(&mut self, len: usize) -> io::Result<bytes::Bytes> {
         let mut bytes = vec![0; len];
         let lost =
-            |_| io::Error::other(format!("{} was deleted, or this node's daemon has stopped", self.name));
+            |_| io::Error::other(format!("{} was deleted, or this host's daemon has stopped", self.name));
         self.stream.read_exact(&mut bytes).map_err(lost)?;
         Ok(bytes.into())
     }

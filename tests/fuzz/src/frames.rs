@@ -1,4 +1,4 @@
-//! The target for traffic between nodes: hellos, frames, replication messages and the control plane's messages.
+//! The target for traffic between hosts: hellos, frames, replication messages and the control plane's messages.
 //!
 //! Everything that is decoded must survive being encoded and decoded again. Commands are also applied to a
 //! cluster map, which checks its invariants and must stay unchanged if it refuses a command.
@@ -11,9 +11,8 @@ use futures::FutureExt;
 use holdfast_checksum::crc32c;
 use holdfast_cluster::{
     AccessCommand, AddedDisk, ApiToken, ClusterMap, Command, DesiredState, DiskCommand, HostCapabilities,
-    ImageCommand, Interface, Network, NetworkCommand, NewDisk, NewImage, NewNode, NewTask, NewVm,
-    NodeCommand, Role, SingleCommand, TaskCommand, TaskId, TokenHash, VmCommand, VmSpec, VolumeCommand,
-    apply,
+    HostCommand, ImageCommand, Interface, Network, NetworkCommand, NewDisk, NewHost, NewImage, NewTask,
+    NewVm, Role, SingleCommand, TaskCommand, TaskId, TokenHash, VmCommand, VmSpec, VolumeCommand, apply,
 };
 use holdfast_consensus::testing::{self, Received};
 use holdfast_net::frame::MAX_PAYLOAD_BYTES;
@@ -22,7 +21,7 @@ use holdfast_net::{FrameReader, FrameWriter, Purpose};
 use holdfast_replication::wire::{self, WireError};
 use holdfast_replication::{Body, Envelope, Message};
 use holdfast_types::{
-    BLOCK_BYTES, BlockIndex, BlockRange, ClusterId, DiskId, Epoch, KeyHash, LogPosition, Lsn, NodeId,
+    BLOCK_BYTES, BlockIndex, BlockRange, ClusterId, DiskId, Epoch, HostId, KeyHash, LogPosition, Lsn,
     PeerPath, ProcessId, ProcessIncarnation, Record, RecordBody, SegmentCommand, UnixSeconds, VmId,
     WriteData, read_grown,
 };
@@ -183,8 +182,8 @@ fn command(map: &mut ClusterMap, argument: &[u8]) -> bool {
     true
 }
 
-fn node(number: u8) -> NewNode {
-    NewNode { name: format!("n{number}"), address: format!("n{number}"), key: KeyHash([number; 32]) }
+fn host(number: u8) -> NewHost {
+    NewHost { name: format!("n{number}"), address: format!("n{number}"), key: KeyHash([number; 32]) }
 }
 
 fn disk(name: &str) -> NewDisk {
@@ -205,27 +204,27 @@ fn create_volume(name: &str) -> Command {
     Command::Volume(VolumeCommand::Create { name, size, copies, pool, created: UnixSeconds(1) })
 }
 
-/// A cluster with three nodes, a volume, a running VM and a join token. Most IDs are 1, so they are easy to hit.
+/// A cluster with three hosts, a volume, a running VM and a join token. Most IDs are 1, so they are easy to hit.
 static MAP: LazyLock<ClusterMap> = LazyLock::new(|| {
     let mut commands = vec![
-        Command::Bootstrap { cluster: ClusterId(1), name: "c".into(), first: node(1) },
-        Command::Node(NodeCommand::Add(node(2))),
-        Command::Node(NodeCommand::Add(node(3))),
+        Command::Bootstrap { cluster: ClusterId(1), name: "c".into(), first: host(1) },
+        Command::Host(HostCommand::Add(host(2))),
+        Command::Host(HostCommand::Add(host(3))),
     ];
     for n in 1..=3 {
-        let (node, address, pool) = (NodeId(n), format!("n{n}"), "default".into());
+        let (host, address, pool) = (HostId(n), format!("n{n}"), "default".into());
         let facts = HostCapabilities { cpus: 4, memory_mib: 8192, ..HostCapabilities::default() }.into();
         let (disk, size) = (DiskId(n.into()), DISK_BYTES_MAX / 8);
         commands.extend([
-            Command::Node(NodeCommand::Started { node, boot_nonce: 1, address }),
-            Command::Disk(DiskCommand::Add { disk, node, size, path: "/d".into(), pool, boot_nonce: 1 }),
-            Command::Node(NodeCommand::SetCapabilities { node, facts }),
+            Command::Host(HostCommand::Started { host, boot_nonce: 1, address }),
+            Command::Disk(DiskCommand::Add { disk, host, size, path: "/d".into(), pool, boot_nonce: 1 }),
+            Command::Host(HostCommand::SetCapabilities { host, facts }),
         ]);
     }
     commands.extend([
         create_volume("a"),
         create_vm("b", 1),
-        Command::Vm(VmCommand::Start { vm: VmId(1), expect: None, node: NodeId(1), now: UnixSeconds(1) }),
+        Command::Vm(VmCommand::Start { vm: VmId(1), expect: None, host: HostId(1), now: UnixSeconds(1) }),
         Command::Access(AccessCommand::CreateJoinToken { hash: TokenHash([1; 32]), expires: UnixSeconds(9) }),
     ]);
     let mut map = ClusterMap::default();
@@ -240,7 +239,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let single = |action, argument: &[u8]| Script::default().step(action, argument);
     let hello = Hello {
         purpose: Purpose::Data,
-        node: NodeId(2),
+        host: HostId(2),
         incarnation: ProcessIncarnation(1),
         path: PeerPath::Direct,
     };
@@ -280,7 +279,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         seeds.push(single(CONTROL + kind as u8, &[&sample[..1], &sample[5..]].concat()));
     }
     let (vm, now) = (VmId(1), UnixSeconds(2));
-    let task = || NewTask { node: NodeId(1), run: ProcessIncarnation(1), ..NewTask::default() }.into();
+    let task = || NewTask { host: HostId(1), run: ProcessIncarnation(1), ..NewTask::default() }.into();
     let process = MAP.vms[&vm].run.map_or(ProcessId::NOBODY, |run| run.process);
     let image = NewImage { name: "c".into(), disk: disk("c").into(), task: task(), ..NewImage::default() };
     let (uplink, vlans) = (Some("eth0".into()), holdfast_network::Vlans::Access(7));
@@ -297,13 +296,13 @@ pub fn seeds() -> Vec<Vec<u8>> {
             vm,
             disk: AddedDisk { new: disk("c"), ..AddedDisk::default() }.into(),
         }),
-        Command::Vm(VmCommand::Migrate { vm, expect: process, node: NodeId(2), task: task(), now }),
-        Command::Node(NodeCommand::Join { hash: TokenHash([1; 32]), now, node: node(4) }),
+        Command::Vm(VmCommand::Migrate { vm, expect: process, host: HostId(2), task: task(), now }),
+        Command::Host(HostCommand::Join { hash: TokenHash([1; 32]), now, host: host(4) }),
         Command::Segment(SegmentCommand::Activated { segment: segment.key, epoch, tail }),
     ];
     let encode = |command: &Command| postcard::to_allocvec(command).expect("a command can be encoded");
     seeds.extend(commands.iter().map(|command| single(COMMAND, &encode(command))));
-    let (node, incarnation) = (NodeId(1), ProcessIncarnation(1));
+    let (host, incarnation) = (HostId(1), ProcessIncarnation(1));
     let (role, hash) = (Role::Viewer, TokenHash([2; 32]));
     let token = ApiToken { name: "c".into(), hash, role, created: now, expires: Some(now), used: Some(now) };
     let last_task = TaskId(MAP.tasks.len() as u64 + 1);
@@ -311,8 +310,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let [_, _, create_image, _, _, migrate, ..] = commands.clone();
     let pairs = [
         [
-            Command::Node(NodeCommand::Down { node, incarnation }),
-            Command::Node(NodeCommand::Lost { node, accept_loss: true }),
+            Command::Host(HostCommand::Down { host, incarnation }),
+            Command::Host(HostCommand::Lost { host, accept_loss: true }),
         ],
         [
             Command::Vm(VmCommand::Ended { vm, process, ended: Default::default() }),

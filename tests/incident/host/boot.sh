@@ -1,10 +1,10 @@
 #!/bin/bash
-# usage: HOSTS_FOLDER=FOLDER boot.sh node run --dir .../nodeN
+# usage: HOSTS_FOLDER=FOLDER boot.sh host run --dir .../hostN
 #
 # Boots a whole host where the harness would start only a daemon. The harness has entered the host's network namespace.
 # Killing this process ends every process of the host.
 set -euo pipefail
-n=${4##*node}
+n=${4##*host}
 [ "$(ip netns identify)" = "host$n" ]
 [ $$ = 1 ] || exec unshare --mount --uts --ipc --pid --kill-child "$0" "$@"
 
@@ -16,7 +16,7 @@ for link in /sys/class/net/*/; do
 done
 ip link set net up
 
-root=$HOSTS_FOLDER/node-$n disk=$HOSTS_FOLDER/disk-$n
+root=$HOSTS_FOLDER/host-$n disk=$HOSTS_FOLDER/disk-$n
 mount --bind "$root" "$root"
 cd "$root"
 mount --bind -o ro "$HOSTS_FOLDER/usr" usr

@@ -1,7 +1,7 @@
 #!/bin/bash
 # usage: install.sh FOLDER HOLDFAST HOSTS
 #
-# Installs a small system for each host into FOLDER/node-N. The hosts share FOLDER/usr. They get this machine's
+# Installs a small system for each host into FOLDER/host-N. The hosts share FOLDER/usr. They get this machine's
 # programs, but none of its configuration, jobs or logs.
 set -euo pipefail
 umask 022
@@ -48,6 +48,6 @@ find usr etc -printf '/%p\n' >var/lib/dpkg/info/system.list
 mv usr ..
 mkdir usr
 for n in $(seq "$3"); do
-    cp -a . "../node-$n"
-    echo "node-$n" >"../node-$n/etc/hostname"
+    cp -a . "../host-$n"
+    echo "host-$n" >"../host-$n/etc/hostname"
 done

@@ -50,7 +50,7 @@ impl Narrator {
 
     /// Prints a command with its output.
     pub fn show(&self, host: usize, command: &str, output: &str) {
-        println!("{INDENT}node-{host}# {command}");
+        println!("{INDENT}host-{host}# {command}");
         self.quote(output);
     }
 }

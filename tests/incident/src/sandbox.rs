@@ -26,7 +26,7 @@ pub fn run(logs: Option<PathBuf>, play: impl FnOnce() -> ExitCode) -> ExitCode {
         }
         std::process::exit(1);
     }));
-    hosts::prepare_namespaces();
+    namespaces::prepare_namespaces();
     // Disk files are allocated at full size. On this sparse image, only written blocks use memory.
     succeed("truncate", &["-s", "64G", "/run/files"]);
     succeed("mkfs.ext4", &["-q", "-O", "^has_journal", "-N", "20000", "/run/files"]);

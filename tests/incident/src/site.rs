@@ -1,4 +1,4 @@
-//! The simulated hosts: a cluster of the harness in which each node is a whole small system (see `host/`).
+//! The simulated hosts: a cluster of the harness in which each host is a whole small system (see `host/`).
 //!
 //! A host has two network cards: `net` for the storage, and `guests` as the uplink of its Open vSwitch.
 
@@ -75,11 +75,11 @@ impl Site {
 
     /// Returns the real path of a file on a host's root file system.
     pub fn path(&self, host: usize, path: &str) -> PathBuf {
-        clusters_dir().join(format!("node-{host}{path}"))
+        clusters_dir().join(format!("host-{host}{path}"))
     }
 
     pub fn read(&self, host: usize, path: &str) -> String {
-        let content = fs::read(self.path(host, path)).unwrap_or_else(|e| panic!("node-{host}: {path}: {e}"));
+        let content = fs::read(self.path(host, path)).unwrap_or_else(|e| panic!("host-{host}: {path}: {e}"));
         String::from_utf8_lossy(&content).into_owned()
     }
 
@@ -96,7 +96,7 @@ impl Site {
         if output.status.success() || is_report {
             return Ok(said.into_owned());
         }
-        Err(format!("`{script}` on node-{host}: {}\n{said}{error}", output.status))
+        Err(format!("`{script}` on host-{host}: {}\n{said}{error}", output.status))
     }
 
     pub fn shell(&self, host: usize, script: &str) -> String {
@@ -140,7 +140,7 @@ impl Site {
     /// Boots a host, and waits until its daemon answers.
     pub fn power_on(&mut self, host: usize) {
         self.disks[host - 1].power_on();
-        self.cluster.start_node(host);
+        self.cluster.start_host(host);
     }
 }
 

@@ -5,7 +5,7 @@ use crate::narrator::Narrator;
 use crate::site::{SCRIPTS, Site, list, text};
 use crate::table::Table;
 use holdfast_tests::guard::{authors, lineage};
-use holdfast_tests::hosts::{Cut, address};
+use holdfast_tests::namespaces::{Cut, address};
 use holdfast_tests::wait::{LIMIT, holds_within};
 use holdfast_tests::{until, wait_for};
 use std::fs;
@@ -81,12 +81,12 @@ impl Story {
         }
         for (host, vm) in (1..).zip(VMS) {
             if cluster.wait_vm_runs(vm, None) != host {
-                cluster.cli(DESK, &["vm", "migrate", vm, "--to", &format!("node-{host}")]);
+                cluster.cli(DESK, &["vm", "migrate", vm, "--to", &format!("host-{host}")]);
             }
         }
         let guests = VMS.map(|vm| Guest::follow(cluster, DESK, vm));
         guests::ping(cluster, DESK, VMS);
-        let places = VMS.map(|vm| format!("{vm} on node-{}", cluster.wait_vm_runs(vm, None))).join(" and ");
+        let places = VMS.map(|vm| format!("{vm} on host-{}", cluster.wait_vm_runs(vm, None))).join(" and ");
         narrator.say(format!("The VMs {places} reach each other on VLAN 20, and verify every write."));
         let stock_crontab = site.read(VICTIM, CRONTAB);
         Story { narrator, guests, site, table: Table::default(), outage, stock_crontab }
@@ -100,7 +100,7 @@ impl Story {
     }
 
     fn break_in(&mut self) {
-        let hosts = INFECTED.map(|host| format!("node-{host}")).join(" and ");
+        let hosts = INFECTED.map(|host| format!("host-{host}")).join(" and ");
         self.narrator.announce(format!("An intruder adds a line to the crontabs of {hosts}."));
         let began = Instant::now();
         for host in INFECTED {
@@ -201,7 +201,7 @@ impl Story {
     fn damage_the_crontab(&self) {
         self.site.shell(VICTIM, "storage.sh");
         self.narrator.announce(format!(
-            "The job and a storage script write the crontab of node-{VICTIM} at the same time."
+            "The job and a storage script write the crontab of host-{VICTIM} at the same time."
         ));
         let damage = wait_for("the guard names both writers", LIMIT, || {
             self.site.findings(VICTIM, "file-damaged").into_iter().find(|damage| {
@@ -218,12 +218,12 @@ impl Story {
     fn cut_the_power(&mut self) {
         let vm = self.guests[0].name();
         assert_eq!(self.site.cluster().wait_vm_runs(vm, None), VICTIM, "{vm} has left its host");
-        self.narrator.announce(format!("node-{VICTIM} loses power, with {vm} on it."));
+        self.narrator.announce(format!("host-{VICTIM} loses power, with {vm} on it."));
         self.guests.iter_mut().for_each(Guest::look);
         self.site.cut_power(VICTIM);
         self.guests.iter_mut().for_each(Guest::look);
         let host = self.site.cluster().wait_vm_runs(vm, Some(VICTIM));
-        self.narrator.say(format!("{vm} restarts on node-{host}."));
+        self.narrator.say(format!("{vm} restarts on host-{host}."));
         guests::wait_writing(&mut self.guests);
         guests::ping(self.site.cluster(), DESK, VMS);
         self.narrator.say(format!("{vm} has checked its disk, writes again, and is back on VLAN 20."));
@@ -232,7 +232,7 @@ impl Story {
     fn boot_again(&mut self) {
         let nuls = |site: &Site| site.read(VICTIM, CRONTAB).matches('\0').count();
         self.narrator
-            .announce(format!("node-{VICTIM} boots, with {} NUL bytes in its crontab.", nuls(&self.site)));
+            .announce(format!("host-{VICTIM} boots, with {} NUL bytes in its crontab.", nuls(&self.site)));
         assert_ne!(nuls(&self.site), 0, "the crontab was repaired before the boot");
         self.site.power_on(VICTIM);
         self.narrator.quote(&self.site.shell(VICTIM, "cat /run/repair.log"));
@@ -253,7 +253,7 @@ impl Story {
                 Some(job) => {
                     _ = self.show(host, &format!("holdfast guard quarantine {} --yes", text(&job["id"])))
                 }
-                None => self.narrator.say(format!("On node-{host}, the restored crontab no longer has it.")),
+                None => self.narrator.say(format!("On host-{host}, the restored crontab no longer has it.")),
             }
             self.site.shell(host, "ip link set vs0 down");
         }
@@ -266,13 +266,13 @@ impl Story {
     fn diagnose(&mut self) {
         self.narrator.announce("The operator collects the logs of all hosts, and asks what happened.");
         for host in self.site.hosts() {
-            let bundle = format!("/node-{host}.tar.gz");
+            let bundle = format!("/host-{host}.tar.gz");
             self.site.shell(host, &format!("holdfast collect -o {bundle}"));
             fs::rename(self.site.path(host, &bundle), self.site.path(DESK, &bundle))
                 .expect("the bundle exists");
         }
-        let report = self.show(DESK, "holdfast diagnose --brief node-*.tar.gz");
-        let details = self.site.json(DESK, "holdfast diagnose node-*.tar.gz");
+        let report = self.show(DESK, "holdfast diagnose --brief host-*.tar.gz");
+        let details = self.site.json(DESK, "holdfast diagnose host-*.tar.gz");
         let has_cause = |id| list(&details["causes"]).iter().any(|cause| cause["id"] == id);
         let parts = [
             ("the job", report.contains(JOB) && has_cause("malware-xorddos")),
@@ -294,15 +294,15 @@ impl Story {
         for &host in self.expelled() {
             self.wait_in_sync();
             self.guests.iter_mut().for_each(Guest::look);
-            self.show(DESK, &format!("holdfast node expel node-{host} --yes"));
+            self.show(DESK, &format!("holdfast host expel host-{host} --yes"));
             let places = VMS
-                .map(|vm| format!("{vm} runs on node-{}", self.site.cluster().wait_vm_runs(vm, Some(host))));
+                .map(|vm| format!("{vm} runs on host-{}", self.site.cluster().wait_vm_runs(vm, Some(host))));
             guests::wait_writing(&mut self.guests);
             self.narrator.say(format!("{}.", places.join(", and ")));
         }
         for host in &INFECTED[self.expelled().len()..] {
             self.narrator
-                .say(format!("node-{host} must wait for a new host, because the majority needs it."));
+                .say(format!("host-{host} must wait for a new host, because the majority needs it."));
         }
     }
 
@@ -313,7 +313,7 @@ impl Story {
         let has_access = |host: usize| {
             let token = cluster.dir(host).join("admin.token");
             let remote =
-                ["token", "create", "--node", &address(DESK), "--token-file", &token.to_string_lossy()];
+                ["token", "create", "--connect", &address(DESK), "--token-file", &token.to_string_lossy()];
             cluster.try_cli(host, &remote).is_ok() || cluster.try_cli(host, &["token", "create"]).is_ok()
         };
         assert!(has_access(DESK), "the operator is locked out");

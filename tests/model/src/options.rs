@@ -20,7 +20,7 @@ Bounds of dfs and walk:
   --wipes N          disks that come back empty (0)
   --leases           owners read under leases
   --releases         owners read under leases, and may release them
-  --shared-node      copies A and B are on two disks of one node, each with its own engine
+  --shared-host      copies A and B are on two disks of one host, each with its own engine
   --single-copies    control also grants sets of one copy
   --change NAME      leave a rule out, by its name in the suite; may be given several times
   --seconds N        stop after that time (60)
@@ -86,7 +86,7 @@ fn options(bounds: Bounds, words: &[&str]) -> Result<Options, String> {
         match name {
             "--leases" => options.bounds.leases = true,
             "--releases" => (options.bounds.leases, options.bounds.releases) = (true, true),
-            "--shared-node" => options.bounds.shared_node = true,
+            "--shared-host" => options.bounds.shared_host = true,
             "--single-copies" => options.bounds.single_copies = true,
             "--epochs" => options.bounds.epochs = number(name, value()?, 1, MAX_EPOCHS)?,
             "--writes" => options.bounds.writes = number(name, value()?, 0, MAX_WRITES)?,

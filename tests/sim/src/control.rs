@@ -1,6 +1,6 @@
 //! A simulated control plane: a single cluster map, changed by `holdfast_cluster::apply`. A call arrives
 //! after a delay if the caller can reach a majority. Replies can be lost, followers can lag, and the majority
-//! can be lost temporarily. Leader decisions use the real `holdfast-director` with simulated node liveness.
+//! can be lost temporarily. Leader decisions use the real `holdfast-director` with simulated host liveness.
 
 use crate::event::Event;
 use crate::failure::{Checker, Failure};
@@ -11,12 +11,12 @@ use holdfast_cluster::{
     ClusterMap, Command, CommandOf, CommandResult, DiskCommand, ProposeError, ReplacementReason,
     SingleCommand, UnixSeconds, apply,
 };
-use holdfast_director::{Leader, NodeObservation};
+use holdfast_director::{HostObservation, Leader};
 use holdfast_engine::Input;
 use holdfast_liveness::Liveness;
 use holdfast_procedures::Answer;
 use holdfast_store::DiskIdentity;
-use holdfast_types::{DiskId, Duration, NodeId, SegmentCommandResult, Time};
+use holdfast_types::{DiskId, Duration, HostId, SegmentCommandResult, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -25,12 +25,12 @@ const DIRECT_EVERY: Duration = Duration::from_millis(100);
 /// Delay before retrying a call whose outcome is unknown.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// A request from a node to the control plane.
+/// A request from a host to the control plane.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// The calling node.
-    pub node: NodeId,
-    /// The caller's daemon incarnation, as counted by `Node::run`.
+    /// The calling host.
+    pub host: HostId,
+    /// The caller's daemon incarnation, as counted by `Host::run`.
     pub process: u64,
     pub command: Command,
     /// The action to take on the reply.
@@ -39,7 +39,7 @@ pub struct Call {
     pub is_retry: bool,
 }
 
-/// The action that a node takes when the control plane replies.
+/// The action that a host takes when the control plane replies.
 #[derive(Clone, Debug)]
 pub enum OnReply {
     /// Finish starting the daemon with the assigned incarnation.
@@ -74,9 +74,9 @@ pub struct Control {
     pub unavailable: bool,
     /// True while followers lag and replies get lost.
     pub flaky: bool,
-    /// Time without a response after which a node is declared down.
+    /// Time without a response after which a host is declared down.
     pub down_after: Duration,
-    answered: BTreeMap<NodeId, Time>,
+    answered: BTreeMap<HostId, Time>,
     /// The time of the last disk status report. A time in the future suspends the reports.
     pub last_disk_report: Time,
     /// The director's state.
@@ -94,35 +94,35 @@ impl Control {
 }
 
 impl World {
-    /// Returns true if the control plane is available and the node can reach a majority, counting itself.
-    pub fn reaches_control(&self, node: NodeId) -> bool {
-        let running = |n: &NodeId| self.nodes[n].is_running() && self.net.open(node, *n);
-        let reached = self.nodes.keys().filter(|n| running(n)).count();
-        !self.control.unavailable && self.nodes[&node].is_running() && reached * 2 > self.nodes.len()
+    /// Returns true if the control plane is available and the host can reach a majority, counting itself.
+    pub fn reaches_control(&self, host: HostId) -> bool {
+        let running = |n: &HostId| self.hosts[n].is_running() && self.net.open(host, *n);
+        let reached = self.hosts.keys().filter(|n| running(n)).count();
+        !self.control.unavailable && self.hosts[&host].is_running() && reached * 2 > self.hosts.len()
     }
 
     /// Sends a command to the control plane with a random delay.
-    pub fn call(&mut self, node: NodeId, command: Command, then: OnReply) {
-        let process = self.nodes[&node].run;
+    pub fn call(&mut self, host: HostId, command: Command, then: OnReply) {
+        let process = self.hosts[&host].run;
         let delay = Duration::from_micros(300 + self.rng.below(5000));
-        self.queue.after(delay, Event::Call(Call { node, process, command, then, is_retry: false }));
+        self.queue.after(delay, Event::Call(Call { host, process, command, then, is_retry: false }));
     }
 
     /// Applies a call if the caller has a majority, and schedules the reply. A retry is dropped if its daemon
     /// has died.
     pub(crate) fn handle_call(&mut self, call: Call) {
-        let lives = self.nodes[&call.node].run == call.process && self.nodes[&call.node].process.is_some();
+        let lives = self.hosts[&call.host].run == call.process && self.hosts[&call.host].process.is_some();
         if call.is_retry && !lives {
             return;
         }
         let mut answer = CallReply::Unknown;
         let is_of_procedure = matches!(call.then, OnReply::Procedure(_));
-        if self.reaches_control(call.node) && !(is_of_procedure && self.loses_message()) {
+        if self.reaches_control(call.host) && !(is_of_procedure && self.loses_message()) {
             let grant = matches!(call.command, Command::Segment(_));
             let before = self.control.map.version;
             let result = self.control.apply(call.command.clone());
             if grant || self.control.map.version != before {
-                self.note(|| format!("control: node {} {:?} -> {result:?}", call.node, call.command));
+                self.note(|| format!("control: host {} {:?} -> {result:?}", call.host, call.command));
             }
             if let (Command::Snapshot(command), Ok(result)) = (&call.command, &result) {
                 self.watch_snapshot(command, result);
@@ -138,14 +138,14 @@ impl World {
 
     /// Delivers a control plane reply to the caller.
     pub(crate) fn handle_call_reply(&mut self, call: Call, answer: CallReply) -> Result<(), Failure> {
-        let node = call.node;
-        if self.nodes[&node].run != call.process || self.nodes[&node].process.is_none() {
+        let host = call.host;
+        if self.hosts[&host].run != call.process || self.hosts[&host].process.is_none() {
             return Ok(());
         }
         let result = match (answer, &call.then) {
             (CallReply::Unknown, OnReply::Proposed(number)) => {
                 let input = Input::Proposed { number: *number, result: SegmentCommandResult::Unknown };
-                return self.input(node, input);
+                return self.input(host, input);
             }
             (CallReply::Unknown, OnReply::Procedure(caller)) => {
                 return self.deliver(*caller, Answer::Proposed(Err(ProposeError::Unknown)));
@@ -158,18 +158,18 @@ impl World {
         };
         match (call.then, result) {
             (OnReply::Proposed(number), Ok(CommandResult::Segment(result))) => {
-                self.input(node, Input::Proposed { number, result })
+                self.input(host, Input::Proposed { number, result })
             }
             (OnReply::Proposed(number), _) => {
-                self.input(node, Input::Proposed { number, result: SegmentCommandResult::Refused })
+                self.input(host, Input::Proposed { number, result: SegmentCommandResult::Refused })
             }
-            (OnReply::Start, Ok(CommandResult::Incarnation(run))) => self.start_up(node, run),
+            (OnReply::Start, Ok(CommandResult::Incarnation(run))) => self.start_up(host, run),
             (OnReply::Renew, Ok(CommandResult::Incarnation(run))) => {
-                self.input(node, Input::GatewayRenewed(run))
+                self.input(host, Input::GatewayRenewed(run))
             }
             (OnReply::Wipe(disk, nonce), Ok(CommandResult::DiskIncarnation(incarnation))) => {
                 let cluster = self.control.map.cluster;
-                self.format_for_operator(DiskIdentity { cluster, node, disk, incarnation, boot_nonce: nonce })
+                self.format_for_operator(DiskIdentity { cluster, host, disk, incarnation, boot_nonce: nonce })
             }
             (OnReply::Procedure(caller), result) => {
                 self.deliver(caller, Answer::Proposed(result.map_err(ProposeError::Rejected)))
@@ -177,33 +177,33 @@ impl World {
             (OnReply::Nothing, _) => Ok(()),
             (then, result) => Err(Failure::new(
                 Checker::NoError,
-                format!("control answered {result:?} to {then:?} of node {node}"),
+                format!("control answered {result:?} to {then:?} of host {host}"),
             )),
         }
     }
 
     /// Finishes a daemon's start once it has an incarnation. Uses the real daemon's order: map, incarnation,
     /// disks.
-    fn start_up(&mut self, node: NodeId, run: holdfast_types::ProcessIncarnation) -> Result<(), Failure> {
-        let shards = self.nodes[&node].config.shards;
-        self.note(|| format!("node {node} started as run {} with {shards} shards", run.0));
+    fn start_up(&mut self, host: HostId, run: holdfast_types::ProcessIncarnation) -> Result<(), Failure> {
+        let shards = self.hosts[&host].config.shards;
+        self.note(|| format!("host {host} started as run {} with {shards} shards", run.0));
         let map = self.control.map.clone();
-        self.input(node, Input::Map(map))?;
-        if let Some(process) = self.nodes.get_mut(&node).and_then(|n| n.process.as_mut()) {
+        self.input(host, Input::Map(map))?;
+        if let Some(process) = self.hosts.get_mut(&host).and_then(|n| n.process.as_mut()) {
             process.incarnation = Some(run);
         }
-        self.input(node, Input::Started(run))?;
-        self.end_abandoned_sessions(node);
-        let disks: Vec<DiskId> = self.nodes[&node].disks.keys().copied().collect();
-        disks.into_iter().try_for_each(|disk| self.attach(node, disk))
+        self.input(host, Input::Started(run))?;
+        self.end_abandoned_sessions(host);
+        let disks: Vec<DiskId> = self.hosts[&host].disks.keys().copied().collect();
+        disks.into_iter().try_for_each(|disk| self.attach(host, disk))
     }
 
     /// Wipes a disk that its store rejected, as an operator would. The data is rebuilt from other copies.
-    pub fn wipe(&mut self, node: NodeId, disk: DiskId) {
+    pub fn wipe(&mut self, host: HostId, disk: DiskId) {
         let nonce = self.rng.draw().max(1);
         let Some(expect) = self.control.map.disks.get(&disk).map(|d| d.incarnation) else { return };
         self.call(
-            node,
+            host,
             Command::Disk(DiskCommand::NewIncarnation { disk, expect, boot_nonce: nonce }),
             OnReply::Wipe(disk, nonce),
         );
@@ -213,19 +213,19 @@ impl World {
     pub(crate) fn run_director(&mut self) {
         self.queue.after(DIRECT_EVERY, Event::RunDirector);
         let now = self.queue.now();
-        let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
-        let answers: Vec<NodeId> = nodes.iter().copied().filter(|n| self.reaches_control(*n)).collect();
-        for node in &answers {
-            self.control.answered.insert(*node, now);
+        let hosts: Vec<HostId> = self.hosts.keys().copied().collect();
+        let answers: Vec<HostId> = hosts.iter().copied().filter(|n| self.reaches_control(*n)).collect();
+        for host in &answers {
+            self.control.answered.insert(*host, now);
         }
         if answers.is_empty() {
-            // No node reaches a majority, so there is no leader. Restart every node's failure timeout, as a
+            // No host reaches a majority, so there is no leader. Restart every host's failure timeout, as a
             // newly elected leader does.
-            self.control.answered.extend(nodes.iter().map(|n| (*n, now)));
+            self.control.answered.extend(hosts.iter().map(|n| (*n, now)));
             return;
         }
         self.report_disks(&answers);
-        let seen = nodes.into_iter().map(|node| (node, self.seen(node, &answers))).collect();
+        let seen = hosts.into_iter().map(|host| (host, self.seen(host, &answers))).collect();
         let map = self.map();
         self.control.leader.observe_map(now, &map);
         let decision = self.control.leader.decide(now, UnixSeconds(now.0 / 1_000_000_000), &map, &seen);
@@ -245,35 +245,35 @@ impl World {
             replaced.iter().filter(|r| r.reason == ReplacementReason::NoRoom).count() as u64;
     }
 
-    /// Returns the leader's view of a node.
-    fn seen(&self, node: NodeId, answers: &[NodeId]) -> NodeObservation {
-        let silence = self.control.answered.get(&node).map(|at| self.queue.now().since(*at));
+    /// Returns the leader's view of a host.
+    fn seen(&self, host: HostId, answers: &[HostId]) -> HostObservation {
+        let silence = self.control.answered.get(&host).map(|at| self.queue.now().since(*at));
         let liveness = match silence {
-            _ if answers.contains(&node) => Liveness::Alive,
+            _ if answers.contains(&host) => Liveness::Alive,
             Some(silence) if silence < self.control.down_after => Liveness::Suspect,
             _ => Liveness::Dead,
         };
-        let run = self.nodes[&node].process.as_ref().and_then(|p| p.incarnation).unwrap_or_default();
-        NodeObservation::new(liveness, run)
+        let run = self.hosts[&host].process.as_ref().and_then(|p| p.incarnation).unwrap_or_default();
+        HostObservation::new(liveness, run)
     }
 
-    /// Gives a node the cluster map if it has changed, and schedules the next poll.
-    pub(crate) fn poll_map(&mut self, node: NodeId, process: u64) -> Result<(), Failure> {
-        if self.nodes[&node].run != process {
+    /// Gives a host the cluster map if it has changed, and schedules the next poll.
+    pub(crate) fn poll_map(&mut self, host: HostId, process: u64) -> Result<(), Failure> {
+        if self.hosts[&host].run != process {
             return Ok(());
         }
         let late = if self.control.flaky { 1500 } else { 30 };
         let again = Duration::from_millis(2 + self.rng.below(late));
-        self.queue.after(again, Event::PollMap { node, process });
-        if self.machine.is_lagging(self.queue.now(), node) {
+        self.queue.after(again, Event::PollMap { host, process });
+        if self.machine.is_lagging(self.queue.now(), host) {
             return Ok(());
         }
         let map = self.control.map.clone();
         // Deliver maps only after the daemon has registered with the control plane and received its
         // incarnation.
-        let started = self.nodes[&node].process.as_ref().is_some_and(|p| p.incarnation.is_some());
-        if started && self.reaches_control(node) && self.seen.insert(node, map.version) != Some(map.version) {
-            return self.input(node, Input::Map(map));
+        let started = self.hosts[&host].process.as_ref().is_some_and(|p| p.incarnation.is_some());
+        if started && self.reaches_control(host) && self.seen.insert(host, map.version) != Some(map.version) {
+            return self.input(host, Input::Map(map));
         }
         Ok(())
     }
@@ -281,17 +281,17 @@ impl World {
     /// Serves the engine's request for the latest map, and reports whether the control plane was reachable.
     pub(crate) fn fetch_latest_map(
         &mut self,
-        ShardRef { node, shard }: ShardRef,
+        ShardRef { host, shard }: ShardRef,
         process: u64,
     ) -> Result<(), Failure> {
-        if self.nodes[&node].run != process {
+        if self.hosts[&host].run != process {
             return Ok(());
         }
-        let found = self.reaches_control(node);
+        let found = self.reaches_control(host);
         if found {
             let map = self.control.map.clone();
-            self.input(node, Input::Map(map))?;
+            self.input(host, Input::Map(map))?;
         }
-        self.input(node, Input::MapRefreshDone { shard, found })
+        self.input(host, Input::MapRefreshDone { shard, found })
     }
 }

@@ -1,4 +1,4 @@
-//! A node's disk, built on the store's `SimDisk`. The wrapper adds injected faults, and the boot nonces that
+//! A host's disk, built on the store's `SimDisk`. The wrapper adds injected faults, and the boot nonces that
 //! a real daemon keeps in its data directory. It can also fake flushes, which the durability checker must
 //! detect.
 
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use holdfast_procedures::disk::OpenNonces;
 use holdfast_store::DiskIdentity;
 use holdfast_store::testing::{Cut, Rng, SimDisk};
-use holdfast_types::{BLOCK_BYTES, DiskDone, DiskId, DiskOrder, DiskOrderKind, NodeId};
+use holdfast_types::{BLOCK_BYTES, DiskDone, DiskId, DiskOrder, DiskOrderKind, HostId};
 use std::collections::VecDeque;
 use std::ops::Range;
 
@@ -15,14 +15,14 @@ use std::ops::Range;
 const PAGE_MAGIC: &[u8] = b"HFEXTENT";
 const FLASH_PAGE_BLOCKS: u64 = 4;
 
-/// Returns the ID of the disk with the given index on a node.
-pub fn disk_id(node: NodeId, number: u16) -> DiskId {
-    DiskId(u128::from(node.0) << 96 | u128::from(number) << 16 | 0xD)
+/// Returns the ID of the disk with the given index on a host.
+pub fn disk_id(host: HostId, number: u16) -> DiskId {
+    DiskId(u128::from(host.0) << 96 | u128::from(number) << 16 | 0xD)
 }
 
-/// Returns the node that contains a disk. Simulated disks never move.
-pub fn node_of(disk: DiskId) -> NodeId {
-    NodeId((disk.0 >> 96) as u16)
+/// Returns the host that contains a disk. Simulated disks never move.
+pub fn host_of(disk: DiskId) -> HostId {
+    HostId((disk.0 >> 96) as u16)
 }
 
 /// A simulated disk and its fault state.

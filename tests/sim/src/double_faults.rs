@@ -6,7 +6,7 @@ use crate::faults::{Healing, PermanentLoss};
 use crate::world::World;
 use holdfast_store::Layout;
 use holdfast_store::testing::{Cut, Rng};
-use holdfast_types::{BLOCK_BYTES, DiskId, Duration, EXTENT_BLOCKS, NodeId};
+use holdfast_types::{BLOCK_BYTES, DiskId, Duration, EXTENT_BLOCKS, HostId};
 
 /// Number of requests in a burst. Their records exceed the log that a store retains.
 const BURST_REQUESTS: u64 = 1200;
@@ -14,25 +14,25 @@ const BURST_REQUESTS: u64 = 1200;
 const MAX_BURSTS: u64 = 2;
 /// Number of small records that every store still has in its log.
 const MAX_LAG_RECORDS: u64 = 20;
-/// Downtime after which a node's copies have left their in-sync sets.
+/// Downtime after which a host's copies have left their in-sync sets.
 const DROPPED_AFTER: Duration = Duration::from_secs(5);
 
 impl World {
-    /// Takes a node down, and makes the clients send a burst of requests in the meantime.
+    /// Takes a host down, and makes the clients send a burst of requests in the meantime.
     pub fn leave_during_burst(&mut self, lasts: Duration) {
         if self.faults.bursts == MAX_BURSTS || !self.all_placeable_copies_in_set() {
             return;
         }
         self.faults.bursts += 1;
-        let node = self.any_node();
-        self.take_down(node, lasts);
+        let host = self.any_host();
+        self.take_down(host, lasts);
         self.watch.requests_left += BURST_REQUESTS;
         self.watch.burst_left += BURST_REQUESTS;
     }
 
-    fn take_down(&mut self, node: NodeId, lasts: Duration) {
-        self.crash(node, Cut::Torn);
-        self.queue.after(DROPPED_AFTER + lasts, Event::Heal(Healing::Start(node)));
+    fn take_down(&mut self, host: HostId, lasts: Duration) {
+        self.crash(host, Cut::Torn);
+        self.queue.after(DROPPED_AFTER + lasts, Event::Heal(Healing::Start(host)));
     }
 
     /// Makes writes fail with ENOSPC on one disk or on all. On a sparse file only the extents are affected.
@@ -51,7 +51,7 @@ impl World {
         }
     }
 
-    /// Cuts all power. A node never returns, and another node finds an extent page unreadable.
+    /// Cuts all power. A host never returns, and another host finds an extent page unreadable.
     pub fn black_out(&mut self) {
         let Some(info) = self.map().segments.values().next().cloned() else { return };
         if self.faults.has_lost_one()
@@ -67,17 +67,17 @@ impl World {
         let Some(block) = self.disk(damaged.disk).lose_block_in(pages, &mut rng) else { return };
         self.faults.damaged += 1;
         self.note(|| format!("fault: page block {block} of disk {} cannot be read", damaged.disk));
-        self.lose(PermanentLoss::Node(gone.node));
-        for node in self.nodes.keys().copied().collect::<Vec<_>>() {
-            self.crash(node, Cut::Torn);
-            self.start(node);
+        self.lose(PermanentLoss::Host(gone.host));
+        for host in self.hosts.keys().copied().collect::<Vec<_>>() {
+            self.crash(host, Cut::Torn);
+            self.start(host);
         }
     }
 
     /// Returns true if a copy is closed, far behind or short of space. If that were the last complete copy, it
     /// could not catch up, and the segment would have to wait for an operator.
     fn has_lagging_copy(&self) -> bool {
-        let engines = self.nodes.values().flat_map(|node| node.engines());
+        let engines = self.hosts.values().flat_map(|host| host.engines());
         if engines
             .clone()
             .flat_map(|engine| engine.disk_usage())
@@ -104,8 +104,8 @@ impl World {
         let Some(info) = self.map().segments.values().next().cloned() else { return };
         let copy = info.active.set[self.rng.below(info.active.set.len() as u64) as usize];
         if info.active.set.len() > 1 {
-            if self.nodes.values().all(|node| node.is_running()) {
-                self.take_down(copy.node, lasts);
+            if self.hosts.values().all(|host| host.is_running()) {
+                self.take_down(copy.host, lasts);
             }
             return;
         }
@@ -130,7 +130,7 @@ impl World {
     }
 
     pub fn layout_of(&mut self, disk: DiskId) -> Layout {
-        let config = self.nodes[&NodeId(1)].config.store;
+        let config = self.hosts[&HostId(1)].config.store;
         // Every simulated disk is large enough to be formatted.
         holdfast_store::layout(self.disk(disk).size(), &config).expect("the disk has a layout")
     }

@@ -6,7 +6,7 @@ use crate::faults::Healing;
 use crate::procedures::ProcedureEvent;
 use crate::shards::{Sender, ShardRef};
 use bytes::Bytes;
-use holdfast_types::{ConnectionId, DiskId, Duration, NodeId, Time};
+use holdfast_types::{ConnectionId, DiskId, Duration, HostId, Time};
 use std::collections::BTreeMap;
 
 /// A scheduled simulation event.
@@ -15,7 +15,7 @@ pub enum Event {
     /// A frame reaches its peer, unless the link has broken in the meantime.
     Frame {
         from: ShardRef,
-        to: NodeId,
+        to: HostId,
         /// The link's generation when the frame was sent. Each reconnection starts a new generation.
         generation: u64,
         header: Bytes,
@@ -25,7 +25,7 @@ pub enum Event {
     LinkLost {
         /// The shard that opened the link.
         from: ShardRef,
-        to: NodeId,
+        to: HostId,
         /// The link's generation when it broke. The event is ignored if the link has reconnected since.
         generation: u64,
     },
@@ -34,7 +34,7 @@ pub enum Event {
         from: ShardRef,
         /// The daemon incarnation of `from`.
         process: u64,
-        to: NodeId,
+        to: HostId,
     },
     /// A disk executes one queued order.
     Disk {
@@ -57,16 +57,16 @@ pub enum Event {
     },
     /// A shard reads what a client has sent during its pause.
     Readable {
-        node: NodeId,
+        host: HostId,
         connection: ConnectionId,
     },
-    /// A node polls the control plane for a newer map.
+    /// A host polls the control plane for a newer map.
     PollMap {
-        node: NodeId,
+        host: HostId,
         /// The daemon incarnation that polls.
         process: u64,
     },
-    /// A node receives the latest map that its engine requested, if it can reach the control plane.
+    /// A host receives the latest map that its engine requested, if it can reach the control plane.
     FetchMap {
         at: ShardRef,
         /// The daemon incarnation that made the request.
@@ -77,7 +77,7 @@ pub enum Event {
     /// The control plane's reply reaches the caller.
     Answer(Call, CallReply),
     Procedure(ProcedureEvent),
-    /// The director evaluates the nodes and the cluster map.
+    /// The director evaluates the hosts and the cluster map.
     RunDirector,
     /// A client's bytes reach its gateway.
     ToServer {

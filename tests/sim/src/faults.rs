@@ -1,20 +1,20 @@
 //! Injects and heals random faults. The faults stay within these limits:
 //!
-//! - Any number of nodes may lose power, pause or be isolated, simultaneously and in any order. No
+//! - Any number of hosts may lose power, pause or be isolated, simultaneously and in any order. No
 //!   acknowledged write may be lost. A disk that loses power keeps all data that it reported as durable.
-//! - Only one node per run has its disks corrupted, and no other node has faults in that run. Otherwise the
+//! - Only one host per run has its disks corrupted, and no other host has faults in that run. Otherwise the
 //!   only good copy could leave the in-sync set S, and data loss would be legitimate.
 //! - Requests in flight on an abandoned session may take effect until a request completes on the port's next
 //!   session.
 //! - A VM may get a new process at any time while the old one keeps running. The old process's requests may
 //!   take effect until a request of the new process completes.
-//! - An operator may declare one disk or node lost per run. The control plane refuses if that could lose
+//! - An operator may declare one disk or host lost per run. The control plane refuses if that could lose
 //!   data.
 //! - At most one disk fails per run, and only while every copy is in S.
-//! - At most one node or disk is permanently lost per run, and only while every copy is in S. Otherwise it
+//! - At most one host or disk is permanently lost per run, and only while every copy is in S. Otherwise it
 //!   could hold the only in-sync copy, and data loss would be legitimate.
 
-use crate::disk::{Disk, disk_id, node_of};
+use crate::disk::{Disk, disk_id, host_of};
 use crate::event::Event;
 use crate::failure::Failure;
 use crate::options::FaultKind;
@@ -22,7 +22,7 @@ use crate::shards::ShardRef;
 use crate::world::World;
 use holdfast_cluster::DiskState;
 use holdfast_store::testing::{Cut, Rng};
-use holdfast_types::{DiskId, Duration, NodeId, ReplicaRef};
+use holdfast_types::{DiskId, Duration, HostId, ReplicaRef};
 use std::collections::BTreeSet;
 
 /// Maximum interval between two faults.
@@ -36,10 +36,10 @@ const SLOW_DURATION_FACTOR: u64 = 5;
 /// An action that ends a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Healing {
-    /// The node starts.
-    Start(NodeId),
+    /// The host starts.
+    Start(HostId),
     /// The paused daemon resumes.
-    Resume(NodeId),
+    Resume(HostId),
     /// The paused shard resumes.
     ResumeShard(ShardRef),
     /// The hanging disk responds again.
@@ -50,8 +50,8 @@ pub enum Healing {
     RestoreDiskSpeed(DiskId),
     /// The file system under the disk has free space again.
     FreeSpace(DiskId),
-    /// The path between two nodes is restored.
-    RestorePath(NodeId, NodeId),
+    /// The path between two hosts is restored.
+    RestorePath(HostId, HostId),
     /// The control plane regains its majority and replies reliably.
     Control,
 }
@@ -61,35 +61,35 @@ pub enum Healing {
 pub struct Faults {
     /// True while random faults are being injected.
     pub active: bool,
-    /// The node whose disks are corrupted. If set, no other node has faults.
-    pub victim: Option<NodeId>,
+    /// The host whose disks are corrupted. If set, no other host has faults.
+    pub victim: Option<HostId>,
     /// Number of blocks damaged so far.
     pub damaged: u64,
     /// Blocks that were destroyed on the only in-sync copy, by their index within the extent. Only requests
     /// for these blocks may fail.
     pub destroyed: BTreeSet<u32>,
-    /// Number of bursts during which a node was down.
+    /// Number of bursts during which a host was down.
     pub bursts: u64,
     /// True once a disk has hung or been slow, or a daemon has been paused. Reports of silent or slow disks
     /// are then no longer errors. Pauses count because, to a resumed daemon, its disk appears to have hung.
     pub delayed_io: bool,
-    /// The permanently lost node or disk, if any.
+    /// The permanently lost host or disk, if any.
     pub gone: Option<PermanentLoss>,
     /// The disk that failed, or the disks that an operator declared lost.
     pub declared_lost: BTreeSet<DiskId>,
 }
 
-/// A permanently lost node or disk.
+/// A permanently lost host or disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PermanentLoss {
-    /// A node with all its disks.
-    Node(NodeId),
-    /// A single disk. The node's daemon runs without it.
+    /// A host with all its disks.
+    Host(HostId),
+    /// A single disk. The host's daemon runs without it.
     Disk(DiskId),
 }
 
 impl Faults {
-    /// Returns true if a node or disk is already lost or declared lost. A run allows only one loss.
+    /// Returns true if a host or disk is already lost or declared lost. A run allows only one loss.
     pub fn has_lost_one(&self) -> bool {
         self.gone.is_some() || !self.declared_lost.is_empty()
     }
@@ -100,7 +100,7 @@ impl World {
     pub fn lost_copies(&self, disk: DiskId) -> bool {
         let is_failed = self.control.map.disks.get(&disk).is_some_and(|d| d.state == DiskState::Failed);
         let is_gone = match self.faults.gone {
-            Some(PermanentLoss::Node(node)) => node == node_of(disk),
+            Some(PermanentLoss::Host(host)) => host == host_of(disk),
             Some(PermanentLoss::Disk(gone)) => gone == disk,
             None => false,
         };
@@ -110,26 +110,26 @@ impl World {
     /// Starts injecting random faults.
     pub fn inject_faults(&mut self) {
         if self.options.has_any(&[FaultKind::BitFlip, FaultKind::Unreadable, FaultKind::DroppedWrite]) {
-            self.faults.victim = Some(NodeId(1 + self.rng.below(self.nodes.len() as u64) as u16));
+            self.faults.victim = Some(HostId(1 + self.rng.below(self.hosts.len() as u64) as u16));
         }
         self.faults.active = !self.options.faults.is_empty();
         let pause = Duration::from_millis(self.rng.below(MAX_FAULT_INTERVAL_MS));
         self.queue.after(pause, Event::Fault);
     }
 
-    pub(crate) fn any_node(&mut self) -> NodeId {
-        let any = NodeId(1 + self.rng.below(self.nodes.len() as u64) as u16);
+    pub(crate) fn any_host(&mut self) -> HostId {
+        let any = HostId(1 + self.rng.below(self.hosts.len() as u64) as u16);
         self.faults.victim.unwrap_or(any)
     }
 
     pub(crate) fn any_disk(&mut self) -> DiskId {
-        let node = self.any_node();
-        self.any_disk_of(node)
+        let host = self.any_host();
+        self.any_disk_of(host)
     }
 
-    fn any_disk_of(&mut self, node: NodeId) -> DiskId {
-        let count = self.nodes[&node].disks.len() as u64;
-        disk_id(node, if count > 1 { self.rng.below(count) as u16 } else { 0 })
+    fn any_disk_of(&mut self, host: HostId) -> DiskId {
+        let count = self.hosts[&host].disks.len() as u64;
+        disk_id(host, if count > 1 { self.rng.below(count) as u16 } else { 0 })
     }
 
     /// Injects one fault and schedules the next.
@@ -157,18 +157,18 @@ impl World {
         match kind {
             FaultKind::Crash => {
                 let all = self.faults.victim.is_none() && self.rng.one_in(8);
-                let nodes = if all { self.nodes.keys().copied().collect() } else { vec![self.any_node()] };
-                for node in nodes {
+                let hosts = if all { self.hosts.keys().copied().collect() } else { vec![self.any_host()] };
+                for host in hosts {
                     let cut = [Cut::LoseAll, Cut::Torn, Cut::KeepAll][self.rng.below(3) as usize];
-                    self.crash(node, cut);
+                    self.crash(host, cut);
                     let quick = if self.rng.one_in(3) { Duration::from_millis(5) } else { lasts };
-                    self.queue.after(quick, Event::Heal(Healing::Start(node)));
+                    self.queue.after(quick, Event::Heal(Healing::Start(host)));
                 }
             }
             FaultKind::Pause => {
-                let node = self.any_node();
-                self.pause(node);
-                self.queue.after(lasts, Event::Heal(Healing::Resume(node)));
+                let host = self.any_host();
+                self.pause(host);
+                self.queue.after(lasts, Event::Heal(Healing::Resume(host)));
             }
             FaultKind::ShardPause => self.pause_some_shard(lasts),
             FaultKind::Link => self.break_some_link(),
@@ -221,8 +221,8 @@ impl World {
             // random.
             FaultKind::Abort => {}
             FaultKind::Stop => {
-                let node = self.any_node();
-                self.stop(node, lasts);
+                let host = self.any_host();
+                self.stop(host, lasts);
             }
             FaultKind::Move => {
                 let client = self.rng.below(self.clients.len() as u64) as usize;
@@ -239,43 +239,43 @@ impl World {
         }
     }
 
-    /// Isolates a random node from all other nodes or from just one.
+    /// Isolates a random host from all other hosts or from just one.
     fn partition(&mut self, lasts: Duration) {
-        let node = self.any_node();
-        let one = self.rng.one_in(2).then(|| NodeId(1 + self.rng.below(self.nodes.len() as u64) as u16));
-        let others: Vec<NodeId> = self.nodes.keys().copied().collect();
-        for other in others.into_iter().filter(|o| *o != node && one.is_none_or(|one| one == *o)) {
-            self.cut(node, other);
-            self.queue.after(lasts, Event::Heal(Healing::RestorePath(node, other)));
+        let host = self.any_host();
+        let one = self.rng.one_in(2).then(|| HostId(1 + self.rng.below(self.hosts.len() as u64) as u16));
+        let others: Vec<HostId> = self.hosts.keys().copied().collect();
+        for other in others.into_iter().filter(|o| *o != host && one.is_none_or(|one| one == *o)) {
+            self.cut(host, other);
+            self.queue.after(lasts, Event::Heal(Healing::RestorePath(host, other)));
         }
     }
 
-    /// Blocks the path between two nodes.
-    pub fn cut(&mut self, a: NodeId, b: NodeId) {
-        self.note(|| format!("fault: nodes {a} and {b} are cut off from each other"));
+    /// Blocks the path between two hosts.
+    pub fn cut(&mut self, a: HostId, b: HostId) {
+        self.note(|| format!("fault: hosts {a} and {b} are cut off from each other"));
         self.net.cut(&mut self.queue, &mut self.rng, a, b);
     }
 
-    /// Restores the path between two nodes.
-    pub fn restore_path(&mut self, a: NodeId, b: NodeId) {
-        self.note(|| format!("nodes {a} and {b} reach each other"));
+    /// Restores the path between two hosts.
+    pub fn restore_path(&mut self, a: HostId, b: HostId) {
+        self.note(|| format!("hosts {a} and {b} reach each other"));
         self.net.restore_path(&mut self.queue, a, b);
     }
 
-    /// Permanently loses a random node or disk, at most once per run.
+    /// Permanently loses a random host or disk, at most once per run.
     fn lose_something(&mut self) {
         let copies = self.map().volumes.values().map(|v| usize::from(v.copies)).max().unwrap_or_default();
-        let spare_node = self.nodes.len() > copies;
-        let spare = copies > 1 && (spare_node || self.options.disks > 1);
+        let spare_host = self.hosts.len() > copies;
+        let spare = copies > 1 && (spare_host || self.options.disks > 1);
         let free = !self.faults.has_lost_one() && self.faults.victim.is_none();
         if !spare || !free || !self.all_copies_in_set() {
             return;
         }
-        // Choose a node or disk that holds a copy.
+        // Choose a host or disk that holds a copy.
         let carries: Vec<ReplicaRef> = self.map().segments.values().flat_map(|s| s.members.clone()).collect();
         let copy = carries[self.rng.below(carries.len() as u64) as usize];
-        let gone = if spare_node && self.rng.one_in(2) {
-            PermanentLoss::Node(copy.node)
+        let gone = if spare_host && self.rng.one_in(2) {
+            PermanentLoss::Host(copy.host)
         } else {
             PermanentLoss::Disk(copy.disk)
         };
@@ -285,7 +285,7 @@ impl World {
     /// Makes a random disk fail, at most once per run.
     fn fail_some_disk(&mut self) {
         let free = !self.faults.has_lost_one() && self.faults.victim.is_none();
-        if !free || self.nodes.len() == 1 || !self.all_copies_in_set() {
+        if !free || self.hosts.len() == 1 || !self.all_copies_in_set() {
             return;
         }
         let (disk, writes) = (self.any_disk(), self.rng.one_in(2));
@@ -294,22 +294,22 @@ impl World {
         self.disk(disk).fail(writes, true);
     }
 
-    /// Permanently loses the given node or disk.
+    /// Permanently loses the given host or disk.
     pub fn lose(&mut self, gone: PermanentLoss) {
         self.note(|| format!("fault: {gone:?} is lost for ever"));
         self.faults.gone = Some(gone);
-        let node = match gone {
-            PermanentLoss::Node(node) => node,
-            PermanentLoss::Disk(disk) => node_of(disk),
+        let host = match gone {
+            PermanentLoss::Host(host) => host,
+            PermanentLoss::Disk(disk) => host_of(disk),
         };
-        self.crash(node, Cut::LoseAll);
-        // Restart the daemon without its lost disk. If the whole node is lost, `start` does nothing.
-        self.start(node);
+        self.crash(host, Cut::LoseAll);
+        // Restart the daemon without its lost disk. If the whole host is lost, `start` does nothing.
+        self.start(host);
     }
 
     fn damage(&mut self, how: fn(&mut Disk, &mut Rng) -> Option<u64>, what: &str) {
         // Damage a copy only if other copies can replace it.
-        let Some(victim) = self.faults.victim.filter(|_| self.nodes.len() > 1 && self.all_copies_in_set())
+        let Some(victim) = self.faults.victim.filter(|_| self.hosts.len() > 1 && self.all_copies_in_set())
         else {
             return;
         };
@@ -323,8 +323,8 @@ impl World {
     /// Ends one fault.
     pub fn heal(&mut self, healing: Healing) {
         match healing {
-            Healing::Start(node) => self.start(node),
-            Healing::Resume(node) => self.resume(node),
+            Healing::Start(host) => self.start(host),
+            Healing::Resume(host) => self.resume(host),
             Healing::ResumeShard(at) => self.resume_shard(at),
             Healing::ResumeDisk(disk) => self.resume_disk(disk),
             Healing::ResumeWriteback(disk) => self.resume_writeback(disk),
@@ -348,11 +348,11 @@ impl World {
             // The final checks need copies that stay where they are.
             self.pause_balancing(true);
         }
-        let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
-        for node in nodes {
-            self.resume(node);
-            self.shards_of(node).into_iter().for_each(|at| self.resume_shard(at));
-            let disks: Vec<DiskId> = self.nodes[&node].disks.keys().copied().collect();
+        let hosts: Vec<HostId> = self.hosts.keys().copied().collect();
+        for host in hosts {
+            self.resume(host);
+            self.shards_of(host).into_iter().for_each(|at| self.resume_shard(at));
+            let disks: Vec<DiskId> = self.hosts[&host].disks.keys().copied().collect();
             for disk in disks {
                 self.resume_disk(disk);
                 self.resume_writeback(disk);
@@ -361,12 +361,12 @@ impl World {
                 self.disk(disk).fail(false, false);
                 self.heal(Healing::FreeSpace(disk));
             }
-            if self.nodes[&node].stopping {
+            if self.hosts[&host].stopping {
                 // Finish the planned stop immediately. Otherwise the daemon would exit during the final
                 // checks.
-                self.crash(node, Cut::KeepAll);
+                self.crash(host, Cut::KeepAll);
             }
-            self.start(node);
+            self.start(host);
         }
     }
 }

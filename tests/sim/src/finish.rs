@@ -3,13 +3,13 @@
 //! the history and compares the copies.
 
 use crate::failure::{Checker, Failure};
+use crate::host::Process;
 use crate::nbd::Verb;
-use crate::node::Process;
 use crate::world::World;
 use holdfast_cluster::ClusterMap;
 use holdfast_engine::Input;
 use holdfast_replication::{CheckReport, DifferenceKind};
-use holdfast_types::{Duration, NodeId, SegmentKey};
+use holdfast_types::{Duration, HostId, SegmentKey};
 
 /// Timeout for pending requests to complete after all faults have healed.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(20);
@@ -93,7 +93,7 @@ impl World {
         };
         self.run_until(COMPLETE_WITHIN, "every segment is healthy", |w| {
             w.all_placeable_copies_in_set()
-                && w.nodes.values().flat_map(|n| &n.process).all(|p| is_sound(p, &w.control.map))
+                && w.hosts.values().flat_map(|n| &n.process).all(|p| is_sound(p, &w.control.map))
         })
     }
 
@@ -145,11 +145,11 @@ impl World {
         let owner = self.owner_of(key);
         self.input(owner, Input::Check { number, segment: key, pace: Duration::ZERO })?;
         let ended =
-            |w: &World| w.nodes[&owner].process.as_ref().is_some_and(|p| p.checks.contains_key(&number));
+            |w: &World| w.hosts[&owner].process.as_ref().is_some_and(|p| p.checks.contains_key(&number));
         self.run_until(CHECKED_WITHIN, "the copies are compared", ended)?;
-        let report = self.node(owner).process.as_mut().and_then(|p| p.checks.remove(&number)).flatten();
+        let report = self.host(owner).process.as_mut().and_then(|p| p.checks.remove(&number)).flatten();
         let Some(report) = report else {
-            return Ok(Err(Failure::new(Checker::EqualCopies, format!("node {owner} does not own {key:?}"))));
+            return Ok(Err(Failure::new(Checker::EqualCopies, format!("host {owner} does not own {key:?}"))));
         };
         self.verify_check_report(&report)?;
         if !report.skipped.is_empty() {
@@ -168,7 +168,7 @@ impl World {
             return Ok(());
         };
         let owner = self.owner_of(*key);
-        if self.nodes[&owner].paused.is_some() {
+        if self.hosts[&owner].paused.is_some() {
             return Ok(());
         }
         self.input(owner, Input::Check { number: BACKGROUND_CHECK, segment: *key, pace: Duration::ZERO })
@@ -191,8 +191,8 @@ impl World {
         unfreed.all(|c| self.lost_copies(c.disk))
     }
 
-    /// Returns the node that holds the segment's grant.
-    pub fn owner_of(&self, key: SegmentKey) -> NodeId {
+    /// Returns the host that holds the segment's grant.
+    pub fn owner_of(&self, key: SegmentKey) -> HostId {
         self.map().segments.get(&key.segment).map(|s| s.granted.owner).unwrap_or_default()
     }
 }

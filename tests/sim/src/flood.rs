@@ -11,7 +11,7 @@ use crate::nbd::{ServerMessage, Verb};
 use crate::session::Session;
 use crate::world::{JOURNAL_BYTES, POOL, World};
 use holdfast_cluster::{Command, CommandResult, UnixSeconds, VolumeCommand};
-use holdfast_types::{BLOCK_BYTES, ConnectionId, DiskId, Duration, NodeId, SEGMENT_BYTES, Time, VolumeId};
+use holdfast_types::{BLOCK_BYTES, ConnectionId, DiskId, Duration, HostId, SEGMENT_BYTES, Time, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 const GUESTS: usize = 6;
@@ -91,7 +91,7 @@ impl World {
 
     /// Ends the stall that [`World::begin_flood`] has caused.
     pub(crate) fn resume_writeback(&mut self, disk: DiskId) {
-        let process = self.nodes[&crate::disk::node_of(disk)].run;
+        let process = self.hosts[&crate::disk::host_of(disk)].run;
         for n in 0..self.disk(disk).end_stall() {
             self.queue.after(Duration::from_micros(50 * n as u64), Event::Disk { disk, process });
         }
@@ -125,7 +125,7 @@ impl World {
 
     fn add_guest(&mut self) {
         self.flood.volumes += 1;
-        let (name, copies) = (format!("flood{}", self.flood.volumes), self.options.nodes.min(3) as u8);
+        let (name, copies) = (format!("flood{}", self.flood.volumes), self.options.hosts.min(3) as u8);
         let (size, pool, created) = (SEGMENT_BYTES, POOL.to_owned(), UnixSeconds(0));
         let command = VolumeCommand::Create { name: name.clone(), size, copies, pool, created };
         let Ok(CommandResult::Volume(volume)) = self.control.apply(Command::Volume(command)) else { return };
@@ -153,9 +153,9 @@ impl World {
             guest.disconnected();
         }
         let Some(session) = &mut guest.session else {
-            let node = NodeId(1 + self.rng.below(self.nodes.len() as u64) as u16);
-            if self.flood.bytes_left > 0 && self.nodes[&node].is_running() {
-                guest.session = Some(self.open_session(node, guest.name.clone())?);
+            let host = HostId(1 + self.rng.below(self.hosts.len() as u64) as u16);
+            if self.flood.bytes_left > 0 && self.hosts[&host].is_running() {
+                guest.session = Some(self.open_session(host, guest.name.clone())?);
             }
             return Ok(());
         };

@@ -22,7 +22,7 @@ use holdfast_cluster::{
 };
 use holdfast_engine::FrontEndKind;
 use holdfast_types::{
-    Duration, Generation, Growing, NodeId, ProcessId, SEGMENT_BYTES, SegmentKey, Time, VmId, VolumeId,
+    Duration, Generation, Growing, HostId, ProcessId, SEGMENT_BYTES, SegmentKey, Time, VmId, VolumeId,
 };
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -49,8 +49,8 @@ pub(crate) struct SimVm {
     generations: Vec<Generation>,
     /// The latest generation that each segment has served.
     served: BTreeMap<u64, Generation>,
-    /// A node that receives no map updates until the given time.
-    lagging: Option<(NodeId, Time)>,
+    /// A host that receives no map updates until the given time.
+    lagging: Option<(HostId, Time)>,
 }
 
 /// The writer generation and the segments of a request to the VM's disk, used to check that replaced VM
@@ -71,9 +71,9 @@ impl SimVm {
         self.generations.iter().copied().rfind(|g| g.0 <= version).unwrap_or_default()
     }
 
-    /// Returns true if map updates to this node are currently withheld.
-    pub(crate) fn is_lagging(&self, now: Time, node: NodeId) -> bool {
-        self.lagging.is_some_and(|(late, until)| late == node && now < until)
+    /// Returns true if map updates to this host are currently withheld.
+    pub(crate) fn is_lagging(&self, now: Time, host: HostId) -> bool {
+        self.lagging.is_some_and(|(late, until)| late == host && now < until)
     }
 
     /// Recomputes `is_late` for a request that is being retransmitted.
@@ -94,7 +94,7 @@ impl World {
         if !self.options.faults.contains(&FaultKind::Vms) {
             return;
         }
-        let copies = self.options.nodes.min(3) as u8;
+        let copies = self.options.hosts.min(3) as u8;
         let disk = NewDisk {
             name: DISK.into(),
             size: VOLUME_BYTES,
@@ -112,17 +112,17 @@ impl World {
         let volume = self.map().vms[&vm].spec.disks[0].volume;
         self.machine.vm = Some((vm, volume));
         for n in 0..BYSTANDERS {
-            let home = NodeId((n % self.nodes.len()) as u16 + 1);
+            let home = HostId((n % self.hosts.len()) as u16 + 1);
             self.add_client_of_machine(home, ClientRole::Bystander);
         }
         self.start_machine();
     }
 
-    fn add_client_of_machine(&mut self, home: NodeId, role: ClientRole) {
+    fn add_client_of_machine(&mut self, home: HostId, role: ClientRole) {
         let client = self.clients.len();
         self.clients.push(Client::new(home, FrontEndKind::Nbd, None));
         self.clients[client].assign(role, DISK_NUMBER);
-        self.note(|| format!("client {client} of node {home} is {role:?}"));
+        self.note(|| format!("client {client} of host {home} is {role:?}"));
         self.queue.after(Duration::ZERO, Event::ClientTurn { client });
     }
 
@@ -158,18 +158,18 @@ impl World {
         if let Some(run) = self.run() {
             let lasts = Duration::from_millis(self.rng.below(MAX_LAG_MS));
             if self.options.faults.contains(&FaultKind::Pause) && self.rng.one_in(2) {
-                self.pause(run.node);
-                self.queue.after(lasts, Event::Heal(Healing::Resume(run.node)));
+                self.pause(run.host);
+                self.queue.after(lasts, Event::Heal(Healing::Resume(run.host)));
             } else {
-                self.delay_map_updates(run.node, lasts);
+                self.delay_map_updates(run.host, lasts);
             }
         }
         self.start_machine();
     }
 
-    /// Withholds map updates from a node for the given time, while the node keeps running.
-    pub fn delay_map_updates(&mut self, node: NodeId, lasts: Duration) {
-        self.machine.lagging = Some((node, self.queue.now() + lasts));
+    /// Withholds map updates from a host for the given time, while the host keeps running.
+    pub fn delay_map_updates(&mut self, host: HostId, lasts: Duration) {
+        self.machine.lagging = Some((host, self.queue.now() + lasts));
     }
 
     /// Returns the first segment of the VM's disk.
@@ -182,7 +182,7 @@ impl World {
         let Some((vm, _)) = self.machine.vm else { return };
         let this = self.clients.iter().position(|c| c.role() == ClientRole::Process(run.process));
         this.into_iter().for_each(|client| self.end_process(client));
-        let ended = VmExit { node: run.node, ..VmExit::default() };
+        let ended = VmExit { host: run.host, ..VmExit::default() };
         let result = self.control.apply(Command::Vm(VmCommand::Ended {
             vm,
             process: run.process,
@@ -201,35 +201,35 @@ impl World {
 
     /// Restarts the VM elsewhere if its host is permanently lost, as the control plane would.
     pub(crate) fn recover_vm(&mut self) {
-        if self.run().is_some_and(|run| self.faults.gone == Some(PermanentLoss::Node(run.node))) {
+        if self.run().is_some_and(|run| self.faults.gone == Some(PermanentLoss::Host(run.host))) {
             self.start_machine();
         }
     }
 
-    /// Starts the VM on a random node other than its current one, if possible.
+    /// Starts the VM on a random host other than its current one, if possible.
     fn start_machine(&mut self) {
-        let before = self.run().map(|run| run.node);
-        let may = |n: &NodeId| Some(*n) != before && self.faults.gone != Some(PermanentLoss::Node(*n));
-        let others: Vec<NodeId> = self.nodes.keys().copied().filter(may).collect();
+        let before = self.run().map(|run| run.host);
+        let may = |n: &HostId| Some(*n) != before && self.faults.gone != Some(PermanentLoss::Host(*n));
+        let others: Vec<HostId> = self.hosts.keys().copied().filter(may).collect();
         let which = self.rng.below(others.len().max(1) as u64) as usize;
-        self.start_machine_on(others.get(which).copied().unwrap_or(NodeId(1)));
+        self.start_machine_on(others.get(which).copied().unwrap_or(HostId(1)));
     }
 
-    /// Starts a new VM process on `node` without stopping the old one.
-    pub fn start_machine_on(&mut self, node: NodeId) {
+    /// Starts a new VM process on `host` without stopping the old one.
+    pub fn start_machine_on(&mut self, host: HostId) {
         let Some((vm, _)) = self.machine.vm else { return };
         let (before, now) = (self.run(), UnixSeconds(self.queue.now().0 / 1_000_000_000));
         let expect = before.map(|run| run.process);
-        let result = self.control.apply(Command::Vm(VmCommand::Start { vm, expect, node, now }));
+        let result = self.control.apply(Command::Vm(VmCommand::Start { vm, expect, host, now }));
         let Some(run) = self.run().filter(|_| result.is_ok()) else {
             return self.note(|| format!("control: the machine does not start: {result:?}"));
         };
         self.note(|| {
-            format!("control: process {} on node {node} has the machine, {before:?} had it", run.process)
+            format!("control: process {} on host {host} has the machine, {before:?} had it", run.process)
         });
         self.watch.vms_taken_over += u64::from(before.is_some());
         self.writer_changed();
-        self.add_client_of_machine(node, ClientRole::Process(run.process));
+        self.add_client_of_machine(host, ClientRole::Process(run.process));
     }
 
     fn writer_changed(&mut self) {

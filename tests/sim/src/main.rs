@@ -1,7 +1,7 @@
 //! Runs the simulator.
 //!
 //! ```text
-//! cargo run -p holdfast-sim -- --seed N [--steps M] [--nodes 1|3|5] [--disks 1..4] [--shards 1..3] [--faults crash,partition,pause,hang,slow,bitflip,control,disconnect,gone,move,stop,volumes,lost,fail,unreadable,add,abort,vms,away,nospace,blackout,lastcopy,evacuate,balance,snapshots,rollbacks,shardpause,link,flood,droppedwrite,copies|none]
+//! cargo run -p holdfast-sim -- --seed N [--steps M] [--hosts 1|3|5] [--disks 1..4] [--shards 1..3] [--faults crash,partition,pause,hang,slow,bitflip,control,disconnect,gone,move,stop,volumes,lost,fail,unreadable,add,abort,vms,away,nospace,blackout,lastcopy,evacuate,balance,snapshots,rollbacks,shardpause,link,flood,droppedwrite,copies|none]
 //! cargo run -p holdfast-sim -- --seeds A..B ...
 //! ```
 //!

@@ -1,4 +1,4 @@
-//! Simulated links between nodes. Each shard dials every other node, and each link preserves order. While a
+//! Simulated links between hosts. Each shard dials every other host, and each link preserves order. While a
 //! path is blocked, frames are queued as in TCP. When a link breaks, all frames in flight are lost, and the
 //! sender notices after a delay.
 
@@ -7,7 +7,7 @@ use crate::shards::ShardRef;
 use bytes::Bytes;
 use holdfast_engine::shards::ShardId;
 use holdfast_store::testing::Rng;
-use holdfast_types::{Duration, NodeId, Time};
+use holdfast_types::{Duration, HostId, Time};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A one-way connection from the shard that dialled it.
@@ -23,26 +23,26 @@ struct Link {
     stalled: Vec<(Bytes, Bytes)>,
 }
 
-/// All links and all blocked paths between nodes.
+/// All links and all blocked paths between hosts.
 #[derive(Debug, Default)]
 pub struct Net {
-    links: BTreeMap<(ShardRef, NodeId), Link>,
-    cuts: BTreeSet<(NodeId, NodeId)>,
+    links: BTreeMap<(ShardRef, HostId), Link>,
+    cuts: BTreeSet<(HostId, HostId)>,
 }
 
-fn pair(a: NodeId, b: NodeId) -> (NodeId, NodeId) {
+fn pair(a: HostId, b: HostId) -> (HostId, HostId) {
     (a.min(b), a.max(b))
 }
 
 impl Net {
-    /// Returns true if the path between two nodes is not blocked, whether or not they are running.
-    pub fn open(&self, a: NodeId, b: NodeId) -> bool {
+    /// Returns true if the path between two hosts is not blocked, whether or not they are running.
+    pub fn open(&self, a: HostId, b: HostId) -> bool {
         a == b || !self.cuts.contains(&pair(a, b))
     }
 
     /// Marks a link as up and starts its next generation.
     pub fn connect(&mut self, from: ShardRef, reader: ShardRef) {
-        let link = self.links.entry((from, reader.node)).or_default();
+        let link = self.links.entry((from, reader.host)).or_default();
         link.reader = reader.shard;
         link.generation += 1;
         link.up = true;
@@ -56,20 +56,20 @@ impl Net {
         selects: impl Fn(ShardRef, ShardRef) -> bool,
     ) {
         for (&(from, to), link) in &self.links {
-            if link.up && selects(from, ShardRef { node: to, shard: link.reader }) {
+            if link.up && selects(from, ShardRef { host: to, shard: link.reader }) {
                 queue.after(delay, Event::LinkLost { from, to, generation: link.generation });
             }
         }
     }
 
     /// Returns the links from all shards of `a` to `b`, and then those in the other direction.
-    fn between(&self, a: NodeId, b: NodeId) -> Vec<(ShardRef, NodeId)> {
-        let one_way = |ends| self.links.keys().copied().filter(move |(from, to)| (from.node, *to) == ends);
+    fn between(&self, a: HostId, b: HostId) -> Vec<(ShardRef, HostId)> {
+        let one_way = |ends| self.links.keys().copied().filter(move |(from, to)| (from.host, *to) == ends);
         one_way((a, b)).chain(one_way((b, a))).collect()
     }
 
     /// Marks this generation of a link as broken. Returns false if it was already down or replaced.
-    pub fn lost(&mut self, from: ShardRef, to: NodeId, generation: u64) -> bool {
+    pub fn lost(&mut self, from: ShardRef, to: HostId, generation: u64) -> bool {
         let Some(link) = self.links.get_mut(&(from, to)).filter(|l| l.up && l.generation == generation)
         else {
             return false;
@@ -85,7 +85,7 @@ impl Net {
         queue: &mut Queue,
         rng: &mut Rng,
         from: ShardRef,
-        to: NodeId,
+        to: HostId,
         header: Bytes,
         payload: Bytes,
     ) {
@@ -101,11 +101,11 @@ impl Net {
     pub fn arrive(
         &mut self,
         from: ShardRef,
-        to: NodeId,
+        to: HostId,
         generation: u64,
         frame: (Bytes, Bytes),
     ) -> Option<(ShardId, (Bytes, Bytes))> {
-        let cut = !self.open(from.node, to);
+        let cut = !self.open(from.host, to);
         let link = self.links.get_mut(&(from, to)).filter(|l| l.up && l.generation == generation)?;
         // Preserve order: a new frame must not overtake stalled ones.
         if cut || !link.stalled.is_empty() {
@@ -115,8 +115,8 @@ impl Net {
         Some((link.reader, frame))
     }
 
-    /// Blocks the path between two nodes, and schedules their links to break after a random timeout.
-    pub fn cut(&mut self, queue: &mut Queue, rng: &mut Rng, a: NodeId, b: NodeId) {
+    /// Blocks the path between two hosts, and schedules their links to break after a random timeout.
+    pub fn cut(&mut self, queue: &mut Queue, rng: &mut Rng, a: HostId, b: HostId) {
         if a == b || !self.cuts.insert(pair(a, b)) {
             return;
         }
@@ -131,7 +131,7 @@ impl Net {
 
     /// Unblocks a path and delivers the stalled frames. A link that is scheduled to break still breaks
     /// afterwards, as real links can.
-    pub fn restore_path(&mut self, queue: &mut Queue, a: NodeId, b: NodeId) {
+    pub fn restore_path(&mut self, queue: &mut Queue, a: HostId, b: HostId) {
         self.cuts.remove(&pair(a, b));
         for (from, to) in self.between(a, b) {
             let Some(link) = self.links.get_mut(&(from, to)) else { continue };
@@ -150,14 +150,14 @@ impl Net {
         }
     }
 
-    /// Handles the death of a node's daemon. Its outgoing links close at once. Its peers notice within
+    /// Handles the death of a host's daemon. Its outgoing links close at once. Its peers notice within
     /// milliseconds, or only after a timeout if `silently` is true.
-    pub fn died(&mut self, queue: &mut Queue, rng: &mut Rng, node: NodeId, silently: bool) {
+    pub fn died(&mut self, queue: &mut Queue, rng: &mut Rng, host: HostId, silently: bool) {
         for ((from, to), link) in &mut self.links {
-            if from.node == node {
+            if from.host == host {
                 link.up = false;
                 link.stalled.clear();
-            } else if *to == node && link.up {
+            } else if *to == host && link.up {
                 // Frames queued for the dead daemon are lost.
                 link.stalled.clear();
                 let generation = link.generation;

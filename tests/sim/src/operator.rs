@@ -9,10 +9,10 @@ use crate::failure::Failure;
 use crate::options::FaultKind;
 use crate::world::{POOL, VOLUME, VOLUME_BYTES, World};
 use holdfast_cluster::{
-    Command, CommandResult, DiskCommand, NodeCommand, PoolCommand, SnapshotCommand, Subject, UnixSeconds,
+    Command, CommandResult, DiskCommand, HostCommand, PoolCommand, SnapshotCommand, Subject, UnixSeconds,
     VolumeCommand,
 };
-use holdfast_types::{DiskId, Duration, NodeId, VolumeId};
+use holdfast_types::{DiskId, Duration, HostId, VolumeId};
 use std::collections::BTreeSet;
 
 /// Size added by each resize.
@@ -65,21 +65,21 @@ impl World {
         self.note(|| format!("operator: {command:?} -> {result:?}"));
     }
 
-    /// Declares an unresponsive node or a slow disk lost. The control plane refuses if that could lose data.
+    /// Declares an unresponsive host or a slow disk lost. The control plane refuses if that could lose data.
     pub(crate) fn declare_lost(&mut self) {
         if self.control.unavailable || self.faults.has_lost_one() {
             return;
         }
         let map = self.map();
-        let nodes = map.nodes.values().filter(|n| !n.state.is_responsive());
-        let disks_of = |node: NodeId| self.nodes[&node].disks.keys().copied().collect();
-        let nodes = nodes
-            .map(|n| (disks_of(n.id), Command::Node(NodeCommand::Lost { node: n.id, accept_loss: false })));
+        let hosts = map.hosts.values().filter(|n| !n.state.is_responsive());
+        let disks_of = |host: HostId| self.hosts[&host].disks.keys().copied().collect();
+        let hosts = hosts
+            .map(|n| (disks_of(n.id), Command::Host(HostCommand::Lost { host: n.id, accept_loss: false })));
         let disks = map.disks.values().filter(|d| d.slow);
         let disks = disks.map(|d| {
             (BTreeSet::from([d.id]), Command::Disk(DiskCommand::Lost { disk: d.id, accept_loss: false }))
         });
-        let lost: Vec<(BTreeSet<DiskId>, Command)> = nodes.chain(disks).collect();
+        let lost: Vec<(BTreeSet<DiskId>, Command)> = hosts.chain(disks).collect();
         let which = self.rng.below(lost.len().max(1) as u64) as usize;
         let Some((disks, command)) = lost.into_iter().nth(which) else { return };
         let result = self.control.apply(command.clone());
@@ -89,23 +89,23 @@ impl World {
         }
     }
 
-    /// Adds a disk to a random node, with the size of its first disk. A running daemon formats it
+    /// Adds a disk to a random host, with the size of its first disk. A running daemon formats it
     /// immediately.
     pub(crate) fn add_disk(&mut self) -> Result<(), Failure> {
-        let node = self.any_node();
-        if !self.reaches_control(node) || self.operator.added {
+        let host = self.any_host();
+        if !self.reaches_control(host) || self.operator.added {
             return Ok(());
         }
         self.operator.added = true;
-        let first = self.map().disks.get(&disk_id(node, 0)).map_or(0, |d| d.size);
-        let (identity, command) = self.blank_disk(disk_id(node, self.options.disks), first);
+        let first = self.map().disks.get(&disk_id(host, 0)).map_or(0, |d| d.size);
+        let (identity, command) = self.blank_disk(disk_id(host, self.options.disks), first);
         let result = self.control.apply(command.clone());
         self.note(|| format!("operator: {command:?} -> {result:?}"));
-        let (bytes, seed) = (self.disk(disk_id(node, 0)).size(), self.rng.draw());
-        let this = self.node(node);
+        let (bytes, seed) = (self.disk(disk_id(host, 0)).size(), self.rng.draw());
+        let this = self.host(host);
         this.disks.insert(identity.disk, Disk::new(bytes, seed, identity));
         match this.process.as_ref().and_then(|p| p.incarnation) {
-            Some(_) => self.attach(node, identity.disk),
+            Some(_) => self.attach(host, identity.disk),
             None => Ok(()),
         }
     }
@@ -145,7 +145,7 @@ impl World {
             return;
         }
         let subject = Subject::Volume(volumes[self.rng.below(volumes.len() as u64) as usize]);
-        let copies = self.some_copies(self.options.nodes as u8);
+        let copies = self.some_copies(self.options.hosts as u8);
         let command = Command::Volume(VolumeCommand::SetCopies { subject, copies, may_lower: true });
         let before = self.map().version;
         let result = self.control.apply(command.clone());
@@ -173,7 +173,7 @@ impl World {
 
     /// Creates a volume if there is enough space.
     fn make_volume(&mut self) {
-        let copies = self.some_copies(self.options.nodes.min(3) as u8);
+        let copies = self.some_copies(self.options.hosts.min(3) as u8);
         let number = self.operator.created + 1;
         let (name, pool) = (name(number), POOL.to_owned());
         let command = Command::Volume(VolumeCommand::Create {

@@ -4,15 +4,15 @@ use holdfast_store::testing::Rng;
 use std::collections::BTreeSet;
 use thiserror::Error;
 
-/// Maximum number of shards of a simulated node. A reader, an old owner and a new owner can each have their own.
+/// Maximum number of shards of a simulated host. A reader, an old owner and a new owner can each have their own.
 const MAX_SHARDS: u8 = 3;
 
 /// A kind of fault that is injected at random.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FaultKind {
-    /// A node loses power or its daemon is killed. It restarts later.
+    /// A host loses power or its daemon is killed. It restarts later.
     Crash,
-    /// A node cannot reach one other node, or any other node.
+    /// A host cannot reach one other host, or any other host.
     Partition,
     /// A daemon is paused for a while (SIGSTOP), while its clock keeps running.
     Pause,
@@ -26,15 +26,15 @@ pub enum FaultKind {
     Control,
     /// A client disconnects with requests in flight.
     Disconnect,
-    /// A node or disk is permanently lost, once per run. Requires a spare node or a second disk.
+    /// A host or disk is permanently lost, once per run. Requires a spare host or a second disk.
     Gone,
-    /// An iSCSI initiator abandons its session with requests in flight and logs in again through any node.
+    /// An iSCSI initiator abandons its session with requests in flight and logs in again through any host.
     Move,
     /// A daemon performs a planned stop and restarts later.
     Stop,
     /// Volumes are created, grown and deleted.
     Volumes,
-    /// An operator wrongly declares an unresponsive node or a slow disk lost, once per run. The node or disk
+    /// An operator wrongly declares an unresponsive host or a slow disk lost, once per run. The host or disk
     /// returns, or never stopped working.
     Lost,
     /// A disk fails writes or flushes and is reported to the control plane, once per run. It starts empty at
@@ -42,17 +42,17 @@ pub enum FaultKind {
     Fail,
     /// A disk block is unreadable until it is rewritten.
     Unreadable,
-    /// An operator adds a disk to a node, once per run.
+    /// An operator adds a disk to a host, once per run.
     Add,
     /// iSCSI initiators abort writes that they have just sent.
     Abort,
     /// A VM is assigned to a new process, even if the old one is still running.
     Vms,
-    /// A node is down during a burst of requests, so that its copies cannot catch up from the log.
+    /// A host is down during a burst of requests, so that its copies cannot catch up from the log.
     Away,
     /// The file system under one disk, or under all disks, is full for a while.
     NoSpace,
-    /// All nodes lose power, once per run. A node never returns, and another has a damaged extent page.
+    /// All hosts lose power, once per run. A host never returns, and another has a damaged extent page.
     Blackout,
     /// A data block becomes unreadable on the only in-sync copy. The main volume then has two copies.
     LastCopy,
@@ -156,11 +156,11 @@ pub struct Options {
     pub seed: u64,
     /// Number of client requests before all faults heal.
     pub steps: u64,
-    /// Number of nodes: 1, 3 or 5.
-    pub nodes: u16,
-    /// Number of disks per node: 1 to 4.
+    /// Number of hosts: 1, 3 or 5.
+    pub hosts: u16,
+    /// Number of disks per host: 1 to 4.
     pub disks: u16,
-    /// Maximum number of shards per node: 1 to 3. Each start of a daemon chooses its own number.
+    /// Maximum number of shards per host: 1 to 3. Each start of a daemon chooses its own number.
     pub shards: u8,
     /// The kinds of faults to inject.
     pub faults: BTreeSet<FaultKind>,
@@ -264,7 +264,7 @@ impl Options {
             seed,
             one_checksum,
             steps: 300 + rng.below(600),
-            nodes: if rng.one_in(3) { 5 } else { 3 },
+            hosts: if rng.one_in(3) { 5 } else { 3 },
             disks: if rng.one_in(4) { 2 } else { 1 },
             faults,
             small_disks: !wide && rng.one_in(5) && !seed.is_multiple_of(8),
@@ -283,7 +283,7 @@ impl Default for Options {
         Self {
             seed: 1,
             steps: 300,
-            nodes: 3,
+            hosts: 3,
             disks: 1,
             shards: 1,
             faults,
@@ -347,7 +347,7 @@ pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<CommandLine,
                 let value = arguments.next().ok_or_else(|| UsageError::NoValue(option.clone()))?;
                 seconds = Some(value.parse().map_err(|_| UsageError::BadValue { option, value })?);
             }
-            "--seed" | "--steps" | "--nodes" | "--disks" | "--shards" | "--faults" | "--seeds" => {
+            "--seed" | "--steps" | "--hosts" | "--disks" | "--shards" | "--faults" | "--seeds" => {
                 let value = arguments.next().ok_or_else(|| UsageError::NoValue(option.clone()))?;
                 set(&mut options, &mut end, &option, &value).ok_or(UsageError::BadValue { option, value })?;
             }
@@ -362,7 +362,7 @@ fn set(options: &mut Options, end: &mut Option<u64>, option: &str, value: &str) 
     match option {
         "--seed" => options.seed = value.parse().ok()?,
         "--steps" => options.steps = value.parse().ok()?,
-        "--nodes" => options.nodes = value.parse().ok().filter(|n| [1, 3, 5].contains(n))?,
+        "--hosts" => options.hosts = value.parse().ok().filter(|n| [1, 3, 5].contains(n))?,
         "--disks" => options.disks = value.parse().ok().filter(|n| (1..=4).contains(n))?,
         "--shards" => options.shards = value.parse().ok().filter(|n| (1..=MAX_SHARDS).contains(n))?,
         "--seeds" => {
@@ -389,8 +389,8 @@ mod tests {
     #[test]
     fn options_select_the_seeds_and_faults() {
         let line =
-            read("--seeds 5..9 --nodes 5 --disks 2 --faults crash,bitflip --steps 7").expect("it is valid");
-        assert_eq!((line.options.seed, line.end, line.options.nodes, line.options.steps), (5, 9, 5, 7));
+            read("--seeds 5..9 --hosts 5 --disks 2 --faults crash,bitflip --steps 7").expect("it is valid");
+        assert_eq!((line.options.seed, line.end, line.options.hosts, line.options.steps), (5, 9, 5, 7));
         assert_eq!(line.options.disks, 2);
         assert_eq!(line.options.faults, BTreeSet::from([FaultKind::Crash, FaultKind::BitFlip]));
         assert_eq!(read("--seed 3").expect("it is valid").end, 4);
@@ -407,7 +407,7 @@ mod tests {
     fn invalid_options_are_refused() {
         assert_eq!(read("--what"), Err(UsageError::Unknown("--what".into())));
         assert_eq!(read("--seed"), Err(UsageError::NoValue("--seed".into())));
-        for bad in ["--nodes 2", "--disks 0", "--seeds 4..4", "--faults storm", "--steps x"] {
+        for bad in ["--hosts 2", "--disks 0", "--seeds 4..4", "--faults storm", "--steps x"] {
             assert!(matches!(read(bad), Err(UsageError::BadValue { .. })), "{bad}");
         }
     }

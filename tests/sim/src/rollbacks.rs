@@ -22,7 +22,7 @@ use holdfast_engine::{Input, SnapshotQuery};
 use holdfast_procedures::Answer;
 use holdfast_procedures::rollback::{RollBack, RollbackAction};
 use holdfast_types::{
-    ConnectionId, Duration, EXTENT_BYTES, NodeId, SEGMENT_BYTES, SegmentId, SnapshotAnswer, SnapshotId, Time,
+    ConnectionId, Duration, EXTENT_BYTES, HostId, SEGMENT_BYTES, SegmentId, SnapshotAnswer, SnapshotId, Time,
     VolumeId,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -121,18 +121,18 @@ impl Rollbacks {
 impl World {
     /// Begins a rollback to a random snapshot, unless one is running.
     pub(crate) fn begin_rollback(&mut self) {
-        let node = NodeId(1 + self.rng.below(self.nodes.len() as u64) as u16);
-        let run = self.nodes[&node].process.as_ref().and_then(|process| process.incarnation);
-        let Some(run) = run.filter(|_| self.rollbacks.task.is_none() && self.reaches_control(node)) else {
+        let host = HostId(1 + self.rng.below(self.hosts.len() as u64) as u16);
+        let run = self.hosts[&host].process.as_ref().and_then(|process| process.incarnation);
+        let Some(run) = run.filter(|_| self.rollbacks.task.is_none() && self.reaches_control(host)) else {
             return;
         };
         let Some((wanted, number, values)) = self.any_rollback_target() else { return };
         let subject = Subject::Volume(wanted.volume);
-        let task = NewTask { node, run, ..NewTask::default() }.into();
+        let task = NewTask { host, run, ..NewTask::default() }.into();
         let command =
             SnapshotCommand::Rollback { subject, snapshots: vec![wanted], task, now: UnixSeconds(0) };
         let Some(CommandResult::Task(id)) = self.apply_snapshot_command(command) else { return };
-        let procedure = self.spawn(node, RollBack::new(id), World::act_for_rollback, |world, outcome| {
+        let procedure = self.spawn(host, RollBack::new(id), World::act_for_rollback, |world, outcome| {
             world.end_rollback(&outcome.err().map(|error| format!("{error:?}")).unwrap_or_default())
         });
         let (since, current, stage) = (self.queue.now(), Vec::new(), Stage::Idle);
@@ -153,14 +153,14 @@ impl World {
         if is_late || !self.holds_volume(task) || !self.is_in_progress(task.procedure) {
             return self.end_rollback("the task was given up");
         }
-        if self.nodes[&task.procedure.node].is_running()
+        if self.hosts[&task.procedure.host].is_running()
             && let Some(mut task) = self.rollbacks.task.take()
         {
             let queries = self.list_changes(&mut task)?;
-            let node = task.procedure.node;
-            // A copy on the same node may answer at once.
+            let host = task.procedure.host;
+            // A copy on the same host may answer at once.
             self.rollbacks.task = Some(task);
-            queries.into_iter().try_for_each(|query| self.input(node, query))?;
+            queries.into_iter().try_for_each(|query| self.input(host, query))?;
         }
         Ok(())
     }
@@ -168,7 +168,7 @@ impl World {
     fn watch_holds(&mut self) {
         let (map, now) = (&self.control.map, self.queue.now());
         let oldest =
-            self.nodes.values().flat_map(|node| &node.process).map(|process| process.map_version()).min();
+            self.hosts.values().flat_map(|host| &host.process).map(|process| process.map_version()).min();
         for hold in self.rollbacks.held.values_mut() {
             match *hold {
                 Hold::InMap(volume) if !map.rollbacks.contains_key(&volume) => {
@@ -188,7 +188,7 @@ impl World {
         let Some(mut task) = self.rollbacks.task.take() else { return Ok(None) };
         match action {
             RollbackAction::KeepCurrentState => self.take_snapshot(
-                caller.id.node,
+                caller.id.host,
                 task.number,
                 Subject::Volume(task.wanted.volume),
                 Some(caller),
@@ -211,22 +211,22 @@ impl World {
         task: &Task,
         changed: &[Range<u64>],
     ) -> Result<Stage, Failure> {
-        let (map, volume) = (self.local_map(caller.id.node), task.wanted.volume);
+        let (map, volume) = (self.local_map(caller.id.host), task.wanted.volume);
         let is_listed = |cell: usize| changed.iter().any(|range| range.contains(&self.layout.cell(cell).0));
         let differs = |cell: &usize| is_listed(*cell) && task.current[*cell] != task.values[*cell];
         let cells = (0..self.layout.len()).filter(differs).collect();
         let writer = map.writers.get(&volume).and_then(|writer| writer.process);
         let Some((name, writer)) = map.export_name(volume).zip(writer) else { return Ok(Stage::Idle) };
-        let session = self.open_session(caller.id.node, format!("{name}={}@task.{}", volume.0, writer.0))?;
+        let session = self.open_session(caller.id.host, format!("{name}={}@task.{}", volume.0, writer.0))?;
         Ok(Stage::Copying(Copying { caller, session, cells, writes: BTreeMap::new(), verified: 0 }))
     }
 
-    /// Continues to list the extents that differ. Returns the inputs for the task's node.
+    /// Continues to list the extents that differ. Returns the inputs for the task's host.
     fn list_changes(&mut self, task: &mut Task) -> Result<Vec<Input>, Failure> {
-        let (map, volume) = (self.local_map(task.procedure.node), task.wanted.volume);
+        let (map, volume) = (self.local_map(task.procedure.host), task.wanted.volume);
         match &task.stage {
             &Stage::Reading(caller, id) => {
-                let Some(current) = self.ask_for_values(id, caller.id.node)? else { return Ok(Vec::new()) };
+                let Some(current) = self.ask_for_values(id, caller.id.host)? else { return Ok(Vec::new()) };
                 task.current = current;
                 let query = SnapshotQuery::Changed { since: task.wanted.number, until: id.number };
                 let (mut inputs, mut unanswered) = (vec![Input::Map(map)], BTreeMap::new());
@@ -265,7 +265,7 @@ impl World {
     fn copy(&mut self, task: &mut Task, bytes: &[u8]) -> Result<Option<&'static str>, Failure> {
         let Stage::Copying(copying) = &mut task.stage else { return Ok(None) };
         if !self.is_connected(&copying.session) {
-            return Ok(Some("the node has stopped"));
+            return Ok(Some("the host has stopped"));
         }
         let (mut send, first_cell) = (Vec::new(), task.number as usize * self.layout.len());
         for message in copying.session.nbd.received(bytes, &mut send) {

@@ -7,7 +7,7 @@ use crate::shards::ShardCounts;
 use crate::world::World;
 use holdfast_engine::FrontEndKind;
 use holdfast_store::testing::Cut;
-use holdfast_types::{Duration, NodeId};
+use holdfast_types::{Duration, HostId};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -34,7 +34,7 @@ pub struct Summary {
     pub swapped: u64,
     /// Background comparisons of copies that completed.
     pub checks: u64,
-    /// 1 if a disk failed or an operator declared a disk or node lost, otherwise 0.
+    /// 1 if a disk failed or an operator declared a disk or host lost, otherwise 0.
     pub said_lost: u64,
     /// Blocks that were damaged.
     pub damaged: u64,
@@ -196,7 +196,7 @@ impl World {
         self.finish()
     }
 
-    /// Ends the workload with a trim and often with a restart of all nodes. The operator would soon mend a disk
+    /// Ends the workload with a trim and often with a restart of all hosts. The operator would soon mend a disk
     /// that these stop at an earlier time, by deleting a snapshot.
     fn strain_full_disks(&mut self) -> Result<(), Failure> {
         self.faults.active = false;
@@ -208,7 +208,7 @@ impl World {
         let pause = Duration::from_millis(self.rng.below(MAX_STRAIN_MS));
         self.run_for(pause)?;
         if self.faults.victim.is_none() && !self.rng.one_in(3) {
-            (1..=self.options.nodes).for_each(|node| self.crash(NodeId(node), Cut::Torn));
+            (1..=self.options.hosts).for_each(|host| self.crash(HostId(host), Cut::Torn));
         }
         Ok(())
     }

@@ -6,12 +6,12 @@ use crate::nbd::{Nbd, Verb};
 use crate::world::World;
 use bytes::Bytes;
 use holdfast_engine::{FrontEndKind, Input};
-use holdfast_types::{ConnectionId, NodeId};
+use holdfast_types::{ConnectionId, HostId};
 
 /// A session with one gateway. It never reconnects.
 #[derive(Debug)]
 pub(crate) struct Session {
-    node: NodeId,
+    host: HostId,
     /// The daemon incarnation that has the connection.
     process: u64,
     pub(crate) connection: ConnectionId,
@@ -30,29 +30,29 @@ impl Session {
 }
 
 impl World {
-    /// Connects to a running node. The gateway's greeting arrives as a later event.
-    pub(crate) fn open_session(&mut self, node: NodeId, export: String) -> Result<Session, Failure> {
+    /// Connects to a running host. The gateway's greeting arrives as a later event.
+    pub(crate) fn open_session(&mut self, host: HostId, export: String) -> Result<Session, Failure> {
         let connection = ConnectionId(self.next_connection);
         self.next_connection += 1;
-        self.accept(node, connection, FrontEndKind::Nbd)?;
-        Ok(Session { node, process: self.nodes[&node].run, connection, nbd: Nbd::new(export) })
+        self.accept(host, connection, FrontEndKind::Nbd)?;
+        Ok(Session { host, process: self.hosts[&host].run, connection, nbd: Nbd::new(export) })
     }
 
     pub(crate) fn is_connected(&self, session: &Session) -> bool {
-        self.nodes[&session.node].is_running() && self.nodes[&session.node].run == session.process
+        self.hosts[&session.host].is_running() && self.hosts[&session.host].run == session.process
     }
 
     pub(crate) fn send_in_session(&mut self, session: &Session, all: Vec<Bytes>) -> Result<(), Failure> {
         let connection = session.connection;
         all.into_iter().try_for_each(|bytes| {
-            self.socket_input(session.node, connection, Input::SessionBytes { connection, bytes })
+            self.socket_input(session.host, connection, Input::SessionBytes { connection, bytes })
         })
     }
 
     pub(crate) fn close_session(&mut self, session: &Session) -> Result<(), Failure> {
         match self.is_connected(session) {
             true => {
-                self.socket_input(session.node, session.connection, Input::SessionClosed(session.connection))
+                self.socket_input(session.host, session.connection, Input::SessionClosed(session.connection))
             }
             false => Ok(()),
         }

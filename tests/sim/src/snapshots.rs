@@ -1,7 +1,7 @@
 //! A simulated operator who takes, reads and deletes snapshots of all volumes that have clients.
 //!
 //! The first complete read of a snapshot enters [`crate::history`] as a read that was made while the snapshot was
-//! being taken. Every later read, through any node, must return the same values.
+//! being taken. Every later read, through any host, must return the same values.
 
 use crate::client::value_of;
 use crate::event::Event;
@@ -17,9 +17,9 @@ use holdfast_cluster::{Command, CommandResult, NewSnapshot, SnapshotCommand, Sub
 use holdfast_director::protection::PENDING_LIMIT;
 use holdfast_engine::Input;
 use holdfast_procedures::Answer;
-use holdfast_procedures::snapshot::{SnapshotAction, TakeSnapshot, responsible_node};
+use holdfast_procedures::snapshot::{SnapshotAction, TakeSnapshot, responsible_host};
 use holdfast_types::{
-    ConnectionId, Duration, EXTENT_BYTES, NodeId, SEGMENT_BYTES, SnapshotId, SnapshotKind, Time,
+    ConnectionId, Duration, EXTENT_BYTES, HostId, SEGMENT_BYTES, SnapshotId, SnapshotKind, Time,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -30,7 +30,7 @@ const MAX_CONCURRENT: usize = 2;
 const MAX_KEPT: usize = 6;
 /// Maximum pause between two turns of the operator, in milliseconds.
 const MAX_PAUSE_MS: u64 = 100;
-/// Time after which a read is given up, because its node may have died.
+/// Time after which a read is given up, because its host may have died.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// Number of attempts to read a snapshot after all faults have healed.
 const ATTEMPTS: usize = 5;
@@ -93,8 +93,8 @@ impl World {
         let any = self.any_snapshot();
         match (self.rng.below(12), any) {
             (0..=5, Some(id)) if self.snapshots.reading.is_none() => {
-                let node = NodeId(1 + self.rng.below(self.nodes.len() as u64) as u16);
-                self.begin_reading(id, node)?;
+                let host = HostId(1 + self.rng.below(self.hosts.len() as u64) as u16);
+                self.begin_reading(id, host)?;
             }
             (6 | 7, _)
                 if self.snapshots.kept.len() < MAX_KEPT && self.snapshots.taking.len() < MAX_CONCURRENT =>
@@ -137,13 +137,13 @@ impl World {
     pub(crate) fn ask_for_values(
         &mut self,
         id: SnapshotId,
-        node: NodeId,
+        host: HostId,
     ) -> Result<Option<Vec<Value>>, Failure> {
         let Some(values) = self.snapshots.kept.get(&id).map(|taken| taken.values.clone()) else {
             return Ok(None);
         };
         if values.is_none() && self.snapshots.reading.is_none() {
-            self.begin_reading(id, node)?;
+            self.begin_reading(id, host)?;
         }
         Ok(values)
     }
@@ -162,15 +162,15 @@ impl World {
         subjects.extend(self.operator.current.map(|(number, volume)| (number, Subject::Volume(volume))));
         subjects.extend(self.machine.vm.map(|(vm, _)| (DISK_NUMBER, Subject::Vm(vm))));
         let (number, subject) = subjects[self.rng.below(subjects.len() as u64) as usize];
-        let asked = NodeId(1 + self.rng.below(self.nodes.len() as u64) as u16);
-        let node = responsible_node(&self.local_map(asked), subject).unwrap_or(asked);
-        self.take_snapshot(node, number, subject, None);
+        let asked = HostId(1 + self.rng.below(self.hosts.len() as u64) as u16);
+        let host = responsible_host(&self.local_map(asked), subject).unwrap_or(asked);
+        self.take_snapshot(host, number, subject, None);
     }
 
-    /// Makes a node take a snapshot of the volume with the simulator's ID `number`, for the operator or for a rollback.
+    /// Makes a host take a snapshot of the volume with the simulator's ID `number`, for the operator or for a rollback.
     pub(crate) fn take_snapshot(
         &mut self,
-        node: NodeId,
+        host: HostId,
         number: u64,
         subject: Subject,
         rollback: Option<Caller>,
@@ -185,9 +185,9 @@ impl World {
             kind,
             now: UnixSeconds(0),
         };
-        let procedure = TakeSnapshot::new(self.local_time(node), new);
-        let id = self.spawn(node, procedure, World::act_for_snapshot, move |world, taken| {
-            world.note(|| format!("node {node}: snapshot of {subject:?} -> {taken:?}"));
+        let procedure = TakeSnapshot::new(self.local_time(host), new);
+        let id = self.spawn(host, procedure, World::act_for_snapshot, move |world, taken| {
+            world.note(|| format!("host {host}: snapshot of {subject:?} -> {taken:?}"));
             if let Some(caller) = rollback {
                 world.answer(
                     caller,
@@ -200,19 +200,19 @@ impl World {
     }
 
     fn act_for_snapshot(&mut self, caller: Caller, action: SnapshotAction) -> Acted {
-        let node = caller.id.node;
+        let host = caller.id.host;
         match action {
             // The guest has no agent, and keeps writing. That is the harder case.
             SnapshotAction::Freeze(_) => Ok(Some(Answer::Done)),
             SnapshotAction::Thaw => Ok(Some(Answer::Is(false))),
             SnapshotAction::UpdateEngine => {
-                self.input(node, Input::Map(self.local_map(node)))?;
+                self.input(host, Input::Map(self.local_map(host)))?;
                 Ok(Some(Answer::Done))
             }
         }
     }
 
-    /// Records when the map begins and finishes a snapshot, whether or not its node learns that.
+    /// Records when the map begins and finishes a snapshot, whether or not its host learns that.
     pub(crate) fn watch_snapshot(&mut self, command: &SnapshotCommand, result: &CommandResult) {
         match (command, result) {
             (SnapshotCommand::Begin(new), CommandResult::Snapshots(ids)) => {
@@ -229,13 +229,13 @@ impl World {
         }
     }
 
-    fn begin_reading(&mut self, id: SnapshotId, node: NodeId) -> Result<(), Failure> {
-        let Some(name) = self.map().export_name(id.export_id()).filter(|_| self.nodes[&node].is_running())
+    fn begin_reading(&mut self, id: SnapshotId, host: HostId) -> Result<(), Failure> {
+        let Some(name) = self.map().export_name(id.export_id()).filter(|_| self.hosts[&host].is_running())
         else {
             return Ok(());
         };
-        self.note(|| format!("operator reads {name} through node {node}"));
-        let (session, since) = (self.open_session(node, name)?, self.queue.now());
+        self.note(|| format!("operator reads {name} through host {host}"));
+        let (session, since) = (self.open_session(host, name)?, self.queue.now());
         self.snapshots.reading = Some(Reading { id, session, since, values: BTreeMap::new() });
         Ok(())
     }
@@ -296,7 +296,7 @@ impl World {
         }
     }
 
-    /// Reads every snapshot through every node.
+    /// Reads every snapshot through every host.
     pub(crate) fn read_every_snapshot(&mut self) -> Result<(), Failure> {
         self.run_until(PENDING_LIMIT + READ_TIMEOUT, "every snapshot is finished or aborted", |w| {
             w.snapshots.taking.is_empty()
@@ -304,14 +304,14 @@ impl World {
         })?;
         self.stop_reading()?;
         self.forget_deleted_snapshots();
-        let nodes: Vec<NodeId> = self.nodes.values().filter(|n| n.is_running()).map(|n| n.id).collect();
+        let hosts: Vec<HostId> = self.hosts.values().filter(|n| n.is_running()).map(|n| n.id).collect();
         for id in self.snapshots.kept.keys().copied().collect::<Vec<_>>() {
-            for node in &nodes {
+            for host in &hosts {
                 let (before, mut attempts) = (self.watch.snapshots_read, 0..ATTEMPTS);
                 while self.watch.snapshots_read == before && self.faults.destroyed.is_empty() {
-                    let detail = || format!("{id:?} cannot be read through node {node}");
+                    let detail = || format!("{id:?} cannot be read through host {host}");
                     attempts.next().ok_or_else(|| Failure::new(Checker::Progress, detail()))?;
-                    self.begin_reading(id, *node)?;
+                    self.begin_reading(id, *host)?;
                     self.run_until(READ_TIMEOUT + READ_TIMEOUT, "a read ends", |w| {
                         w.snapshots.reading.is_none()
                     })?;

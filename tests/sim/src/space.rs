@@ -3,7 +3,7 @@
 //!
 //! The checks of the stores' space accounting are here too.
 
-use crate::disk::node_of;
+use crate::disk::host_of;
 use crate::failure::{Checker, Failure};
 use crate::options::FaultKind;
 use crate::shards::ShardRef;
@@ -13,7 +13,7 @@ use holdfast_engine::Engine;
 use holdfast_engine::route::disks::DiskPhase;
 use holdfast_store::testing::Rng;
 use holdfast_store::{SpaceError, Store, Usage};
-use holdfast_types::{DiskId, Duration, NodeId, ReplicaRef, SEGMENT_BYTES, SegmentInfo, SegmentKey};
+use holdfast_types::{DiskId, Duration, HostId, ReplicaRef, SEGMENT_BYTES, SegmentInfo, SegmentKey};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -43,16 +43,16 @@ impl World {
         SEGMENT_BYTES / (self.segment_extents() - 1)
     }
 
-    /// Returns a node's disk capacity in extents, or `None` if it has the usual size. With small disks and an odd
-    /// seed, node 5 gets twice the capacity, so that it can take over a copy from a full disk.
-    pub(crate) fn extents_of_small_disk(&self, node: u16) -> Option<u32> {
+    /// Returns a host's disk capacity in extents, or `None` if it has the usual size. With small disks and an odd
+    /// seed, host 5 gets twice the capacity, so that it can take over a copy from a full disk.
+    pub(crate) fn extents_of_small_disk(&self, host: u16) -> Option<u32> {
         if self.options.nearly_full {
             let Range { start, end } = NEARLY_FULL_EXTENTS;
             return Some((start + Rng(self.options.seed).below(end - start)) as u32);
         }
         // A sole in-sync copy on the larger disk could outgrow `segment_extents`.
         let may_be_sole = self.options.has_any(&[FaultKind::LastCopy, FaultKind::Volumes]);
-        let roomy = node == 5 && !may_be_sole && !self.options.seed.is_multiple_of(2);
+        let roomy = host == 5 && !may_be_sole && !self.options.seed.is_multiple_of(2);
         let extents = if roomy { 2 * SMALL_DISK_EXTENTS } else { SMALL_DISK_EXTENTS };
         self.options.small_disks.then_some(extents)
     }
@@ -66,7 +66,7 @@ impl World {
         let errors: Vec<_> =
             stores.filter_map(|(disk, store)| Some((disk, store.check_space().err()?))).collect();
         errors.into_iter().try_for_each(|(disk, error)| {
-            let dropped = self.nodes[&at.node].disks.get(&disk).map_or(0, |disk| disk.dropped_before_crash);
+            let dropped = self.hosts[&at.host].disks.get(&disk).map_or(0, |disk| disk.dropped_before_crash);
             match error {
                 SpaceError::Overdrawn { promised, free }
                     if promised.0 <= free.0 + dropped && promised.1 <= free.1 =>
@@ -80,11 +80,11 @@ impl World {
 
     /// Returns the store of each disk that is not lost, or `None` for a disk that is not open.
     fn stores(&self) -> impl Iterator<Item = (DiskId, Option<&Store>)> {
-        let disks = self.nodes.values().flat_map(|node| node.disks.keys().map(move |disk| (node, *disk)));
+        let disks = self.hosts.values().flat_map(|host| host.disks.keys().map(move |disk| (host, *disk)));
         let disks =
             disks.filter(|(_, disk)| !self.lost_copies(*disk) && !self.faults.declared_lost.contains(disk));
-        disks.map(|(node, disk)| {
-            let mut stores = node.engines().flat_map(Engine::stores);
+        disks.map(|(host, disk)| {
+            let mut stores = host.engines().flat_map(Engine::stores);
             (disk, stores.find(|(id, store)| *id == disk && store.is_open()).map(|(_, store)| store))
         })
     }
@@ -105,14 +105,14 @@ impl World {
         self.stores().any(|(_, store)| store.is_some_and(|store| store.usage().extents_for_new_data == 0))
     }
 
-    /// Reports changes in disk health, free space and damage for the nodes that can reach the control plane.
-    pub(crate) fn report_disks(&mut self, answers: &[NodeId]) {
+    /// Reports changes in disk health, free space and damage for the hosts that can reach the control plane.
+    pub(crate) fn report_disks(&mut self, answers: &[HostId]) {
         let now = self.queue.now();
         if now.since(self.control.last_disk_report) < REPORT_INTERVAL {
             return;
         }
         self.control.last_disk_report = now;
-        let shards = answers.iter().flat_map(|n| &self.nodes[n].process).flat_map(|process| &process.shards);
+        let shards = answers.iter().flat_map(|n| &self.hosts[n].process).flat_map(|process| &process.shards);
         let engines = shards.filter(|shard| shard.paused.is_none()).map(|shard| &shard.engine);
         let disks: BTreeSet<DiskId> =
             engines.clone().flat_map(Engine::disk_usage).map(|(disk, ..)| disk).collect();
@@ -150,7 +150,7 @@ impl World {
 
     /// Returns the incarnation and usage of a disk, or `None` if it is not open.
     fn usage(&self, disk: DiskId) -> Option<(holdfast_types::DiskIncarnation, Usage)> {
-        self.nodes[&node_of(disk)].engines().flat_map(Engine::disk_usage).find_map(|(id, phase, usage)| {
+        self.hosts[&host_of(disk)].engines().flat_map(Engine::disk_usage).find_map(|(id, phase, usage)| {
             match phase {
                 DiskPhase::Opened { incarnation, .. } if id == disk => Some((incarnation, usage)),
                 _ => None,
@@ -218,15 +218,15 @@ impl World {
         let takes_it = |disk: &DiskId| {
             *disk != copy.disk
                 && !self.control.map.is_evacuating(*disk)
-                && info.members.iter().all(|m| m == copy || m.node != node_of(*disk))
+                && info.members.iter().all(|m| m == copy || m.host != host_of(*disk))
                 && !self.lost_copies(*disk)
                 && spare(*disk).is_none_or(|spare| spare >= needed(disk))
         };
-        self.nodes.values().flat_map(|n| n.disks.keys()).any(takes_it)
+        self.hosts.values().flat_map(|n| n.disks.keys()).any(takes_it)
     }
 
     /// Returns the number of extents that a copy occupies on its disk.
     pub(crate) fn extents_of(&self, segment: SegmentKey, copy: &ReplicaRef) -> u64 {
-        self.nodes[&copy.node].engines().map(|engine| engine.extents_of(segment, copy.disk)).sum()
+        self.hosts[&copy.host].engines().map(|engine| engine.extents_of(segment, copy.disk)).sum()
     }
 }

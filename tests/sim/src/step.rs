@@ -1,17 +1,17 @@
 //! Dispatches events to the engines and executes the engines' outputs.
 
 use crate::control::OnReply;
-use crate::disk::node_of;
+use crate::disk::host_of;
 use crate::event::Event;
 use crate::failure::Failure;
 use crate::finish::BACKGROUND_CHECK;
 use crate::shards::{Mail, Sender, ShardRef};
 use crate::world::World;
 use bytes::Bytes;
-use holdfast_cluster::{Command, CopyCommand, NodeCommand};
+use holdfast_cluster::{Command, CopyCommand, HostCommand};
 use holdfast_engine::shards::ShardId;
 use holdfast_engine::{Input, Lane, Output, PeerConnection};
-use holdfast_types::{CloseReason, DiskId, DiskOrderKind, Duration, NodeId, ProcessIncarnation};
+use holdfast_types::{CloseReason, DiskId, DiskOrderKind, Duration, HostId, ProcessIncarnation};
 
 /// Minimum added latency per operation on a slow disk. The actual value is up to twice as high. Some reads
 /// take `READ_RETRY_FACTOR` times longer, to simulate sector retries.
@@ -27,10 +27,10 @@ impl World {
             Event::Frame { from, to, generation, header, payload } => {
                 self.receive(from, to, generation, (header, payload))
             }
-            Event::Mail { from, to, process } if self.nodes[&to.node].run == process => {
+            Event::Mail { from, to, process } if self.hosts[&to.host].run == process => {
                 self.take_mail(from, to)
             }
-            Event::Readable { node, connection } => self.read_socket(node, connection),
+            Event::Readable { host, connection } => self.read_socket(host, connection),
             Event::LinkLost { from, to, generation } => {
                 if !self.net.lost(from, to, generation) {
                     return Ok(());
@@ -40,7 +40,7 @@ impl World {
                 self.run_engine(from, Input::LinkDown(to))
             }
             Event::Dial { from, process, to } => self.dial(from, process, to),
-            Event::Disk { disk, process } if self.nodes[&node_of(disk)].run == process => {
+            Event::Disk { disk, process } if self.hosts[&host_of(disk)].run == process => {
                 let Some(at) = self.shard_of_disk(disk) else { return Ok(()) };
                 match self.disk(disk).step() {
                     Some(done) => self.run_engine(at, Input::DiskDone { disk, done }),
@@ -49,7 +49,7 @@ impl World {
             }
             Event::Disk { .. } | Event::Mail { .. } => Ok(()),
             Event::Timer { at, number } => self.timer(at, number),
-            Event::PollMap { node, process } => self.poll_map(node, process),
+            Event::PollMap { host, process } => self.poll_map(host, process),
             Event::FetchMap { at, process } => self.fetch_latest_map(at, process),
             Event::Call(call) => {
                 self.handle_call(call);
@@ -57,8 +57,8 @@ impl World {
             }
             Event::Answer(call, answer) => self.handle_call_reply(call, answer),
             Event::Procedure(event) => self.handle_procedure_event(event),
-            Event::Attach { disk, process } if self.nodes[&node_of(disk)].run == process => {
-                self.attach(node_of(disk), disk)
+            Event::Attach { disk, process } if self.hosts[&host_of(disk)].run == process => {
+                self.attach(host_of(disk), disk)
             }
             Event::Attach { .. } => Ok(()),
             Event::RunDirector => {
@@ -66,8 +66,8 @@ impl World {
                 self.watch_engines()
             }
             Event::ToServer { connection, bytes } => match self.connections.get(&connection).copied() {
-                Some((_, node)) => {
-                    self.socket_input(node, connection, Input::SessionBytes { connection, bytes })
+                Some((_, host)) => {
+                    self.socket_input(host, connection, Input::SessionBytes { connection, bytes })
                 }
                 None => Ok(()),
             },
@@ -87,7 +87,7 @@ impl World {
             }
             Event::FloodTurn => self.step_flood(),
             Event::ClientGone(connection) => match self.connections.remove(&connection) {
-                Some((_, node)) => self.socket_input(node, connection, Input::SessionClosed(connection)),
+                Some((_, host)) => self.socket_input(host, connection, Input::SessionClosed(connection)),
                 None => Ok(()),
             },
             Event::ClientTurn { client } => {
@@ -105,14 +105,14 @@ impl World {
     /// Queues an event for a paused daemon or shard or a hanging disk, preserving order. Returns the event if it can
     /// run immediately.
     fn hold_if_paused(&mut self, event: Event) -> Option<Event> {
-        let node = match &event {
+        let host = match &event {
             Event::Frame { to, .. } => *to,
-            Event::LinkLost { from, .. } | Event::Dial { from, .. } => from.node,
-            Event::Timer { at, .. } | Event::FetchMap { at, .. } | Event::Mail { to: at, .. } => at.node,
-            Event::Disk { disk, .. } | Event::Attach { disk, .. } => node_of(*disk),
-            Event::PollMap { node, .. } | Event::Readable { node, .. } => *node,
-            Event::Procedure(event) => event.node(),
-            Event::Answer(call, _) => call.node,
+            Event::LinkLost { from, .. } | Event::Dial { from, .. } => from.host,
+            Event::Timer { at, .. } | Event::FetchMap { at, .. } | Event::Mail { to: at, .. } => at.host,
+            Event::Disk { disk, .. } | Event::Attach { disk, .. } => host_of(*disk),
+            Event::PollMap { host, .. } | Event::Readable { host, .. } => *host,
+            Event::Procedure(event) => event.host(),
+            Event::Answer(call, _) => call.host,
             Event::ToServer { connection, .. } | Event::ClientGone(connection) => {
                 self.connections.get(connection)?.1
             }
@@ -124,14 +124,14 @@ impl World {
             Event::Disk { disk, .. } => self.shard_of_disk(*disk),
             _ => None,
         };
-        let node = self.node(node);
+        let host = self.host(host);
         let of_shard =
-            at.and_then(|at| node.process.as_mut()?.shards.get_mut(at.shard.index())?.paused.as_mut());
+            at.and_then(|at| host.process.as_mut()?.shards.get_mut(at.shard.index())?.paused.as_mut());
         let hung = match &event {
-            Event::Disk { disk, .. } => node.disks.get_mut(disk).and_then(|d| d.hung.as_mut()),
+            Event::Disk { disk, .. } => host.disks.get_mut(disk).and_then(|d| d.hung.as_mut()),
             _ => None,
         };
-        match hung.or(node.paused.as_mut()).or(of_shard) {
+        match hung.or(host.paused.as_mut()).or(of_shard) {
             Some(held) => {
                 held.push(event);
                 None
@@ -141,14 +141,14 @@ impl World {
     }
 
     fn shard_of_disk(&self, disk: DiskId) -> Option<ShardRef> {
-        let node = node_of(disk);
-        Some(ShardRef { node, shard: self.nodes[&node].process.as_ref()?.dispatcher.layout().of_disk(disk)? })
+        let host = host_of(disk);
+        Some(ShardRef { host, shard: self.hosts[&host].process.as_ref()?.dispatcher.layout().of_disk(disk)? })
     }
 
     fn receive(
         &mut self,
         from: ShardRef,
-        to: NodeId,
+        to: HostId,
         number: u64,
         frame: (Bytes, Bytes),
     ) -> Result<(), Failure> {
@@ -156,16 +156,16 @@ impl World {
             return Ok(());
         };
         // A simulated link may outlive the daemon that accepted it, which may have had more shards.
-        let reader = ShardRef { node: to, shard: ShardId(reader.0 % self.nodes[&to].config.shards) };
-        let from = PeerConnection { node: from.node, shard: from.shard, lane: Lane::Io, number };
+        let reader = ShardRef { host: to, shard: ShardId(reader.0 % self.hosts[&to].config.shards) };
+        let from = PeerConnection { host: from.host, shard: from.shard, lane: Lane::Io, number };
         self.post(Sender::Peers, reader, Mail::Input(Input::Frame { from, header, payload }))
     }
 
-    fn dial(&mut self, from: ShardRef, process: u64, to: NodeId) -> Result<(), Failure> {
-        if self.nodes[&from.node].run != process || self.nodes[&from.node].process.is_none() {
+    fn dial(&mut self, from: ShardRef, process: u64, to: HostId) -> Result<(), Failure> {
+        if self.hosts[&from.host].run != process || self.hosts[&from.host].process.is_none() {
             return Ok(());
         }
-        if !self.net.open(from.node, to) || !self.nodes[&to].is_running() {
+        if !self.net.open(from.host, to) || !self.hosts[&to].is_running() {
             self.dial_later(from, to);
             return Ok(());
         }
@@ -173,7 +173,7 @@ impl World {
         self.net.connect(from, reader);
         self.note(|| format!("link {from} -> {reader} up"));
         self.run_engine(from, Input::LinkUp(to))?;
-        self.run_engine(reader, Input::PeerUp(from.node))
+        self.run_engine(reader, Input::PeerUp(from.host))
     }
 
     fn timer(&mut self, at: ShardRef, number: u64) -> Result<(), Failure> {
@@ -185,7 +185,7 @@ impl World {
 
     /// Passes an input to an engine and executes the resulting outputs.
     pub(crate) fn run_engine(&mut self, at: ShardRef, input: Input) -> Result<(), Failure> {
-        let local = self.local_time(at.node);
+        let local = self.local_time(at.host);
         let Some(shard) = self.shard(at) else { return Ok(()) };
         if let Input::Layout { map, .. } = &input {
             shard.map = shard.map.max(map.version);
@@ -204,7 +204,7 @@ impl World {
     fn plan_timer(&mut self, at: ShardRef) {
         let now = self.queue.now();
         let number = self.timers + 1;
-        let Some(process) = self.node(at.node).process.as_mut() else { return };
+        let Some(process) = self.host(at.host).process.as_mut() else { return };
         let shard = &mut process.shards[at.shard.index()];
         let Some(due) = shard.engine.next_timer() else { return shard.timer = None };
         let due = process.clock.global(due).max(now + Duration(1));
@@ -215,15 +215,15 @@ impl World {
         }
     }
 
-    fn renew_gateway(&mut self, node: NodeId, ended: ProcessIncarnation) {
-        if self.node(node).process.as_mut().is_some_and(|process| process.dispatcher.begins_renewal(ended)) {
-            let incarnation = self.control.map.nodes.get(&node).map(|n| n.incarnation).unwrap_or_default();
-            self.call(node, Command::Node(NodeCommand::GatewayRenewed { node, incarnation }), OnReply::Renew);
+    fn renew_gateway(&mut self, host: HostId, ended: ProcessIncarnation) {
+        if self.host(host).process.as_mut().is_some_and(|process| process.dispatcher.begins_renewal(ended)) {
+            let incarnation = self.control.map.hosts.get(&host).map(|n| n.incarnation).unwrap_or_default();
+            self.call(host, Command::Host(HostCommand::GatewayRenewed { host, incarnation }), OnReply::Renew);
         }
     }
 
     fn execute_output(&mut self, at: ShardRef, output: Output) -> Result<(), Failure> {
-        let node = at.node;
+        let host = at.host;
         match output {
             Output::Disk { disk, order } => {
                 let slow = if self.rng.one_in(100) { 10_000 } else { 0 };
@@ -234,7 +234,7 @@ impl World {
                     delay = delay + Duration((SLOW_DISK.0 + self.rng.below(SLOW_DISK.0)) * times);
                 }
                 self.disk(disk).order(order);
-                let process = self.nodes[&node].run;
+                let process = self.hosts[&host].run;
                 self.queue.after(delay, Event::Disk { disk, process });
             }
             Output::Send { to, frame, .. } => {
@@ -247,8 +247,8 @@ impl World {
             }
             Output::SessionSend { connection, bytes } => self.send_to_client(connection, Some(bytes)),
             Output::SessionClose { connection, reason } => {
-                self.note(|| format!("node {node} closes connection {}: {reason}", connection.0));
-                if let Some(process) = self.node(node).process.as_mut() {
+                self.note(|| format!("host {host} closes connection {}: {reason}", connection.0));
+                if let Some(process) = self.host(host).process.as_mut() {
                     process.connections.remove(&connection);
                 }
                 let in_use = self.clients.iter().any(|c| c.has_per_login_port() && c.uses(connection));
@@ -257,23 +257,23 @@ impl World {
             }
             Output::RefreshMap => {
                 let delay = Duration::from_micros(300 + self.rng.below(5000));
-                let process = self.nodes[&node].run;
+                let process = self.hosts[&host].run;
                 self.queue.after(delay, Event::FetchMap { at, process });
             }
             Output::Propose { number, command } => {
-                self.call(node, Command::Segment(command), OnReply::Proposed(number))
+                self.call(host, Command::Segment(command), OnReply::Proposed(number))
             }
-            Output::RenewGateway { ended } => self.renew_gateway(node, ended),
+            Output::RenewGateway { ended } => self.renew_gateway(host, ended),
             Output::Freed { segment, disk, map_version } => {
                 self.call(
-                    node,
+                    host,
                     Command::Copy(CopyCommand::Freed { segment, disk, map_version }),
                     OnReply::Nothing,
                 );
             }
-            Output::DiskOpened { report, .. } => self.disk_opened(node, &report),
-            Output::DiskRefused { disk, error } => self.disk_refused(node, disk, error)?,
-            Output::CloseDisk(disk) => self.note(|| format!("node {node} closes disk {disk}")),
+            Output::DiskOpened { report, .. } => self.disk_opened(host, &report),
+            Output::DiskRefused { disk, error } => self.disk_refused(host, disk, error)?,
+            Output::CloseDisk(disk) => self.note(|| format!("host {host} closes disk {disk}")),
             Output::Checked { number: BACKGROUND_CHECK, report } => {
                 if let Some(report) = report {
                     self.watch.checks += 1;
@@ -281,18 +281,18 @@ impl World {
                 }
             }
             Output::Checked { number, report } => {
-                if let Some(process) = self.node(node).process.as_mut() {
+                if let Some(process) = self.host(host).process.as_mut() {
                     process.checks.insert(number, report);
                 }
             }
             Output::Event(event) => self.watch_event(at, &event)?,
             Output::RegisterSession { connection, registration } => {
-                self.register_session(node, connection, &registration)?
+                self.register_session(host, connection, &registration)?
             }
-            Output::EndSession(registration) => self.end_session(node, &registration),
+            Output::EndSession(registration) => self.end_session(host, &registration),
             Output::SnapshotsQueried { number, answer } => self.rollbacks.listed(number, answer),
             Output::Rewritten { .. } => {}
-            Output::SessionFenced { number, done } => self.fence_answered(node, number, done),
+            Output::SessionFenced { number, done } => self.fence_answered(host, number, done),
         }
         Ok(())
     }

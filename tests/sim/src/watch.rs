@@ -12,12 +12,12 @@ use holdfast_procedures::disk::AcceptDisk;
 use holdfast_replication::ReplicationEvent;
 use holdfast_store::testing::Cut;
 use holdfast_store::{OpenError, StoreEvent};
-use holdfast_types::{DiskId, Duration, Epoch, NodeId, ProcessIncarnation, SegmentKey, Time};
+use holdfast_types::{DiskId, Duration, Epoch, HostId, ProcessIncarnation, SegmentKey, Time};
 use std::collections::BTreeMap;
 
 /// Maximum number of events per simulated second. Reaching it indicates a livelock.
 const MAX_EVENTS_PER_SECOND: u64 = 400_000;
-/// Node downtime for repairing a disk that cannot be opened.
+/// Host downtime for repairing a disk that cannot be opened.
 const REPAIR_DOWNTIME: Duration = Duration::from_secs(1);
 /// Bytes by which the memory check lets an owner or a store exceed its configured limits. This allows for one
 /// burst of records.
@@ -108,20 +108,20 @@ impl World {
     /// Traces an engine event. Fails on a second owner for an epoch, or on an error that no injected fault
     /// explains.
     pub(crate) fn watch_event(&mut self, at: ShardRef, event: &EngineEvent) -> Result<(), Failure> {
-        let node = at.node;
+        let host = at.host;
         let damaged = self.faults.damaged > 0;
-        let fail = |checker, text: String| Err(Failure::new(checker, format!("node {node}: {text}")));
+        let fail = |checker, text: String| Err(Failure::new(checker, format!("host {host}: {text}")));
         match event {
             EngineEvent::Replication { segment, event } => {
-                self.note(|| format!("node {at}, segment {}: {event}", segment.segment));
+                self.note(|| format!("host {at}, segment {}: {event}", segment.segment));
                 match event {
                     ReplicationEvent::Activated { epoch, .. } => {
                         self.watch.activations += 1;
-                        let run = self.nodes[&node].process.as_ref().and_then(|p| p.incarnation);
+                        let run = self.hosts[&host].process.as_ref().and_then(|p| p.incarnation);
                         let mut earlier =
                             self.watch.activated.range((*segment, Epoch(0))..(*segment, *epoch));
                         let has_moved = earlier.next_back().is_some_and(|(_, (before, of_run))| {
-                            before.node == node && *of_run == run && *before != at
+                            before.host == host && *of_run == run && *before != at
                         });
                         self.watch.shards.moves += u64::from(has_moved);
                         let first = *self.watch.activated.entry((*segment, *epoch)).or_insert((at, run));
@@ -149,19 +149,19 @@ impl World {
                 disk,
                 event: StoreEvent::DiskFailed { .. } | StoreEvent::JournalRecovered { .. },
             } if self.faults.declared_lost.contains(disk) => {
-                self.note(|| format!("node {node}: {event:?}"));
+                self.note(|| format!("host {host}: {event:?}"));
                 let known = self.control.map.disks.get(disk).map(|d| d.incarnation);
                 let failed =
                     known.map(|incarnation| Command::Disk(DiskCommand::Failed { disk: *disk, incarnation }));
-                failed.into_iter().for_each(|command| self.call(node, command, OnReply::Nothing));
+                failed.into_iter().for_each(|command| self.call(host, command, OnReply::Nothing));
             }
             EngineEvent::Store {
                 event: StoreEvent::BackingFull | StoreEvent::BackingSpaceAvailable, ..
             } => {
-                self.note(|| format!("node {node}: {event:?}"));
+                self.note(|| format!("host {host}: {event:?}"));
             }
             EngineEvent::Store { event, .. } => {
-                self.note(|| format!("node {node}: {event:?}"));
+                self.note(|| format!("host {host}: {event:?}"));
                 let is_late = matches!(
                     event,
                     StoreEvent::DiskSilent { .. }
@@ -174,7 +174,7 @@ impl World {
                 }
             }
             EngineEvent::BadFrame { from, error } => {
-                return fail(Checker::NoError, format!("a frame of node {from} is bad: {error}"));
+                return fail(Checker::NoError, format!("a frame of host {from} is bad: {error}"));
             }
             EngineEvent::LoggedIn { .. } => {}
         }
@@ -185,57 +185,57 @@ impl World {
     /// failed.
     pub(crate) fn disk_refused(
         &mut self,
-        node: NodeId,
+        host: HostId,
         disk: DiskId,
         error: OpenError,
     ) -> Result<(), Failure> {
         let nonces = self.disk(disk).nonces.clone();
-        if let Some(procedure) = AcceptDisk::after_refusal(&self.local_map(node), disk, &error, nonces) {
-            self.accept_disk(node, disk, procedure);
+        if let Some(procedure) = AcceptDisk::after_refusal(&self.local_map(host), disk, &error, nonces) {
+            self.accept_disk(host, disk, procedure);
             return Ok(());
         }
-        if self.faults.victim == Some(node) && self.faults.damaged > 0 {
-            self.note(|| format!("node {node} refuses disk {disk}: {error}"));
-            self.wipe(node, disk);
+        if self.faults.victim == Some(host) && self.faults.damaged > 0 {
+            self.note(|| format!("host {host} refuses disk {disk}: {error}"));
+            self.wipe(host, disk);
             return Ok(());
         }
         if self.faults.declared_lost.contains(&disk) && matches!(error, OpenError::Io(_)) {
-            self.note(|| format!("node {node} cannot open disk {disk}: {error}"));
-            // Simulate an operator who replaces the cable and restarts the node.
-            self.crash(node, Cut::KeepAll);
-            self.queue.after(REPAIR_DOWNTIME, Event::Heal(Healing::Start(node)));
+            self.note(|| format!("host {host} cannot open disk {disk}: {error}"));
+            // Simulate an operator who replaces the cable and restarts the host.
+            self.crash(host, Cut::KeepAll);
+            self.queue.after(REPAIR_DOWNTIME, Event::Heal(Healing::Start(host)));
             return Ok(());
         }
-        Err(Failure::new(Checker::NoError, format!("node {node} refuses disk {disk}: {error}")))
+        Err(Failure::new(Checker::NoError, format!("host {host} refuses disk {disk}: {error}")))
     }
 
     /// Checks that every engine stays within its memory limits.
     pub(crate) fn watch_engines(&mut self) -> Result<(), Failure> {
-        for (node, engine) in
-            self.nodes.values().flat_map(|node| node.engines().map(move |engine| (node, engine)))
+        for (host, engine) in
+            self.hosts.values().flat_map(|host| host.engines().map(move |engine| (host, engine)))
         {
             let status = engine.status();
-            let limits = node.config.owner.clone().divided_by(node.config.shards.into());
+            let limits = host.config.owner.clone().divided_by(host.config.shards.into());
             for (segment, owner) in &status.owned {
                 let most = limits.in_flight_bytes + limits.retained_bytes + SLACK_BYTES;
                 if owner.log_bytes > most || owner.queued > limits.queued_requests {
                     let detail = format!(
-                        "node {}, segment {}: {} bytes of records, {} requests queue",
-                        node.id, segment.segment, owner.log_bytes, owner.queued
+                        "host {}, segment {}: {} bytes of records, {} requests queue",
+                        host.id, segment.segment, owner.log_bytes, owner.queued
                     );
                     return Err(Failure::new(Checker::BoundedMemory, detail));
                 }
             }
             let retained: usize = status.owned.iter().map(|(_, owner)| owner.retained_bytes).sum();
             if retained > limits.retained_bytes {
-                let detail = format!("node {}: its owners keep {retained} bytes for copies behind", node.id);
+                let detail = format!("host {}: its owners keep {retained} bytes for copies behind", host.id);
                 return Err(Failure::new(Checker::BoundedMemory, detail));
             }
             for (_, _, usage) in &status.disks {
-                let store = &node.config.store;
+                let store = &host.config.store;
                 let most = (store.dirty_limit_bytes + store.page_cache_bytes + SLACK_BYTES) as u64;
                 if usage.dirty_bytes + usage.cached_bytes > 2 * most {
-                    let detail = format!("node {}: {usage:?}", node.id);
+                    let detail = format!("host {}: {usage:?}", host.id);
                     return Err(Failure::new(Checker::BoundedMemory, detail));
                 }
             }

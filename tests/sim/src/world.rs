@@ -1,17 +1,17 @@
-//! The simulated cluster (nodes, network, control plane, clients and clock) and its event loop.
+//! The simulated cluster (hosts, network, control plane, clients and clock) and its event loop.
 
 use crate::client::{Client, InitiatorPort};
 use crate::control::{Control, OnReply};
-use crate::disk::{Disk, disk_id, node_of};
+use crate::disk::{Disk, disk_id, host_of};
 use crate::event::{Event, Queue};
 use crate::failure::{Checker, Failure, Trace};
 use crate::faults::{Faults, PermanentLoss};
 use crate::flood::Flood;
 use crate::history::History;
+use crate::host::{Clock, Host, MAX_DRIFT_PPM, Process};
 use crate::layout::Layout;
 use crate::machine::SimVm;
 use crate::net::Net;
-use crate::node::{Clock, MAX_DRIFT_PPM, Node, Process};
 use crate::operator::Operator;
 use crate::options::{FaultKind, Options};
 use crate::procedures::ControlThread;
@@ -19,14 +19,14 @@ use crate::rollbacks::Rollbacks;
 use crate::shards::{Shard, ShardRef};
 use crate::snapshots::Snapshots;
 use crate::watch::Watch;
-use holdfast_cluster::{ClusterMap, Command, DiskCommand, NewNode, NodeCommand, UnixSeconds, VolumeCommand};
+use holdfast_cluster::{ClusterMap, Command, DiskCommand, HostCommand, NewHost, UnixSeconds, VolumeCommand};
 use holdfast_director::{ACTIVATION_TIMEOUT, Leader, LeaderTimeouts};
 use holdfast_engine::shards::{Dispatcher, ShardId};
 use holdfast_engine::{EngineConfig, FrontEndKind};
 use holdfast_replication::{OwnerConfig, ReplicaConfig};
 use holdfast_store::testing::{Cut, Rng};
 use holdfast_store::{DiskIdentity, StoreConfig};
-use holdfast_types::{ClusterId, ConnectionId, DiskId, DiskIncarnation, Duration, KeyHash, NodeId, Time};
+use holdfast_types::{ClusterId, ConnectionId, DiskId, DiskIncarnation, Duration, HostId, KeyHash, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ const ISCSI_ONE_IN: usize = 4;
 pub(crate) const VOLUME_BYTES: u64 = 2 << 30;
 /// Timeout for each step of the cluster's startup.
 const SET_UP_WITHIN: Duration = Duration::from_secs(10);
-const CLIENTS_PER_NODE: usize = 2;
+const CLIENTS_PER_HOST: usize = 2;
 
 /// The complete state of a simulation run.
 pub struct World {
@@ -52,7 +52,7 @@ pub struct World {
     pub queue: Queue,
     /// The source of all randomness in the run.
     pub rng: Rng,
-    pub nodes: BTreeMap<NodeId, Node>,
+    pub hosts: BTreeMap<HostId, Host>,
     pub net: Net,
     pub control: Control,
     pub clients: Vec<Client>,
@@ -63,10 +63,10 @@ pub struct World {
     pub trace: Trace,
     /// Counters and continuous checks.
     pub watch: Watch,
-    /// The client index and the node of each open connection.
-    pub connections: BTreeMap<ConnectionId, (usize, NodeId)>,
+    /// The client index and the host of each open connection.
+    pub connections: BTreeMap<ConnectionId, (usize, HostId)>,
     /// The map version that each running daemon last received by polling.
-    pub(crate) seen: BTreeMap<NodeId, u64>,
+    pub(crate) seen: BTreeMap<HostId, u64>,
     /// Arrival time of the latest bytes on each connection, per direction (true: towards the client).
     pub(crate) last_bytes: BTreeMap<(ConnectionId, bool), Time>,
     /// Counter for the numbers of procedures and fences.
@@ -87,7 +87,7 @@ impl World {
         let mut world = World {
             queue: Queue::default(),
             rng: Rng(options.seed.wrapping_mul(0x9E37_79B9_7F4A_7C15)),
-            nodes: BTreeMap::new(),
+            hosts: BTreeMap::new(),
             net: Net::default(),
             control: Control::default(),
             clients: Vec::new(),
@@ -123,11 +123,11 @@ impl World {
         Ok(world)
     }
 
-    /// Creates the nodes and registers the cluster with the control plane.
+    /// Creates the hosts and registers the cluster with the control plane.
     fn bootstrap(&mut self) -> Result<(), Failure> {
         let mut commands = Vec::new();
-        // Choose a random delay before an absent node's copies are replaced. It can be shorter than a fault,
-        // so some runs replace the copies of a node that later returns.
+        // Choose a random delay before an absent host's copies are replaced. It can be shorter than a fault,
+        // so some runs replace the copies of a host that later returns.
         let replace_after = Duration::from_secs(2 + self.rng.below(8));
         let balances = self.options.faults.contains(&FaultKind::Balance);
         self.control.leader = Leader::new(LeaderTimeouts {
@@ -136,37 +136,37 @@ impl World {
             balance_pause: balances.then_some(Duration::from_millis(200)),
             evacuate_after: balances.then_some(Duration::from_secs(1)),
         });
-        // Choose a random timeout for declaring a node down. It can be shorter than a read lease, so some
-        // runs have a node that is declared down but still serves reads.
+        // Choose a random timeout for declaring a host down. It can be shorter than a read lease, so some
+        // runs have a host that is declared down but still serves reads.
         self.control.down_after = Duration::from_millis(200 + self.rng.below(1000));
         let config = self.engine_config();
         let extents =
             |size: &u64| holdfast_store::layout(*size, &config.store).map_or(0, |l| l.extent_count());
         let holding = |count| (0..SNAPSHOT_DISK_BYTES).step_by(1 << 20).find(|size| extents(size) == count);
-        for n in 1..=self.options.nodes {
-            let node = NodeId(n);
+        for n in 1..=self.options.hosts {
+            let host = HostId(n);
             let small = self.extents_of_small_disk(n).and_then(holding);
             let is_roomy =
                 self.options.has_any(&[FaultKind::Snapshots, FaultKind::Flood]) && !self.options.wide;
             let disk_bytes = small.unwrap_or(if is_roomy { SNAPSHOT_DISK_BYTES } else { DISK_BYTES });
             let size = u64::from(extents(&disk_bytes)) * self.claimed_extent_bytes();
-            let (name, address) = (format!("node{n}"), format!("10.0.0.{n}:1"));
-            let admitted = NewNode { name, address, key: KeyHash::default() };
+            let (name, address) = (format!("host{n}"), format!("10.0.0.{n}:1"));
+            let admitted = NewHost { name, address, key: KeyHash::default() };
             commands.push(match n {
                 1 => Command::Bootstrap { cluster: CLUSTER, name: "sim".into(), first: admitted },
-                _ => Command::Node(NodeCommand::Add(admitted)),
+                _ => Command::Host(HostCommand::Add(admitted)),
             });
             let mut disks = BTreeMap::new();
             for number in 0..self.options.disks {
-                let (identity, command) = self.blank_disk(disk_id(node, number), size);
+                let (identity, command) = self.blank_disk(disk_id(host, number), size);
                 commands.push(command);
                 disks.insert(identity.disk, Disk::new(disk_bytes, self.rng.draw(), identity));
             }
-            self.nodes.insert(
-                node,
-                Node {
-                    id: node,
-                    config: EngineConfig { node, ..config.clone() },
+            self.hosts.insert(
+                host,
+                Host {
+                    id: host,
+                    config: EngineConfig { host, ..config.clone() },
                     disks,
                     process: None,
                     run: 0,
@@ -185,10 +185,10 @@ impl World {
     /// Returns the identity for formatting a new disk, and the command that registers it with the control
     /// plane.
     pub(crate) fn blank_disk(&mut self, disk: DiskId, size: u64) -> (DiskIdentity, Command) {
-        let (node, incarnation, boot_nonce) = (node_of(disk), DiskIncarnation(1), self.rng.draw().max(1));
+        let (host, incarnation, boot_nonce) = (host_of(disk), DiskIncarnation(1), self.rng.draw().max(1));
         let (path, pool) = (disk.to_string(), POOL.to_owned());
-        let command = Command::Disk(DiskCommand::Add { disk, node, size, path, pool, boot_nonce });
-        (DiskIdentity { cluster: CLUSTER, node, disk, incarnation, boot_nonce }, command)
+        let command = Command::Disk(DiskCommand::Add { disk, host, size, path, pool, boot_nonce });
+        (DiskIdentity { cluster: CLUSTER, host, disk, incarnation, boot_nonce }, command)
     }
 
     /// Returns a configuration with small limits, so that a short run reaches them. Some limits vary with the
@@ -213,7 +213,7 @@ impl World {
             idle_writeback: Duration::from_millis(50 + self.rng.below(1000)),
         };
         EngineConfig {
-            node: NodeId(0),
+            host: HostId(0),
             shards: 1,
             owner,
             replica: ReplicaConfig::default(),
@@ -223,14 +223,14 @@ impl World {
     }
 
     fn set_up(&mut self) -> Result<(), Failure> {
-        let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
-        nodes.iter().for_each(|n| self.start(*n));
+        let hosts: Vec<HostId> = self.hosts.keys().copied().collect();
+        hosts.iter().for_each(|n| self.start(*n));
         self.queue.after(Duration::from_millis(100), Event::RunDirector);
         let formatted =
-            |w: &World| w.nodes.values().flat_map(|n| n.disks.values()).all(|d| d.format.is_none());
+            |w: &World| w.hosts.values().flat_map(|n| n.disks.values()).all(|d| d.format.is_none());
         self.run_until(SET_UP_WITHIN, "every disk is formatted", formatted)?;
         let spare = self.options.has_any(&[FaultKind::Gone, FaultKind::Lost, FaultKind::Fail]);
-        let five = self.options.nodes == 5 && !spare && self.rng.one_in(2);
+        let five = self.options.hosts == 5 && !spare && self.rng.one_in(2);
         let most = if self.options.has_any(&[FaultKind::LastCopy]) {
             2
         } else if five {
@@ -238,7 +238,7 @@ impl World {
         } else {
             3
         };
-        let copies = self.options.nodes.min(most) as u8;
+        let copies = self.options.hosts.min(most) as u8;
         let (name, pool) = (VOLUME.to_owned(), POOL.to_owned());
         let volume = Command::Volume(VolumeCommand::Create {
             name,
@@ -249,7 +249,7 @@ impl World {
         });
         let error = |e| Failure::new(Checker::NoError, format!("the volume cannot be made: {e}"));
         self.control.apply(volume).map_err(error)?;
-        for _ in 0..nodes.len() * CLIENTS_PER_NODE {
+        for _ in 0..hosts.len() * CLIENTS_PER_HOST {
             let client = self.add_client();
             self.queue.after(Duration::from_millis(self.rng.below(50)), Event::ClientTurn { client });
         }
@@ -267,7 +267,7 @@ impl World {
         let moves = self.options.faults.contains(&FaultKind::Move);
         let is_iscsi = moves || client.is_multiple_of(ISCSI_ONE_IN);
         let kind = if is_iscsi { FrontEndKind::Iscsi } else { FrontEndKind::Nbd };
-        let home = NodeId((client % self.nodes.len()) as u16 + 1);
+        let home = HostId((client % self.hosts.len()) as u16 + 1);
         // Half of the clients use a new iSCSI initiator port (ISID) for each login, as libiscsi does.
         let port = if client.is_multiple_of(2) {
             InitiatorPort::Fixed(client as u64)
@@ -294,32 +294,32 @@ impl World {
         self.trace.note(format!("{now:10.6} {}", line()));
     }
 
-    pub(crate) fn node(&mut self, node: NodeId) -> &mut Node {
-        // Nodes are created once and never removed.
-        self.nodes.get_mut(&node).expect("every node is there from the start")
+    pub(crate) fn host(&mut self, host: HostId) -> &mut Host {
+        // Hosts are created once and never removed.
+        self.hosts.get_mut(&host).expect("every host is there from the start")
     }
 
     pub fn disk(&mut self, disk: DiskId) -> &mut Disk {
         // Disks are never removed.
-        self.node(node_of(disk)).disks.get_mut(&disk).expect("every disk is there from the start")
+        self.host(host_of(disk)).disks.get_mut(&disk).expect("every disk is there from the start")
     }
 
-    /// Returns the disks of all nodes.
+    /// Returns the disks of all hosts.
     pub(crate) fn disks(&mut self) -> impl Iterator<Item = (DiskId, &mut Disk)> {
-        self.nodes.values_mut().flat_map(|n| &mut n.disks).map(|(id, disk)| (*id, disk))
+        self.hosts.values_mut().flat_map(|n| &mut n.disks).map(|(id, disk)| (*id, disk))
     }
 
-    /// Starts a node's daemon with a new host clock. Does nothing if the daemon is up or the node is
+    /// Starts a host's daemon with a new host clock. Does nothing if the daemon is up or the host is
     /// permanently lost.
-    pub fn start(&mut self, node: NodeId) {
+    pub fn start(&mut self, host: HostId) {
         let clock = Clock {
             started: self.queue.now(),
             initial: self.rng.below(1 << 40),
             pace: self.rng.below(2 * MAX_DRIFT_PPM),
         };
         let shards = self.draw_shard_count();
-        let gone = self.faults.gone == Some(PermanentLoss::Node(node));
-        let this = self.node(node);
+        let gone = self.faults.gone == Some(PermanentLoss::Host(host));
+        let this = self.host(host);
         if gone || this.process.is_some() {
             return;
         }
@@ -330,7 +330,7 @@ impl World {
         let process = this.run;
         this.process = Some(Process {
             shards: ShardId::all(shards).map(|id| Shard::new(this.config.clone(), id)).collect(),
-            dispatcher: Dispatcher::new(node, shards),
+            dispatcher: Dispatcher::new(host, shards),
             sockets: BTreeMap::new(),
             clock,
             control: ControlThread::default(),
@@ -338,51 +338,51 @@ impl World {
             connections: BTreeSet::new(),
             checks: BTreeMap::new(),
         });
-        self.seen.remove(&node);
+        self.seen.remove(&host);
         let boot_nonce = self.rng.draw().max(1);
-        let address = format!("10.0.0.{node}:1");
-        self.call(node, Command::Node(NodeCommand::Started { node, boot_nonce, address }), OnReply::Start);
-        self.queue.after(Duration::from_millis(1), Event::PollMap { node, process });
-        let peers: Vec<NodeId> = self.nodes.keys().copied().filter(|n| *n != node).collect();
+        let address = format!("10.0.0.{host}:1");
+        self.call(host, Command::Host(HostCommand::Started { host, boot_nonce, address }), OnReply::Start);
+        self.queue.after(Duration::from_millis(1), Event::PollMap { host, process });
+        let peers: Vec<HostId> = self.hosts.keys().copied().filter(|n| *n != host).collect();
         for to in peers {
-            self.shards_of(node).into_iter().for_each(|from| self.dial_later(from, to));
+            self.shards_of(host).into_iter().for_each(|from| self.dial_later(from, to));
         }
     }
 
-    pub(crate) fn dial_later(&mut self, from: ShardRef, to: NodeId) {
-        let process = self.nodes[&from.node].run;
+    pub(crate) fn dial_later(&mut self, from: ShardRef, to: HostId) {
+        let process = self.hosts[&from.host].run;
         let pause = Duration::from_millis(1 + self.rng.below(100));
         self.queue.after(pause, Event::Dial { from, process, to });
     }
 
-    /// Kills a node's daemon. `cut` determines which unflushed writes its disks lose.
-    pub fn crash(&mut self, node: NodeId, cut: Cut) {
+    /// Kills a host's daemon. `cut` determines which unflushed writes its disks lose.
+    pub fn crash(&mut self, host: HostId, cut: Cut) {
         let of_disks = if self.options.one_checksum { Cut::KeepAll } else { cut };
-        let this = self.node(node);
+        let this = self.host(host);
         this.paused = None;
         this.stopping = false;
         let Some(process) = this.process.take() else { return };
         this.disks.values_mut().for_each(|disk| disk.power_cut(of_disks));
-        self.note(|| format!("fault: node {node} dies ({cut:?})"));
-        self.net.died(&mut self.queue, &mut self.rng, node, cut != Cut::KeepAll);
+        self.note(|| format!("fault: host {host} dies ({cut:?})"));
+        self.net.died(&mut self.queue, &mut self.rng, host, cut != Cut::KeepAll);
         for connection in process.connections {
             self.queue.after(Duration::from_millis(1), Event::Hangup(connection));
         }
     }
 
     /// Pauses a daemon and holds back its events.
-    pub fn pause(&mut self, node: NodeId) {
-        if self.nodes[&node].is_running() {
-            self.note(|| format!("fault: node {node} is stopped"));
+    pub fn pause(&mut self, host: HostId) {
+        if self.hosts[&host].is_running() {
+            self.note(|| format!("fault: host {host} is stopped"));
             self.faults.delayed_io = true;
-            self.node(node).paused = Some(Vec::new());
+            self.host(host).paused = Some(Vec::new());
         }
     }
 
     /// Resumes a paused daemon and delivers its held events.
-    pub fn resume(&mut self, node: NodeId) {
-        if let Some(held) = self.node(node).paused.take() {
-            self.note(|| format!("node {node} goes on"));
+    pub fn resume(&mut self, host: HostId) {
+        if let Some(held) = self.host(host).paused.take() {
+            self.note(|| format!("host {host} goes on"));
             held.into_iter().for_each(|event| self.queue.at(Time(0), event));
         }
     }
@@ -456,27 +456,27 @@ impl World {
         for info in self.control.map.segments.values() {
             text += &format!("\n  {info:?}");
         }
-        for node in self.nodes.values() {
-            text += &format!("\n  node {} paused {}", node.id, node.paused.is_some());
-            for engine in node.engines() {
+        for host in self.hosts.values() {
+            text += &format!("\n  host {} paused {}", host.id, host.paused.is_some());
+            for engine in host.engines() {
                 text += &format!(" {:?}", engine.status());
             }
         }
         text
     }
 
-    /// Connects a client to a node's gateway. Returns `None` if the daemon is down or paused.
-    pub(crate) fn connect(&mut self, client: usize, node: NodeId) -> Result<Option<ConnectionId>, Failure> {
-        if !self.nodes[&node].is_running() {
+    /// Connects a client to a host's gateway. Returns `None` if the daemon is down or paused.
+    pub(crate) fn connect(&mut self, client: usize, host: HostId) -> Result<Option<ConnectionId>, Failure> {
+        if !self.hosts[&host].is_running() {
             return Ok(None);
         }
         let connection = ConnectionId(self.next_connection);
         self.next_connection += 1;
-        self.connections.insert(connection, (client, node));
-        if let Some(process) = self.node(node).process.as_mut() {
+        self.connections.insert(connection, (client, host));
+        if let Some(process) = self.host(host).process.as_mut() {
             process.connections.insert(connection);
         }
-        self.accept(node, connection, self.clients[client].kind())?;
+        self.accept(host, connection, self.clients[client].kind())?;
         Ok(Some(connection))
     }
 

@@ -43,7 +43,7 @@ fn a_daemon_keeps_its_backup_worker_through_an_upgrade_and_names_a_missing_one()
 
     let mut refusal_after_restart = || {
         cluster.kill(1);
-        cluster.start_node(1);
+        cluster.start_host(1);
         cluster.refused(1, &["backup", "verify"])
     };
     std::fs::copy("/bin/false", &worker).expect("a worker that fails");
@@ -62,8 +62,8 @@ fn only_changes_are_read_and_a_backup_outlives_its_cluster() {
     cluster.fill(VOLUME, 5000..5010, 2);
     cluster.open(1, VOLUME).trim(0, 4096).expect("a discard");
     cluster.kill_all();
-    (1..=3).for_each(|node| cluster.spawn(node));
-    (1..=3).for_each(|node| cluster.wait_responsive(node));
+    (1..=3).for_each(|host| cluster.spawn(host));
+    (1..=3).for_each(|host| cluster.wait_responsive(host));
     cluster.wait_healthy();
     assert_eq!(cluster.json(2, &["backup", "now", VOLUME])["read_bytes"], 8 * MIB, "two parts have changed");
     assert_eq!(cluster.snapshots(VOLUME).len(), 1, "only the last backup keeps its snapshot");
@@ -130,7 +130,7 @@ fn a_backup_that_is_interrupted_at_any_stage_is_continued() {
     cluster.stop_worker(2, || count("snapshots") > before + 1 || count("data") >= 6);
     cluster.cut_power(2);
     fails(&cluster, &task);
-    cluster.start_node(2);
+    cluster.start_host(2);
     cluster.wait_healthy();
     assert!(backups(&cluster).is_empty(), "an unfinished backup is not listed");
 
@@ -215,7 +215,7 @@ fn damage_pauses_retention_until_the_next_backup_has_healed_it() {
     assert!(backups(&cluster).iter().map(|backup| backup["warning"].is_string()).eq([false, true]));
 
     cluster.kill(1);
-    cluster.start_node(1);
+    cluster.start_host(1);
     cluster.wait_healthy();
     cluster.run(1, &format!("backup verify {good}"));
     let third = run_schedule(&cluster, VOLUME, 2);

@@ -74,7 +74,7 @@ fn back_up_guest(cluster: &Cluster) {
     shell(cluster.folder(), GUEST).expect("the file systems");
     succeed("nbdcopy", &[&cluster.folder().join("windows").to_string_lossy(), &cluster.nbd(1)]);
     let add = ["image", "add", "linux", &cluster.folder().join("system").display().to_string()];
-    until("the node takes images", LIMIT, || cluster.try_cli(1, &add).is_ok());
+    until("the host takes images", LIMIT, || cluster.try_cli(1, &add).is_ok());
     cluster.run(1, "vm run linux db --memory 128M --stopped");
     cluster.run(1, "vm disk add db --size 8M --volume scratch");
     cluster.run(1, "vm disk add db --volume demo");

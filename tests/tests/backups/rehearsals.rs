@@ -67,7 +67,7 @@ fn a_policy_boots_a_backup_a_broken_one_raises_an_alarm_and_no_copy_stays() {
         assert!(cluster.refused(1, &command).contains("temporary copy"), "{command:?}");
     }
     cluster.kill(1);
-    cluster.start_node(1);
+    cluster.start_host(1);
     wait_until_the_copy_is_gone(&cluster);
     let after = rehearsals(&cluster);
     assert!(after["passed"] == passed && after["postponed"].is_string(), "{after}");

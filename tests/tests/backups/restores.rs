@@ -41,7 +41,7 @@ fn a_restore_in_place_survives_interruptions_and_lists_its_losses() {
     assert!(cluster.refused(1, &["backup", "rm", id, "--yes"]).contains("is restoring this backup"));
     cluster.cut_power(1);
     shell("mv repo away");
-    cluster.start_node(1);
+    cluster.start_host(1);
     until("the restore waits", LIMIT, || cluster.log_tail(1).contains("a restore is interrupted"));
     shell("mv away repo");
     let done = cluster.json(1, &["task", "wait", &task["id"].to_string()]);

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Instant;
 
-fn start(nodes: usize) -> Cluster {
-    let cluster = Cluster::with(Options { volume: "8M".into(), disk: "3G".into(), ..Options::new(nodes) });
+fn start(hosts: usize) -> Cluster {
+    let cluster = Cluster::with(Options { volume: "8M".into(), disk: "3G".into(), ..Options::new(hosts) });
     cluster.wait_for_snapshots();
     cluster
 }
@@ -88,9 +88,9 @@ fn assert_plan_names_all_that_is_missing(new: &Cluster) {
 
 /// Switches one cluster off and the other on, because they have the same addresses.
 fn switch(from: &mut Cluster, to: &mut Cluster) {
-    (1..=from.size()).for_each(|node| from.cut_power(node));
-    (1..=to.size()).for_each(|node| to.spawn(node));
-    (1..=to.size()).for_each(|node| to.wait_responsive(node));
+    (1..=from.size()).for_each(|host| from.cut_power(host));
+    (1..=to.size()).for_each(|host| to.spawn(host));
+    (1..=to.size()).for_each(|host| to.wait_responsive(host));
     to.wait_healthy();
 }
 
@@ -117,7 +117,7 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     let task = new.post(1, "/v1/backup-targets/offsite/restore", &request).expect("a task");
     new.stop_worker(1, || !list(&new, "vm ls").is_empty());
     new.cut_power(1);
-    new.start_node(1);
+    new.start_host(1);
     let state = || new.request(1, "GET", &format!("/v1/tasks/{}", task["id"])).unwrap_or_default();
     until("the restore ends by itself", LIMIT * (1 + vms as u32 / 10), || state()["ended_ms"].is_u64());
     assert_eq!((&state()["error"], &state()["result"]["restored"]), (&Value::Null, &json!(vms + 1)));

@@ -2,7 +2,7 @@
 //! restarts.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
-use holdfast_tests::hosts::{self, isolated};
+use holdfast_tests::namespaces::{self, isolated};
 use holdfast_tests::nbd::Client;
 use holdfast_tests::pattern::{BLOCK, assert_version, content};
 use holdfast_tests::process::{ChildGuard, Signal, binary};
@@ -21,7 +21,7 @@ fn activate(mut command: Command, cluster: &Cluster, address: &str) -> ChildGuar
     for port in [3260, 10809] {
         command.arg("-l").arg(format!("{address}:{port}"));
     }
-    ChildGuard::spawn_quiet(command.arg(binary()).args(["node", "run", "--dir"]).arg(cluster.dir(1)))
+    ChildGuard::spawn_quiet(command.arg(binary()).args(["host", "run", "--dir"]).arg(cluster.dir(1)))
 }
 
 /// Returns whether clients on `host` are served over NBD and over iSCSI at the address `at`. `login` is empty,
@@ -31,7 +31,7 @@ fn served(host: usize, login: &str, at: &str) -> [bool; 2] {
         (format!("nbd://{at}:10809/{VOLUME}"), format!("iscsi://{login}{at}:3260/{IQN}:{VOLUME}/0"));
     let asked = [["nbdinfo", "--size", &nbd], ["iscsi-readcapacity16", "-s", &iscsi]];
     // A socket that nobody serves would let the client wait for ever.
-    let on_host = ["netns", "exec", &hosts::name(host), "timeout", "30"];
+    let on_host = ["netns", "exec", &namespaces::name(host), "timeout", "30"];
     asked.map(|ask| output_of("ip", &[&on_host[..], &ask].concat()).status.success())
 }
 
@@ -60,10 +60,10 @@ fn a_public_activated_socket_serves_only_configured_clients() {
         let mut cluster = Cluster::with(Options { hosts: true, ..Options::new(2) });
         cluster.kill(1);
         let mut command = Command::new("ip");
-        command.args(["netns", "exec", &hosts::name(1), "systemd-socket-activate"]);
+        command.args(["netns", "exec", &namespaces::name(1), "systemd-socket-activate"]);
         let _activated = activate(command, &cluster, "0.0.0.0");
         until("its own host is served", LIMIT, || served(1, "", "127.0.0.1") == [true, true]);
-        assert_eq!(served(2, "", &hosts::address(1)), [false, false], "another host is let in");
+        assert_eq!(served(2, "", &namespaces::address(1)), [false, false], "another host is let in");
     });
 }
 
@@ -77,20 +77,20 @@ fn listen_addresses_are_served_beside_the_sockets_of_the_packaged_unit() {
         cluster.cli(1, &["chap", "set", "--user", "user", "--secret-file", &secret.to_string_lossy()]);
         cluster.kill(1);
         let config = cluster.dir(1).join("holdfast.toml");
-        let text = std::fs::read_to_string(&config).expect("the node has a configuration");
+        let text = std::fs::read_to_string(&config).expect("the host has a configuration");
         let head = text.split("\n[listen]").next().unwrap_or_default();
-        let text = format!("{head}\n[listen]\niscsi = \"0.0.0.0\"\nnbd = \"{}\"\n", hosts::address(1));
+        let text = format!("{head}\n[listen]\niscsi = \"0.0.0.0\"\nnbd = \"{}\"\n", namespaces::address(1));
         std::fs::write(&config, text).expect("the configuration can be written");
         let mut command = Command::new("ip");
-        command.args(["netns", "exec", &hosts::name(1), "systemd-socket-activate"]);
+        command.args(["netns", "exec", &namespaces::name(1), "systemd-socket-activate"]);
         let _activated = activate(command, &cluster, "127.0.0.1");
         until("its own host is served", LIMIT, || served(1, login, "127.0.0.1") == [true, true]);
-        until("another host is served", LIMIT, || served(2, login, &hosts::address(1)) == [true, true]);
+        until("another host is served", LIMIT, || served(2, login, &namespaces::address(1)) == [true, true]);
     });
 }
 
 #[test]
-fn clients_wait_for_a_restarted_node_without_a_majority_and_are_told_nothing_untrue() {
+fn clients_wait_for_a_restarted_host_without_a_majority_and_are_told_nothing_untrue() {
     let mut cluster = Cluster::start(3);
     (1..=3).for_each(|n| cluster.kill(n));
     cluster.spawn(1);
@@ -99,10 +99,10 @@ fn clients_wait_for_a_restarted_node_without_a_majority_and_are_told_nothing_unt
     let asked = Instant::now();
     let client =
         std::thread::spawn(move || Client::connect(&address, VOLUME, LIMIT).map(|_| asked.elapsed()));
-    // The client must still be waiting long after the node has loaded its persisted state, because the node
+    // The client must still be waiting long after the host has loaded its persisted state, because the host
     // has no majority.
     std::thread::sleep(Duration::from_secs(3));
-    assert!(!client.is_finished(), "a node that cannot know answered: {:?}", client.join());
+    assert!(!client.is_finished(), "a host that cannot know answered: {:?}", client.join());
     cluster.spawn(2);
     let waited = client.join().expect("no panic").expect("it is served once there is a majority");
     println!("a client waited {waited:?} for the majority");
@@ -125,14 +125,14 @@ fn is_restarted(service: &str, ended: ExitStatus) -> bool {
 fn the_units_restart_rule_covers_a_killed_or_failed_daemon_but_not_a_stopped_one() {
     let service = std::fs::read_to_string(format!("{UNITS}/holdfast.service")).expect("the unit is there");
     let mut cluster = Cluster::start(1);
-    cluster.cli(1, &["node", "stop"]);
+    cluster.cli(1, &["host", "stop"]);
     let stopped = cluster.wait_exit(1);
     assert!(!is_restarted(&service, stopped), "systemd starts it again after {stopped}");
-    cluster.start_node(1);
+    cluster.start_host(1);
     cluster.signal(1, Signal::Kill);
     let died = cluster.wait_exit(1);
     let nowhere = cluster.folder().join("nowhere").to_string_lossy().into_owned();
-    let failed = output_of(&binary().to_string_lossy(), &["node", "run", "--dir", &nowhere]).status;
+    let failed = output_of(&binary().to_string_lossy(), &["host", "run", "--dir", &nowhere]).status;
     for ended in [died, failed] {
         assert!(is_restarted(&service, ended), "systemd leaves it alone after {ended}");
     }

@@ -35,9 +35,9 @@ fn start() -> (Cluster, Client) {
     for i in 0..u64::from(READ_BYTES) >> 20 {
         writer.write(i << 20, &data).expect("a write");
     }
-    cluster.cli(1, &["node", "stop"]);
+    cluster.cli(1, &["host", "stop"]);
     cluster.wait_exit(1);
-    cluster.start_node(1);
+    cluster.start_host(1);
     cluster.wait_healthy();
     let mut other = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     other.read(0, 1 << 20).expect("a read");

@@ -30,7 +30,7 @@ fn an_idle_cluster_uses_hardly_any_processor_time() {
     let used: Vec<Duration> = (1..=3).map(|n| cpu(n) - before[n - 1]).collect();
     for (n, used) in used.iter().enumerate() {
         let a_second = used.as_secs_f64() * 1e3 / MEASURE_FOR.as_secs_f64();
-        record_measurement(format!("ms of processor time a second, idle node {}", n + 1), a_second, GOAL_MS);
-        assert!(a_second <= MAX_MS, "idle node {} used {used:?}", n + 1);
+        record_measurement(format!("ms of processor time a second, idle host {}", n + 1), a_second, GOAL_MS);
+        assert!(a_second <= MAX_MS, "idle host {} used {used:?}", n + 1);
     }
 }

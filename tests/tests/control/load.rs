@@ -1,4 +1,4 @@
-//! Tests that a node stays alive for the others while the rest of its daemon is blocked (docs/decisions/0053).
+//! Tests that a host stays alive for the others while the rest of its daemon is blocked (docs/decisions/0053).
 
 use holdfast_tests::preload::FlushFaults;
 use holdfast_tests::process::{ChildGuard, CpuWaits, Signal, StoppedThread, binary};
@@ -11,7 +11,7 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
 
-/// Duration of each fault: several times the silence after which a node is dead. The tests sleep for
+/// Duration of each fault: several times the silence after which a host is dead. The tests sleep for
 /// this long because they expect that nothing happens, so there is no condition to wait for.
 const FAULT_LASTS: Duration = Duration::from_secs(4);
 
@@ -19,7 +19,7 @@ fn cpu_waits(cluster: &Cluster) -> CpuWaits {
     CpuWaits::record((1..=cluster.size()).map(|n| cluster.pid(n)).collect())
 }
 
-/// After the third node has died, every change needs the blocked node's vote.
+/// After the third host has died, every change needs the blocked host's vote.
 #[test]
 fn heartbeats_consensus_and_planning_continue_while_the_control_thread_is_blocked() {
     let mut cluster = Cluster::start(3);
@@ -33,12 +33,12 @@ fn heartbeats_consensus_and_planning_continue_while_the_control_thread_is_blocke
     until("a change is committed", LIMIT, || cluster.try_cli(witness, &["token", "create"]).is_ok());
     cluster.assert_not_declared_dead(witness, leader, &waits);
     drop(blocked);
-    cluster.start_node(victim);
+    cluster.start_host(victim);
     cluster.wait_healthy();
 }
 
 #[test]
-fn a_node_stays_alive_and_answers_while_guests_start_and_stop_on_a_hung_data_directory() {
+fn a_host_stays_alive_and_answers_while_guests_start_and_stop_on_a_hung_data_directory() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let (flushes, environment) = FlushFaults::new(folder.path());
     let cluster = Cluster::with(Options { environment, ..Options::new(3) });
@@ -60,18 +60,18 @@ fn a_node_stays_alive_and_answers_while_guests_start_and_stop_on_a_hung_data_dir
     let mut start = Command::new(binary());
     start.args(["vm", "start", "starts", "--dir"]).arg(cluster.dir(witness));
     let mut starting = ChildGuard(start.spawn().expect("it runs"));
-    until("the VM is assigned to the node", LIMIT, || {
+    until("the VM is assigned to the host", LIMIT, || {
         if starting.0.try_wait().is_ok_and(|exit| exit.is_some()) {
-            // The request may have failed because the hung node was the leader.
+            // The request may have failed because the hung host was the leader.
             starting = ChildGuard(start.spawn().expect("it runs"));
         }
-        cluster.json(witness, &["vm", "show", "starts"])["node"] == victim
+        cluster.json(witness, &["vm", "show", "starts"])["host"] == victim
     });
     let directories = || std::fs::read_dir(cluster.dir(victim).join("vms")).expect("it exists").flatten();
     let generation = cluster.json(witness, &["vm", "show", "starts"])["generation"].to_string();
     until("the start has begun", LIMIT, || directories().any(|entry| *entry.file_name() == *generation));
     sleep(FAULT_LASTS);
-    until("the node answers", LIMIT, || cluster.try_json(victim, &["status"]).is_some());
+    until("the host answers", LIMIT, || cluster.try_json(victim, &["status"]).is_some());
     cluster.assert_not_declared_dead(witness, victim, &waits);
     flushes.restore(cluster.pid(victim));
     assert_eq!(cluster.wait_vm_runs("starts", None), victim);
@@ -80,7 +80,7 @@ fn a_node_stays_alive_and_answers_while_guests_start_and_stop_on_a_hung_data_dir
 
 /// A full pipe stands for a journal that has stopped reading.
 #[test]
-fn a_node_stays_alive_while_nobody_reads_its_log() {
+fn a_host_stays_alive_while_nobody_reads_its_log() {
     let mut cluster = Cluster::start(3);
     cluster.kill(1);
     let log = cluster.log(1);
@@ -95,7 +95,7 @@ fn a_node_stays_alive_while_nobody_reads_its_log() {
     cluster.wait_responsive(1);
     cluster.wait_healthy();
     let waits = cpu_waits(&cluster);
-    // The failure detector of node 1 logs this death on the thread that sends its heartbeats.
+    // The failure detector of host 1 logs this death on the thread that sends its heartbeats.
     cluster.kill(3);
     cluster.wait_down(1, 3);
     cluster.assert_not_declared_dead(2, 1, &waits);

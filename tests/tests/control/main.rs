@@ -1,13 +1,13 @@
-//! Tests of the control plane and of the network between the nodes, with real daemons.
+//! Tests of the control plane and of the network between the hosts, with real daemons.
 
 mod activation;
 mod addresses;
 mod clocks;
 mod deaf;
+mod host_backup;
 mod idle;
 mod load;
 mod network_check;
-mod node_backup;
 mod old_formats;
 mod partition;
 mod quorum;

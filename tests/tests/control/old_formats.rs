@@ -21,6 +21,6 @@ fn a_data_directory_in_an_old_format_is_refused_with_advice_and_not_changed() {
     }
     assert_eq!(contents(), before);
     set_format(2);
-    cluster.start_node(1);
+    cluster.start_host(1);
     cluster.wait_healthy();
 }

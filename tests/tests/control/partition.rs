@@ -3,8 +3,8 @@
 //! rejected.
 
 use holdfast_tests::cluster::{Cluster, Options};
-use holdfast_tests::hosts::{Cut, isolated};
 use holdfast_tests::initiator::Protocol;
+use holdfast_tests::namespaces::{Cut, isolated};
 use holdfast_tests::process::CpuWaits;
 use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::writer::{Report, WritePlan, Writer};
@@ -19,14 +19,14 @@ const GOAL: Duration = Duration::from_secs(3);
 /// bypassed. A lost packet delays a request by at least 200 ms, so a lower latency shows that none was lost.
 const LOSSLESS_GOAL: Duration = Duration::from_millis(200);
 const SMOOTH_WRITES: u64 = 1_000;
-/// Response time goal for an isolated host, which must reply without contacting other nodes.
+/// Response time goal for an isolated host, which must reply without contacting other hosts.
 const LOCAL_REPLY_GOAL: Duration = Duration::from_secs(1);
 
 fn start() -> Cluster {
     Cluster::with(Options { hosts: true, ..Options::new(3) })
 }
 
-/// Starts an NBD writer on every node and an iSCSI writer on each of `over_iscsi`. The writers use disjoint
+/// Starts an NBD writer on every host and an iSCSI writer on each of `over_iscsi`. The writers use disjoint
 /// blocks and tolerate no errors.
 fn writers(cluster: &Cluster, over_iscsi: &[usize]) -> Vec<(usize, Writer)> {
     let over = |protocol| {
@@ -49,7 +49,7 @@ fn stop(writers: Vec<(usize, Writer)>) -> Vec<(usize, Report)> {
     writers.into_iter().map(|(n, writer)| (n, writer.stop())).collect()
 }
 
-/// Verifies each writer's data through a different node, and asserts that all copies are identical.
+/// Verifies each writer's data through a different host, and asserts that all copies are identical.
 fn assert_intact(cluster: &Cluster, reports: &[(usize, Report)]) {
     reports.iter().for_each(|(n, report)| report.assert_intact(cluster, &[n % cluster.size() + 1]));
     cluster.assert_copies_equal();
@@ -61,14 +61,14 @@ fn assert_neither_was_declared_dead(cluster: &Cluster, [one, other]: [usize; 2],
     cluster.assert_not_declared_dead(other, one, &waits);
 }
 
-/// Waits until every copy is in sync while two nodes communicate through a third. The cluster reports
-/// `degraded` in this state, because it depends on the relaying node.
+/// Waits until every copy is in sync while two hosts communicate through a third. The cluster reports
+/// `degraded` in this state, because it depends on the relaying host.
 fn wait_in_sync(cluster: &Cluster) {
     until("every copy is in sync", LIMIT, || cluster.has_health("degraded"));
 }
 
-/// Injects `cut` between the segment's owner and another node. I/O must continue with no node declared down,
-/// while the third node relays their traffic.
+/// Injects `cut` between the segment's owner and another host. I/O must continue with no host declared down,
+/// while the third host relays their traffic.
 fn check_relay(cut: Cut) {
     let mut cluster = start();
     let owner = cluster.owner(0);
@@ -77,30 +77,30 @@ fn check_relay(cut: Cut) {
     wait_more(&writers, 200);
     let waits = CpuWaits::record((1..=3).map(|n| cluster.pid(n)).collect());
     let moment = Instant::now();
-    cluster.hosts().cut(other, &[owner], cut);
+    cluster.namespaces().cut(other, &[owner], cut);
     for (at, from) in [(owner, other), (other, owner)] {
-        until(&format!("node {at} relays to node {from}"), LIMIT, || {
-            cluster.metric(at, "holdfast_relayed_nodes") == 1.0
+        until(&format!("host {at} relays to host {from}"), LIMIT, || {
+            cluster.metric(at, "holdfast_relayed_hosts") == 1.0
         });
     }
     wait_more(&writers, 200);
     let third = 6 - owner - other;
-    assert!(cluster.metric(third, "holdfast_relays") > 0.0, "node {third} carries nothing");
+    assert!(cluster.metric(third, "holdfast_relays") > 0.0, "host {third} carries nothing");
     let (low, high) = (owner.min(other), owner.max(other));
-    let line = format!("nodes {low} and {high} cannot reach each other directly");
+    let line = format!("hosts {low} and {high} cannot reach each other directly");
     // Once the network checks have found the cause, their problem takes the place of that line.
     let names_cause = |p: &Value| matches!(cut, Cut::Large) && p["code"] == "mtu-mismatch";
     let says = |p: &Value| names_cause(p) || p["summary"].as_str().is_some_and(|p| p.starts_with(&line));
-    until("the third node's status tells of the two", LIMIT, || {
+    until("the third host's status tells of the two", LIMIT, || {
         cluster.json(third, &["status"])["problems"].as_array().is_some_and(|p| p.iter().any(says))
     });
     wait_in_sync(&cluster);
     assert_neither_was_declared_dead(&cluster, [owner, other], waits);
 
-    cluster.hosts().heal(other);
+    cluster.namespaces().heal(other);
     for at in [owner, other] {
-        until(&format!("node {at} is reached directly"), LIMIT, || {
-            cluster.metric(at, "holdfast_relayed_nodes") == 0.0
+        until(&format!("host {at} is reached directly"), LIMIT, || {
+            cluster.metric(at, "holdfast_relayed_hosts") == 0.0
         });
     }
     wait_more(&writers, 200);
@@ -108,7 +108,7 @@ fn check_relay(cut: Cut) {
     for (n, report) in &reports {
         let stall = report.longest_wait_since(moment);
         record_measurement(
-            format!("longest stall when two nodes lose {cut:?} between them, through node {n}"),
+            format!("longest stall when two hosts lose {cut:?} between them, through host {n}"),
             stall,
             GOAL,
         );
@@ -117,18 +117,18 @@ fn check_relay(cut: Cut) {
 
     // Relaying must also work when the fault exists before the daemon starts.
     cluster.kill(other);
-    cluster.hosts().cut(other, &[owner], cut);
-    cluster.start_node(other);
+    cluster.namespaces().cut(other, &[owner], cut);
+    cluster.start_host(other);
     wait_in_sync(&cluster);
     let after = writers_through(&cluster, other);
     wait_more(&after, 200);
     assert_intact(&cluster, &stop(after));
 }
 
-fn writers_through(cluster: &Cluster, node: usize) -> Vec<(usize, Writer)> {
-    let mut plan = WritePlan::through(cluster, node);
+fn writers_through(cluster: &Cluster, host: usize) -> Vec<(usize, Writer)> {
+    let mut plan = WritePlan::through(cluster, host);
     plan.first = 8 << 14;
-    vec![(node, Writer::start(plan))]
+    vec![(host, Writer::start(plan))]
 }
 
 #[test]
@@ -146,16 +146,16 @@ fn a_blocked_port_between_two_hosts_is_bypassed() {
     isolated(|| check_relay(Cut::DataPort));
 }
 
-/// Returns the number of packet loss problems that node `at` reports and that contain `says`.
+/// Returns the number of packet loss problems that host `at` reports and that contain `says`.
 fn count_lossy_paths(cluster: &Cluster, at: usize, says: &str) -> usize {
     let status = cluster.json(at, &["status"]);
     let problems = status["problems"].as_array().expect("status lists problems");
-    let is_one = |p: &&str| p.contains("packet loss from node") && p.contains(says);
+    let is_one = |p: &&str| p.contains("packet loss from host") && p.contains(says);
     problems
         .iter()
         .filter_map(|p| p["summary"].as_str())
         .filter(is_one)
-        .map(|p| p.matches("from node").count())
+        .map(|p| p.matches("from host").count())
         .sum()
 }
 
@@ -170,40 +170,40 @@ fn a_lossy_path_is_bypassed_if_another_is_clean() {
         wait_more(&writers, 200);
         let waits = CpuWaits::record((1..=3).map(|n| cluster.pid(n)).collect());
         let moment = Instant::now();
-        cluster.hosts().cut(owner, &[other], Cut::Loss);
-        cluster.hosts().cut(other, &[owner], Cut::Loss);
+        cluster.namespaces().cut(owner, &[other], Cut::Loss);
+        cluster.namespaces().cut(other, &[owner], Cut::Loss);
         let relay = |n: f64| {
             for at in [owner, other] {
-                until(&format!("node {at} relays to {n} nodes"), LIMIT, || {
-                    cluster.metric(at, "holdfast_relayed_nodes") == n
+                until(&format!("host {at} relays to {n} hosts"), LIMIT, || {
+                    cluster.metric(at, "holdfast_relayed_hosts") == n
                 });
             }
         };
         relay(1.0);
-        println!("loss between nodes {owner} and {other}: gone around after {:.3?}", moment.elapsed());
+        println!("loss between hosts {owner} and {other}: gone around after {:.3?}", moment.elapsed());
         wait_more(&writers, 200);
         let around = Instant::now();
         wait_more(&writers, SMOOTH_WRITES);
         let until_then = Instant::now();
-        until("the third node's status tells of both directions", LIMIT, || {
-            count_lossy_paths(&cluster, third, "is relayed through another node") == 2
+        until("the third host's status tells of both directions", LIMIT, || {
+            count_lossy_paths(&cluster, third, "is relayed through another host") == 2
         });
         assert_in_time(cluster.events("path-lossy").len() == 2, "each direction was found lossy once");
         assert_neither_was_declared_dead(&cluster, [owner, other], waits);
 
         // Make all paths to `other` lossy, as if its own cable were bad. Relaying no longer avoids the loss,
-        // so the nodes must return to the direct path.
+        // so the hosts must return to the direct path.
         let lossy_cable = Instant::now();
-        cluster.hosts().cut(third, &[other], Cut::Loss);
-        cluster.hosts().heal(other);
-        cluster.hosts().cut(other, &[owner, third], Cut::Loss);
+        cluster.namespaces().cut(third, &[other], Cut::Loss);
+        cluster.namespaces().heal(other);
+        cluster.namespaces().cut(other, &[owner, third], Cut::Loss);
         relay(0.0);
         until("status says that there is no other way", LIMIT, || {
-            count_lossy_paths(&cluster, third, "no other node reaches both without loss") == 4
+            count_lossy_paths(&cluster, third, "no other host reaches both without loss") == 4
         });
 
         for host in [owner, other, third] {
-            cluster.hosts().heal(host);
+            cluster.namespaces().heal(host);
         }
         until("nobody loses packets", LIMIT, || count_lossy_paths(&cluster, third, "") == 0);
         relay(0.0);
@@ -215,10 +215,10 @@ fn a_lossy_path_is_bypassed_if_another_is_clean() {
             let (before, after) =
                 (report.longest_wait_between(moment, around), report.longest_wait_since(lossy_cable));
             println!(
-                "a writer through node {n}: longest stall {before:.3?} before, with a bad cable {after:.3?}"
+                "a writer through host {n}: longest stall {before:.3?} before, with a bad cable {after:.3?}"
             );
             record_measurement(
-                format!("longest wait once a lossy way is gone around, through node {n}"),
+                format!("longest wait once a lossy way is gone around, through host {n}"),
                 smooth,
                 LOSSLESS_GOAL,
             );
@@ -236,28 +236,28 @@ fn a_host_without_a_network_keeps_its_initiators_and_the_others_continue() {
         let writers = writers(&cluster, &[owner]);
         wait_more(&writers, 200);
         let moment = Instant::now();
-        cluster.hosts().cut(owner, &others, Cut::All);
+        cluster.namespaces().cut(owner, &others, Cut::All);
         for (_, writer) in writers.iter().filter(|(n, _)| *n != owner) {
             writer.wait_more(200, LIMIT);
         }
         until("control knows that the owner is away", LIMIT, || {
-            cluster.json(others[0], &["status"])["nodes"][owner - 1]["state"] == "down"
+            cluster.json(others[0], &["status"])["hosts"][owner - 1]["state"] == "down"
         });
-        // The isolated node must reply promptly with its local view and must not report itself healthy.
+        // The isolated host must reply promptly with its local view and must not report itself healthy.
         until("the one that is alone notices", LIMIT, || {
             let status = cluster.json(owner, &["status"]);
-            status["control_quorum"] == false && status["unreachable_nodes"] == serde_json::json!(others)
+            status["control_quorum"] == false && status["unreachable_hosts"] == serde_json::json!(others)
         });
         let asked = Instant::now();
-        let (status, nodes) = (cluster.json(owner, &["status"]), cluster.json(owner, &["node", "ls"]));
+        let (status, hosts) = (cluster.json(owner, &["status"]), cluster.json(owner, &["host", "ls"]));
         record_measurement("two answers of a host that is alone", asked.elapsed(), LOCAL_REPLY_GOAL);
         assert_eq!((&status["control_quorum"], &status["health"]), (&false.into(), &"stalled".into()));
         for other in &others {
-            assert_eq!(nodes[other - 1]["state"], "down", "{nodes:#}");
+            assert_eq!(hosts[other - 1]["state"], "down", "{hosts:#}");
         }
 
         let healed = Instant::now();
-        cluster.hosts().heal(owner);
+        cluster.namespaces().heal(owner);
         wait_more(&writers, 200);
         cluster.wait_healthy();
         let reports = stop(writers);
@@ -285,15 +285,15 @@ fn a_leader_that_receives_no_heartbeats_hands_over_leadership_and_declares_nobod
         let others: Vec<usize> = (1..=3).filter(|n| *n != deaf).collect();
         let writers = writers_through(&cluster, others[0]);
         wait_more(&writers, 200);
-        let decisions = || cluster.events("directed").iter().filter(|event| event["node"] == deaf).count();
+        let decisions = || cluster.events("directed").iter().filter(|event| event["host"] == deaf).count();
         let (before, moment) = (decisions(), Instant::now());
-        cluster.hosts().cut(deaf, &others, Cut::IncomingControl);
+        cluster.namespaces().cut(deaf, &others, Cut::IncomingControl);
         let is_led_by_another = || {
-            let nodes = cluster.json(others[0], &["node", "ls"]);
-            others.iter().any(|n| nodes[n - 1]["leader"] == true)
+            let hosts = cluster.json(others[0], &["host", "ls"]);
+            others.iter().any(|n| hosts[n - 1]["leader"] == true)
         };
-        until("another node leads", LIMIT, || {
-            assert_eq!(decisions(), before, "the deaf node judged the others");
+        until("another host leads", LIMIT, || {
+            assert_eq!(decisions(), before, "the deaf host judged the others");
             is_led_by_another()
         });
         record_measurement(
@@ -306,8 +306,8 @@ fn a_leader_that_receives_no_heartbeats_hands_over_leadership_and_declares_nobod
         cluster.cli(others[1], &["volume", "create", "meanwhile", "--size", "64M", "--copies", "2"]);
         wait_more(&writers, 200);
         assert_in_time(is_led_by_another(), "the new leader has kept the lead");
-        assert_eq!(decisions(), before, "the deaf node judged the others");
-        cluster.hosts().heal(deaf);
+        assert_eq!(decisions(), before, "the deaf host judged the others");
+        cluster.namespaces().heal(deaf);
         cluster.wait_healthy();
         assert_intact(&cluster, &stop(writers));
     });
@@ -327,16 +327,16 @@ fn a_one_way_partition_between_two_of_five_hosts_is_relayed_whichever_of_them_le
         let writers = writers_through(&cluster, follower);
         for (deaf, unheard) in [(leader, follower), (follower, leader), (follower, other)] {
             let waits = CpuWaits::record((1..=5).map(|n| cluster.pid(n)).collect());
-            cluster.hosts().cut(deaf, &[unheard], Cut::IncomingControl);
+            cluster.namespaces().cut(deaf, &[unheard], Cut::IncomingControl);
             until("both ends use a relay", LIMIT, || {
-                [deaf, unheard].iter().all(|n| cluster.metric(*n, "holdfast_relayed_nodes") > 0.0)
+                [deaf, unheard].iter().all(|n| cluster.metric(*n, "holdfast_relayed_hosts") > 0.0)
             });
-            for node in [deaf, unheard] {
-                until("a change is made", LIMIT, || cluster.try_cli(node, &["token", "create"]).is_ok());
+            for host in [deaf, unheard] {
+                until("a change is made", LIMIT, || cluster.try_cli(host, &["token", "create"]).is_ok());
             }
             wait_more(&writers, 200);
             assert_neither_was_declared_dead(&cluster, [deaf, unheard], waits);
-            cluster.hosts().heal(deaf);
+            cluster.namespaces().heal(deaf);
             cluster.wait_healthy();
         }
         assert_intact(&cluster, &stop(writers));
@@ -351,12 +351,12 @@ fn a_follower_that_receives_no_heartbeats_is_failed_over_and_disturbs_nobody() {
         let deaf = leader % 5 + 1;
         let others: Vec<usize> = (1..=5).filter(|n| *n != deaf).collect();
         let writers = writers_through(&cluster, leader);
-        cluster.hosts().cut(deaf, &others, Cut::IncomingControl);
+        cluster.namespaces().cut(deaf, &others, Cut::IncomingControl);
         cluster.wait_down(leader, deaf);
         cluster.cli(leader, &["volume", "create", "meanwhile", "--size", "64M"]);
         wait_more(&writers, 500);
-        assert!(cluster.events("directed").iter().all(|event| event["node"] != deaf), "the deaf node led");
-        cluster.hosts().heal(deaf);
+        assert!(cluster.events("directed").iter().all(|event| event["host"] != deaf), "the deaf host led");
+        cluster.namespaces().heal(deaf);
         cluster.wait_healthy();
         assert_in_time(cluster.leader() == leader, "there was no election");
         assert_intact(&cluster, &stop(writers));

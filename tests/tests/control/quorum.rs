@@ -23,7 +23,7 @@ const GOAL: Duration = Duration::from_millis(200);
 /// that none of them fails the write.
 const LONG_WAIT: Duration = Duration::from_secs(8);
 
-/// Stops two of three nodes, checks that the third keeps its sessions but completes no write, and resumes
+/// Stops two of three hosts, checks that the third keeps its sessions but completes no write, and resumes
 /// them.
 fn two_of_three_stop(
     cluster: &mut Cluster,
@@ -47,7 +47,7 @@ fn two_of_three_stop(
     let aborted = session.begin_write(128 << 10, &[0x63; BLOCK]).expect("the socket takes the write");
     let early = iscsi.end(LONG_WAIT);
     assert!(early.is_err_and(|said| said.contains("says nothing")), "a write was answered without a quorum");
-    assert!(cluster.is_running(third) && cluster.pid(third) == pid, "the third node's process ended");
+    assert!(cluster.is_running(third) && cluster.pid(third) == pid, "the third host's process ended");
     // A session with a pending command still gets responses to other requests.
     let waits = session.wait_response(Duration::ZERO);
     assert!(waits.is_err_and(|e| e.contains("no answer")), "a write was answered without a quorum");
@@ -122,13 +122,13 @@ fn an_owner_that_was_frozen_through_a_takeover_answers_nothing_stale_when_it_tha
     let cookie = through_owner.send(Command::Read, 0, BLOCK as u32, &[]).expect("the socket takes the read");
     assert_ne!(cluster_owner_through(&cluster, other), owner, "nobody took over");
     cluster.signal(owner, Signal::Cont);
-    let read = through_owner.reply(cookie, BLOCK).expect("the read is answered by the thawed node");
+    let read = through_owner.reply(cookie, BLOCK).expect("the read is answered by the thawed host");
     assert_version(0, &read, 2);
     cluster.wait_healthy();
 }
 
-fn cluster_owner_through(cluster: &Cluster, node: usize) -> usize {
-    cluster.json(node, &["volume", "show", VOLUME])["segments"][0]["owner"].as_u64().unwrap_or(0) as usize
+fn cluster_owner_through(cluster: &Cluster, host: usize) -> usize {
+    cluster.json(host, &["volume", "show", VOLUME])["segments"][0]["owner"].as_u64().unwrap_or(0) as usize
 }
 
 fn numbers(list: &serde_json::Value) -> Vec<usize> {
@@ -136,20 +136,20 @@ fn numbers(list: &serde_json::Value) -> Vec<usize> {
     list.iter().map(|n| n.as_u64().expect("a number") as usize).collect()
 }
 
-fn sorted(nodes: &[usize]) -> Vec<usize> {
-    let mut nodes = nodes.to_vec();
-    nodes.sort_unstable();
-    nodes
+fn sorted(hosts: &[usize]) -> Vec<usize> {
+    let mut hosts = hosts.to_vec();
+    hosts.sort_unstable();
+    hosts
 }
 
-fn wait_unreachable(cluster: &Cluster, nodes: &[usize]) {
-    until(&format!("node 1 reports {nodes:?} as unreachable"), LIMIT, || {
-        numbers(&cluster.json(1, &["status"])["unreachable_nodes"]) == nodes
+fn wait_unreachable(cluster: &Cluster, hosts: &[usize]) {
+    until(&format!("host 1 reports {hosts:?} as unreachable"), LIMIT, || {
+        numbers(&cluster.json(1, &["status"])["unreachable_hosts"]) == hosts
     });
 }
 
 #[test]
-fn status_without_a_majority_reports_silent_nodes_and_the_map_age() {
+fn status_without_a_majority_reports_silent_hosts_and_the_map_age() {
     let mut cluster = Cluster::start(3);
     wait_unreachable(&cluster, &[]);
     cluster.kill(2);
@@ -159,7 +159,7 @@ fn status_without_a_majority_reports_silent_nodes_and_the_map_age() {
     let status = cluster.json(1, &["status"]);
     assert_eq!(status["health"], "stalled", "one copy of three serves no write: {status:#}");
     assert_eq!(status["segments"]["healthy"], 0, "{status:#}");
-    let states: Vec<&str> = status["nodes"]
+    let states: Vec<&str> = status["hosts"]
         .as_array()
         .expect("a list")
         .iter()
@@ -172,7 +172,7 @@ fn status_without_a_majority_reports_silent_nodes_and_the_map_age() {
         text.contains("no majority: 1 of its 3 members answer, and this status has not been updated for "),
         "{text}"
     );
-    assert!(text.contains("node 2 ") && text.contains("does not answer"), "{text}");
+    assert!(text.contains("host 2 ") && text.contains("does not answer"), "{text}");
     let later = cluster.json(1, &["status"])["map_age_ms"].as_u64().expect("still");
     assert!(later > age, "it grows older: {age}, {later}");
     // A daemon that starts without a majority reports no map age.
@@ -182,19 +182,19 @@ fn status_without_a_majority_reports_silent_nodes_and_the_map_age() {
     let status = cluster.json(1, &["status"]);
     assert_eq!((&status["control_quorum"], &status["map_age_ms"]), (&false.into(), &serde_json::Value::Null));
     cluster.signal(3, Signal::Cont);
-    cluster.start_node(2);
+    cluster.start_host(2);
     cluster.wait_healthy();
     wait_unreachable(&cluster, &[]);
 }
 
 #[test]
-fn five_nodes_lose_the_control_quorum_and_a_segment_with_its_own_quorum_never_stops() {
+fn five_hosts_lose_the_control_quorum_and_a_segment_with_its_own_quorum_never_stops() {
     let mut options = Options::new(5);
     options.copies = Some(3);
     let mut cluster = Cluster::with(options);
     let (copies, _) = cluster.copies();
     let owner = cluster.owner(0);
-    // Kill both nodes without a copy, and one replica. The control plane loses its quorum, but two of three
+    // Kill both hosts without a copy, and one replica. The control plane loses its quorum, but two of three
     // copies survive.
     let replica = copies.iter().copied().find(|n| *n != owner).expect("three copies");
     let gone: Vec<usize> = (1..=5).filter(|n| !copies.contains(n)).chain([replica]).collect();
@@ -217,8 +217,8 @@ fn five_nodes_lose_the_control_quorum_and_a_segment_with_its_own_quorum_never_st
     println!("{:.0} I/Os a second outside of the longest stall", report.rate_excluding_stall());
     record_measurement("longest stall while the control quorum is lost", stall, GOAL);
     report.assert_intact(&cluster, &[owner]);
-    assert_in_time(numbers(&status["unreachable_nodes"]) == sorted(&gone), format!("{status:#}"));
-    // Restarting the nodes restores the majority, and the cluster recovers.
+    assert_in_time(numbers(&status["unreachable_hosts"]) == sorted(&gone), format!("{status:#}"));
+    // Restarting the hosts restores the majority, and the cluster recovers.
     gone.iter().for_each(|n| cluster.spawn(*n));
     gone.iter().for_each(|n| cluster.wait_responsive(*n));
     cluster.wait_healthy();

@@ -1,6 +1,6 @@
-//! Tests recovery after a majority of the control plane is permanently lost. A surviving node continues from
+//! Tests recovery after a majority of the control plane is permanently lost. A surviving host continues from
 //! its own log. Recovery keeps all acknowledged writes, or warns first if it cannot guarantee this. Other
-//! nodes then follow the survivor, and redundancy is restored.
+//! hosts then follow the survivor, and redundancy is restored.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::nbd::Client;
@@ -12,22 +12,22 @@ use holdfast_tests::writer::{WritePlan, Writer};
 use serde_json::Value;
 use std::time::Instant;
 
-/// Kills a node and deletes all its data.
-fn destroy(cluster: &mut Cluster, node: usize) {
-    cluster.kill(node);
-    std::fs::remove_dir_all(cluster.dir(node)).expect("the data folder can be removed");
+/// Kills a host and deletes all its data.
+fn destroy(cluster: &mut Cluster, host: usize) {
+    cluster.kill(host);
+    std::fs::remove_dir_all(cluster.dir(host)).expect("the data folder can be removed");
 }
 
-fn position(cluster: &Cluster, node: usize) -> (u64, u64) {
-    let report = cluster.json(node, &["recover"]);
+fn position(cluster: &Cluster, host: usize) -> (u64, u64) {
+    let report = cluster.json(host, &["recover"]);
     assert_eq!(report["ticket"], Value::Null, "it only says: {report}");
     let text = report["position"].as_str().expect("a position").to_owned();
     let (term, index) = text.split_once('.').expect("term and index");
     (term.parse().expect("a number"), index.parse().expect("a number"))
 }
 
-fn problems(cluster: &Cluster, node: usize) -> String {
-    cluster.try_json(node, &["status"]).unwrap_or_default()["problems"].to_string()
+fn problems(cluster: &Cluster, host: usize) -> String {
+    cluster.try_json(host, &["status"]).unwrap_or_default()["problems"].to_string()
 }
 
 #[test]
@@ -37,17 +37,17 @@ fn the_survivor_of_two_hosts_recovers_and_gets_a_new_partner() {
     writer.wait_more(1000, LIMIT);
     destroy(&mut cluster, 2);
     until("it has no majority", LIMIT, || problems(&cluster, 1).contains("no majority"));
-    let said = cluster.refused(1, &["recover", "--lost", "node-2"]);
+    let said = cluster.refused(1, &["recover", "--lost", "host-2"]);
     assert!(said.contains("daemon") && !said.contains("whole control plane"), "{said}");
     cluster.kill(1);
     let said = cluster.cli(1, &["recover"]);
     assert!(said.contains("Nothing was changed") && said.contains("--lost 2"), "{said}");
     for (wrong, why) in [
-        (&["recover", "--lost", "nobody"][..], "no node \"nobody\""),
-        (&["recover", "--lost", "1"], "this node"),
+        (&["recover", "--lost", "nobody"][..], "no host \"nobody\""),
+        (&["recover", "--lost", "1"], "this host"),
         (&["recover", "--lost", "2", "--survivor", "2=1.1"], "named twice"),
         (&["recover", "--survivor", "2=1.1"], "a majority"),
-        (&["recover", "--survivor", "2=x"], "NODE=POSITION"),
+        (&["recover", "--survivor", "2=x"], "HOST=POSITION"),
         (&["recover", "--follow", "2-1.1"], "--follow"),
         (&["recover", "--lost", "2", "--follow", "2-1.1-0000000100000001"], "cannot be used with"),
     ] {
@@ -57,20 +57,20 @@ fn the_survivor_of_two_hosts_recovers_and_gets_a_new_partner() {
     let dry = cluster.json(1, &["recover", "--lost", "2", "--dry-run"]);
     assert_eq!((&dry["losses"], &dry["ticket"]), (&serde_json::json!([]), &Value::Null), "{dry}");
     let began = Instant::now();
-    let done = cluster.json(1, &["recover", "--lost", "node-2"]);
+    let done = cluster.json(1, &["recover", "--lost", "host-2"]);
     assert_eq!(done["lost"], serde_json::json!([2]));
     assert!(std::path::Path::new(done["backup_path"].as_str().expect("a path")).exists());
-    cluster.start_node(1);
+    cluster.start_host(1);
     writer.wait_more(1000, LIMIT);
     println!("from `recover` to 1,000 more answers to the writer: {:.1?}", began.elapsed());
     cluster.cli(1, &["volume", "create", "other", "--size", "64M", "--copies", "1"]);
     // A new host immediately receives the copies of the destroyed one.
-    cluster.add_node("1G", None);
+    cluster.add_host("1G", None);
     until("both copies are in sync, none of them on the burnt host", LIMIT, || {
-        let (nodes, in_sync) = cluster.copies();
-        in_sync && nodes.len() == 2 && !nodes.contains(&2)
+        let (hosts, in_sync) = cluster.copies();
+        in_sync && hosts.len() == 2 && !hosts.contains(&2)
     });
-    cluster.cli(1, &["node", "rm", "node-2"]);
+    cluster.cli(1, &["host", "rm", "host-2"]);
     cluster.wait_healthy();
     writer.wait_more(500, LIMIT);
     let report = writer.stop();
@@ -78,10 +78,10 @@ fn the_survivor_of_two_hosts_recovers_and_gets_a_new_partner() {
     cluster.assert_copies_equal();
     let events = cluster.events("control-recovery");
     assert!(
-        events.iter().any(|e| e["message"].as_str().is_some_and(|w| w.contains("without nodes 2"))),
+        events.iter().any(|e| e["message"].as_str().is_some_and(|w| w.contains("without hosts 2"))),
         "{events:?}"
     );
-    // Restart both remaining nodes, to check that the result of `recover` is persistent.
+    // Restart both remaining hosts, to check that the result of `recover` is persistent.
     cluster.kill_all();
     cluster.spawn(1);
     cluster.spawn(3);
@@ -96,8 +96,8 @@ fn two_of_five_hosts_recover_and_a_lost_one_reappears() {
     options.copies = Some(3);
     let mut cluster = Cluster::with(options);
     let (carriers, _) = cluster.copies();
-    // Choose two nodes with a copy as the survivors (`left`). Any two of three copies together hold every
-    // acknowledged write. The node with the third copy (`found`) is declared lost but returns later.
+    // Choose two hosts with a copy as the survivors (`left`). Any two of three copies together hold every
+    // acknowledged write. The host with the third copy (`found`) is declared lost but returns later.
     let (left, found) = ([carriers[0], carriers[1]], carriers[2]);
     let lost: Vec<String> = (1..=5).filter(|n| !left.contains(n)).map(|n| n.to_string()).collect();
     let writer = Writer::start(WritePlan::through_any(&cluster, &left));
@@ -105,53 +105,53 @@ fn two_of_five_hosts_recover_and_a_lost_one_reappears() {
     cluster.kill_all();
     let positions = left.map(|n| position(&cluster, n));
     let (best, other) = if positions[0] >= positions[1] { (0, 1) } else { (1, 0) };
-    let (node, follower) = (left[best], left[other]);
+    let (host, follower) = (left[best], left[other]);
     let lost = lost.join(",");
-    let said = cluster.refused(node, &["recover", "--lost", &lost]);
-    assert!(said.contains(&format!("node {follower} must be named too")), "{said}");
+    let said = cluster.refused(host, &["recover", "--lost", &lost]);
+    assert!(said.contains(&format!("host {follower} must be named too")), "{said}");
     let further = format!("{follower}={}.{}", positions[best].0, positions[best].1 + 1);
-    let said = cluster.refused(node, &["recover", "--lost", &lost, "--survivor", &further]);
-    assert!(said.contains(&format!("node {follower} has a newer log")), "{said}");
+    let said = cluster.refused(host, &["recover", "--lost", &lost, "--survivor", &further]);
+    assert!(said.contains(&format!("host {follower} has a newer log")), "{said}");
     let survivor = format!("{follower}={}.{}", positions[other].0, positions[other].1);
-    let done = cluster.json(node, &["recover", "--lost", &lost, "--survivor", &survivor]);
+    let done = cluster.json(host, &["recover", "--lost", &lost, "--survivor", &survivor]);
     let ticket = done["ticket"].as_str().expect("a ticket").to_owned();
-    assert!(cluster.refused(node, &["recover", "--follow", &ticket]).contains("use it on the other nodes"));
+    assert!(cluster.refused(host, &["recover", "--follow", &ticket]).contains("use it on the other hosts"));
     cluster.cli(follower, &["recover", "--follow", &ticket]);
     assert!(cluster.refused(follower, &["recover", "--follow", &ticket]).contains("already follows"));
-    cluster.spawn(node);
+    cluster.spawn(host);
     cluster.spawn(follower);
     left.iter().for_each(|n| cluster.wait_responsive(*n));
     writer.wait_more(1000, LIMIT);
-    // A node that was declared lost starts with its old state. It learns of the recovery and does not disturb
+    // A host that was declared lost starts with its old state. It learns of the recovery and does not disturb
     // the cluster.
-    cluster.start_node(found);
+    cluster.start_host(found);
     until("it says so itself", LIMIT, || problems(&cluster, found).contains("recover --follow"));
-    cluster.wait_event("lost-node-running", &format!("node {found} is running"), "");
+    cluster.wait_event("lost-host-running", &format!("host {found} is running"), "");
     let order = ["volume", "resize", VOLUME, "--size", "2G"];
     assert!(cluster.refused(found, &order).contains("recover --follow"));
     writer.wait_more(500, LIMIT);
     cluster.kill(found);
     // A ticket with an older position is refused. The advice must not lead to a second control plane.
     let (_, generation) = ticket.rsplit_once('-').expect("a ticket ends with its generation");
-    let said = cluster.refused(found, &["recover", "--follow", &format!("{node}-1.1-{generation}")]);
+    let said = cluster.refused(found, &["recover", "--follow", &format!("{host}-1.1-{generation}")]);
     assert!(said.contains("add --discard") && said.contains("do not start another recovery"), "{said}");
-    // Let the node that was declared lost rejoin. `--discard` drops any state that only this node has.
+    // Let the host that was declared lost rejoin. `--discard` drops any state that only this host has.
     cluster.cli(found, &["recover", "--follow", &ticket, "--discard"]);
-    cluster.start_node(found);
+    cluster.start_host(found);
     until("three copies are in sync again", LIMIT, || {
-        let (nodes, in_sync) = cluster.copies();
-        in_sync && nodes.len() == 3
+        let (hosts, in_sync) = cluster.copies();
+        in_sync && hosts.len() == 3
     });
     for gone in lost.split(',').filter(|n| *n != found.to_string()) {
-        cluster.cli(node, &["node", "rm", gone]);
+        cluster.cli(host, &["host", "rm", gone]);
     }
     cluster.wait_healthy();
     writer.wait_more(500, LIMIT);
-    writer.stop().assert_intact(&cluster, &[node, follower, found]);
+    writer.stop().assert_intact(&cluster, &[host, follower, found]);
     cluster.assert_copies_equal();
-    // Check that all three remaining nodes are voters: with one killed, the other two must still commit a
+    // Check that all three remaining hosts are voters: with one killed, the other two must still commit a
     // change.
-    cluster.kill(node);
+    cluster.kill(host);
     cluster.cli(found, &["volume", "create", "other", "--size", "64M", "--copies", "1"]);
 }
 
@@ -179,7 +179,7 @@ fn recovery_warns_of_lost_writes_and_then_serves_the_remaining_data() {
     cluster.cli(1, &["recover", "--lost", "2,3", "--accept-loss"]);
     destroy(&mut cluster, 2);
     destroy(&mut cluster, 3);
-    cluster.start_node(1);
+    cluster.start_host(1);
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     for block in 0..64 {
         let read = client.read(block * BLOCK as u64, BLOCK).expect("what is left is read");
@@ -188,15 +188,15 @@ fn recovery_warns_of_lost_writes_and_then_serves_the_remaining_data() {
     // A write needs two of three copies, so it waits until a host is added.
     let cookie = client.send(holdfast_tests::nbd::Command::Write, 0, BLOCK as u32, &content(0, 8));
     let cookie = cookie.expect("the socket takes the write");
-    cluster.add_node("1G", None);
+    cluster.add_host("1G", None);
     client.reply(cookie, 0).expect("the write ends well");
-    cluster.add_node("1G", None);
+    cluster.add_host("1G", None);
     until("three copies are in sync", LIMIT, || {
-        let (nodes, in_sync) = cluster.copies();
-        in_sync && nodes.len() == 3
+        let (hosts, in_sync) = cluster.copies();
+        in_sync && hosts.len() == 3
     });
-    cluster.cli(1, &["node", "rm", "2"]);
-    cluster.cli(1, &["node", "rm", "3"]);
+    cluster.cli(1, &["host", "rm", "2"]);
+    cluster.cli(1, &["host", "rm", "3"]);
     cluster.wait_healthy();
     cluster.assert_copies_equal();
     assert_version(0, &client.read(0, BLOCK).expect("a read"), 8);
@@ -221,7 +221,7 @@ fn copies_that_were_freed_after_the_recovered_map_fail_the_check_and_wait_for_a_
     cluster.kill_all();
     files.iter().zip(older).for_each(|(file, bytes)| std::fs::write(file, bytes).expect("it is writable"));
     cluster.cli(1, &["recover", "--lost", "2", "--accept-loss"]);
-    cluster.start_node(1);
+    cluster.start_host(1);
     cluster.wait_event("replication", "older than the cluster map", "");
     let report = cluster.check();
     assert!(report["findings"].to_string().contains("may be outdated"), "{report}");

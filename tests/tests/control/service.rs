@@ -28,14 +28,14 @@ fn fail_over_from_stuck_thread(thread: &str, name: &str) {
     let stuck = cluster.leader();
     let other = stuck % 3 + 1;
     let (held, began) = (hold_thread(cluster.pid(stuck), name), Instant::now());
-    let nodes = || cluster.json(other, &["node", "ls"]);
-    until("the node counts as down", LIMIT, || nodes()[stuck - 1]["state"] == "down");
+    let hosts = || cluster.json(other, &["host", "ls"]);
+    until("the host counts as down", LIMIT, || hosts()[stuck - 1]["state"] == "down");
     Client::connect(cluster.address(other), VOLUME, LIMIT)
         .and_then(|mut it| it.write(0, &[1; 4096]))
         .expect("a write");
     record_measurement(format!("takeover from a stuck {thread}"), began.elapsed(), Duration::from_secs(15));
-    cluster.wait_alarm(other, "node-stuck", &format!("the {thread}"));
-    cluster.wait_diagnosed(other, &[&format!("node-{stuck}"), &format!("the {thread}")]);
+    cluster.wait_alarm(other, "host-stuck", &format!("the {thread}"));
+    cluster.wait_diagnosed(other, &[&format!("host-{stuck}"), &format!("the {thread}")]);
     drop(held);
     cluster.wait_healthy();
 }

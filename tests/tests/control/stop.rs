@@ -28,7 +28,7 @@ fn a_stop_is_clean_although_the_data_thread_sleeps_between_orders() {
         }
         cluster.signal(1, Signal::Term);
         cluster.wait_exit(1);
-        cluster.start_node(1);
+        cluster.start_host(1);
     }
     let log = std::fs::read_to_string(cluster.log(1)).expect("the log");
     assert_eq!(log.matches("stop: handed over").count(), 4, "{log}");

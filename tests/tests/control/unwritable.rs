@@ -1,5 +1,5 @@
-//! Tests a node that cannot persist control plane state, because its data directory is full or its disk
-//! hangs. The daemon and its sessions survive, and I/O continues using the other nodes' state. Every node
+//! Tests a host that cannot persist control plane state, because its data directory is full or its disk
+//! hangs. The daemon and its sessions survive, and I/O continues using the other hosts' state. Every host
 //! reports the problem.
 
 use holdfast_tests::cluster::{Cluster, Options};
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant, SystemTime};
 const GOAL: Duration = Duration::from_secs(3);
 const PROBLEM_TEXT: &str = "cannot write its control plane state";
 
-/// Starts one writer on each node. A broken connection counts as an error.
+/// Starts one writer on each host. A broken connection counts as an error.
 fn writers(cluster: &Cluster, round: u64) -> [Writer; 3] {
     // Give each writer unused blocks, because it expects them to start as zeros.
     [1, 2, 3].map(|n| {
@@ -43,7 +43,7 @@ fn reports_problem(cluster: &Cluster, asked: usize) -> bool {
     cluster.json(asked, &["status"])["problems"].to_string().contains(PROBLEM_TEXT)
 }
 
-/// A node's data directory on its own small file system.
+/// A host's data directory on its own small file system.
 struct SmallFolder(SmallFs);
 
 impl SmallFolder {
@@ -80,7 +80,7 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
     for (round, victim) in [leader, leader % 3 + 1].into_iter().enumerate() {
         cluster.kill(victim);
         let folder = SmallFolder::over(cluster.dir(victim));
-        cluster.start_node(victim);
+        cluster.start_host(victim);
         cluster.wait_healthy();
         let writers = writers(&cluster, round as u64);
         wait_more(&writers, 100);
@@ -101,14 +101,14 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
         cluster.wait_diagnosed_since(
             asked,
             filled,
-            &[&format!("node {victim} {PROBLEM_TEXT}"), "No space left"],
+            &[&format!("host {victim} {PROBLEM_TEXT}"), "No space left"],
         );
         wait_more(&writers, 500);
         until("a change is made without it", LIMIT, || {
             cluster.try_cli(asked, &["volume", "create", "without", "--size", "64M"]).is_ok()
                 || cluster.json(asked, &["volume", "ls"]).to_string().contains("without")
         });
-        // A login needs the newest map, which this node can now only fetch.
+        // A login needs the newest map, which this host can now only fetch.
         let mut late = Initiator::connect(Protocol::Iscsi, cluster.address(victim), LIMIT).expect("a login");
         late.write(0, &[1; 4096]).expect("a write of a new session");
         folder.free();
@@ -135,7 +135,7 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
 }
 
 /// A host's only disk hangs, which blocks both its copies and its data directory. Its CPU and network keep
-/// working, so its initiators must still be served from the other nodes' copies.
+/// working, so its initiators must still be served from the other hosts' copies.
 #[test]
 fn the_vms_of_a_host_with_a_hung_disk_continue_on_remote_copies() {
     let powered = FaultyDisks::new();
@@ -174,7 +174,7 @@ fn the_vms_of_a_host_with_a_hung_disk_continue_on_remote_copies() {
 
 /// The leader repeats an unanswered append several times a second, for as long as the fault lasts.
 #[test]
-fn a_node_that_cannot_write_queues_only_a_few_of_the_leaders_requests() {
+fn a_host_that_cannot_write_queues_only_a_few_of_the_leaders_requests() {
     const MOST: f64 = 16.0;
     let folder = tempfile::tempdir().expect("a temporary directory");
     let (flushes, environment) = FlushFaults::new(folder.path());

@@ -1,4 +1,4 @@
-//! Tests that `node maintenance` and `ha status` predict what really happens when a node stops.
+//! Tests that `host maintenance` and `ha status` predict what really happens when a host stops.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::nbd::Client;
@@ -10,13 +10,13 @@ use holdfast_tests::wait::LIMIT;
 fn the_advice_before_a_stop_names_only_volumes_that_would_wait_and_a_majority_at_risk() {
     let mut cluster = Cluster::with(Options { copies: Some(2), ..Options::new(3) });
     cluster.cli(1, &["volume", "create", "single", "--size", "1G", "--copies", "1"]);
-    let single = &cluster.json(1, &["volume", "show", "single"])["segments"][0]["copies"][0]["node"];
-    let single = single.as_u64().expect("the copy has a node") as usize;
-    let advice = |cluster: &Cluster, node: usize| {
+    let single = &cluster.json(1, &["volume", "show", "single"])["segments"][0]["copies"][0]["host"];
+    let single = single.as_u64().expect("the copy has a host") as usize;
+    let advice = |cluster: &Cluster, host: usize| {
         let mut said = Err(String::new());
-        // The command is refused until the nodes have agreed on a format, and during an election.
+        // The command is refused until the hosts have agreed on a format, and during an election.
         until("the dry run is answered", LIMIT, || {
-            said = cluster.try_cli(node, &["node", "maintenance", "on", &node.to_string(), "--dry-run"]);
+            said = cluster.try_cli(host, &["host", "maintenance", "on", &host.to_string(), "--dry-run"]);
             said.is_ok()
         });
         said.unwrap_or_default()
@@ -25,18 +25,18 @@ fn the_advice_before_a_stop_names_only_volumes_that_would_wait_and_a_majority_at
     let (first, second) = if pair[0] == single { (pair[1], pair[0]) } else { (pair[0], pair[1]) };
     cluster.wait_healthy();
     let said = advice(&cluster, single);
-    assert!(said.contains("only copy on this node, and wait while it is stopped: single."), "{said}");
+    assert!(said.contains("only copy on this host, and wait while it is stopped: single."), "{said}");
     let said = advice(&cluster, first);
     assert_eq!(said.lines().count(), 1, "one of two copies may stop without a warning: {said}");
     assert!(cluster.cli(first, &["ha", "status"]).contains("There is capacity"));
 
-    cluster.cli(first, &["node", "stop"]);
+    cluster.cli(first, &["host", "stop"]);
     cluster.wait_exit(first);
     let mut client = Client::connect(cluster.address(second), VOLUME, LIMIT).expect("the export opens");
     client.write(0, &content(0, 1)).expect("the other copy continues");
     let said = advice(&cluster, second);
     assert!(said.contains("Do not stop it yet") && said.contains(&format!("in sync: {VOLUME}.")), "{said}");
-    assert!(said.contains("no majority while this node is stopped"), "{said}");
+    assert!(said.contains("no majority while this host is stopped"), "{said}");
     let said = cluster.cli(second, &["ha", "status"]);
     assert!(said.contains("no VM restarts") && !said.contains("There is capacity"), "{said}");
 }

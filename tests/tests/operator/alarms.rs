@@ -61,13 +61,13 @@ fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
         let problems = cluster.json(other, &["status"])["problems"].clone();
         problems
             .as_array()
-            .is_some_and(|all| all.iter().any(|p| p["code"] == "node-down" && p["severity"] == "critical"))
+            .is_some_and(|all| all.iter().any(|p| p["code"] == "host-down" && p["severity"] == "critical"))
     });
     until("somebody is told", NOTIFY_TIMEOUT, || mail.messages().len() > 1);
     let letter = mail.messages().pop().expect("it came");
     assert!(
         letter.contains("CRITICAL")
-            && letter.contains(&format!("node {victim} "))
+            && letter.contains(&format!("host {victim} "))
             && letter.contains("what to do"),
         "{letter}"
     );
@@ -75,21 +75,21 @@ fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
     let down = wait_for("it is listed as told", LIMIT, || {
         let alarms = cluster.json(other, &["alarm", "ls"]);
         let mut all = alarms.as_array()?.iter();
-        all.find(|alarm| alarm["code"] == "node-down" && alarm["notified_ms"].as_u64() > Some(0)).cloned()
+        all.find(|alarm| alarm["code"] == "host-down" && alarm["notified_ms"].as_u64() > Some(0)).cloned()
     });
     let id = down["id"].to_string();
     assert!(cluster.cli(other, &["alarm", "ack", &id]).contains("is acknowledged"));
     assert!(cluster.cli(other, &["alarm", "show", &id]).contains("acknowledged by operator"));
     assert!(cluster.metrics_page(other).contains(&format!(
-        "holdfast_alarm{{code=\"node-down\",severity=\"critical\",object=\"node {victim}\"}} 1"
+        "holdfast_alarm{{code=\"host-down\",severity=\"critical\",object=\"host {victim}\"}} 1"
     )));
 
-    cluster.start_node(victim);
+    cluster.start_host(victim);
     until("they hear that it is over", NOTIFY_TIMEOUT, || mail.messages().len() > 2);
     let subjects = mail.subjects();
     // A daemon that a busy host delays can raise alarms of its own.
     assert_in_time(
-        subjects.len() == 3 && subjects[2].contains("resolved: node"),
+        subjects.len() == 3 && subjects[2].contains("resolved: host"),
         format!("one message for each: {subjects:?}"),
     );
     // Each target receives three messages: the test, the alarm and its resolution.
@@ -116,19 +116,19 @@ fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
 }
 
 #[test]
-fn the_last_node_sends_alarms_without_a_majority() {
+fn the_last_host_sends_alarms_without_a_majority() {
     let mut cluster = Cluster::start(3);
     let web = WebServer::start(cluster.address(1));
     cluster.cli(1, &["alarm", "target", "webhook", "pager", &web.url()]);
-    // Wait until node 3, the only node that will survive, knows the alarm target.
+    // Wait until host 3, the only host that will survive, knows the alarm target.
     until("it knows", LIMIT, || {
         !cluster.json(3, &["alarm", "target", "ls"]).as_array().is_none_or(Vec::is_empty)
     });
-    (1..=2).for_each(|node| cluster.kill(node));
+    (1..=2).for_each(|host| cluster.kill(host));
     until("somebody is told", NOTIFY_TIMEOUT, || !web.posts().is_empty());
     let first = serde_json::from_str::<serde_json::Value>(&web.posts()[0].body).expect("JSON");
-    assert_eq!((&first["alarms"][0]["code"], &first["node"]), (&"no-quorum".into(), &3.into()), "{first:#}");
-    (1..=2).for_each(|node| cluster.start_node(node));
+    assert_eq!((&first["alarms"][0]["code"], &first["host"]), (&"no-quorum".into(), &3.into()), "{first:#}");
+    (1..=2).for_each(|host| cluster.start_host(host));
     let ended = || {
         web.posts()
             .iter()

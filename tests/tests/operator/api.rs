@@ -15,9 +15,9 @@ struct Script<'a> {
 }
 
 impl Script<'_> {
-    /// Sends a request to a node. Returns the HTTP status and the JSON body.
-    fn request(&self, node: usize, method: &str, path: &str, more: &[&str]) -> (u16, Value) {
-        let url = format!("https://{}:7402{path}", self.cluster.address(node));
+    /// Sends a request to a host. Returns the HTTP status and the JSON body.
+    fn request(&self, host: usize, method: &str, path: &str, more: &[&str]) -> (u16, Value) {
+        let url = format!("https://{}:7402{path}", self.cluster.address(host));
         let token = format!("Authorization: Bearer {}", self.token);
         let mut arguments = vec![
             "-sk",
@@ -38,7 +38,7 @@ impl Script<'_> {
         let (body, last) = text.rsplit_once('\n').expect("curl says the status");
         let (status, version) = last.split_once(' ').expect("and the version");
         assert_in_time(!["503", "504"].contains(&status), format!("the control plane was late: {body}"));
-        // Accept status `000` (no response), because a node that has just started may not be listening yet.
+        // Accept status `000` (no response), because a host that has just started may not be listening yet.
         assert!(version == "2" || status == "000", "HTTP/2 is spoken, not {version}");
         (status.parse().expect("a number"), serde_json::from_str(body).unwrap_or_default())
     }
@@ -52,10 +52,10 @@ fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
         Script { cluster: &cluster, token: made["token"].as_str().expect("a token").to_owned() }
     };
     let (viewer, admin) = (script("graphs", "viewer"), script("deploy", "admin"));
-    until("every node takes them", LIMIT, || {
-        (1..=3).all(|node| {
-            viewer.request(node, "GET", "/v1/nodes", &[]).0 == 200
-                && admin.request(node, "GET", "/v1/nodes", &[]).0 == 200
+    until("every host takes them", LIMIT, || {
+        (1..=3).all(|host| {
+            viewer.request(host, "GET", "/v1/hosts", &[]).0 == 200
+                && admin.request(host, "GET", "/v1/hosts", &[]).0 == 200
         })
     });
     let body = r#"{"name":"db","size":1073741824}"#;
@@ -70,7 +70,7 @@ fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
     assert_eq!((status, &wrong["field"]), (400, &json!("name")), "{wrong}");
     assert_eq!(admin.request(1, "GET", "/v1/volumes/db", &[]).0, 404);
 
-    // Two requests with the same idempotency key create the volume once, even on different nodes.
+    // Two requests with the same idempotency key create the volume once, even on different hosts.
     let key = "Idempotency-Key: 2f0c1d";
     let first = admin.request(1, "POST", "/v1/volumes", &["-d", body, "-H", key]);
     let again = admin.request(2, "POST", "/v1/volumes", &["-d", body, "-H", key]);
@@ -105,13 +105,13 @@ fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
     let (_, list) = viewer.request(3, "GET", "/v1/volumes?sort=-size&limit=1&pool=default", &[]);
     assert_eq!((&list["items"][0]["name"], &list["total"]), (&json!("db"), &json!(2)), "{list}");
     let (_, events) = viewer.request(3, "GET", "/v1/events?last=1000", &[]);
-    let of_nodes: std::collections::BTreeSet<u64> =
-        events["items"].as_array().expect("a list").iter().filter_map(|e| e["node"].as_u64()).collect();
-    assert_eq!(of_nodes, [1, 2, 3].into(), "the events of every node");
+    let of_hosts: std::collections::BTreeSet<u64> =
+        events["items"].as_array().expect("a list").iter().filter_map(|e| e["host"].as_u64()).collect();
+    assert_eq!(of_hosts, [1, 2, 3].into(), "the events of every host");
 
     cluster.cli(2, &["api-token", "rm", "deploy"]);
     until("it is taken no more", LIMIT, || {
-        (1..=3).all(|node| admin.request(node, "GET", "/v1/nodes", &[]).0 == 401)
+        (1..=3).all(|host| admin.request(host, "GET", "/v1/hosts", &[]).0 == 401)
     });
 }
 
@@ -120,7 +120,7 @@ fn the_api_supports_roles_retries_dry_runs_and_conditional_updates() {
 fn curl_gets_the_refusal_of_a_request_with_a_large_body() {
     let cluster = Cluster::start(1);
     let stranger = Script { cluster: &cluster, token: "wrong".to_owned() };
-    until("the API listens", LIMIT, || stranger.request(1, "GET", "/v1/nodes", &[]).0 == 401);
+    until("the API listens", LIMIT, || stranger.request(1, "GET", "/v1/hosts", &[]).0 == 401);
     let file = cluster.dir(1).join("body");
     std::fs::write(&file, vec![b' '; 500_000]).expect("the file can be written");
     let body = ["--data-binary", &format!("@{}", file.display())];
@@ -132,16 +132,16 @@ fn curl_gets_the_refusal_of_a_request_with_a_large_body() {
 #[test]
 fn a_join_with_a_wrong_token_writes_nothing_to_the_control_plane() {
     let mut cluster = Cluster::start(1);
-    let node = cluster.add_node("1G", None);
+    let host = cluster.add_host("1G", None);
     cluster.wait_healthy();
     let stranger = Script { cluster: &cluster, token: String::new() };
-    until("the API listens", LIMIT, || stranger.request(node, "GET", "/v1/nodes", &[]).0 == 401);
+    until("the API listens", LIMIT, || stranger.request(host, "GET", "/v1/hosts", &[]).0 == 401);
     let name = "mallory-was-here";
     let join = json!({
-        "secret": "07".repeat(16), "name": name, "address": "192.0.2.9", "node_port": 7400, "public_key": "04",
+        "secret": "07".repeat(16), "name": name, "address": "192.0.2.9", "host_port": 7400, "public_key": "04",
     });
-    for node in [1, node] {
-        let (_, refused) = stranger.request(node, "POST", "/v1/join", &["-d", &join.to_string()]);
+    for host in [1, host] {
+        let (_, refused) = stranger.request(host, "POST", "/v1/join", &["-d", &join.to_string()]);
         assert!(refused["detail"].as_str().is_some_and(|detail| detail.contains("token")), "{refused}");
     }
     // Every proposed command is in the Raft log, even if it was refused.

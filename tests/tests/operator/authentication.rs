@@ -1,16 +1,16 @@
-//! Tests the authentication of remote peers and the reporting of rejections: certificates for nodes, CHAP for
+//! Tests the authentication of remote peers and the reporting of rejections: certificates for hosts, CHAP for
 //! initiators. `shell/net/tests/all/strangers.rs` tests each listener with each kind of certificate.
 
 use holdfast_net::ca::Validity;
 use holdfast_net::hello::{ANSWER_BYTES, Hello, HelloResponse};
-use holdfast_net::{Authority, Identity, NodeKey, Purpose};
+use holdfast_net::{Authority, HostKey, Identity, Purpose};
 use holdfast_tests::cluster::{Cluster, VOLUME, metric_in};
 use holdfast_tests::command::output_of;
-use holdfast_tests::hosts::isolated;
+use holdfast_tests::namespaces::isolated;
 use holdfast_tests::nbd::Client;
 use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
-use holdfast_types::{NodeId, PeerPath, ProcessIncarnation};
+use holdfast_types::{HostId, PeerPath, ProcessIncarnation};
 use serde_json::Value;
 use std::path::Path;
 use time::OffsetDateTime;
@@ -19,15 +19,15 @@ const IQN: &str = "iqn.2026-11.io.holdfast";
 /// The control port and the data port.
 const PORTS: [u16; 2] = [7400, 7401];
 
-/// Issues a certificate for node 3 that expired yesterday.
-fn expired(authority: &Authority, key: &NodeKey) -> String {
+/// Issues a certificate for host 3 that expired yesterday.
+fn expired(authority: &Authority, key: &HostKey) -> String {
     let now = OffsetDateTime::now_utc();
     let validity = Validity { from: now - time::Duration::days(9), until: now - time::Duration::days(1) };
-    authority.issue_for(NodeId(3), key.public(), validity).expect("a certificate")
+    authority.issue_for(HostId(3), key.public(), validity).expect("a certificate")
 }
 
 fn authority(cluster: &Cluster) -> Authority {
-    Authority::load(&cluster.dir(1).join("identity")).expect("every node holds the authority")
+    Authority::load(&cluster.dir(1).join("identity")).expect("every host holds the authority")
 }
 
 /// Connects with openssl using the given certificate, sends `say`, and returns openssl's output.
@@ -35,7 +35,7 @@ fn dial(
     cluster: &Cluster,
     port: u16,
     folder: &Path,
-    (key, certificate): (&NodeKey, &str),
+    (key, certificate): (&HostKey, &str),
     say: &[u8],
 ) -> Vec<u8> {
     let [cert, private, words] = ["cert.pem", "key.pem", "words"].map(|name| folder.join(name));
@@ -43,7 +43,7 @@ fn dial(
         .and_then(|()| std::fs::write(&private, key.to_pem()))
         .and_then(|()| std::fs::write(&words, say))
         .expect("written");
-    // With `-ign_eof`, openssl reads until the node closes the connection. If the node accepts the connection
+    // With `-ign_eof`, openssl reads until the host closes the connection. If the host accepts the connection
     // and keeps it open, `timeout` ends openssl.
     let script = format!(
         "timeout 20 openssl s_client -ign_eof -connect {}:{port} -cert {} -key {} <{} 2>&1",
@@ -56,7 +56,7 @@ fn dial(
 }
 
 /// Connects with a certificate that fails the TLS handshake, and returns openssl's output in lower case.
-fn alert(cluster: &Cluster, port: u16, folder: &Path, who: (&NodeKey, &str)) -> String {
+fn alert(cluster: &Cluster, port: u16, folder: &Path, who: (&HostKey, &str)) -> String {
     String::from_utf8_lossy(&dial(cluster, port, folder, who, b"hello")).to_lowercase()
 }
 
@@ -71,7 +71,7 @@ fn refused(cluster: &Cluster, reason: &str) -> f64 {
 fn a_stranger_with_an_expired_or_foreign_certificate_is_refused_counted_and_reported() {
     let cluster = Cluster::start(1);
     let folder = tempfile::tempdir().expect("a folder");
-    let key = NodeKey::generate().expect("a key");
+    let key = HostKey::generate().expect("a key");
     let pem = expired(&authority(&cluster), &key);
     for port in PORTS {
         let said = alert(&cluster, port, folder.path(), (&key, &pem));
@@ -80,8 +80,8 @@ fn a_stranger_with_an_expired_or_foreign_certificate_is_refused_counted_and_repo
     assert_eq!(refused(&cluster, "expired"), 2.0);
     cluster.wait_event("connection-refused", "its certificate has expired", "clocks");
     let foreign = Authority::create(holdfast_types::ClusterId(7)).expect("another cluster");
-    let key = NodeKey::generate().expect("a key");
-    let pem = foreign.issue(NodeId(1), key.public()).expect("a certificate");
+    let key = HostKey::generate().expect("a key");
+    let pem = foreign.issue(HostId(1), key.public()).expect("a certificate");
     for port in PORTS {
         let said = alert(&cluster, port, folder.path(), (&key, &pem));
         assert!(said.contains("alert unknown ca"), "port {port}: {said}");
@@ -100,10 +100,10 @@ fn a_peer_with_the_ca_key_but_no_member_key_is_refused_and_reported() {
     let cluster = Cluster::start(3);
     let folder = tempfile::tempdir().expect("a folder");
     let authority = authority(&cluster);
-    let as_node = |node, purpose, key: &NodeKey| {
-        let pem = authority.issue(NodeId(node), key.public()).expect("a certificate");
+    let as_host = |host, purpose, key: &HostKey| {
+        let pem = authority.issue(HostId(host), key.public()).expect("a certificate");
         let path = PeerPath::Direct;
-        let hello = Hello { purpose, node: NodeId(node), incarnation: ProcessIncarnation(1), path }.encode();
+        let hello = Hello { purpose, host: HostId(host), incarnation: ProcessIncarnation(1), path }.encode();
         let ports = match purpose {
             Purpose::Data | Purpose::Bulk => PORTS[1],
             _ => PORTS[0],
@@ -113,40 +113,40 @@ fn a_peer_with_the_ca_key_but_no_member_key_is_refused_and_reported() {
         said.filter_map(HelloResponse::decode).next().expect("an answer")
     };
     // Control case: the connection succeeds with a member's real key, which normally never leaves its host.
-    let of_two = NodeKey::load(&cluster.dir(2).join("identity").join("node.key")).expect("its key");
-    assert_eq!(as_node(2, Purpose::Control, &of_two), HelloResponse::Welcome);
-    let drawn = NodeKey::generate().expect("a key");
+    let of_two = HostKey::load(&cluster.dir(2).join("identity").join("host.key")).expect("its key");
+    assert_eq!(as_host(2, Purpose::Control, &of_two), HelloResponse::Welcome);
+    let drawn = HostKey::generate().expect("a key");
     for purpose in Purpose::ALL {
-        assert_eq!(as_node(2, purpose, &drawn), HelloResponse::NotAMember, "{purpose}");
-        assert_eq!(as_node(9, purpose, &drawn), HelloResponse::NotAMember, "{purpose}");
+        assert_eq!(as_host(2, purpose, &drawn), HelloResponse::NotAMember, "{purpose}");
+        assert_eq!(as_host(9, purpose, &drawn), HelloResponse::NotAMember, "{purpose}");
     }
     let each = Purpose::ALL.len() as f64;
     assert_eq!((refused(&cluster, "other-key"), refused(&cluster, "not-a-member")), (each, each));
     cluster.wait_event(
         "connection-refused",
-        "its key does not match the node",
+        "its key does not match the host",
         "issued with the cluster's CA key",
     );
-    cluster.wait_event("connection-refused", "it is not a member", "holdfast node ls");
+    cluster.wait_event("connection-refused", "it is not a member", "holdfast host ls");
     cluster.wait_healthy();
 }
 
-/// Node 3 is down while node 4 joins, and node 1 then dies. After its restart, node 3 must learn about node
+/// Host 3 is down while host 4 joins, and host 1 then dies. After its restart, host 3 must learn about host
 /// 4, although it can reach only one member that it knows.
 #[test]
-fn a_node_that_was_away_while_another_joined_lets_it_in_when_it_is_back() {
+fn a_host_that_was_away_while_another_joined_lets_it_in_when_it_is_back() {
     let mut cluster = Cluster::start(3);
     cluster.kill(3);
-    let joined = cluster.add_node("1G", None);
+    let joined = cluster.add_host("1G", None);
     let list = cluster.dir(3).join("members.json");
     let known = || std::fs::read_to_string(&list).expect("whom it knows");
     assert!(!known().contains("\"4\""), "{}", known());
     cluster.kill(1);
-    cluster.start_node(3);
+    cluster.start_host(3);
     let up = |n: &Value| n["state"].as_str().is_some_and(|s| s == "up");
     until("those that run know each other", LIMIT, || {
-        let nodes = cluster.try_json(3, &["node", "ls"]).unwrap_or_default();
-        nodes.as_array().is_some_and(|all| all.len() == 4 && all.iter().filter(|n| up(n)).count() == 3)
+        let hosts = cluster.try_json(3, &["host", "ls"]).unwrap_or_default();
+        hosts.as_array().is_some_and(|all| all.len() == 4 && all.iter().filter(|n| up(n)).count() == 3)
     });
     until("it has noted it down", LIMIT, || known().contains("\"4\""));
     let mut client = Client::connect(cluster.address(joined), VOLUME, LIMIT).expect("the export opens");
@@ -154,14 +154,14 @@ fn a_node_that_was_away_while_another_joined_lets_it_in_when_it_is_back() {
 }
 
 #[test]
-fn a_node_whose_certificate_ended_while_it_was_off_renews_it_and_takes_part_again() {
+fn a_host_whose_certificate_ended_while_it_was_off_renews_it_and_takes_part_again() {
     let mut cluster = Cluster::start(3);
     cluster.kill(3);
     let identity = cluster.dir(3).join("identity");
-    let key = NodeKey::load(&identity.join("node.key")).expect("its key");
+    let key = HostKey::load(&identity.join("host.key")).expect("its key");
     let pem = expired(&authority(&cluster), &key);
     Identity::store(&identity, &key, &pem).expect("stored");
-    cluster.start_node(3);
+    cluster.start_host(3);
     cluster.wait_healthy();
     let mut client = Client::connect(cluster.address(3), VOLUME, LIMIT).expect("the export opens");
     client.write(0, &[7; 4096]).expect("a write through it");
@@ -183,7 +183,7 @@ fn listens_everywhere() {
     let everywhere =
         format!("{}\n[listen]\niscsi = \"0.0.0.0\"\nnbd = \"{}\"\n", &text[..listen], cluster.address(1));
     std::fs::write(&config, everywhere).expect("written");
-    cluster.start_node(1);
+    cluster.start_host(1);
     let size = |account: &str| {
         let url = format!("iscsi://{account}{}:3260/{IQN}:{VOLUME}/0", cluster.address(1));
         let output = output_of("iscsi-readcapacity16", &[&url]);

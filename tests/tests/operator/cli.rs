@@ -42,13 +42,13 @@ fn bad_input_to_a_running_cluster_is_refused_in_one_line() {
         &["volume", "create", "many", "--size", "1G", "--copies", "3"],
         &["volume", "create", "many", "--size", "1G", "--copies", "0"],
         &["volume", "create", "lost", "--size", "1G", "--pool", "nothing"],
-        &["node", "show", "nothing"],
-        &["node", "show", &name_300],
-        &["node", "stop", "nothing"],
+        &["host", "show", "nothing"],
+        &["host", "show", &name_300],
+        &["host", "stop", "nothing"],
         &["disk", "show", "nothing"],
         &["disk", "lost", "nothing"],
-        &["node", "lost", "nothing"],
-        &["node", "lost", "1"],
+        &["host", "lost", "nothing"],
+        &["host", "lost", "1"],
         &["volume", "salvage", "nothing", "--yes"],
         &["volume", "salvage", "demo", "--yes"],
         &["recover"],
@@ -75,9 +75,9 @@ fn bad_input_to_a_running_cluster_is_refused_in_one_line() {
 fn volume_creation_waits_for_a_disk_that_is_being_prepared() {
     let mut cluster = Cluster::start(1);
     for copies in ["2", "3"] {
-        // `add_node` returns as soon as the node responds, before its disk is in the cluster map. Creating a
+        // `add_host` returns as soon as the host responds, before its disk is in the cluster map. Creating a
         // volume that needs this disk must still succeed.
-        cluster.add_node("1G", None);
+        cluster.add_host("1G", None);
         let disks = cluster.json(1, &["disk", "ls"]);
         assert_eq!(
             disks.as_array().map(Vec::len),
@@ -128,8 +128,8 @@ fn commands_without_a_daemon_or_with_a_wrong_address_say_so() {
         &["volume", "ls"],
         &["events"],
         &["token", "create"],
-        &["node", "stop"],
-        &["node", "run"],
+        &["host", "stop"],
+        &["host", "run"],
     ] {
         let said = refused(&[command, &["--dir", &dir]].concat());
         println!("{command:?}: {}", said.trim_end());
@@ -141,21 +141,21 @@ fn commands_without_a_daemon_or_with_a_wrong_address_say_so() {
     refused(&["init", "--dir", &dir, "--addr", "127.200.0.1", "--disk", &format!("{dir}/d.img:900T")]);
     refused(&["init", "--dir", &dir, "--addr", "203.0.113.77", "--disk", &format!("{dir}/d.img:1G")]);
     refused(&["init", "--dir", &dir, "--addr", "127.200.0.1", "--disk", "/proc/nonexistent/d.img:1G"]);
-    refused(&["status", "--node", "127.200.0.99", "--token-file", &spec]);
+    refused(&["status", "--connect", "127.200.0.99", "--token-file", &spec]);
 }
 
 #[test]
-fn every_command_answers_as_json_and_every_node_answers_for_the_cluster() {
+fn every_command_answers_as_json_and_every_host_answers_for_the_cluster() {
     let cluster = Cluster::start(3);
-    for node in 1..=3 {
-        let status = cluster.json(node, &["status"]);
-        assert_eq!(status["nodes"].as_array().map(Vec::len), Some(3));
-        for command in [&["node", "ls"][..], &["disk", "ls"], &["pool", "ls"], &["volume", "ls"]] {
-            let expected = if command[0] == "node" || command[0] == "disk" { 3 } else { 1 };
-            assert_eq!(cluster.json(node, command).as_array().map(Vec::len), Some(expected), "{command:?}");
+    for host in 1..=3 {
+        let status = cluster.json(host, &["status"]);
+        assert_eq!(status["hosts"].as_array().map(Vec::len), Some(3));
+        for command in [&["host", "ls"][..], &["disk", "ls"], &["pool", "ls"], &["volume", "ls"]] {
+            let expected = if command[0] == "host" || command[0] == "disk" { 3 } else { 1 };
+            assert_eq!(cluster.json(host, command).as_array().map(Vec::len), Some(expected), "{command:?}");
         }
-        cluster.json(node, &["volume", "show", "demo"]);
-        cluster.json(node, &["node", "show"]);
+        cluster.json(host, &["volume", "show", "demo"]);
+        cluster.json(host, &["host", "show"]);
     }
     // A follower also accepts commands.
     let follower = cluster.leader() % 3 + 1;
@@ -175,25 +175,25 @@ fn remote_access_over_tls_requires_the_clusters_own_token() {
     let cluster = Cluster::start(3);
     let token = cluster.dir(1).join("admin.token");
     let file = token.to_string_lossy();
-    let from_afar = |node: usize, rest: &[&str]| {
-        json(&[rest, &["--node", cluster.address(node), "--token-file", &file]].concat())
+    let from_afar = |host: usize, rest: &[&str]| {
+        json(&[rest, &["--connect", cluster.address(host), "--token-file", &file]].concat())
     };
-    for node in 1..=3 {
-        assert_eq!(from_afar(node, &["status"])["nodes"].as_array().map(Vec::len), Some(3));
-        let name = format!("afar{node}");
-        from_afar(node, &["volume", "create", &name, "--size", "64M"]);
-        assert_eq!(cluster.json(node % 3 + 1, &["volume", "show", &name])["size"], 64 << 20);
+    for host in 1..=3 {
+        assert_eq!(from_afar(host, &["status"])["hosts"].as_array().map(Vec::len), Some(3));
+        let name = format!("afar{host}");
+        from_afar(host, &["volume", "create", &name, "--size", "64M"]);
+        assert_eq!(cluster.json(host % 3 + 1, &["volume", "show", &name])["size"], 64 << 20);
     }
-    refused(&["status", "--node", cluster.address(1), "--token-file", &foreign.to_string_lossy()]);
+    refused(&["status", "--connect", cluster.address(1), "--token-file", &foreign.to_string_lossy()]);
 }
 
 #[test]
-fn one_two_and_five_nodes_make_a_cluster() {
-    for nodes in [1, 2, 5] {
-        let cluster = Cluster::start(nodes);
+fn one_two_and_five_hosts_make_a_cluster() {
+    for hosts in [1, 2, 5] {
+        let cluster = Cluster::start(hosts);
         cluster.assert_copies_equal();
         let copies = cluster.json(1, &["volume", "show", "demo"])["copies"].as_u64();
-        assert_eq!(copies, Some(nodes.min(3) as u64));
+        assert_eq!(copies, Some(hosts.min(3) as u64));
     }
 }
 
@@ -207,7 +207,7 @@ fn rotation_invalidates_old_admin_and_join_tokens() {
     std::fs::write(&kept, &old).expect("a copy");
     let made = cluster.json(1, &["token", "create"]);
     let kept = kept.to_string_lossy();
-    json(&["status", "--node", cluster.address(1), "--token-file", &kept]);
+    json(&["status", "--connect", cluster.address(1), "--token-file", &kept]);
     cluster.kill(3);
     assert!(cluster.cli(2, &["token", "rotate"]).contains("Replace your copies"));
     until("both have the new one", LIMIT, || {
@@ -215,17 +215,17 @@ fn rotation_invalidates_old_admin_and_join_tokens() {
     });
     let new = cluster.dir(1).join("admin.token");
     for n in [1, 2] {
-        let said = refused(&["status", "--node", cluster.address(n), "--token-file", &kept]);
+        let said = refused(&["status", "--connect", cluster.address(n), "--token-file", &kept]);
         assert!(said.contains("the token is unknown"), "{said}");
-        json(&["status", "--node", cluster.address(n), "--token-file", &new.to_string_lossy()]);
+        json(&["status", "--connect", cluster.address(n), "--token-file", &new.to_string_lossy()]);
     }
     let join_token = made["token"].as_str().expect("a token is text");
     let dir = cluster.folder().join("late").to_string_lossy().into_owned();
     let disk = format!("{dir}/disk:1G");
     let said = refused(&["join", join_token, "--dir", &dir, "--addr", "127.200.0.98", "--disk", &disk]);
     assert!(said.contains("holdfast token create"), "{said}");
-    // A node that was down receives the new token when it restarts.
-    cluster.start_node(3);
+    // A host that was down receives the new token when it restarts.
+    cluster.start_host(3);
     until("the third has it, too", LIMIT, || token(&cluster, 3) == token(&cluster, 2));
     assert_eq!(cluster.events("admin-token-rotated").len(), 1);
     let secret = token(&cluster, 1).trim().split('.').nth(1).expect("a secret").to_owned();

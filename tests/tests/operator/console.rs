@@ -13,21 +13,21 @@ use holdfast_tests::{command, until};
 
 const COOKIE: &str = "__Host-holdfast";
 
-fn link(cluster: &Cluster, node: usize, role: &str) -> String {
-    let link = cluster.json(node, &["console", "--role", role]);
+fn link(cluster: &Cluster, host: usize, role: &str) -> String {
+    let link = cluster.json(host, &["console", "--role", role]);
     link["url"].as_str().expect("a link has a URL").to_owned()
 }
 
-/// Sends a request to a node and returns the HTTP status.
-fn status(cluster: &Cluster, node: usize, path: &str, arguments: &[&str]) -> String {
-    let url = format!("https://{}:7402{path}", cluster.address(node));
+/// Sends a request to a host and returns the HTTP status.
+fn status(cluster: &Cluster, host: usize, path: &str, arguments: &[&str]) -> String {
+    let url = format!("https://{}:7402{path}", cluster.address(host));
     let plain = ["-ks", "-o", "/dev/null", "-w", "%{http_code}", &url];
     command::succeed("curl", &[&plain[..], arguments].concat())
 }
 
-/// Asserts that the page contacted only `node`, obeyed the Content Security Policy and threw no exception.
-fn assert_same_origin(browser: &Browser, cluster: &Cluster, node: usize) {
-    let home = format!("://{}:7402/", cluster.address(node));
+/// Asserts that the page contacted only `host`, obeyed the Content Security Policy and threw no exception.
+fn assert_same_origin(browser: &Browser, cluster: &Cluster, host: usize) {
+    let home = format!("://{}:7402/", cluster.address(host));
     let foreign = |url: &&String| !url.contains(&home) && !url.starts_with("data:") && *url != "about:blank";
     assert_eq!(browser.requested_urls().iter().find(foreign), None);
     assert!(browser.requested_urls().len() > 20, "{:?}", browser.requested_urls());
@@ -42,7 +42,7 @@ fn the_console_shows_what_happens_without_a_reload() {
     let mut cluster = Cluster::start(3);
     let mut browser = Browser::start();
     browser.open(&link(&cluster, 1, "admin"));
-    browser.wait_text(&["All is well", "node-1", "node-2", "node-3"]);
+    browser.wait_text(&["All is well", "host-1", "host-2", "host-3"]);
     browser.evaluate("window.isFirstPage = true; document.querySelector('nav a[href=\"/volumes\"]').click()");
     browser.wait_text(&["New volume", VOLUME]);
     cluster.cli(2, &["volume", "create", "archive", "--size", "1G"]);
@@ -50,15 +50,15 @@ fn the_console_shows_what_happens_without_a_reload() {
 
     browser.evaluate("document.querySelector('nav a[href=\"/\"]').click()");
     cluster.kill(3);
-    browser.wait_text(&["needs attention now", "node-3", "check its host", "Its segments and VMs fail over"]);
-    cluster.start_node(3);
+    browser.wait_text(&["needs attention now", "host-3", "check its host", "Its segments and VMs fail over"]);
+    cluster.start_host(3);
     cluster.wait_healthy();
     browser.wait_text(&["All is well"]);
 
-    // When the serving node dies, the page marks its data as stale. It reconnects when the node is back.
+    // When the serving host dies, the page marks its data as stale. It reconnects when the host is back.
     cluster.kill(1);
-    browser.wait_text(&["Status unknown", "node-1 has not answered"]);
-    cluster.start_node(1);
+    browser.wait_text(&["Status unknown", "host-1 has not answered"]);
+    cluster.start_host(1);
     browser.wait_text(&["All is well"]);
     assert_eq!(browser.evaluate("window.isFirstPage"), true, "it was never loaded anew");
     assert_same_origin(&browser, &cluster, 1);
@@ -84,7 +84,7 @@ fn a_login_link_works_once_and_grants_only_its_role() {
     browser.open(&link);
     browser.wait_text(&["Not logged in", "has already been used"]);
 
-    // Every node accepts the session cookie. Forged cookies and cross-origin requests are rejected.
+    // Every host accepts the session cookie. Forged cookies and cross-origin requests are rejected.
     let with = |cookie: &str| format!("Cookie: {COOKIE}={cookie}");
     let [ours, forged] = [with(&cookie), with(&cookie.replacen("viewer", "admin", 1))];
     let origin = format!("Origin: https://{}:7402", cluster.address(2));
@@ -156,7 +156,7 @@ fn the_console_undoes_writes_and_a_deletion() {
     cluster.fill(VOLUME, 0..8, 2);
     click(&mut browser, "main", "Roll back…");
     browser.wait_text(&["The current data is kept"]);
-    // The node may not have noticed yet that the test's client has disconnected.
+    // The host may not have noticed yet that the test's client has disconnected.
     browser.evaluate("document.querySelector('dialog [name=force]').click()");
     click(&mut browser, "dialog[open]", "Roll back");
     browser.wait_text(&["before-rollback-"]);

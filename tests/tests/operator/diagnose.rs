@@ -5,7 +5,7 @@ use holdfast_tests::browser::Browser;
 use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::diagnosis::{faults_of, is_from_load, leads_with};
 use holdfast_tests::disk_image::DiskImage;
-use holdfast_tests::hosts::{self, isolated};
+use holdfast_tests::namespaces::{self, isolated};
 use holdfast_tests::pattern::content;
 use holdfast_tests::process::{Signal, binary};
 use holdfast_tests::wait::{LIMIT, assert_in_time};
@@ -14,36 +14,36 @@ use holdfast_tests::{until, wait_for};
 use serde_json::Value;
 use std::process::Command;
 
-/// Starts three nodes and cuts the power of the third. Returns when the first has raised its alarm.
-fn cluster_without_node_3() -> (Cluster, String) {
+/// Starts three hosts and cuts the power of the third. Returns when the first has raised its alarm.
+fn cluster_without_host_3() -> (Cluster, String) {
     let mut cluster = Cluster::start(3);
     let name =
-        cluster.json(1, &["node", "show", "3"])["name"].as_str().expect("a node has a name").to_owned();
+        cluster.json(1, &["host", "show", "3"])["name"].as_str().expect("a host has a name").to_owned();
     cluster.cut_power(3);
-    cluster.wait_alarm(1, "node-down", &name);
+    cluster.wait_alarm(1, "host-down", &name);
     (cluster, name)
 }
 
 #[test]
-fn a_diagnosis_reads_the_nodes_that_answer_and_names_the_others() {
-    let (cluster, dead) = cluster_without_node_3();
+fn a_diagnosis_reads_the_hosts_that_answer_and_names_the_others() {
+    let (cluster, dead) = cluster_without_host_3();
     let output = Command::new(binary())
         .args(["diagnose", "--cluster", "--json", "--dir"])
         .arg(cluster.dir(1))
         .output()
         .expect("it runs");
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(errors.contains("node 3 sent no logs: it does not answer"), "{errors}");
+    assert!(errors.contains("host 3 sent no logs: it does not answer"), "{errors}");
     let report: Value = serde_json::from_slice(&output.stdout).expect("the report is JSON");
     // This machine's own logs are in the bundles too, so the verdict may be any.
     assert_eq!(output.status.code(), Some(i32::from(report["summary"]["verdict"] != "cause-found")));
     let list = |name: &str| report[name].as_array().expect("a list").iter();
     let silent = list("notices").filter(|notice| notice["kind"] == "SilentHost");
     assert_eq!(Vec::from_iter(silent.map(|notice| &notice["path"])), [&dead]);
-    assert!(list("facts").any(|fact| fact["rule"] == "holdfast.node-dead"), "{report:#}");
+    assert!(list("facts").any(|fact| fact["rule"] == "holdfast.host-dead"), "{report:#}");
 
     let death = list("facts")
-        .find(|fact| fact["rule"] == "holdfast.node-dead")
+        .find(|fact| fact["rule"] == "holdfast.host-dead")
         .and_then(|fact| fact["start"].as_str());
     let output = Command::new(binary())
         .args([
@@ -52,7 +52,7 @@ fn a_diagnosis_reads_the_nodes_that_answer_and_names_the_others() {
             "--details",
             "--at",
             death.expect("a time"),
-            "--node",
+            "--connect",
             cluster.address(2),
         ])
         .arg("--token-file")
@@ -60,7 +60,7 @@ fn a_diagnosis_reads_the_nodes_that_answer_and_names_the_others() {
         .output()
         .expect("it runs");
     let text = Vec::from_iter(String::from_utf8_lossy(&output.stdout).split_whitespace()).join(" ");
-    assert!(text.contains("\"node 3 is dead (heartbeats)\""), "{output:?}");
+    assert!(text.contains("\"host 3 is dead (heartbeats)\""), "{output:?}");
 }
 
 #[test]
@@ -69,10 +69,10 @@ fn an_orderly_restart_is_no_fault_but_a_suspended_daemon_and_a_killed_one_are() 
     let console = |cluster: &Cluster| cluster.request(1, "GET", "/v1/diagnosis");
     let has_only_load =
         |why: &Value| !why.is_null() && faults_of(why).iter().all(|fault| is_from_load(fault));
-    cluster.stop_node(3);
+    cluster.stop_host(3);
     let stopped = cluster.json(1, &["why"]);
     assert_in_time(stopped["at_ms"].is_null() || has_only_load(&stopped), stopped);
-    cluster.start_node(3);
+    cluster.start_host(3);
     cluster.wait_healthy();
     let healthy = wait_for("a diagnosis", LIMIT, || console(&cluster));
     assert_in_time(
@@ -82,16 +82,16 @@ fn an_orderly_restart_is_no_fault_but_a_suspended_daemon_and_a_killed_one_are() 
     );
 
     cluster.signal(2, Signal::Stop);
-    cluster.wait_alarm(1, "node-down", "node-2");
-    until("the node's account has the alarm", LIMIT, || {
-        cluster.cli(1, &["why", "node-2"]).contains("still down. Open alarm: node 2 (node-2) does not answer")
+    cluster.wait_alarm(1, "host-down", "host-2");
+    until("the host's account has the alarm", LIMIT, || {
+        cluster.cli(1, &["why", "host-2"]).contains("still down. Open alarm: host 2 (host-2) does not answer")
     });
     cluster.signal(2, Signal::Cont);
-    cluster.wait_diagnosed(1, &["Host node-2 had its daemon suspended by a signal"]);
+    cluster.wait_diagnosed(1, &["Host host-2 had its daemon suspended by a signal"]);
 
     cluster.kill(3);
-    cluster.start_node(3);
-    let killed = ["Host node-3 lost its daemon", "killed or crashed"];
+    cluster.start_host(3);
+    let killed = ["Host host-3 lost its daemon", "killed or crashed"];
     cluster.wait_diagnosed(1, &killed);
     let report = wait_for("the console's diagnosis", LIMIT, || {
         console(&cluster).filter(|report| leads_with(&faults_of(&report["conclusion"]), &killed))
@@ -106,8 +106,8 @@ fn an_orderly_restart_is_no_fault_but_a_suspended_daemon_and_a_killed_one_are() 
 fn a_path_that_works_in_one_direction_is_named() {
     isolated(|| {
         let cluster = three_hosts();
-        drop_from("port2", &format!("ip daddr {}", hosts::address(3)));
-        cluster.wait_diagnosed(1, &["loses all packets on the path from node 2 to node 3"]);
+        drop_from("port2", &format!("ip daddr {}", namespaces::address(3)));
+        cluster.wait_diagnosed(1, &["loses all packets on the path from host 2 to host 3"]);
     });
 }
 
@@ -116,16 +116,16 @@ fn a_flipped_bit_in_the_header_of_a_journal_batch_is_named() {
     let mut cluster = Cluster::start(1);
     (0..8).for_each(|block| cluster.fill(VOLUME, block..block + 1, 1));
     until("the blocks are written back", LIMIT, || DiskImage::open(cluster.disk(1)).holds(&content(7, 1)));
-    cluster.stop_node(1);
+    cluster.stop_host(1);
     DiskImage::open(cluster.disk(1)).flip_bit_in_batch_header(&content(3, 1));
-    cluster.start_node(1);
-    cluster.wait_diagnosed(1, &["Host node-1 reported a fault of disk", "the journal's metadata"]);
+    cluster.start_host(1);
+    cluster.wait_diagnosed(1, &["Host host-1 reported a fault of disk", "the journal's metadata"]);
 }
 
 #[test]
 #[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
 fn an_alarm_in_the_console_leads_to_a_diagnosis_with_a_timeline() {
-    let (cluster, dead) = cluster_without_node_3();
+    let (cluster, dead) = cluster_without_host_3();
     let mut browser = Browser::start();
     browser.open(cluster.json(1, &["console"])["url"].as_str().expect("a link has a URL"));
     browser.wait_text(&["Diagnose"]);
@@ -136,7 +136,7 @@ fn an_alarm_in_the_console_leads_to_a_diagnosis_with_a_timeline() {
         &format!("No logs came from {dead}"),
         &format!("Host {dead} became unreachable"),
         "Timeline",
-        "node 3 is not heard",
+        "host 3 is not heard",
     ]);
     assert_ne!(browser.evaluate("document.querySelectorAll('.lanes circle').length"), 0);
     assert_eq!(browser.errors(), [""; 0]);

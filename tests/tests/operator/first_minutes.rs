@@ -2,7 +2,7 @@
 //! and clean. Bad input must produce one line and exit code 2.
 
 use holdfast_tests::command::{json, mark_if_late};
-use holdfast_tests::hosts::isolated;
+use holdfast_tests::namespaces::isolated;
 use holdfast_tests::process::{binary, clusters_dir, target_dir};
 use holdfast_tests::record::record_if_corrupt;
 use holdfast_tests::wait::{LIMIT, assert_in_time};
@@ -52,10 +52,10 @@ fn bad_input_is_one_line_and_exit_code_2() {
     let empty = empty.to_string_lossy();
     let cases: &[&[&str]] = &[
         &["nonsense"],
-        &["up", "--nodes", "0"],
-        &["up", "--nodes", "8"],
-        &["up", "--nodes", "three"],
-        &["up", "--nodes"],
+        &["up", "--hosts", "0"],
+        &["up", "--hosts", "8"],
+        &["up", "--hosts", "three"],
+        &["up", "--hosts"],
         &["up", "--size", "6X"],
         &["up", "--size", "0"],
         &["up", "--size", "1M"],
@@ -70,14 +70,14 @@ fn bad_input_is_one_line_and_exit_code_2() {
         &["kill", "9", "--dir", &empty],
         &["kill", "two"],
         &["start"],
-        &["status", "--nodes", "3"],
+        &["status", "--hosts", "3"],
         &["lint", "surplus"],
         &["test", "surplus"],
         &["sim", "surplus"],
         &["test", "--all", "surplus"],
         &["test", "upgrade"],
         &["test", "upgrade", "--from", "nothing-there"],
-        &["test", "soak", "--nodes", "2"],
+        &["test", "soak", "--hosts", "2"],
         &["test", "soak", "--minutes", "many"],
         &["test", "soak", "--minutes"],
         &["test", "package", "surplus"],
@@ -146,10 +146,10 @@ fn first_minutes() {
     let dir = folder.path().join("cluster").to_string_lossy().into_owned();
     let cleaned = CleanupGuard(dir.clone());
     let said = works(&["up", "--detach", "--size", "1G", "--dir", &dir]);
-    for node in 1..=3 {
-        let iscsi = format!("iscsi://127.0.0.{node}:3260/iqn.2026-11.io.holdfast:demo/0");
+    for host in 1..=3 {
+        let iscsi = format!("iscsi://127.0.0.{host}:3260/iqn.2026-11.io.holdfast:demo/0");
         assert!(
-            said.contains(&iscsi) && said.contains(&format!("nbd://127.0.0.{node}:10809/demo")),
+            said.contains(&iscsi) && said.contains(&format!("nbd://127.0.0.{host}:10809/demo")),
             "{said}"
         );
     }
@@ -229,16 +229,16 @@ fn the_commands_of_the_readme_work_as_printed() {
         for line in commands {
             if line.starts_with("./x down") {
                 run("./x kill 1");
-                run("./holdfast node ls");
+                run("./holdfast host ls");
             }
             let said = run(line);
             if line.starts_with("./x up") {
                 assert_eq!(
-                    json(&["status", "--dir", &format!("{dir}/node1")])["problems"],
+                    json(&["status", "--dir", &format!("{dir}/host1")])["problems"],
                     json!([]),
                     "{said}"
                 );
-                assert!(run("./holdfast guard check").starts_with("node-1: no findings"));
+                assert!(run("./holdfast guard check").starts_with("host-1: no findings"));
                 assert!(run("./holdfast --json guard check").contains(r#""findings": []"#));
                 run(&format!("./holdfast backup target add {}/backups", folder.path().display()));
                 run("./holdfast backup target password default --stored");
@@ -274,7 +274,7 @@ fn the_demo_needs_its_backup_worker_only_at_the_first_backup_and_guards_no_machi
         let (is_done, said) = run("holdfast --json guard check");
         assert!(!is_done && said.contains("the demo has no guard"), "{said}");
 
-        let (is_done, said) = run("up --detach --nodes 1 --size 1G");
+        let (is_done, said) = run("up --detach --hosts 1 --size 1G");
         assert!(is_done, "{said}");
         let add = format!("holdfast backup target add {}/backups", folder.path().display());
         let (is_done, said) = run(&add);
@@ -297,9 +297,9 @@ fn the_demo_stays_with_its_owner_and_gives_the_machines_network_back() {
         );
         let network = || succeed("sh", &["-c", "ip -o link | cut -d: -f2; bridge link; nft list tables"]);
         let before = network();
-        works(&["up", "--detach", "--nodes", "1", "--size", "1G", "--dir", &dir]);
-        let node = format!("{dir}/node1");
-        json(&["network", "add", "lan", "--uplink", "card", "--dir", &node]);
+        works(&["up", "--detach", "--hosts", "1", "--size", "1G", "--dir", &dir]);
+        let host = format!("{dir}/host1");
+        json(&["network", "add", "lan", "--uplink", "card", "--dir", &host]);
         json(&[
             "vm",
             "run",
@@ -312,7 +312,7 @@ fn the_demo_stays_with_its_owner_and_gives_the_machines_network_back() {
             "--network",
             "lan",
             "--dir",
-            &node,
+            &host,
         ]);
         wait_vm_running(&dir, None);
         assert!(network().contains("master hfb-") && network().contains("table netdev"), "{}", network());
@@ -326,22 +326,22 @@ fn the_demo_stays_with_its_owner_and_gives_the_machines_network_back() {
 }
 
 #[test]
-fn up_starts_one_or_seven_nodes_with_the_stated_copies() {
-    isolated(one_node_and_seven);
+fn up_starts_one_or_seven_hosts_with_the_stated_copies() {
+    isolated(one_host_and_seven);
 }
 
-fn one_node_and_seven() {
-    for (nodes, copies, lost) in [(1, 1, None), (7, 3, Some("5"))] {
+fn one_host_and_seven() {
+    for (hosts, copies, lost) in [(1, 1, None), (7, 3, Some("5"))] {
         let folder = tempfile::TempDir::with_prefix_in("x", clusters_dir()).expect("a folder");
         let dir = folder.path().join("cluster").to_string_lossy().into_owned();
         let _cleaned = CleanupGuard(dir.clone());
-        let said = works(&["up", "--detach", "--nodes", &nodes.to_string(), "--size", "1G", "--dir", &dir]);
-        assert!(said.contains(&format!("nbd://127.0.0.{nodes}:10809/demo")), "{said}");
-        assert!(!said.contains(&format!("nbd://127.0.0.{}:10809/demo", nodes + 1)), "{said}");
-        let volume = json(&["volume", "show", "demo", "--dir", &format!("{dir}/node1")]);
+        let said = works(&["up", "--detach", "--hosts", &hosts.to_string(), "--size", "1G", "--dir", &dir]);
+        assert!(said.contains(&format!("nbd://127.0.0.{hosts}:10809/demo")), "{said}");
+        assert!(!said.contains(&format!("nbd://127.0.0.{}:10809/demo", hosts + 1)), "{said}");
+        let volume = json(&["volume", "show", "demo", "--dir", &format!("{dir}/host1")]);
         assert_eq!(volume["copies"], copies, "{volume}");
         shell(
-            &format!("qemu-io -f raw -c 'write -P 0x37 1M 64k' nbd://127.0.0.{nodes}:10809/demo"),
+            &format!("qemu-io -f raw -c 'write -P 0x37 1M 64k' nbd://127.0.0.{hosts}:10809/demo"),
             folder.path(),
         );
         if let Some(lost) = lost {
@@ -351,30 +351,30 @@ fn one_node_and_seven() {
     }
 }
 
-/// Runs the `vm run` command that `./x up` printed. Returns the node that hosts the VM.
+/// Runs the `vm run` command that `./x up` printed. Returns the host that hosts the VM.
 fn run_a_machine(said: &str, folder: &std::path::Path, dir: &str) -> String {
     let line = said.lines().find(|line| line.contains(" vm run tiny web ")).expect("it is printed");
     shell(&line.replace("--memory 256M --console", "--memory 128M"), folder);
     wait_vm_running(dir, None)
 }
 
-/// Returns the output of `vm show web` from the first running node.
+/// Returns the output of `vm show web` from the first running host.
 fn machine(dir: &str) -> serde_json::Value {
     let answers = |n: &u16| x(&["status", "--dir", dir]).status.success() && is_running(dir, *n);
-    let node = (1..=3).find(answers).expect("a node answers");
-    json(&["vm", "show", "web", "--dir", &format!("{dir}/node{node}")])
+    let host = (1..=3).find(answers).expect("a host answers");
+    json(&["vm", "show", "web", "--dir", &format!("{dir}/host{host}")])
 }
 
-fn is_running(dir: &str, node: u16) -> bool {
-    std::os::unix::net::UnixStream::connect(format!("{dir}/node{node}/run/api.sock")).is_ok()
+fn is_running(dir: &str, host: u16) -> bool {
+    std::os::unix::net::UnixStream::connect(format!("{dir}/host{host}/run/api.sock")).is_ok()
 }
 
-/// Waits until the VM is running on a node other than `not_on`, and returns that node.
+/// Waits until the VM is running on a host other than `not_on`, and returns that host.
 fn wait_vm_running(dir: &str, not_on: Option<&str>) -> String {
     wait_for("the machine runs", LIMIT, || {
         let vm = machine(dir);
-        let node = vm["node"].to_string();
-        (vm["state"] == "running" && Some(node.as_str()) != not_on).then_some(node)
+        let host = vm["host"].to_string();
+        (vm["state"] == "running" && Some(host.as_str()) != not_on).then_some(host)
     })
 }
 

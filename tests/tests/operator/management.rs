@@ -1,7 +1,7 @@
 //! Tests the management address and the operator's certificate, with OpenSSL as the authority and curl as the client.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
-use holdfast_tests::hosts::{self, isolated};
+use holdfast_tests::namespaces::{self, isolated};
 use holdfast_tests::post::WebServer;
 use holdfast_tests::process::{Daemon, Signal, binary};
 use holdfast_tests::wait::{LIMIT, assert_in_time};
@@ -84,12 +84,12 @@ fn status(url: &str, more: &[&str]) -> String {
     String::from_utf8_lossy(&command::output_of("curl", &[&plain, more].concat()).stdout).into_owned()
 }
 
-fn login_link(cluster: &Cluster, node: usize, field: &str) -> String {
-    cluster.json(node, &["console"])[field].as_str().expect("a URL").to_owned()
+fn login_link(cluster: &Cluster, host: usize, field: &str) -> String {
+    cluster.json(host, &["console"])[field].as_str().expect("a URL").to_owned()
 }
 
 fn remove_address(cluster: &Cluster, host: usize) {
-    cluster.hosts().ip(host, &["address", "del", &format!("192.0.2.{host}/32"), "dev", "lo"]);
+    cluster.namespaces().ip(host, &["address", "del", &format!("192.0.2.{host}/32"), "dev", "lo"]);
 }
 
 fn token_file(cluster: &Cluster) -> String {
@@ -105,46 +105,48 @@ fn the_console_has_its_own_network_and_storage_does_not_need_it() {
             remove_address(&cluster, host);
         }
         cluster.kill(2);
-        cluster.start_node(2);
+        cluster.start_host(2);
         cluster.fill(VOLUME, 0..8, 1);
         cluster.assert_content(2, VOLUME, &[(0..8, 1)]);
         let add_address = |cluster: &Cluster, host, ip: &str| {
-            cluster.hosts().ip(host, &["address", "add", &format!("{ip}/24"), "dev", "office"]);
-            cluster.hosts().ip(host, &["link", "set", "office", "up"]);
+            cluster.namespaces().ip(host, &["address", "add", &format!("{ip}/24"), "dev", "office"]);
+            cluster.namespaces().ip(host, &["link", "set", "office", "up"]);
         };
-        cluster.hosts().plug(&[1, 2, 3], "office");
+        cluster.namespaces().plug(&[1, 2, 3], "office");
         (1..=3).for_each(|host| add_address(&cluster, host, &format!("192.0.2.{host}")));
-        hosts::enter(cluster.address(1));
+        namespaces::enter(cluster.address(1));
         let answers = |ip| status(&url(ip, "/v1/me"), &["-k"]) == "401";
-        until("the nodes listen", LIMIT, || answers("192.0.2.2") && answers("192.0.2.3"));
+        until("the hosts listen", LIMIT, || answers("192.0.2.2") && answers("192.0.2.3"));
         assert!(login_link(&cluster, 2, "url").starts_with("https://192.0.2.2:7402/"));
-        assert_eq!(cluster.json(1, &["node", "show", "2"])["api"], "192.0.2.2:7402");
+        assert_eq!(cluster.json(1, &["host", "show", "2"])["api"], "192.0.2.2:7402");
         for path in ["/", "/login", "/v1/me", "/v1/join/../me"] {
-            assert_eq!(status(&url(&hosts::address(2), path), &["-k", "--path-as-is"]), "403", "{path}");
+            assert_eq!(status(&url(&namespaces::address(2), path), &["-k", "--path-as-is"]), "403", "{path}");
         }
         let token = token_file(&cluster);
-        let remote = |cluster: &Cluster, node: &str, words: &[&str]| {
-            cluster.try_cli(1, &[words, &["--node", node, "--token-file", &token]].concat())
+        let remote = |cluster: &Cluster, host_id: &str, words: &[&str]| {
+            cluster.try_cli(1, &[words, &["--connect", host_id, "--token-file", &token]].concat())
         };
         assert!(
-            remote(&cluster, &hosts::address(2), &["status"]).unwrap_err().contains("management address")
+            remote(&cluster, &namespaces::address(2), &["status"])
+                .unwrap_err()
+                .contains("management address")
         );
 
         let company = Company::new(&cluster);
         company.issue("good", EC, "-1d");
         company.install(&cluster, "good");
         cluster.kill(2);
-        company.shell("sed -i s/192.0.2.2/192.0.2.22/ node2/holdfast.toml");
+        company.shell("sed -i s/192.0.2.2/192.0.2.22/ host2/holdfast.toml");
         add_address(&cluster, 2, "192.0.2.22");
-        cluster.start_node(2);
+        cluster.start_host(2);
         company.wait_served("192.0.2.22", "good");
         assert!(!answers("192.0.2.2"));
 
         // The first address of the name no longer answers.
         company.shell(&format!("printf '192.0.2.%s {NAME}\\n' 2 22 >hosts; mount --bind hosts /etc/hosts"));
-        remote(&cluster, NAME, &["node", "ls"]).expect("the second address answers");
-        for words in [&["node", "stop"][..], &["disk", "add", "/absent"]] {
-            assert!(remote(&cluster, NAME, words).unwrap_err().contains("may be any node"));
+        remote(&cluster, NAME, &["host", "ls"]).expect("the second address answers");
+        for words in [&["host", "stop"][..], &["disk", "add", "/absent"]] {
+            assert!(remote(&cluster, NAME, words).unwrap_err().contains("may be any host"));
         }
     });
 }
@@ -155,10 +157,10 @@ fn a_missing_management_address_is_an_alarm_until_it_appears() {
         let mut cluster = Cluster::with(Options { hosts: true, management: true, ..Options::new(1) });
         remove_address(&cluster, 1);
         cluster.kill(1);
-        cluster.start_node(1);
+        cluster.start_host(1);
         let code = "address-unusable";
-        cluster.wait_alarm(1, code, "node 1 cannot listen on 192.0.2.1, because its host lacks");
-        cluster.hosts().ip(1, &["address", "add", "192.0.2.1/24", "dev", "net"]);
+        cluster.wait_alarm(1, code, "host 1 cannot listen on 192.0.2.1, because its host lacks");
+        cluster.namespaces().ip(1, &["address", "add", "192.0.2.1/24", "dev", "net"]);
         cluster.wait_healthy();
     });
 }
@@ -171,7 +173,7 @@ fn the_status_names_a_mistyped_address_for_clients_and_a_taken_port_for_pings() 
     assert!(cluster.run(1, "config check").contains("this host lacks 192.0.2.99"));
     let pings = format!("{}:7400", cluster.address(1));
     let _taken = std::net::UdpSocket::bind(&pings).expect("the port is free");
-    cluster.start_node(1);
+    cluster.start_host(1);
     until("the status has both problems", LIMIT, || {
         let status = cluster.try_json(1, &["status"]).unwrap_or_default();
         let problems = status["problems"].to_string();
@@ -184,23 +186,23 @@ fn the_status_names_a_mistyped_address_for_clients_and_a_taken_port_for_pings() 
 fn a_daemon_waits_for_its_address_and_meanwhile_talks_to_nobody() {
     isolated(|| {
         let mut cluster = Cluster::with(Options { hosts: true, ..Options::new(3) });
-        let [address, other] = [3, 33].map(|host| format!("{}/24", hosts::address(host)));
+        let [address, other] = [3, 33].map(|host| format!("{}/24", namespaces::address(host)));
         let incarnation = |cluster: &Cluster| {
-            cluster.json(1, &["node", "show", "3"])["incarnation"].as_u64().expect("a number")
+            cluster.json(1, &["host", "show", "3"])["incarnation"].as_u64().expect("a number")
         };
         let before = incarnation(&cluster);
         cluster.kill(3);
         // With the other address, a copy of this host could take the place of the real one.
-        cluster.hosts().ip(3, &["address", "delete", &address, "dev", "net"]);
-        cluster.hosts().ip(3, &["address", "add", &other, "dev", "net"]);
-        succeed("ip", &["netns", "exec", &hosts::name(3), "sysctl", "net.ipv4.ip_nonlocal_bind=1"]);
+        cluster.namespaces().ip(3, &["address", "delete", &address, "dev", "net"]);
+        cluster.namespaces().ip(3, &["address", "add", &other, "dev", "net"]);
+        succeed("ip", &["netns", "exec", &namespaces::name(3), "sysctl", "net.ipv4.ip_nonlocal_bind=1"]);
         cluster.spawn(3);
         until("the daemon names the address", LIMIT, || cluster.log_tail(3).contains("this host lacks"));
         cluster.wait_down(1, 3);
-        cluster.wait_alarm(1, "node-down", "");
+        cluster.wait_alarm(1, "host-down", "");
         assert_eq!(incarnation(&cluster), before, "the daemon has registered");
-        cluster.hosts().ip(3, &["address", "delete", &other, "dev", "net"]);
-        cluster.hosts().ip(3, &["address", "add", &address, "dev", "net"]);
+        cluster.namespaces().ip(3, &["address", "delete", &other, "dev", "net"]);
+        cluster.namespaces().ip(3, &["address", "add", &address, "dev", "net"]);
         cluster.wait_responsive(3);
         cluster.wait_healthy();
         assert!(cluster.is_running(3));
@@ -209,7 +211,7 @@ fn a_daemon_waits_for_its_address_and_meanwhile_talks_to_nobody() {
 }
 
 #[test]
-fn every_node_serves_the_certificate_and_its_renewal() {
+fn every_host_serves_the_certificate_and_its_renewal() {
     let mut cluster = Cluster::start(2);
     let company = Company::new(&cluster);
     company.issue("first", "genrsa -traditional 2048", "-1d");
@@ -221,27 +223,27 @@ fn every_node_serves_the_certificate_and_its_renewal() {
         "{said}"
     );
     // Joining hosts and the command line still find the pinned authority.
-    cluster.add_node("1G", None);
-    (1..=3).for_each(|node| company.wait_served(cluster.address(node), "first"));
-    cluster.cli(1, &["node", "ls", "--node", cluster.address(3), "--token-file", &token_file(&cluster)]);
+    cluster.add_host("1G", None);
+    (1..=3).for_each(|host| company.wait_served(cluster.address(host), "first"));
+    cluster.cli(1, &["host", "ls", "--connect", cluster.address(3), "--token-file", &token_file(&cluster)]);
 
     let (link, jar, second) = (login_link(&cluster, 1, "url"), company.path("cookies"), cluster.address(2));
     assert_eq!(company.status(second, &link, &["-c", &jar]), "303");
-    (1..=3).for_each(|node| assert_eq!(company.status(cluster.address(node), &link, &[]), "401"));
+    (1..=3).for_each(|host| assert_eq!(company.status(cluster.address(host), &link, &[]), "401"));
     assert_eq!(company.status(second, &link.replace("code=1-", "code=9-"), &[]), "401");
     assert_eq!(status(&login_link(&cluster, 1, "direct_url"), &["-k"]), "303");
 
     company.issue("renewed", "genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-384", "-1d");
     company.install(&cluster, "renewed");
-    (1..=3).for_each(|node| company.wait_served(cluster.address(node), "renewed"));
-    // An operator needs the console most when there is no quorum. A node flushes its commit position only with the
+    (1..=3).for_each(|host| company.wait_served(cluster.address(host), "renewed"));
+    // An operator needs the console most when there is no quorum. A host flushes its commit position only with the
     // next change, so make one.
     cluster.cli(2, &["token", "create"]);
     cluster.cli(2, &["certificate", "show"]);
     cluster.kill_all();
-    cluster.start_node(2);
+    cluster.start_host(2);
     company.wait_served(cluster.address(2), "renewed");
-    [1, 3].into_iter().for_each(|node| cluster.start_node(node));
+    [1, 3].into_iter().for_each(|host| cluster.start_host(host));
     cluster.wait_healthy();
 
     let remove = |origin| {
@@ -306,8 +308,8 @@ fn bad_files_are_refused_and_the_key_is_never_shown() {
     company.wait_served(cluster.address(1), "good");
 
     until("the event is logged", LIMIT, || cluster.events("certificate-installed").len() == 1);
-    // A support bundle takes the log and the events of a node.
-    shown += &company.shell(&format!("cat node1/events/* '{}'", cluster.log(1).display()));
+    // A support bundle takes the log and the events of a host.
+    shown += &company.shell(&format!("cat host1/events/* '{}'", cluster.log(1).display()));
     let as_pem = company.shell("grep -A1 'BEGIN EC PRIVATE' good.key | tail -1");
     let as_bytes = company.shell("openssl ec -in good.key -outform der | od -An -tu1 -j8 -N12");
     assert!(!shown.contains(as_pem.trim()));
@@ -360,7 +362,7 @@ fn a_copy_of_a_host_stays_out_while_the_real_one_runs() {
         });
         assert!(cluster.is_running(2));
         cluster.kill(2);
-        cluster.start_node(2);
+        cluster.start_host(2);
         cluster.wait_healthy();
     });
 }

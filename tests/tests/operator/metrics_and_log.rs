@@ -68,7 +68,7 @@ fn every_line_of_the_log_is_json_when_asked_for() {
     let log = cluster.folder().join("log.json");
     let to = File::create(&log).expect("a file");
     let mut daemon = Command::new(binary())
-        .args(["node", "run", "--log-format", "json", "--dir"])
+        .args(["host", "run", "--log-format", "json", "--dir"])
         .arg(cluster.dir(1))
         .env("HOLDFAST_LOG", "debug")
         .stdin(Stdio::null())

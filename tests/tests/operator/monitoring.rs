@@ -42,7 +42,7 @@ fn prometheus_has_the_alarms_and_all_that_the_dashboard_shows() {
     let cluster = Cluster::start(3);
     let (folder, at) = (cluster.folder().join("prometheus"), format!("{}:9090", cluster.address(1)));
     std::fs::create_dir(&folder).expect("made");
-    let targets: Vec<String> = (1..=3).map(|node| format!("{}:7403", cluster.address(node))).collect();
+    let targets: Vec<String> = (1..=3).map(|host| format!("{}:7403", cluster.address(host))).collect();
     let config = std::fs::read_to_string(Path::new(FOLDER).join("prometheus.yml")).expect("it is there");
     let config = config.replace("192.0.2.1:7403, 192.0.2.2:7403, 192.0.2.3:7403", &targets.join(", "));
     let config = format!("global: {{scrape_interval: 1s, evaluation_interval: 1s}}\n{config}");
@@ -54,7 +54,7 @@ fn prometheus_has_the_alarms_and_all_that_the_dashboard_shows() {
         .arg(format!("--storage.tsdb.path={}/data", folder.display()))
         .arg(format!("--web.listen-address={at}"));
     let _prometheus = ChildGuard::spawn_quiet(&mut program);
-    until("it has every node", LIMIT, || {
+    until("it has every host", LIMIT, || {
         query(&at, "up{job=\"holdfast\"} == 1").is_some_and(|up| up.len() == 3)
     });
 
@@ -63,7 +63,7 @@ fn prometheus_has_the_alarms_and_all_that_the_dashboard_shows() {
     expressions(&serde_json::from_str(&text).expect("JSON"), &mut all);
     assert!(all.len() > 15, "{all:?}");
     for expression in all {
-        let plain = expression.replace("$__rate_interval", "1m").replace("$node", ".*");
+        let plain = expression.replace("$__rate_interval", "1m").replace("$host", ".*");
         assert!(query(&at, &plain).is_some(), "Prometheus does not take {plain}");
         let names = plain.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         for name in names.filter(|name| name.starts_with("holdfast_") && *name != "holdfast_alarm") {
@@ -74,7 +74,7 @@ fn prometheus_has_the_alarms_and_all_that_the_dashboard_shows() {
     }
     cluster.cli(1, &["ha", "disarm", "--for", "1h"]);
     let alarm = "holdfast_alarm{code=\"ha-disarmed\",severity=\"info\",object=\"cluster\"}";
-    until("it has the alarm from every node", LIMIT, || {
+    until("it has the alarm from every host", LIMIT, || {
         query(&at, alarm).is_some_and(|found| found.len() == 3)
     });
 }

@@ -32,9 +32,9 @@ fn volume_statistics_survive_a_daemon_crash() {
     // ended, and the writes may be spread over two points.
     until("all writes are on record", LIMIT, || (written(&cluster) - 120.0 * 4096.0).abs() < 60.0);
     let before = points(&cluster, &volume, "Data", "written");
-    assert!(!points(&cluster, "node:1", "CPU", "busy").is_empty());
+    assert!(!points(&cluster, "host:1", "CPU", "busy").is_empty());
     cluster.kill(1);
-    cluster.start_node(1);
+    cluster.start_host(1);
     let after = points(&cluster, &volume, "Data", "written");
     assert!(before.iter().all(|point| after.contains(point)), "{before:?} became {after:?}");
 }

@@ -11,7 +11,7 @@ use holdfast_store::format::superblock::Superblock;
 use holdfast_store::{BatchPosition, DiskIdentity, Layout, StoreConfig, layout};
 use holdfast_types::{
     BLOCK_BYTES, BlockIndex, BlockRange, ClusterId, DiskId, DiskIncarnation, Epoch, ExtentIndex, GatewayId,
-    LogPosition, Lsn, NodeId, PeerPath, ProcessIncarnation, Record, RecordBody, RequestTag, SegmentId,
+    HostId, LogPosition, Lsn, PeerPath, ProcessIncarnation, Record, RecordBody, RequestTag, SegmentId,
     SegmentIncarnation, SegmentKey, SessionId, VolumeId, WriteData,
 };
 
@@ -82,7 +82,7 @@ const KEY: SegmentKey =
 fn superblock() -> Superblock {
     let identity = DiskIdentity {
         cluster: ClusterId(0),
-        node: NodeId(0),
+        host: HostId(0),
         disk: DiskId(0),
         incarnation: DiskIncarnation(0),
         boot_nonce: 0,
@@ -101,7 +101,7 @@ fn the_superblock_is_as_documented() {
         s.encode()
     };
     let cases = vec![
-        ("node", with(&|s| s.identity.node = NodeId(u16::MAX))),
+        ("host", with(&|s| s.identity.host = HostId(u16::MAX))),
         ("generation", with(&|s| s.generation = ALL)),
         ("cluster", with(&|s| s.identity.cluster = ClusterId(u128::MAX))),
         ("disk", with(&|s| s.identity.disk = DiskId(u128::MAX))),
@@ -234,7 +234,7 @@ fn direct_write() -> Entry {
 }
 
 fn gateway() -> GatewayId {
-    GatewayId { node: NodeId(1), incarnation: ProcessIncarnation(9) }
+    GatewayId { host: HostId(1), incarnation: ProcessIncarnation(9) }
 }
 
 fn tag() -> RequestTag {
@@ -329,12 +329,12 @@ fn a_disk_is_divided_as_documented() {
 }
 
 #[test]
-fn the_handshake_between_nodes_is_as_documented() {
+fn the_handshake_between_hosts_is_as_documented() {
     use holdfast_net::hello::{ANSWER_BYTES, Hello, HelloResponse, Purpose, WIRE_VERSION};
-    let hello_by = |path, purpose, node, run| {
-        Hello { purpose, node: NodeId(node), incarnation: ProcessIncarnation(run), path }.encode()
+    let hello_by = |path, purpose, host, run| {
+        Hello { purpose, host: HostId(host), incarnation: ProcessIncarnation(run), path }.encode()
     };
-    let hello = |purpose, node, run| hello_by(PeerPath::Direct, purpose, node, run);
+    let hello = |purpose, host, run| hello_by(PeerPath::Direct, purpose, host, run);
     let base = hello(Purpose::Data, 0, 0);
     let text = section(&document(), "### Hello");
     let drawn = fields(&text, 0);
@@ -354,13 +354,13 @@ fn the_handshake_between_nodes_is_as_documented() {
     let codes = [
         HelloResponse::Welcome,
         HelloResponse::OtherVersion(1),
-        HelloResponse::OtherNode,
+        HelloResponse::OtherHost,
         HelloResponse::Garbage,
         HelloResponse::NotAMember,
         HelloResponse::Unreachable,
     ];
     assert_eq!(codes.map(|a| a.encode()[6]), [0, 1, 2, 3, 4, 5]);
-    let between = section(&document(), "## Between nodes");
+    let between = section(&document(), "## Between hosts");
     for purpose in Purpose::ALL {
         let code = hello(purpose, 0, 0)[6];
         let words = between.replace('\n', " ");

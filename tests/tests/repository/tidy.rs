@@ -53,7 +53,7 @@ const LAYERS: &[&[&str]] = &[
     &["holdfast-worker"],
     &["holdfast-control", "holdfast-backup-worker"],
     &["holdfast-server"],
-    &["holdfast-node"],
+    &["holdfast-daemon"],
     &["holdfast", "holdfast-scale", "holdfast-sim", "holdfast-powercut", "holdfast-fuzz"],
     &["holdfast-tests"],
     &["holdfast-bench", "holdfast-incident"],

@@ -2,7 +2,7 @@
 //! it starts and one when it ends. `./x test alarms` runs these tests and prints each message with its delay.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
-use holdfast_tests::hosts::{self, Cut, isolated};
+use holdfast_tests::namespaces::{self, Cut, isolated};
 use holdfast_tests::nbd::Client;
 use holdfast_tests::post::WebServer;
 use holdfast_tests::powered::FaultyDisks;
@@ -24,7 +24,7 @@ struct Listener {
 }
 
 impl Listener {
-    /// Starts a webhook and registers it as an alarm target. Every node must be able to reach `address`.
+    /// Starts a webhook and registers it as an alarm target. Every host must be able to reach `address`.
     fn start(cluster: &Cluster, address: &str) -> Self {
         let server = WebServer::start(address);
         cluster.cli(1, &["alarm", "target", "webhook", "pager", &server.url()]);
@@ -95,7 +95,7 @@ fn a_missing_disk_without_a_replacement_raises_an_alarm() {
     let victim = cluster.owner(0) % 3 + 1;
     cluster.kill(victim);
     std::fs::remove_file(cluster.disk(victim)).expect("the disk can be taken away");
-    cluster.start_node(victim);
+    cluster.start_host(victim);
     listener.wait_message("raised", "disk-missing");
     let all = cluster.json(victim, &["disk", "ls"]);
     let old = all
@@ -138,7 +138,7 @@ fn a_disk_that_will_be_full_within_a_week_raises_an_alarm() {
     let cluster = Cluster::with(Options { clocks: true, ..Options::new(3) });
     let listener = Listener::start(&cluster, cluster.address(1));
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
-    let set_clocks = |off| (1..=3).for_each(|node| cluster.set_clock(node, off));
+    let set_clocks = |off| (1..=3).for_each(|host| cluster.set_clock(host, off));
     // Advance the clocks by more than a day, so that the free space samples from before the disks were added
     // expire.
     set_clocks("+25h");
@@ -169,7 +169,7 @@ fn a_wrong_clock_raises_an_alarm() {
     cluster.set_clock(victim, "+1h");
     listener.wait_message("raised", "clock-skew");
     let first = listener.server.posts()[0].body.clone();
-    assert!(first.contains(&format!("the clock of node {victim} is ")), "it says whose: {first}");
+    assert!(first.contains(&format!("the clock of host {victim} is ")), "it says whose: {first}");
     cluster.set_clock(victim, "+0");
     listener.wait_message("ended", "clock-skew");
     listener.assert_notified_once();
@@ -184,13 +184,13 @@ fn a_certificate_that_cannot_be_renewed_raises_an_alarm() {
     let (key, aside) = (cluster.dir(3).join("identity/ca.key"), cluster.folder().join("ca.key"));
     std::fs::rename(&key, &aside).expect("the key is there");
     cluster.kill_all();
-    for node in 1..=3 {
-        cluster.set_clock(node, "+355d");
-        cluster.spawn(node);
+    for host in 1..=3 {
+        cluster.set_clock(host, "+355d");
+        cluster.spawn(host);
     }
     listener.wait_message("raised", "certificate-expiring");
     let first = listener.server.posts()[0].body.clone();
-    assert!(first.contains("the certificate of node 3 expires in"), "it says whose: {first}");
+    assert!(first.contains("the certificate of host 3 expires in"), "it says whose: {first}");
     std::fs::rename(&aside, &key).expect("the key can be brought back");
     listener.wait_message("ended", "certificate-expiring");
     listener.assert_notified_once();
@@ -199,7 +199,7 @@ fn a_certificate_that_cannot_be_renewed_raises_an_alarm() {
 /// Starts a cluster in separate network namespaces, with the webhook on the first host.
 fn on_hosts() -> (Cluster, Listener) {
     let cluster = Cluster::with(Options { hosts: true, ..Options::new(3) });
-    let listener = Listener::start(&cluster, &format!("{}%{}", hosts::address(1), hosts::name(1)));
+    let listener = Listener::start(&cluster, &format!("{}%{}", namespaces::address(1), namespaces::name(1)));
     (cluster, listener)
 }
 
@@ -208,9 +208,9 @@ fn on_hosts() -> (Cluster, Listener) {
 fn a_partition_between_two_hosts_raises_an_alarm() {
     isolated(|| {
         let (cluster, listener) = on_hosts();
-        cluster.hosts().cut(2, &[3], Cut::All);
+        cluster.namespaces().cut(2, &[3], Cut::All);
         listener.wait_message("raised", "path-broken");
-        cluster.hosts().heal(2);
+        cluster.namespaces().heal(2);
         listener.wait_message("ended", "path-broken");
         listener.assert_notified_once();
     });
@@ -221,10 +221,10 @@ fn a_partition_between_two_hosts_raises_an_alarm() {
 fn packet_loss_raises_an_alarm() {
     isolated(|| {
         let (cluster, listener) = on_hosts();
-        cluster.hosts().cut(2, &[3], Cut::Loss);
-        cluster.hosts().cut(3, &[2], Cut::Loss);
+        cluster.namespaces().cut(2, &[3], Cut::Loss);
+        cluster.namespaces().cut(3, &[2], Cut::Loss);
         listener.wait_message("raised", "packets-lost");
-        [2, 3].into_iter().for_each(|host| cluster.hosts().heal(host));
+        [2, 3].into_iter().for_each(|host| cluster.namespaces().heal(host));
         listener.wait_message("ended", "packets-lost");
     });
 }
@@ -273,14 +273,14 @@ fn a_vm_that_no_host_can_run_raises_an_alarm() {
 fn writes_that_wait_for_two_dead_hosts_raise_an_alarm() {
     let mut cluster = Cluster::start(5);
     let (carriers, _) = cluster.copies();
-    let living = (1..=5).find(|node| !carriers.contains(node)).expect("two have no copy");
+    let living = (1..=5).find(|host| !carriers.contains(host)).expect("two have no copy");
     let listener = Listener::start(&cluster, cluster.address(living));
-    carriers[..2].iter().for_each(|node| cluster.kill(*node));
-    listener.wait_message("raised", "node-down");
+    carriers[..2].iter().for_each(|host| cluster.kill(*host));
+    listener.wait_message("raised", "host-down");
     let first = listener.server.posts()[0].body.clone();
     assert!(first.contains("writes-blocked"), "it says what follows: {first}");
-    carriers[..2].iter().for_each(|node| cluster.start_node(*node));
-    listener.wait_message("ended", "node-down");
+    carriers[..2].iter().for_each(|host| cluster.start_host(*host));
+    listener.wait_message("ended", "host-down");
     listener.assert_notified_once();
 }
 
@@ -291,13 +291,13 @@ fn a_failing_notification_target_raises_an_alarm() {
     let listener = Listener::start(&cluster, cluster.address(1));
     cluster.cli(1, &["alarm", "target", "webhook", "dead", "http://127.0.0.1:1/"]);
     cluster.kill(3);
-    listener.wait_message("raised", "node-down");
+    listener.wait_message("raised", "host-down");
     listener.wait_message("raised", "notifications-failing");
     cluster.cli(1, &["alarm", "target", "rm", "dead"]);
     listener.wait_message("ended", "notifications-failing");
 }
 
-/// A normal workload with rolling restarts must cause no notification. The test restarts each node once, and
+/// A normal workload with rolling restarts must cause no notification. The test restarts each host once, and
 /// repeats this for `HOLDFAST_MINUTES` minutes if that variable is set.
 #[test]
 #[ignore = "takes minutes: ./x test alarms"]
@@ -311,21 +311,21 @@ fn normal_operation_sends_no_notifications() {
     cluster.run_vm("web", &[]);
     let mut restarts = 0;
     while restarts == 0 || listener.began.elapsed() < Duration::from_secs(60 * minutes) {
-        for node in 1..=3 {
+        for host in 1..=3 {
             let home = cluster.wait_vm_runs("web", None);
-            if home == node {
-                cluster.cli(node, &["vm", "migrate", "web"]);
+            if home == host {
+                cluster.cli(host, &["vm", "migrate", "web"]);
             }
-            cluster.cli(node, &["node", "stop"]);
-            cluster.wait_exit(node);
+            cluster.cli(host, &["host", "stop"]);
+            cluster.wait_exit(host);
             // Simulate the duration of a host reboot, which is longer than the grace period before a down
-            // node raises an alarm.
+            // host raises an alarm.
             std::thread::sleep(Duration::from_secs(45));
-            cluster.start_node(node);
+            cluster.start_host(host);
             cluster.wait_healthy();
-            cluster.cli(node, &["volume", "create", "scratch", "--size", "64M"]);
-            cluster.cli(node, &["volume", "check", "scratch"]);
-            cluster.cli(node, &["volume", "rm", "scratch", "--yes", "--now"]);
+            cluster.cli(host, &["volume", "create", "scratch", "--size", "64M"]);
+            cluster.cli(host, &["volume", "check", "scratch"]);
+            cluster.cli(host, &["volume", "rm", "scratch", "--yes", "--now"]);
             restarts += 1;
         }
     }

@@ -16,12 +16,12 @@ const SECOND: Duration = Duration::from_secs(1);
 /// Duration over which the cost of an open page is measured.
 const MEASURE_FOR: Duration = Duration::from_secs(30);
 
-fn link(cluster: &Cluster, node: usize) -> String {
-    cluster.json(node, &["console"])["url"].as_str().expect("a link has a URL").to_owned()
+fn link(cluster: &Cluster, host: usize) -> String {
+    cluster.json(host, &["console"])["url"].as_str().expect("a link has a URL").to_owned()
 }
 
-fn open(browser: &mut Browser, cluster: &Cluster, node: usize, path: &str) {
-    browser.open(&format!("https://{}:7402{path}", cluster.address(node)));
+fn open(browser: &mut Browser, cluster: &Cluster, host: usize, path: &str) {
+    browser.open(&format!("https://{}:7402{path}", cluster.address(host)));
     let is_live = "!!document.querySelector('.frame:not(.stale)')";
     until(&format!("{path} is live"), LIMIT, || browser.evaluate(is_live) == true);
 }
@@ -83,7 +83,7 @@ fn accessibility_violations(browser: &mut Browser, axe: &str) -> Vec<Value> {
     let found = browser.evaluate(
         "axe.run(document, {resultTypes: ['violations']}).then(({violations}) => violations
             .filter(({impact}) => impact === 'serious' || impact === 'critical')
-            .map(({id, nodes}) => `${id}: ${nodes[0].html}`))",
+            .map(({id, hosts}) => `${id}: ${hosts[0].html}`))",
     );
     found.as_array().expect("a list").clone()
 }
@@ -170,7 +170,7 @@ fn the_console_keeps_its_rules() {
     browser.wait_text(&["by-keyboard"]);
     println!("ok    rule 6, a task of the command line is on the page");
 
-    choose(&mut browser, "node-2: begin maintenance");
+    choose(&mut browser, "host-2: begin maintenance");
     browser.wait_text(&["No VMs run on this host"]);
     println!("ok    rule 7, it says what would happen before it asks");
 
@@ -216,7 +216,7 @@ fn the_console_keeps_its_rules() {
     browser.evaluate("window.isFirstPage = true");
     let began = Instant::now();
     cluster.kill(leader);
-    let name = format!("node-{leader}");
+    let name = format!("host-{leader}");
     browser.wait_text(&["needs attention now", &name, "check its host"]);
     record_measurement(
         "rule 1, until the page says which host died, and what to do",
@@ -224,7 +224,7 @@ fn the_console_keeps_its_rules() {
         SECOND * 5,
     );
 
-    // Wait until the dead node has raised an alarm, which makes the Acknowledge button appear.
+    // Wait until the dead host has raised an alarm, which makes the Acknowledge button appear.
     browser.wait_text(&["Acknowledge"]);
     choose(&mut browser, "does not answer mute");
     fill_form(&mut browser, &[("reason", "it is being looked at")]);
@@ -238,7 +238,7 @@ fn the_console_keeps_its_rules() {
     browser.wait_text(&["The control plane has no majority"]);
     record_measurement("rule 12, until it says that there is no majority", began.elapsed(), SECOND * 5);
     cluster.signal(third, Signal::Cont);
-    cluster.start_node(leader);
+    cluster.start_host(leader);
     cluster.wait_healthy();
     browser.wait_text(&["All is well"]);
     assert_eq!(browser.evaluate("window.isFirstPage"), true, "it was never loaded anew");
@@ -249,8 +249,8 @@ fn the_console_keeps_its_rules() {
     until("seven more tabs live", LIMIT, || browser.evaluate(shown) == 7);
     println!("ok    rule 10, eight tabs live at the same time");
 
-    let nodes: Vec<String> = (1..=3).map(|n| format!("://{}:7402/", cluster.address(n))).collect();
-    let foreign = |url: &&String| !nodes.iter().any(|node| url.contains(node)) && !url.starts_with("data:");
+    let hosts: Vec<String> = (1..=3).map(|n| format!("://{}:7402/", cluster.address(n))).collect();
+    let foreign = |url: &&String| !hosts.iter().any(|host| url.contains(host)) && !url.starts_with("data:");
     let foreign: Vec<_> =
         browser.requested_urls().iter().filter(foreign).filter(|url| *url != "about:blank").collect();
     assert_eq!(foreign, [] as [&String; 0], "rule 12: another server was asked");

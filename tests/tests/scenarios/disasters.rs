@@ -3,7 +3,7 @@
 //! docs/manual/high-availability.md.
 
 use holdfast_tests::cluster::{Cluster, Options};
-use holdfast_tests::hosts::{Cut, isolated};
+use holdfast_tests::namespaces::{Cut, isolated};
 use holdfast_tests::powered::FaultyDisks;
 use holdfast_tests::process::Signal;
 use holdfast_tests::record::fail_run;
@@ -115,7 +115,7 @@ impl Fixture<'_> {
     }
 
     fn heal(&mut self) {
-        HOSTS.for_each(|host| self.cluster.hosts().heal(host));
+        HOSTS.for_each(|host| self.cluster.namespaces().heal(host));
     }
 }
 
@@ -133,7 +133,7 @@ fn others(host: usize) -> Vec<usize> {
 fn disasters() {
     isolated(|| {
         let powered = FaultyDisks::new();
-        let options = Options { nodes: *HOSTS.end(), hosts: true, ..powered.options() };
+        let options = Options { hosts: *HOSTS.end(), hosts: true, ..powered.options() };
         let mut stage = Fixture { cluster: Cluster::with(options), powered: &powered, rows: Vec::new() };
         stage.cluster.add_image();
         for vm in [&[WATCHED], &OTHERS[..]].concat() {
@@ -154,7 +154,7 @@ fn run_all(stage: &mut Fixture<'_>) {
         "the daemon is killed, and starts again",
         |s, home| {
             s.cluster.kill(home);
-            s.cluster.start_node(home);
+            s.cluster.start_host(home);
         },
         |_, _| {},
     );
@@ -163,13 +163,13 @@ fn run_all(stage: &mut Fixture<'_>) {
         |s, home| {
             s.cluster.signal(home, Signal::Term);
             s.cluster.wait_exit(home);
-            s.cluster.start_node(home);
+            s.cluster.start_host(home);
         },
         |_, _| {},
     );
     stage.disaster(
         "the host is cut from two of the others",
-        |s, home| s.cluster.hosts().cut(home, &others(home)[..2], Cut::All),
+        |s, home| s.cluster.namespaces().cut(home, &others(home)[..2], Cut::All),
         |s, _| s.heal(),
     );
     let disk_host = 1;
@@ -187,7 +187,7 @@ fn run_all(stage: &mut Fixture<'_>) {
     stage.disaster(
         "the host is dead",
         |s, home| s.cluster.cut_power(home),
-        |s, home| s.cluster.start_node(home),
+        |s, home| s.cluster.start_host(home),
     );
     let frozen_at = Cell::new(Instant::now());
     stage.disaster(
@@ -208,7 +208,7 @@ fn run_all(stage: &mut Fixture<'_>) {
         "the host is cut from all others for 30 s",
         |s, home| {
             cut_at.set(Instant::now());
-            s.cluster.hosts().cut(home, &others(home), Cut::All);
+            s.cluster.namespaces().cut(home, &others(home), Cut::All);
         },
         |s, _| {
             sleep(CUT_FOR.saturating_sub(cut_at.get().elapsed()));
@@ -218,7 +218,7 @@ fn run_all(stage: &mut Fixture<'_>) {
     stage.disaster(
         "no host reaches another for 30 s",
         |s, _| {
-            HOSTS.for_each(|host| s.cluster.hosts().cut(host, &others(host), Cut::All));
+            HOSTS.for_each(|host| s.cluster.namespaces().cut(host, &others(host), Cut::All));
             sleep(CUT_FOR);
             s.heal();
         },

@@ -16,7 +16,7 @@ fn migrations_and_backups_cause_no_finding() {
         std::env::var("HOLDFAST_SOAK_MINUTES").map_or(60, |text| text.parse().expect("a number"));
     let cluster = Cluster::with(Options { volume: "128M".into(), disk: "2G".into(), ..Options::new(3) });
     cluster.wait_for_snapshots();
-    let mut guard = GuardedTree::of_node(&cluster, 1);
+    let mut guard = GuardedTree::of_host(&cluster, 1);
     guard.root = "/".into();
     guard.baseline();
     let own = BTreeSet::from_iter(

@@ -4,7 +4,7 @@
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::guard::GuardedTree;
 use holdfast_tests::guest::in_debian_kernel;
-use holdfast_tests::hosts::{self, Cut, isolated};
+use holdfast_tests::namespaces::{self, Cut, isolated};
 use holdfast_tests::ovs::OpenVswitch;
 use holdfast_tests::post::WebServer;
 use holdfast_tests::process::{Signal, clusters_dir};
@@ -40,7 +40,7 @@ fn flap(cluster: &Cluster, port: &str, times: usize) {
 /// Starts one host with the spare devices `eth1` and `eth2`.
 fn host_for_bond(options: Options) -> Cluster {
     let cluster = Cluster::with(Options { hosts: true, ..options });
-    ["eth1", "eth2"].iter().for_each(|device| cluster.hosts().plug(&[1], device));
+    ["eth1", "eth2"].iter().for_each(|device| cluster.namespaces().plug(&[1], device));
     cluster
 }
 
@@ -61,7 +61,7 @@ fn check_bond(cluster: &Cluster) {
 /// Acts as a guest without any filter on a host's `lan`. It repeats every probe that it sees 600 times, which fills a
 /// tap's queue and takes over the sender's MAC address. Returns the number of frames that it has sent.
 fn replay_probes(host: usize, is_done: impl Fn() -> bool) -> usize {
-    hosts::enter(&hosts::loopback(host));
+    namespaces::enter(&namespaces::loopback(host));
     let (tap, mut sent) = (Tap::open("hostile"), 0);
     // The bridge floods the probes of the other hosts, because it cannot learn the probe tap's address.
     on_host(
@@ -102,8 +102,8 @@ fn a_storage_port_with_a_small_mtu_is_named() {
 fn partial_loss_towards_a_host_is_named() {
     isolated(|| {
         let (cluster, began) = (tested_hosts(), Instant::now());
-        cluster.hosts().cut(3, &[1, 2], Cut::Loss);
-        cluster.wait_named(began, 3, "packets-lost", "node 3 (device net) loses packets");
+        cluster.namespaces().cut(3, &[1, 2], Cut::Loss);
+        cluster.wait_named(began, 3, "packets-lost", "host 3 (device net) loses packets");
         assert_only(&cluster, &["packets-lost 3"]);
     });
 }
@@ -113,12 +113,12 @@ fn partial_loss_towards_a_host_is_named() {
 fn total_loss_in_one_direction_is_named() {
     isolated(|| {
         let (cluster, began) = (tested_hosts(), Instant::now());
-        drop_from("port2", &format!("ip daddr {}", hosts::address(3)));
+        drop_from("port2", &format!("ip daddr {}", namespaces::address(3)));
         cluster.wait_named(
             began,
             3,
             "path-one-way",
-            "net: the storage network loses all packets on the path from node 2 to node 3",
+            "net: the storage network loses all packets on the path from host 2 to host 3",
         );
         assert_only(&cluster, &["path-one-way 2-3"]);
     });
@@ -129,7 +129,7 @@ fn total_loss_in_one_direction_is_named() {
 fn a_second_machine_with_the_address_of_a_host_is_named() {
     isolated(|| {
         let (cluster, began) = (tested_hosts(), Instant::now());
-        let (mac, address) = ("02:00:00:00:0b:ad", hosts::address(3));
+        let (mac, address) = ("02:00:00:00:0b:ad", namespaces::address(3));
         on_switch(&format!("ip link set bridge address {mac}; ip address add {address}/24 dev bridge"));
         // In the worst case the other machine wins everywhere, and the leader cannot ask the host.
         for host in [1, 2] {
@@ -150,8 +150,8 @@ fn a_second_machine_with_the_address_of_a_host_is_named() {
 fn a_storage_link_that_flaps_sends_one_message() {
     isolated(|| {
         let cluster = tested_hosts();
-        on_switch(&format!("ip address add {}/24 dev bridge", hosts::address(200)));
-        let pager = WebServer::start(hosts::enter(&format!("{}%switch", hosts::address(200))));
+        on_switch(&format!("ip address add {}/24 dev bridge", namespaces::address(200)));
+        let pager = WebServer::start(namespaces::enter(&format!("{}%switch", namespaces::address(200))));
         cluster.cli(1, &["alarm", "target", "webhook", "pager", &pager.url()]);
         let began = Instant::now();
         std::thread::scope(|scope| {
@@ -201,7 +201,7 @@ fn a_raised_port_a_dead_uplink_and_a_hanging_switch_are_named() {
     isolated(|| {
         let mut cluster = three_hosts();
         let switches = cluster.add_guest_networks();
-        let mut tree = GuardedTree::of_node(&cluster, 1);
+        let mut tree = GuardedTree::of_host(&cluster, 1);
         tree.baseline();
         tree.watch_under(&["nsenter", "--net=/run/netns/host1"]);
         let began = Instant::now();
@@ -226,7 +226,7 @@ fn a_raised_port_a_dead_uplink_and_a_hanging_switch_are_named() {
 
         // The alarms outlast the daemon that has found them.
         cluster.kill(1);
-        cluster.start_node(1);
+        cluster.start_host(1);
         assert_only(
             &cluster,
             &["network-unreachable 2/vs0", "switch-port-raised 1/vs0", "switch-unresponsive 3"],
@@ -275,7 +275,7 @@ fn a_stalling_stopped_or_dead_host_raises_no_network_alarm() {
         cluster.wait_exit(3);
         assert!(!on_host(3, "ip link").contains("hfp-"), "a stopped daemon leaves no probe tap");
         cluster.wait_network_rounds(10);
-        cluster.start_node(3);
+        cluster.start_host(3);
         cluster.wait_networks_ok();
         on_switch("for port in port3 eth1-3 eth2-3; do ip link set $port down; done");
         cluster.kill(3);
@@ -315,9 +315,13 @@ fn a_duplicate_ipv6_address_is_named() {
         cluster.kill(1);
         on_host(
             1,
-            &format!("sed -i s/{}/fd00::1/ '{}/holdfast.toml'", hosts::address(1), cluster.dir(1).display()),
+            &format!(
+                "sed -i s/{}/fd00::1/ '{}/holdfast.toml'",
+                namespaces::address(1),
+                cluster.dir(1).display()
+            ),
         );
-        cluster.start_node(1);
+        cluster.start_host(1);
         cluster.wait_network_rounds(5);
         assert_eq!(cluster.network_alarms(), NONE);
         let began = Instant::now();
@@ -331,7 +335,7 @@ fn a_duplicate_ipv6_address_is_named() {
 fn a_bridge_that_is_down_and_an_uplink_without_carrier_are_both_named() {
     isolated(|| {
         let cluster = tested_hosts();
-        cluster.hosts().plug(&[1, 2, 3], "eth7");
+        cluster.namespaces().plug(&[1, 2, 3], "eth7");
         (1..=3).for_each(|host| {
             on_host(host, "ip link add br7 up type bridge; ip link set eth7 master br7 up");
         });

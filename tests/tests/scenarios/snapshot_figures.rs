@@ -61,7 +61,7 @@ fn scatter(cluster: &Cluster, count: u64) {
     }
 }
 
-/// Waits until the allocation of node 1 has been constant for three seconds, and returns it.
+/// Waits until the allocation of host 1 has been constant for three seconds, and returns it.
 fn settled_extents(cluster: &Cluster) -> u64 {
     let mut last = (0, Instant::now());
     until("the allocation is constant", LIMIT, || {

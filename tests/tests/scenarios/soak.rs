@@ -1,4 +1,4 @@
-//! `./x test soak`: runs many daemons for a long time with ordinary work, and fails if a running node is declared
+//! `./x test soak`: runs many daemons for a long time with ordinary work, and fails if a running host is declared
 //! dead. In each round, the leader is killed and restarted, and a data directory hangs under a restarting VM.
 //!
 //! A silence that a lack of CPU time explains is counted separately, and is no failure.
@@ -21,9 +21,9 @@ const WORK_INTERVAL: Duration = Duration::from_secs(2);
 /// Duration of each hang. It exceeds the time after which the VMs of a dead host are restarted elsewhere.
 const HUNG_FOR: Duration = Duration::from_secs(15);
 
-/// A daemon process of a node.
+/// A daemon process of a host.
 struct Run {
-    node: usize,
+    host: usize,
     waits: CpuWaits,
     killed: Option<SystemTime>,
 }
@@ -32,9 +32,9 @@ struct Soak {
     cluster: Cluster,
     flushes: FlushFaults,
     runs: Vec<Run>,
-    /// The verdicts of all failure detectors, by observer, node and time.
+    /// The verdicts of all failure detectors, by observer, host and time.
     deaths: BTreeMap<(usize, usize, SystemTime), Death>,
-    /// The `daemon-paused` events, by node and time.
+    /// The `daemon-paused` events, by host and time.
     pauses: BTreeSet<(String, SystemTime)>,
 }
 
@@ -44,26 +44,26 @@ fn setting(name: &str) -> u64 {
 
 impl Soak {
     /// Starts recording a daemon once it sends heartbeats.
-    fn record_run(&mut self, node: usize) {
-        self.runs.push(Run { node, waits: CpuWaits::record(vec![self.cluster.pid(node)]), killed: None });
+    fn record_run(&mut self, host: usize) {
+        self.runs.push(Run { host, waits: CpuWaits::record(vec![self.cluster.pid(host)]), killed: None });
     }
 
     /// Runs a command until it succeeds, because it may fail while a leader is elected.
-    fn insist(&self, node: usize, arguments: &[&str]) {
-        until(&arguments.join(" "), LIMIT, || self.cluster.try_cli(node, arguments).is_ok());
+    fn insist(&self, host: usize, arguments: &[&str]) {
+        until(&arguments.join(" "), LIMIT, || self.cluster.try_cli(host, arguments).is_ok());
     }
 
     fn work(&self, round: usize) {
         let (cluster, began) = (&self.cluster, Instant::now());
         self.insist(1, &["vm", "migrate", VMS[round % VMS.len()]]);
         for turn in (round * 7..).take_while(|_| began.elapsed() < WORK_FOR) {
-            let (node, name) = (turn % cluster.size() + 1, format!("v{round}-{turn}"));
+            let (host, name) = (turn % cluster.size() + 1, format!("v{round}-{turn}"));
             // A failed request is no concern of this test.
-            let _ = cluster.try_cli(node, &["volume", "create", &name, "--size", "4G"]);
+            let _ = cluster.try_cli(host, &["volume", "create", &name, "--size", "4G"]);
             for list in [&["status"][..], &["vm", "ls"], &["ha", "status"]] {
-                let _ = cluster.try_cli(node, list);
+                let _ = cluster.try_cli(host, list);
             }
-            let _ = cluster.try_cli(node, &["volume", "rm", &name, "--yes", "--now"]);
+            let _ = cluster.try_cli(host, &["volume", "rm", &name, "--yes", "--now"]);
             sleep(WORK_INTERVAL);
         }
     }
@@ -83,13 +83,13 @@ impl Soak {
 
     fn restart_leader(&mut self) {
         let leader = self.cluster.leader();
-        self.runs.iter_mut().rfind(|run| run.node == leader).expect("it runs").killed =
+        self.runs.iter_mut().rfind(|run| run.host == leader).expect("it runs").killed =
             Some(SystemTime::now());
         self.cluster.kill(leader);
         self.cluster.wait_down(leader % self.cluster.size() + 1, leader);
-        self.cluster.start_node(leader);
-        until("the node is up", LIMIT, || {
-            self.cluster.json(leader, &["node", "ls"])[leader - 1]["state"] == "up"
+        self.cluster.start_host(leader);
+        until("the host is up", LIMIT, || {
+            self.cluster.json(leader, &["host", "ls"])[leader - 1]["state"] == "up"
         });
         self.record_run(leader);
         self.cluster.wait_healthy();
@@ -98,28 +98,28 @@ impl Soak {
     fn collect_events(&mut self) {
         for observer in 1..=self.cluster.size() {
             let deaths = self.cluster.deaths_seen_by(observer).into_iter();
-            self.deaths.extend(deaths.map(|death| ((observer, death.node, death.declared), death)));
+            self.deaths.extend(deaths.map(|death| ((observer, death.host, death.declared), death)));
         }
         let pauses = self.cluster.events("daemon-paused");
-        self.pauses.extend(pauses.iter().map(|event| (event["node"].to_string(), time_of(event))));
+        self.pauses.extend(pauses.iter().map(|event| (event["host"].to_string(), time_of(event))));
     }
 
-    /// Returns the run of `node` that was alive at `time`.
-    fn run_at(&self, node: usize, time: SystemTime) -> Option<&Run> {
+    /// Returns the run of `host` that was alive at `time`.
+    fn run_at(&self, host: usize, time: SystemTime) -> Option<&Run> {
         let is_alive =
             |run: &&Run| run.waits.began() <= time && run.killed.is_none_or(|killed| time < killed);
-        self.runs.iter().filter(|run| run.node == node).find(is_alive)
+        self.runs.iter().filter(|run| run.host == host).find(is_alive)
     }
 
-    /// Returns the numbers of verdicts on running nodes: those that a lack of CPU time explains, and the others.
+    /// Returns the numbers of verdicts on running hosts: those that a lack of CPU time explains, and the others.
     fn judge(&self) -> (usize, usize) {
         let (mut starved, mut mistaken) = (0, 0);
-        for ((observer, node, declared), death) in &self.deaths {
-            let Some(run) = self.run_at(*node, *declared) else { continue };
+        for ((observer, host, declared), death) in &self.deaths {
+            let Some(run) = self.run_at(*host, *declared) else { continue };
             let (from, to) = death.silence();
             let both = [Some(run), self.run_at(*observer, *declared)];
             let waited = both.iter().flatten().map(|run| run.waits.between(from, to)).sum();
-            println!("node {observer} declared a running node dead: {death:?}; CPU waits were {waited:?}");
+            println!("host {observer} declared a running host dead: {death:?}; CPU waits were {waited:?}");
             *(if death.is_explained_by(waited) { &mut starved } else { &mut mistaken }) += 1;
         }
         (starved, mistaken)
@@ -128,21 +128,21 @@ impl Soak {
 
 #[test]
 #[ignore = "takes an hour: ./x test soak"]
-fn no_running_node_is_declared_dead() {
-    let (nodes, minutes) = (setting("HOLDFAST_SOAK_NODES") as usize, setting("HOLDFAST_SOAK_MINUTES"));
+fn no_running_host_is_declared_dead() {
+    let (hosts, minutes) = (setting("HOLDFAST_SOAK_HOSTS") as usize, setting("HOLDFAST_SOAK_MINUTES"));
     let folder = tempfile::tempdir().expect("a temporary directory");
     let (flushes, environment) = FlushFaults::new(folder.path());
-    let cluster = Cluster::with(Options { environment, ..Options::new(nodes) });
+    let cluster = Cluster::with(Options { environment, ..Options::new(hosts) });
     cluster.add_image();
     VMS.iter().for_each(|vm| cluster.run_vm(vm, &[]));
-    let all: Vec<usize> = (1..=nodes).collect();
+    let all: Vec<usize> = (1..=hosts).collect();
     let writer = Writer::start(WritePlan {
         pause: Duration::from_millis(50),
         ..WritePlan::through_any(&cluster, &all)
     });
     let mut soak =
         Soak { cluster, flushes, runs: Vec::new(), deaths: BTreeMap::new(), pauses: BTreeSet::new() };
-    all.iter().for_each(|node| soak.record_run(*node));
+    all.iter().for_each(|host| soak.record_run(*host));
     let (began, mut rounds) = (Instant::now(), 0);
     while began.elapsed().as_secs() < minutes * 60 {
         soak.work(rounds);
@@ -154,7 +154,7 @@ fn no_running_node_is_declared_dead() {
     }
     let (report, (starved, mistaken)) = (writer.stop(), soak.judge());
     println!(
-        "{nodes} nodes, {rounds} leaders killed, {rounds} hung data directories, {} requests",
+        "{hosts} hosts, {rounds} leaders killed, {rounds} hung data directories, {} requests",
         report.answered()
     );
     println!("daemons that sent no heartbeats for a second: {}", soak.pauses.len());
@@ -164,5 +164,5 @@ fn no_running_node_is_declared_dead() {
     );
     report.assert_intact(&soak.cluster, &[1]);
     assert!(soak.deaths.len() >= rounds, "the real deaths must have been seen");
-    assert_eq!(mistaken, 0, "running nodes were declared dead");
+    assert_eq!(mistaken, 0, "running hosts were declared dead");
 }

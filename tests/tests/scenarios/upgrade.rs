@@ -9,7 +9,7 @@ use holdfast_tests::process::binary;
 use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::writer::{WritePlan, Writer};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::path::PathBuf;
 
 #[test]
@@ -26,19 +26,19 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_a_raised_format_prevent
     // Upgrade the owner last, so that the test covers upgraded replicas under an owner that still runs the
     // earlier version.
     for n in (1..=3).filter(|n| *n != owner).chain([owner]) {
-        cluster.cli(n, &["node", "stop"]);
+        cluster.cli(n, &["host", "stop"]);
         assert!(cluster.wait_exit(n).success());
         earlier_format.get_or_insert_with(|| {
-            let stopped = StoppedControl::open(&cluster.dir(n).join("control"), NodeId(n as u16));
+            let stopped = StoppedControl::open(&cluster.dir(n).join("control"), HostId(n as u16));
             stopped.expect("this build reads the earlier version's database").map().format
         });
         cluster.install(n, binary());
-        cluster.start_node(n);
+        cluster.start_host(n);
         cluster.wait_healthy();
         // Commit a control plane change while the versions are mixed.
         let name = format!("made-{n}");
         cluster.cli(n, &["volume", "create", &name, "--size", "64M", "--copies", "3"]);
-        println!("node {n} is upgraded");
+        println!("host {n} is upgraded");
         writer.wait_more(300, LIMIT);
     }
     let is_raised = earlier_format != Some(Format::KNOWN);

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 
-/// A client of one node, with the header that authenticates it.
+/// A client of one host, with the header that authenticates it.
 struct Client {
     address: String,
     header: String,
@@ -18,8 +18,8 @@ struct Client {
 struct Held(Child);
 
 impl Client {
-    fn new(cluster: &Cluster, node: usize, header: String) -> Self {
-        let client = Self { address: format!("{}:7402", cluster.address(node)), header };
+    fn new(cluster: &Cluster, host: usize, header: String) -> Self {
+        let client = Self { address: format!("{}:7402", cluster.address(host)), header };
         client.wait_status(200);
         client
     }
@@ -183,9 +183,9 @@ fn nothing_from_a_stolen_token_survives_the_rotation_of_all_tokens() {
 }
 
 #[test]
-fn a_logout_ends_copies_of_the_cookie_on_every_node() {
+fn a_logout_ends_copies_of_the_cookie_on_every_host() {
     let mut cluster = Cluster::start(1);
-    let second = cluster.add_node("1G", None);
+    let second = cluster.add_host("1G", None);
     cluster.wait_healthy();
     let viewer = Client::named(&cluster, "graphs", "viewer");
     let elsewhere = Client::new(&cluster, second, viewer.header.clone());

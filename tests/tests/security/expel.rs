@@ -7,30 +7,30 @@ use holdfast_tests::writer::{WritePlan, Writer};
 use holdfast_tests::{Cluster, until};
 use std::fs;
 
-fn admin_token(cluster: &Cluster, node: usize) -> String {
-    fs::read_to_string(cluster.dir(node).join("admin.token")).expect("the node has a token")
+fn admin_token(cluster: &Cluster, host: usize) -> String {
+    fs::read_to_string(cluster.dir(host).join("admin.token")).expect("the host has a token")
 }
 
-fn accepts(cluster: &Cluster, node: usize, token: &str) -> bool {
+fn accepts(cluster: &Cluster, host: usize, token: &str) -> bool {
     let file = cluster.folder().join("token");
     fs::write(&file, token).expect("it can be written");
     cluster
         .try_cli(
-            node,
-            &["node", "ls", "--node", cluster.address(node), "--token-file", &file.to_string_lossy()],
+            host,
+            &["host", "ls", "--connect", cluster.address(host), "--token-file", &file.to_string_lossy()],
         )
         .is_ok()
 }
 
-fn others(node: usize) -> [usize; 2] {
-    [node % 3 + 1, (node + 1) % 3 + 1]
+fn others(host: usize) -> [usize; 2] {
+    [host % 3 + 1, (host + 1) % 3 + 1]
 }
 
 #[test]
 fn an_expelled_leader_loses_all_access_and_no_write_fails() {
     let mut cluster = Cluster::start(3);
     let bad = cluster.leader();
-    let ([desk, third], name) = (others(bad), format!("node-{bad}"));
+    let ([desk, third], name) = (others(bad), format!("host-{bad}"));
     cluster.ask_first(desk);
     let planted = cluster.json(bad, &["api-token", "create", "planted", "--role", "admin"]);
     let stolen = [&admin_token(&cluster, bad), planted["token"].as_str().expect("a token")];
@@ -39,20 +39,20 @@ fn an_expelled_leader_loses_all_access_and_no_write_fails() {
     let writer = Writer::start(WritePlan::through(&cluster, desk));
     writer.wait_more(50, LIMIT);
 
-    let done = cluster.json(desk, &["node", "expel", &name, "--yes"]);
+    let done = cluster.json(desk, &["host", "expel", &name, "--yes"]);
     assert_eq!(done["revoked_tokens"][0], "planted");
-    let entry = cluster.json(desk, &["node", "show", &name]);
+    let entry = cluster.json(desk, &["host", "show", &name]);
     assert!(entry["state"] == "expelled" && entry["voter"] == false, "{entry}");
-    for node in [desk, third] {
-        until("the new token works", LIMIT, || accepts(&cluster, node, &admin_token(&cluster, desk)));
-        assert!(!stolen.iter().any(|token| accepts(&cluster, node, token)));
+    for host in [desk, third] {
+        until("the new token works", LIMIT, || accepts(&cluster, host, &admin_token(&cluster, desk)));
+        assert!(!stolen.iter().any(|token| accepts(&cluster, host, token)));
     }
     writer.wait_more(200, LIMIT);
-    cluster.wait_alarm(desk, "node-expelled", &name);
-    assert!(cluster.cli(desk, &["why", &format!("node:{bad}")]).contains("was expelled at"));
-    until("the node knows it", LIMIT, || cluster.refused(bad, &["token", "create"]).contains("was removed"));
+    cluster.wait_alarm(desk, "host-expelled", &name);
+    assert!(cluster.cli(desk, &["why", &format!("host:{bad}")]).contains("was expelled at"));
+    until("the host knows it", LIMIT, || cluster.refused(bad, &["token", "create"]).contains("was removed"));
     assert_eq!(admin_token(&cluster, bad), stolen[0]);
-    assert!(cluster.refused(desk, &["node", "expel", &third.to_string(), "--yes"]).contains("no majority"));
+    assert!(cluster.refused(desk, &["host", "expel", &third.to_string(), "--yes"]).contains("no majority"));
     let report = writer.stop();
     println!("longest wait of a write: {:.3?}", report.longest_wait());
     report.assert_intact(&cluster, &[desk, third]);
@@ -63,17 +63,17 @@ fn an_expelled_leader_loses_all_access_and_no_write_fails() {
     let (token, disk) =
         (cluster.json(desk, &["token", "create"]), format!("{}:2G", cluster.disk(bad).display()));
     let token = token["token"].as_str().expect("a token");
-    cluster.cli(bad, &["join", token, "--addr", cluster.address(bad), "--node-name", &name, "--disk", &disk]);
-    cluster.start_node(bad);
+    cluster.cli(bad, &["join", token, "--addr", cluster.address(bad), "--host-name", &name, "--disk", &disk]);
+    cluster.start_host(bad);
     until("the old entry can be removed", LIMIT, || {
-        cluster.try_cli(desk, &["node", "rm", &format!("expelled-{bad}")]).is_ok()
+        cluster.try_cli(desk, &["host", "rm", &format!("expelled-{bad}")]).is_ok()
     });
     cluster.wait_healthy();
     report.assert_intact(&cluster, &[bad]);
 }
 
 #[test]
-fn a_node_that_expels_itself_gets_no_new_token_and_its_vm_restarts_elsewhere() {
+fn a_host_that_expels_itself_gets_no_new_token_and_its_vm_restarts_elsewhere() {
     let mut cluster = Cluster::start(3);
     cluster.add_image();
     cluster.run_vm("web", &[]);
@@ -83,7 +83,7 @@ fn a_node_that_expels_itself_gets_no_new_token_and_its_vm_restarts_elsewhere() {
     let mut disk = HeartbeatReader::connect(&cluster, desk, "web");
     let before = disk.wait_newer_than(0);
 
-    assert_eq!(cluster.json(bad, &["node", "expel", &bad.to_string(), "--yes"])["vms"][0], "web");
+    assert_eq!(cluster.json(bad, &["host", "expel", &bad.to_string(), "--yes"])["vms"][0], "web");
     cluster.wait_vm_runs("web", Some(bad));
     let after = disk.wait_newer_than(before.generation);
     assert!(after.count >= before.count && after.corrupt_blocks == 0);
@@ -97,25 +97,25 @@ fn an_expulsion_risks_neither_the_majority_nor_a_last_copy_unasked() {
     let mut cluster = Cluster::start(3);
     cluster.cli(1, &["volume", "create", "single", "--size", "64M", "--copies", "1"]);
     let holder =
-        cluster.json(1, &["volume", "show", "single"])["segments"][0]["copies"][0]["node"].to_string();
-    let bad = holder.parse().expect("a node ID");
+        cluster.json(1, &["volume", "show", "single"])["segments"][0]["copies"][0]["host"].to_string();
+    let bad = holder.parse().expect("a host ID");
     let [desk, third] = others(bad);
     cluster.kill(bad);
     cluster.wait_down(desk, bad);
-    assert!(cluster.refused(desk, &["node", "expel", &third.to_string(), "--yes"]).contains("add 2 hosts"));
-    assert!(cluster.refused(desk, &["node", "expel", &holder, "--yes"]).contains("volume 'single'"));
+    assert!(cluster.refused(desk, &["host", "expel", &third.to_string(), "--yes"]).contains("add 2 hosts"));
+    assert!(cluster.refused(desk, &["host", "expel", &holder, "--yes"]).contains("volume 'single'"));
     for (option, state) in [("--dry-run", "down"), ("--yes", "expelled")] {
         assert_eq!(
-            cluster.json(desk, &["node", "expel", &holder, "--accept-loss", option])["lost_volumes"][0],
+            cluster.json(desk, &["host", "expel", &holder, "--accept-loss", option])["lost_volumes"][0],
             "single"
         );
-        assert_eq!(cluster.json(desk, &["node", "show", &holder])["state"], state);
+        assert_eq!(cluster.json(desk, &["host", "show", &holder])["state"], state);
     }
-    cluster.start_node(bad);
-    until("the node knows it", LIMIT, || cluster.refused(bad, &["token", "create"]).contains("was removed"));
+    cluster.start_host(bad);
+    until("the host knows it", LIMIT, || cluster.refused(bad, &["token", "create"]).contains("was removed"));
 }
 
-/// A node that was off during an expulsion still takes the expelled host for a member.
+/// A host that was off during an expulsion still takes the expelled host for a member.
 #[tokio::test]
 async fn a_host_cannot_keep_a_daemon_out_by_saying_that_it_runs_already() {
     let mut cluster = Cluster::start(2);

@@ -2,7 +2,7 @@
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::command::{run, succeed};
-use holdfast_tests::hosts::isolated;
+use holdfast_tests::namespaces::isolated;
 use holdfast_tests::nbd::Client;
 use holdfast_tests::process::{Signal, binary};
 use holdfast_tests::until;
@@ -37,11 +37,11 @@ fn assert_refused(command: &[&str], words: &str) {
     assert!(said.contains(words), "{said}");
 }
 
-/// Restarts the node with more lines in its configuration.
+/// Restarts the host with more lines in its configuration.
 fn configure(cluster: &mut Cluster, lines: &str) {
     cluster.kill(1);
     cluster.readdress(1, cluster.address(1).to_owned(), lines);
-    cluster.start_node(1);
+    cluster.start_host(1);
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn a_local_account_cannot_hide_behind_another_address_or_a_closed_socket() {
             succeed("qemu-img", &["info", "--image-opts", &options]);
             assert_refused(&["qemu-img", "info", "--image-opts", &options], "[listen] local_users");
         }
-        let answer = as_nobody(&["/usr/bin/python3", "-c", LIST_THROUGH_DEVICE]).expect("the node answers");
+        let answer = as_nobody(&["/usr/bin/python3", "-c", LIST_THROUGH_DEVICE]).expect("the host answers");
         assert!(answer.contains("no known owner"), "{answer}");
 
         let refused = "holdfast_connections_refused_total";
@@ -107,7 +107,7 @@ fn a_local_account_cannot_hide_behind_another_address_or_a_closed_socket() {
 }
 
 #[test]
-fn a_node_keeps_its_files_private_under_any_umask() {
+fn a_host_keeps_its_files_private_under_any_umask() {
     let folder = tempfile::tempdir().expect("there is a temporary folder");
     let program = folder.path().join("holdfast");
     std::fs::write(&program, format!("#!/bin/sh\numask 0; exec '{}' \"$@\"\n", binary().display()))
@@ -122,16 +122,16 @@ fn a_node_keeps_its_files_private_under_any_umask() {
 }
 
 #[test]
-fn a_node_serves_volumes_while_its_api_and_metrics_ports_are_taken() {
+fn a_host_serves_volumes_while_its_api_and_metrics_ports_are_taken() {
     let mut cluster = Cluster::start(1);
     cluster.kill(1);
     let ports = [7402, 7403];
     let taken = ports.map(|port| std::net::TcpListener::bind((cluster.address(1), port)).unwrap());
-    cluster.start_node(1);
+    cluster.start_host(1);
     succeed("qemu-img", &["info", &cluster.nbd(1)]);
     drop(taken);
     for port in ports {
-        until("the node listens", LIMIT, || std::net::TcpStream::connect((cluster.address(1), port)).is_ok());
+        until("the host listens", LIMIT, || std::net::TcpStream::connect((cluster.address(1), port)).is_ok());
         assert!(std::fs::read_to_string(cluster.log(1)).unwrap().contains(&format!("sport = :{port}")));
     }
 }

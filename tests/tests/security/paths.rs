@@ -2,7 +2,7 @@
 
 use holdfast_powercut::PowerCut;
 use holdfast_tests::cluster::VOLUME;
-use holdfast_tests::hosts::isolated;
+use holdfast_tests::namespaces::isolated;
 use holdfast_tests::process::{ChildGuard, Signal, binary};
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{Cluster, succeed, until};
@@ -26,8 +26,8 @@ fn at_socket(cluster: &Cluster, line: &str) -> Result<String, String> {
 }
 
 fn with_token(cluster: &Cluster, line: &str) -> Result<String, String> {
-    let (node, dir) = (cluster.address(1), cluster.dir(1).display());
-    at_socket(cluster, &format!("{line} --node {node} --token-file {dir}/admin.token"))
+    let (host, dir) = (cluster.address(1), cluster.dir(1).display());
+    at_socket(cluster, &format!("{line} --connect {host} --token-file {dir}/admin.token"))
 }
 
 #[track_caller]
@@ -51,7 +51,7 @@ fn a_token_names_only_paths_below_the_allowed_folders() {
     cluster.kill(1);
     let allowed = format!("[paths]\nallowed = ['{}/open']\n", cluster.folder().display());
     cluster.readdress(1, cluster.address(1).into(), &allowed);
-    cluster.start_node(1);
+    cluster.start_host(1);
     cluster.wait_healthy();
     for line in [
         "image add a ~/open.key",
@@ -139,7 +139,7 @@ fn an_image_that_changes_after_its_check_reads_no_other_file_and_is_not_parsed_a
     shell(&cluster, &format!("cd {at}; chmod 666 upload swapped other; chmod 711 ."));
     cluster.kill(1);
     cluster.install(1, &public.path().join("holdfast"));
-    cluster.start_node(1);
+    cluster.start_host(1);
     cluster.wait_healthy();
 
     assert_refused(at_socket(&cluster, &format!("image add a {at}/swapped")), "depends on another file");
@@ -192,5 +192,5 @@ fn a_daemon_can_be_restarted_while_an_import_and_a_new_disk_wait_for_a_share() {
     });
     cluster.signal(1, Signal::Kill);
     until("the daemon has ended", LIMIT, || !cluster.is_running(1));
-    cluster.start_node(1);
+    cluster.start_host(1);
 }

@@ -21,7 +21,7 @@ fn static_data(mib: u64) -> Vec<u8> {
     pattern::run(mib * BLOCKS_PER_MIB, BLOCKS_PER_MIB, 1)
 }
 
-/// Starts three nodes, and writes the static part of the volume.
+/// Starts three hosts, and writes the static part of the volume.
 fn cluster_with_data() -> Cluster {
     let cluster = Cluster::with(Options { volume: "48M".into(), ..Options::new(3) });
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
@@ -45,14 +45,14 @@ fn disk(cluster: &Cluster, path: &str) -> Value {
     disks.as_array().into_iter().flatten().find(|d| d["path"] == path).cloned().unwrap_or_default()
 }
 
-fn add_disk(cluster: &Cluster, node: usize, size: &str) -> String {
+fn add_disk(cluster: &Cluster, host: usize, size: &str) -> String {
     let path = cluster.folder().join("new.img").display().to_string();
-    cluster.cli(node, &["disk", "add", &format!("{path}:{size}")]);
+    cluster.cli(host, &["disk", "add", &format!("{path}:{size}")]);
     path
 }
 
-fn copies_on(cluster: &Cluster, node: usize) -> Value {
-    disk(cluster, &cluster.disk(node).display().to_string())["copies"].clone()
+fn copies_on(cluster: &Cluster, host: usize) -> Value {
+    disk(cluster, &cluster.disk(host).display().to_string())["copies"].clone()
 }
 
 #[test]
@@ -78,13 +78,13 @@ fn copies_move_to_a_new_disk_and_to_a_new_host_under_writes() {
     cluster.cli(1, &["pool", "rebalance", "--resume"]);
     until("the owner's copy has moved", LIMIT, || copies_on(&cluster, 1) == 1);
     assert_eq!(disk(&cluster, &new)["copies"], 1);
-    cluster.wait_event("copy-replaced", "is being rebuilt on node 1", "rebalancing");
+    cluster.wait_event("copy-replaced", "is being rebuilt on host 1", "rebalancing");
 
-    let fourth = cluster.add_node("1G", None);
+    let fourth = cluster.add_host("1G", None);
     until("a copy has moved to the new host", LIMIT, || {
-        copies_on(&cluster, fourth) == 1 && [2, 3].iter().any(|node| copies_on(&cluster, *node) == 1)
+        copies_on(&cluster, fourth) == 1 && [2, 3].iter().any(|host| copies_on(&cluster, *host) == 1)
     });
-    // The third old disk stays fuller, because each new disk is on a node that has a copy.
+    // The third old disk stays fuller, because each new disk is on a host that has a copy.
     until("no further move helps", LIMIT, || cluster.query_any(&["pool", "ls"])[0]["balance"] == "uneven");
     writer.wait_more(100, LIMIT);
     writer.stop().assert_intact(&cluster, &[1, 2, 3, fourth]);
@@ -94,23 +94,23 @@ fn copies_move_to_a_new_disk_and_to_a_new_host_under_writes() {
 #[test]
 fn a_disk_with_damage_in_many_places_is_evacuated_once_there_is_a_target() {
     let mut cluster = cluster_with_data();
-    let node = cluster.owner(0) % 3 + 1;
-    let old = cluster.disk(node).display().to_string();
+    let host = cluster.owner(0) % 3 + 1;
+    let old = cluster.disk(host).display().to_string();
     let blocks = || STATIC_MIB.take(20).map(|mib| pattern::content(mib * BLOCKS_PER_MIB, 1));
     until("the disk holds what was written", LIMIT, || {
-        blocks().all(|block| DiskImage::open(cluster.disk(node)).holds(&block))
+        blocks().all(|block| DiskImage::open(cluster.disk(host)).holds(&block))
     });
-    cluster.cli(node, &["node", "stop"]);
-    cluster.wait_exit(node);
-    blocks().for_each(|block| DiskImage::open(cluster.disk(node)).flip_bit_of(&block));
-    cluster.start_node(node);
+    cluster.cli(host, &["host", "stop"]);
+    cluster.wait_exit(host);
+    blocks().for_each(|block| DiskImage::open(cluster.disk(host)).flip_bit_of(&block));
+    cluster.start_host(host);
     cluster.wait_healthy();
     // The check repairs the blocks, and fails because it has found some.
     let _ = cluster.try_cli(1, &["volume", "check", VOLUME]);
-    until("all nodes report the disk", LIMIT, || cluster.all_report_problem("is not being evacuated yet"));
+    until("all hosts report the disk", LIMIT, || cluster.all_report_problem("is not being evacuated yet"));
 
-    let writer = Writer::start(WritePlan::through(&cluster, node));
-    let new = add_disk(&cluster, node, "1536M");
+    let writer = Writer::start(WritePlan::through(&cluster, host));
+    let new = add_disk(&cluster, host, "1536M");
     until("the disk is evacuated", LIMIT, || disk(&cluster, &old)["state"] == "evacuated");
     assert_eq!(disk(&cluster, &new)["copies"], 1);
     cluster.wait_event("alarm-raised", "had damage in 16 places", "");
@@ -118,8 +118,8 @@ fn a_disk_with_damage_in_many_places_is_evacuated_once_there_is_a_target() {
     writer.stop().assert_intact(&cluster, &[1, 2, 3]);
     assert_static_data_intact(&cluster);
 
-    cluster.cli(node, &["disk", "evacuate", &old, "--cancel"]);
-    until("the problem has ended", LIMIT, || !cluster.cli(node, &["status"]).contains("had damage"));
+    cluster.cli(host, &["disk", "evacuate", &old, "--cancel"]);
+    until("the problem has ended", LIMIT, || !cluster.cli(host, &["status"]).contains("had damage"));
     assert_eq!(disk(&cluster, &old)["state"], "ok");
 }
 
@@ -129,15 +129,15 @@ fn a_disk_that_stays_slow_is_evacuated() {
     let mut options = powered.options();
     options.environment.push(("HOLDFAST_EVACUATE_AFTER".into(), "2".into()));
     let cluster = Cluster::with(options);
-    let node = cluster.owner(0) % 3 + 1;
-    let old = cluster.disk(node).display().to_string();
-    add_disk(&cluster, node, "1536M");
+    let host = cluster.owner(0) % 3 + 1;
+    let old = cluster.disk(host).display().to_string();
+    add_disk(&cluster, host, "1536M");
     let writer = Writer::start(WritePlan::through(&cluster, cluster.owner(0)));
     writer.wait_more(100, LIMIT);
-    powered.slow_down(node, Duration::from_millis(300));
+    powered.slow_down(host, Duration::from_millis(300));
     until("the disk is evacuated", LIMIT, || disk(&cluster, &old)["state"] == "evacuated");
     cluster.wait_event("alarm-raised", "was slow for a long time", "");
-    cluster.cli(node, &["disk", "rm", &old]);
+    cluster.cli(host, &["disk", "rm", &old]);
     writer.wait_more(100, LIMIT);
     writer.stop().assert_intact(&cluster, &[1, 2, 3]);
     cluster.wait_healthy();

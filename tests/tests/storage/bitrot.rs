@@ -37,28 +37,28 @@ fn a_read_heals_and_reports_a_flipped_bit_on_the_owners_disk() {
     let block = 17;
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     (0..64).for_each(|b| client.write(b * BLOCK as u64, &content(b, 1)).expect("a write"));
-    let node = cluster.owner(0);
+    let host = cluster.owner(0);
     drop(client);
     let last = content(63, 1);
     until("the owner's disk holds what was written", LIMIT, || {
-        DiskImage::open(cluster.disk(node)).holds(&last)
+        DiskImage::open(cluster.disk(host)).holds(&last)
     });
-    cluster.stop_node(node);
-    DiskImage::open(cluster.disk(node)).flip_bit_of(&content(block, 1));
-    cluster.start_node(node);
+    cluster.stop_host(host);
+    DiskImage::open(cluster.disk(host)).flip_bit_of(&content(block, 1));
+    cluster.start_host(host);
     cluster.wait_healthy();
-    // Make the node the owner again, so that the read hits its damaged block. Only the owner serves reads
-    // from its disk, and the node lost ownership when it stopped.
-    cluster.make_owner(node);
-    let mut client = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
+    // Make the host the owner again, so that the read hits its damaged block. Only the owner serves reads
+    // from its disk, and the host lost ownership when it stopped.
+    cluster.make_owner(host);
+    let mut client = Client::connect(cluster.address(host), VOLUME, LIMIT).expect("the export opens");
     let read = client.read(block * BLOCK as u64, BLOCK).expect("a read");
     assert_version(block, &read, 1);
     until("the block is mended, and that is reported", LIMIT, || !repair_events(&cluster).is_empty());
     println!("{}", repair_events(&cluster).join("; "));
-    assert_in_time(cluster.owner(0) == node, "another node owns by now: who read?");
+    assert_in_time(cluster.owner(0) == host, "another host owns by now: who read?");
     cluster.assert_copies_equal();
-    cluster.stop_node(node);
-    let healed = DiskImage::open(cluster.disk(node)).holds(&content(block, 1));
+    cluster.stop_host(host);
+    let healed = DiskImage::open(cluster.disk(host)).holds(&content(block, 1));
     assert!(healed, "the disk still holds the flipped bit");
 }
 
@@ -73,15 +73,15 @@ fn a_flipped_bit_that_nobody_reads_is_found_by_the_scrub_healed_and_reported() {
     (0..64).for_each(|b| client.write(b * BLOCK as u64, &content(b, 1)).expect("a write"));
     drop(client);
     // Pick a non-owner, whose disk never serves client reads.
-    let node = owner % 3 + 1;
+    let host = owner % 3 + 1;
     let last = content(63, 1);
     until("the copy's disk holds what was written", LIMIT, || {
-        DiskImage::open(cluster.disk(node)).holds(&last)
+        DiskImage::open(cluster.disk(host)).holds(&last)
     });
-    cluster.stop_node(node);
-    DiskImage::open(cluster.disk(node)).flip_bit_of(&content(block, 1));
-    cluster.start_node(node);
-    cluster.wait_event("scrub-errors", &format!("node {node}"), "");
+    cluster.stop_host(host);
+    DiskImage::open(cluster.disk(host)).flip_bit_of(&content(block, 1));
+    cluster.start_host(host);
+    cluster.wait_event("scrub-errors", &format!("host {host}"), "");
     let found = cluster.events("scrub-errors");
     let what = found[0]["message"].to_string();
     println!("{what}");
@@ -89,13 +89,13 @@ fn a_flipped_bit_that_nobody_reads_is_found_by_the_scrub_healed_and_reported() {
         what.contains("volume demo, segment 0: 1 bad block") && what.contains("wrong checksum; 1 repaired")
     );
     assert_eq!(found[0]["level"], "warning");
-    cluster.wait_diagnosed(owner, &["reported a fault", "block", &format!("on node {node}")]);
+    cluster.wait_diagnosed(owner, &["reported a fault", "block", &format!("on host {host}")]);
     let metrics: Vec<f64> = (1..=3).map(|n| cluster.metric(n, "holdfast_scrub_findings_total")).collect();
     assert!(metrics.iter().sum::<f64>() >= 1.0, "{metrics:?}");
     cluster.wait_healthy();
     cluster.assert_copies_equal();
-    cluster.stop_node(node);
-    let healed = DiskImage::open(cluster.disk(node)).holds(&content(block, 1));
+    cluster.stop_host(host);
+    let healed = DiskImage::open(cluster.disk(host)).holds(&content(block, 1));
     assert!(healed, "the disk still holds the flipped bit");
 }
 
@@ -110,32 +110,32 @@ fn a_bit_that_flipped_in_the_journal_costs_a_block_and_not_the_disk() {
 fn a_sector_of_the_journal_that_cannot_be_read_costs_a_block_and_not_the_disk() {
     let powered = FaultyDisks::new();
     let mut cluster = Cluster::with(powered.options());
-    let node = check_journal_damage(&mut cluster, |disk, node, block| {
-        let place = DiskImage::open(&powered.backing(node, disk)).offset_in_journal(block);
-        powered.lose_sector(node, disk, place);
+    let host = check_journal_damage(&mut cluster, |disk, host, block| {
+        let place = DiskImage::open(&powered.backing(host, disk)).offset_in_journal(block);
+        powered.lose_sector(host, disk, place);
         let read = File::open(disk).and_then(|file| file.read_exact_at(&mut [0; BLOCK], place));
         assert_eq!(read.expect_err("the sector is lost").raw_os_error(), Some(5));
     });
     let opened = cluster.events("disk-opened");
     let told: Vec<_> =
         opened.iter().filter(|e| e["message"].to_string().contains("could not be read")).collect();
-    println!("node {node}: {told:?}");
+    println!("host {host}: {told:?}");
     assert!(matches!(told[..], [e] if e["level"] == "warning"), "{opened:?}");
 }
 
-/// Damages a block that exists only in a node's journal while the daemon is down, and checks the repair.
-/// Returns the node.
+/// Damages a block that exists only in a host's journal while the daemon is down, and checks the repair.
+/// Returns the host.
 fn check_journal_damage(cluster: &mut Cluster, damage: impl FnOnce(&Path, usize, &[u8])) -> usize {
     let block = 17;
-    let node = cluster.owner(0);
-    let mut client = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
+    let host = cluster.owner(0);
+    let mut client = Client::connect(cluster.address(host), VOLUME, LIMIT).expect("the export opens");
     (0..64).for_each(|b| client.write(b * BLOCK as u64, &content(b, 1)).expect("a write"));
     drop(client);
     // Kill the daemon at once, while the block exists only in the journal. The journal records of the later
     // writes show that the block's write is committed.
-    cluster.kill(node);
-    damage(cluster.disk(node), node, &content(block, 1));
-    cluster.start_node(node);
+    cluster.kill(host);
+    damage(cluster.disk(host), host, &content(block, 1));
+    cluster.start_host(host);
     cluster.wait_healthy();
     until("the damage is found when what was in the journal alone is put in place", LIMIT, || {
         !cluster.events("store").is_empty()
@@ -145,64 +145,64 @@ fn check_journal_damage(cluster: &mut Cluster, damage: impl FnOnce(&Path, usize,
         matches!(&found[..], [e] if e.contains("block 17 of segment") && e.contains("damaged in the journal")),
         "{found:?}"
     );
-    cluster.make_owner(node);
-    let mut client = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
+    cluster.make_owner(host);
+    let mut client = Client::connect(cluster.address(host), VOLUME, LIMIT).expect("the export opens");
     assert_blocks_intact(&mut client);
-    assert_in_time(cluster.owner(0) == node, "another node owns by now: who read?");
+    assert_in_time(cluster.owner(0) == host, "another host owns by now: who read?");
     until("the block is mended, and that is reported", LIMIT, || !repair_events(cluster).is_empty());
     println!("{}; {}", found.join("; "), repair_events(cluster).join("; "));
     cluster.assert_copies_equal();
-    node
+    host
 }
 
 /// Timeout for damage to be reported after a read hits it.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Damages the disk of a running node, and retries until a client read detects the damage.
-fn damage_until_detected(cluster: &mut Cluster, node: usize, damage: impl Fn(&Path, usize)) {
+/// Damages the disk of a running host, and retries until a client read detects the damage.
+fn damage_until_detected(cluster: &mut Cluster, host: usize, damage: impl Fn(&Path, usize)) {
     loop {
         cluster.wait_healthy();
-        damage(cluster.disk(node), node);
-        cluster.make_owner(node);
-        let mut client = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
+        damage(cluster.disk(host), host);
+        cluster.make_owner(host);
+        let mut client = Client::connect(cluster.address(host), VOLUME, LIMIT).expect("the export opens");
         assert_blocks_intact(&mut client);
         if holds_within(REPORT_TIMEOUT, || !cluster.events("store").is_empty()) {
             return;
         }
-        // The damage went unnoticed, so restart the node and try again. Calling `damage` a second time flips
+        // The damage went unnoticed, so restart the host and try again. Calling `damage` a second time flips
         // the bit back. On a busy host, the copy may have needed a resync, which cached the metadata page
         // before it was damaged.
-        cluster.stop_node(node);
-        damage(cluster.disk(node), node);
-        cluster.start_node(node);
+        cluster.stop_host(host);
+        damage(cluster.disk(host), host);
+        cluster.start_host(host);
     }
 }
 
 /// Damages the first extent's metadata page on the owner's disk while the page is not cached. Checks that
-/// reads through that node succeed, and that the damage is reported and repaired. If `running` is true, the
+/// reads through that host succeed, and that the damage is reported and repaired. If `running` is true, the
 /// damage happens after the daemon has opened the disk. Otherwise it follows a crash, after which a start reads all
 /// pages.
 fn check_page_damage(mut cluster: Cluster, running: bool, damage: impl Fn(&Path, usize)) -> Cluster {
-    let node = cluster.owner(0);
-    let mut client = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
+    let host = cluster.owner(0);
+    let mut client = Client::connect(cluster.address(host), VOLUME, LIMIT).expect("the export opens");
     (0..64).for_each(|b| client.write(b * BLOCK as u64, &content(b, 1)).expect("a write"));
-    until("it is in place", LIMIT, || DiskImage::open(cluster.disk(node)).holds(&content(63, 1)));
+    until("it is in place", LIMIT, || DiskImage::open(cluster.disk(host)).holds(&content(63, 1)));
     // Write to another extent to trigger a second round of writeback. Only then does the journal record that
     // the metadata pages of the first round are durable.
     client.write(1000 * BLOCK as u64, &content(1000, 1)).expect("a write");
-    until("the next round is done", LIMIT, || !DiskImage::open(cluster.disk(node)).newest_page(3).is_empty());
+    until("the next round is done", LIMIT, || !DiskImage::open(cluster.disk(host)).newest_page(3).is_empty());
     drop(client);
     if running {
-        cluster.stop_node(node);
+        cluster.stop_host(host);
     } else {
-        cluster.kill(node);
-        damage(cluster.disk(node), node);
+        cluster.kill(host);
+        damage(cluster.disk(host), host);
     }
-    cluster.start_node(node);
+    cluster.start_host(host);
     if running {
-        damage_until_detected(&mut cluster, node, &damage);
+        damage_until_detected(&mut cluster, host, &damage);
     }
-    let mut client = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
+    let mut client = Client::connect(cluster.address(host), VOLUME, LIMIT).expect("the export opens");
     assert_blocks_intact(&mut client);
     until("the damage is reported", LIMIT, || !cluster.events("store").is_empty());
     let found: Vec<String> = cluster.events("store").iter().map(|e| e["message"].to_string()).collect();
@@ -211,10 +211,10 @@ fn check_page_damage(mut cluster: Cluster, running: bool, damage: impl Fn(&Path,
     cluster.wait_healthy();
     println!("{}; {}", found.join("; "), dropped.join("; "));
     cluster.assert_copies_equal();
-    // After the repair, the node must serve reads from its own disk without reporting further damage.
-    cluster.make_owner(node);
+    // After the repair, the host must serve reads from its own disk without reporting further damage.
+    cluster.make_owner(host);
     assert_blocks_intact(&mut client);
-    assert_in_time(cluster.owner(0) == node, "another node owns by now: who read?");
+    assert_in_time(cluster.owner(0) == host, "another host owns by now: who read?");
     assert!(cluster.events("store").len() == found.len(), "it was mended for good");
     cluster
 }
@@ -233,16 +233,16 @@ fn a_page_that_has_left_no_trace_is_repaired() {
 }
 
 #[test]
-fn a_page_that_was_damaged_while_its_node_was_down_is_repaired() {
+fn a_page_that_was_damaged_while_its_host_was_down_is_repaired() {
     check_page_damage(Cluster::start(3), false, flip_bit_in_page);
 }
 
 #[test]
 fn an_unreadable_page_at_startup_costs_a_copy_and_not_the_disk() {
     let powered = FaultyDisks::new();
-    let cluster = check_page_damage(Cluster::with(powered.options()), false, |disk, node| {
-        let newest = DiskImage::open(&powered.backing(node, disk)).newest_page(0);
-        powered.lose_sector(node, disk, newest[0]);
+    let cluster = check_page_damage(Cluster::with(powered.options()), false, |disk, host| {
+        let newest = DiskImage::open(&powered.backing(host, disk)).newest_page(0);
+        powered.lose_sector(host, disk, newest[0]);
     });
     let told: Vec<_> = cluster.events("disk-opened");
     let told: Vec<_> =
@@ -256,10 +256,10 @@ fn a_page_that_is_damaged_in_service_is_repaired_without_client_errors() {
         .wait_diagnosed(1, &["a fault of disk", "metadata page"]);
 }
 
-/// Starts a node with a damaged disk and returns the log line that rejects the disk.
-fn start_and_read_log(cluster: &mut Cluster, node: usize) -> String {
-    cluster.spawn(node);
-    let log = cluster.folder().join(format!("node{node}.log"));
+/// Starts a host with a damaged disk and returns the log line that rejects the disk.
+fn start_and_read_log(cluster: &mut Cluster, host: usize) -> String {
+    cluster.spawn(host);
+    let log = cluster.folder().join(format!("host{host}.log"));
     wait_for("the daemon says what is wrong with its disk", LIMIT, || {
         let text = std::fs::read_to_string(&log).ok()?;
         text.lines().rfind(|l| l.contains("a disk is not used")).map(str::to_owned)
@@ -268,18 +268,18 @@ fn start_and_read_log(cluster: &mut Cluster, node: usize) -> String {
 
 fn check_disk_refused(damage: impl Fn(&mut Cluster, usize), words: &[&str]) {
     let mut cluster = Cluster::start(3);
-    let node = 3;
+    let host = 3;
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     client.write(0, &content(0, 1)).expect("a write");
-    cluster.stop_node(node);
-    damage(&mut cluster, node);
-    let said = start_and_read_log(&mut cluster, node);
-    cluster.wait_responsive(node);
+    cluster.stop_host(host);
+    damage(&mut cluster, host);
+    let said = start_and_read_log(&mut cluster, host);
+    cluster.wait_responsive(host);
     println!("{said}");
     // The log line and `status` must name the refused disk. The log line and the `disk-refused` event must
     // contain `words`, which give the cause and a remedy.
-    let disk = cluster.json(node, &["disk", "ls"]);
-    let disk = disk.as_array().and_then(|all| all.iter().find(|d| d["node"] == node)).expect("it has a disk");
+    let disk = cluster.json(host, &["disk", "ls"]);
+    let disk = disk.as_array().and_then(|all| all.iter().find(|d| d["host"] == host)).expect("it has a disk");
     let id = disk["id"].as_str().expect("an id is text");
     assert!(said.contains(&format!("disk={}", &id[..8])), "the disk {id} is not named: {said}");
     let event = wait_for("the event", LIMIT, || cluster.events("disk-refused").pop());
@@ -288,11 +288,11 @@ fn check_disk_refused(damage: impl Fn(&mut Cluster, usize), words: &[&str]) {
         assert!(said.contains(word), "'{word}' is not in the log: {said}");
         assert!(event.contains(word), "'{word}' is not in the event: {event}");
     }
-    let path = cluster.disk(node).display().to_string();
-    let line = format!("disk {path} of node {node} is missing or cannot be used");
+    let path = cluster.disk(host).display().to_string();
+    let line = format!("disk {path} of host {host} is missing or cannot be used");
     until("status names the disk", LIMIT, || cluster.cli(1, &["status"]).contains(&line));
     cluster.wait_diagnosed(1, &[&line, words[0]]);
-    // The other nodes keep serving I/O.
+    // The other hosts keep serving I/O.
     client.write(0, &content(0, 2)).expect("a write meanwhile");
     assert_version(0, &client.read(0, BLOCK).expect("a read meanwhile"), 2);
 }
@@ -317,7 +317,7 @@ fn a_disk_with_two_bad_superblocks_is_refused_by_name() {
 fn a_disk_of_another_cluster_is_refused_by_name() {
     let other = {
         let mut other = Cluster::start(1);
-        other.stop_node(1);
+        other.stop_host(1);
         let kept = holdfast_tests::process::target_dir().join("clusters/other-disk");
         std::fs::copy(other.disk(1), &kept).expect("the disk can be copied");
         kept
@@ -326,7 +326,7 @@ fn a_disk_of_another_cluster_is_refused_by_name() {
         |c, n| {
             std::fs::copy(&other, c.disk(n)).expect("the disk can be copied");
         },
-        &["of node 1 in cluster", "connect the disk"],
+        &["of host 1 in cluster", "connect the disk"],
     );
     std::fs::remove_file(&other).expect("the copy is ours");
 }
@@ -352,7 +352,7 @@ fn a_full_disk_loses_nothing_and_continues_after_space_is_given_back() {
         cluster.cli(1, &["status"]).contains("is full: writes of new data fail")
     });
     assert_eq!(cluster.events("disk-full").len(), 1);
-    cluster.wait_diagnosed(1, &["of node 1 is full"]);
+    cluster.wait_diagnosed(1, &["of host 1 is full"]);
     let freed: u32 = 128 << 20;
     // Acknowledged data stays readable on a full disk, and freed space is reused.
     verify(&cluster, freed.into()..written);
@@ -389,7 +389,7 @@ fn fill(client: &mut Client) -> u64 {
 }
 
 #[test]
-fn three_full_disks_lose_nothing_when_all_nodes_are_killed() {
+fn three_full_disks_lose_nothing_when_all_hosts_are_killed() {
     let mut options = Options::new(3);
     options.volume = "2G".to_owned();
     let mut cluster = Cluster::with(options);
@@ -416,11 +416,11 @@ fn three_full_disks_lose_nothing_when_all_nodes_are_killed() {
     for n in 1..=3 {
         cluster.kill(n);
         succeed("fallocate", &["-l", "2G", &cluster.disk(n).to_string_lossy()]);
-        cluster.start_node(n);
+        cluster.start_host(n);
         let grown = |e: &serde_json::Value| {
-            e["node"] == n && e["message"].as_str().is_some_and(|what| what.contains("has grown"))
+            e["host"] == n && e["message"].as_str().is_some_and(|what| what.contains("has grown"))
         };
-        until("the node says that its disk has grown", LIMIT, || {
+        until("the host says that its disk has grown", LIMIT, || {
             cluster.events("disk-opened").iter().any(grown)
         });
         cluster.wait_healthy();

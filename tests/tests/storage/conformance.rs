@@ -1,4 +1,4 @@
-//! Runs libiscsi's conformance suite against a cluster, using two nodes as two paths to one volume.
+//! Runs libiscsi's conformance suite against a cluster, using two hosts as two paths to one volume.
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::output_of;
@@ -13,7 +13,7 @@ const KNOWN_FAILURES: [(&str, &str); 3] = [
     ),
     (
         "MultipathIO, Reset",
-        "expects a unit attention on the other path: a reset is told to the initiators of its own node only",
+        "expects a unit attention on the other path: a reset is told to the initiators of its own host only",
     ),
     (
         "WriteSame16, Unmap",

@@ -15,8 +15,8 @@ fn a_volume_that_began_on_one_host_becomes_safe_under_writes_and_can_give_its_co
     cluster.fill("base", 100..200, 2);
     cluster.fill("clone", 0..10, 3);
     let refusal = cluster.refused(1, &["volume", "set", VOLUME, "--copies", "3"]);
-    assert!(refusal.contains("too few nodes"), "{refusal}");
-    (0..2).for_each(|_| _ = cluster.add_node("1G", None));
+    assert!(refusal.contains("too few hosts"), "{refusal}");
+    (0..2).for_each(|_| _ = cluster.add_host("1G", None));
     until("all disks serve", LIMIT, || cluster.run(1, "disk ls").matches(" ok ").count() == 3);
 
     let writer = Writer::start(WritePlan::through(&cluster, 2));
@@ -34,7 +34,7 @@ fn a_volume_that_began_on_one_host_becomes_safe_under_writes_and_can_give_its_co
 
     let refusal = |line: &str| cluster.refused(2, &line.split(' ').collect::<Vec<_>>());
     assert!(refusal("volume set demo --copies 1").contains("--yes"));
-    // Each change now needs both remaining nodes, so a busy one can leave the outcome of a request unknown.
+    // Each change now needs both remaining hosts, so a busy one can leave the outcome of a request unknown.
     until("the clone is in the bin", LIMIT, || {
         cluster.try_cli(2, &["volume", "rm", "clone", "--yes", "--disconnect"]).is_ok()
             || cluster.run(2, "bin ls").contains("clone")
@@ -46,7 +46,7 @@ fn a_volume_that_began_on_one_host_becomes_safe_under_writes_and_can_give_its_co
     until(
         "one copy is left",
         LIMIT,
-        || matches!(cluster.copies(), (nodes, true) if nodes == [2] || nodes == [3]),
+        || matches!(cluster.copies(), (hosts, true) if hosts == [2] || hosts == [3]),
     );
     writer.wait_more(200, LIMIT);
     writer.stop().assert_intact(&cluster, &[2, 3]);

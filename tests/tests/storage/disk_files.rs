@@ -47,7 +47,7 @@ fn a_sparse_file_is_filled_or_refused_with_the_reason() {
         let said = attempt(&too_large).expect_err("the file does not fit");
         assert!(said.contains("sparse file with 1 GiB of holes") && said.contains("512 MiB free"), "{said}");
         if command[0] == "join" {
-            // A node that joins and never starts could cost the cluster its majority.
+            // A host that joins and never starts could cost the cluster its majority.
             continue;
         }
         let fits = sparse(&cluster.folder().join("sparse.img"));
@@ -58,7 +58,7 @@ fn a_sparse_file_is_filled_or_refused_with_the_reason() {
     }
 }
 
-/// The cluster has one node, so no other copy can hide a loss.
+/// The cluster has one host, so no other copy can hide a loss.
 #[test]
 fn a_full_file_system_under_a_disk_keeps_acknowledged_data_and_work_resumes_when_there_is_space() {
     let folder = TempDir::new_in(clusters_dir()).expect("the target folder can be written");
@@ -107,7 +107,7 @@ fn a_full_file_system_under_a_disk_keeps_acknowledged_data_and_work_resumes_when
     until("the recovery is reported", LIMIT, || !cluster.events("backing-space-recovered").is_empty());
     verify(&mut client, EXTENTS);
     cluster.kill(1);
-    cluster.start_node(1);
+    cluster.start_host(1);
     verify(&mut connect(&cluster), EXTENTS);
     assert_eq!(cluster.json(1, &["disk", "ls"])[0]["incarnation"], 1, "the disk has never failed");
 }
@@ -119,7 +119,7 @@ fn an_enlarged_disk_has_its_new_size_after_a_restart_and_one_that_is_cut_leaves_
     let file = File::options().write(true).open(cluster.disk(1)).expect("the disk");
     let size = file.metadata().expect("a size").len() + GIB;
     file.set_len(size).expect("it grows");
-    cluster.start_node(1);
+    cluster.start_host(1);
     until("the map has the size", LIMIT, || cluster.json(1, &["disk", "ls"])[0]["size"] == size);
     cluster.wait_healthy();
     file.set_len(0).expect("it shrinks");

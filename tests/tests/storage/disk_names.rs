@@ -40,12 +40,12 @@ fn disks_that_swap_their_names_are_found() {
     cluster.fill(VOLUME, 0..100, 1);
     let (first, second) = (cluster.disk(1).to_owned(), cluster.folder().join("second"));
     let added = cluster.json(1, &["disk", "add", &format!("{}:1G", second.display())]);
-    cluster.stop_node(1);
+    cluster.stop_host(1);
     let aside = cluster.folder().join("aside");
     for (from, to) in [(&first, &aside), (&second, &first), (&aside, &second)] {
         rename(from, to).expect("the folder is writable");
     }
-    cluster.start_node(1);
+    cluster.start_host(1);
     cluster.assert_content(1, VOLUME, &[(0..100, 1)]);
     wait_for_disk(&cluster, &id(&added), &first.to_string_lossy(), "ok");
     assert_eq!((cluster.events("disk-moved").len(), cluster.events("disk-refused").len()), (2, 0));
@@ -57,19 +57,19 @@ fn a_missing_disk_is_taken_back_from_a_file_and_found_on_any_device_that_is_not_
     cluster.fill(VOLUME, 0..100, 1);
     let (disk, home) = (id(&cluster.json(1, &["disk", "ls"])[0]), cluster.disk(1).to_owned());
     let moved = cluster.folder().join("moved");
-    cluster.stop_node(1);
+    cluster.stop_host(1);
     rename(&home, &moved).expect("the folder is writable");
-    cluster.start_node(1);
+    cluster.start_host(1);
     wait_for_disk(&cluster, &disk, &home.to_string_lossy(), "missing");
     assert!(!cluster.run(1, "events").contains("wipe"));
     assert_eq!(id(&cluster.json(1, &["disk", "add", &moved.to_string_lossy()])), disk);
     cluster.assert_content(1, VOLUME, &[(0..100, 1)]);
 
-    cluster.stop_node(1);
+    cluster.stop_host(1);
     rename(&moved, &home).expect("the folder is writable");
     let device = LoopDevice::on(&home);
     let claim = OpenOptions::new().read(true).custom_flags(libc::O_EXCL).open(&device.0).expect("it is free");
-    cluster.start_node(1);
+    cluster.start_host(1);
     wait_for_disk(&cluster, &disk, &moved.to_string_lossy(), "missing");
     drop(claim);
     wait_for_disk(&cluster, &disk, &device.0, "ok");
@@ -82,15 +82,15 @@ fn an_old_image_of_the_only_copy_is_left_unchanged_until_the_disk_itself_appears
     let mut cluster = Cluster::start(1);
     let (disk, home) = (id(&cluster.json(1, &["disk", "ls"])[0]), cluster.disk(1).to_owned());
     let [image, real] = ["image", "real"].map(|name| cluster.folder().join(name));
-    cluster.stop_node(1);
+    cluster.stop_host(1);
     succeed("cp", &["--sparse=always", &home.to_string_lossy(), &image.to_string_lossy()]);
-    cluster.start_node(1);
+    cluster.start_host(1);
     cluster.fill(VOLUME, 0..100, 1);
-    cluster.stop_node(1);
+    cluster.stop_host(1);
     rename(&home, &real).and_then(|()| rename(&image, &home)).expect("the folder is writable");
     let written = || home.metadata().and_then(|file| file.modified()).expect("the image exists");
     let before = written();
-    cluster.start_node(1);
+    cluster.start_host(1);
     cluster.wait_event("disk-refused", &disk, "holds an older state of it");
     assert!(cluster.refused(1, &["disk", "add", &home.to_string_lossy()]).contains("holds an older state"));
     let device = LoopDevice::on(&real);
@@ -140,7 +140,7 @@ fn an_image_that_was_made_while_the_disk_served_is_taken_only_when_an_operator_n
     cluster.kill(1);
     copy_to(&complete);
     rename(&home, &real).and_then(|()| rename(&image, &home)).expect("the folder is writable");
-    cluster.start_node(1);
+    cluster.start_host(1);
     cluster.wait_event("disk-refused", &disk, "may lack its last writes");
     wait_for_disk(&cluster, &disk, &home.to_string_lossy(), "missing");
     cluster.cli(1, &["disk", "add", &complete.to_string_lossy()]);
@@ -151,24 +151,24 @@ fn an_image_that_was_made_while_the_disk_served_is_taken_only_when_an_operator_n
 fn a_disk_that_somebody_has_partitioned_is_left_alone() {
     let mut cluster = Cluster::start(1);
     let disk = id(&cluster.json(1, &["disk", "ls"])[0]);
-    cluster.stop_node(1);
+    cluster.stop_host(1);
     let mut table = [0; 512];
     table[446..462].copy_from_slice(&[0, 0, 0, 0, 0x83, 0, 0, 0, 0, 8, 0, 0, 0, 0, 1, 0]);
     table[510..].copy_from_slice(&[0x55, 0xaa]);
     DiskImage::open(cluster.disk(1)).write(0, &table);
-    cluster.start_node(1);
+    cluster.start_host(1);
     cluster.wait_event("disk-refused", &disk, "has been given to another use (dos)");
     assert!(succeed("wipefs", &[&cluster.disk(1).to_string_lossy()]).contains("dos"));
 }
 
-/// Runs a script in a mount namespace. `$1` is an empty file, `$2` its loop device, and `init` sets up a node.
+/// Runs a script in a mount namespace. `$1` is an empty file, `$2` its loop device, and `init` sets up a host.
 fn with_loop_device(script: &str) -> String {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("the folder is writable");
     let file = folder.path().join("disk");
     File::create(&file).and_then(|it| it.set_len(1 << 30)).expect("the folder is writable");
     let (device, program) = (LoopDevice::on(&file), holdfast_tests::process::binary());
     let script = format!(
-        r#"dir=$1.node; init() {{ "$0" init --addr 127.200.0.1 --dir "$dir" "$@" 2>&1; }}; {script}"#
+        r#"dir=$1.host; init() {{ "$0" init --addr 127.200.0.1 --dir "$dir" "$@" 2>&1; }}; {script}"#
     );
     succeed(
         "unshare",

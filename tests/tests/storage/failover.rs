@@ -1,5 +1,5 @@
-//! Tests host failures. Clients of other nodes see a short stall and no error. Clients of the failed node
-//! continue when it restarts, or fail over to another node.
+//! Tests host failures. Clients of other hosts see a short stall and no error. Clients of the failed host
+//! continue when it restarts, or fail over to another host.
 
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::initiator::Protocol;
@@ -10,12 +10,12 @@ use holdfast_tests::writer::{Report, WritePlan, Writer};
 use holdfast_tests::{record_measurement, until};
 use std::time::{Duration, Instant};
 
-/// Goal for the longest I/O stall when the owner's node fails. `REPLICA_GOAL` applies when another node
+/// Goal for the longest I/O stall when the owner's host fails. `REPLICA_GOAL` applies when another host
 /// fails.
 const OWNER_GOAL: Duration = Duration::from_secs(3);
 const REPLICA_GOAL: Duration = Duration::from_millis(200);
 
-/// Kills and restarts `victim` while NBD and iSCSI writers use node `through`, and records their longest
+/// Kills and restarts `victim` while NBD and iSCSI writers use host `through`, and records their longest
 /// stall. Pass the returned reports to [`assert_intact`].
 fn kill_under_writes(
     cluster: &mut Cluster,
@@ -37,7 +37,7 @@ fn kill_under_writes(
     let moment = Instant::now();
     cluster.kill(victim);
     wait_more(1000);
-    cluster.start_node(victim);
+    cluster.start_host(victim);
     cluster.wait_healthy();
     wait_more(300);
     writers.map(|(protocol, writer)| {
@@ -49,48 +49,48 @@ fn kill_under_writes(
     })
 }
 
-/// Asserts that no writer saw an error, every node returns the written data, and all copies are identical.
+/// Asserts that no writer saw an error, every host returns the written data, and all copies are identical.
 fn assert_intact(cluster: &Cluster, reports: impl IntoIterator<Item = Report>) {
     reports.into_iter().for_each(|report| report.assert_intact(cluster, &[1, 2, 3]));
     cluster.assert_copies_equal();
 }
 
-/// Returns a node that is not in `not`.
+/// Returns a host that is not in `not`.
 fn another(not: &[usize]) -> usize {
-    (1..=3).find(|n| !not.contains(n)).expect("three nodes, at most two taken")
+    (1..=3).find(|n| !not.contains(n)).expect("three hosts, at most two taken")
 }
 
 #[test]
-fn the_owners_node_is_killed_and_a_writer_through_another_node_stalls_shortly() {
+fn the_owners_host_is_killed_and_a_writer_through_another_host_stalls_shortly() {
     let mut cluster = Cluster::start(3);
     let owner = cluster.owner(0);
-    let reports = kill_under_writes(&mut cluster, owner, another(&[owner]), "the owner's node", OWNER_GOAL);
+    let reports = kill_under_writes(&mut cluster, owner, another(&[owner]), "the owner's host", OWNER_GOAL);
     assert_intact(&cluster, reports);
 }
 
 #[test]
-fn a_replicas_node_is_killed_and_a_writer_hardly_notices() {
+fn a_replicas_host_is_killed_and_a_writer_hardly_notices() {
     let mut cluster = Cluster::start(3);
     let (owner, leader) = (cluster.owner(0), cluster.leader());
     let victim = another(&[owner, leader]);
     let reports =
-        kill_under_writes(&mut cluster, victim, another(&[victim]), "a replica's node", REPLICA_GOAL);
+        kill_under_writes(&mut cluster, victim, another(&[victim]), "a replica's host", REPLICA_GOAL);
     assert_intact(&cluster, reports);
 }
 
 #[test]
-fn the_control_leaders_node_is_killed_and_writes_continue() {
+fn the_control_leaders_host_is_killed_and_writes_continue() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     let through = another(&[leader]);
     // Move ownership away from the leader, so that the test does not also measure an owner failure.
     cluster.make_owner(through);
-    let reports = kill_under_writes(&mut cluster, leader, through, "the control leader's node", REPLICA_GOAL);
+    let reports = kill_under_writes(&mut cluster, leader, through, "the control leader's host", REPLICA_GOAL);
     assert_intact(&cluster, reports);
 }
 
 #[test]
-fn a_client_with_both_nodes_addresses_continues_over_the_other_one() {
+fn a_client_with_both_hosts_addresses_continues_over_the_other_one() {
     let mut cluster = Cluster::start(3);
     let owner = cluster.owner(0);
     let other = another(&[owner]);
@@ -102,7 +102,7 @@ fn a_client_with_both_nodes_addresses_continues_over_the_other_one() {
     let report = writer.stop();
     let stall = report.longest_wait_since(moment);
     record_measurement(
-        "a client whose own node died, which owned, goes on over another one after",
+        "a client whose own host died, which owned, goes on over another one after",
         stall,
         OWNER_GOAL,
     );
@@ -113,13 +113,13 @@ fn a_client_with_both_nodes_addresses_continues_over_the_other_one() {
 const STREAM_WRITES: usize = 1000;
 const WRITES_BEFORE_KILL: usize = 100;
 const STREAM_KIB: usize = 64;
-/// Time for which the killed node stays down. It exceeds both the reconnect interval and the NOP interval of
+/// Time for which the killed host stays down. It exceeds both the reconnect interval and the NOP interval of
 /// QEMU's iSCSI client.
 const OUTAGE: Duration = Duration::from_secs(6);
-/// Time to wait for responses that a node sent just before it was killed.
+/// Time to wait for responses that a host sent just before it was killed.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A client that is sending a stream of writes when its node dies.
+/// A client that is sending a stream of writes when its host dies.
 struct Stream {
     io: QemuIo,
     first_kib: usize,
@@ -151,8 +151,8 @@ impl Stream {
                 Err(said) => break said,
             }
         };
-        assert!(silence.contains("says nothing"), "a write failed while its node was away: {silence}");
-        assert_in_time(self.answered < STREAM_WRITES, "nothing was under way when the node died");
+        assert!(silence.contains("says nothing"), "a write failed while its host was away: {silence}");
+        assert_in_time(self.answered < STREAM_WRITES, "nothing was under way when the host died");
     }
 
     fn verify(&self, check: &str) {
@@ -163,32 +163,32 @@ impl Stream {
 }
 
 #[test]
-fn qemu_and_libiscsi_resume_their_writes_when_their_node_returns() {
+fn qemu_and_libiscsi_resume_their_writes_when_their_host_returns() {
     let mut cluster = Cluster::start(3);
-    let node = cluster.owner(0);
+    let host = cluster.owner(0);
     let image = format!(
         "driver=nbd,server.type=inet,server.host={},server.port=10809,export=demo,reconnect-delay=60",
-        cluster.address(node)
+        cluster.address(host)
     );
     let mut nbd = Stream::begin(&image, 0);
-    let mut iscsi = Stream::begin(&cluster.iscsi(node), 512 << 10);
+    let mut iscsi = Stream::begin(&cluster.iscsi(host), 512 << 10);
     nbd.take(WRITES_BEFORE_KILL);
     iscsi.take(WRITES_BEFORE_KILL);
-    cluster.kill(node);
+    cluster.kill(host);
     nbd.assert_stalls(OUTAGE);
     iscsi.assert_stalls(DRAIN_TIMEOUT);
-    cluster.start_node(node);
+    cluster.start_host(host);
     for (name, stream) in [("NBD", &mut nbd), ("iSCSI", &mut iscsi)] {
         let left = STREAM_WRITES - stream.answered;
         stream.take(left);
         println!("{name}: {left} of {STREAM_WRITES} writes waited for {OUTAGE:?} and ended well");
     }
-    nbd.verify(&cluster.iscsi(another(&[node])));
-    iscsi.verify(&cluster.nbd(another(&[node])));
+    nbd.verify(&cluster.iscsi(another(&[host])));
+    iscsi.verify(&cluster.nbd(another(&[host])));
 }
 
 #[test]
-fn an_iscsi_client_with_both_nodes_addresses_continues_over_the_other_one() {
+fn an_iscsi_client_with_both_hosts_addresses_continues_over_the_other_one() {
     let mut cluster = Cluster::start(3);
     let owner = cluster.owner(0);
     let other = another(&[owner]);
@@ -200,10 +200,10 @@ fn an_iscsi_client_with_both_nodes_addresses_continues_over_the_other_one() {
     drop(io);
     let moment = Instant::now();
     let mut io = QemuIo::open(&cluster.iscsi(other));
-    io.run("write -P 0x77 1M 64k", LIMIT).expect("it goes on over the other node");
+    io.run("write -P 0x77 1M 64k", LIMIT).expect("it goes on over the other host");
     let took = moment.elapsed();
     record_measurement(
-        "an iSCSI client whose own node died, which owned, goes on over another one after",
+        "an iSCSI client whose own host died, which owned, goes on over another one after",
         took,
         OWNER_GOAL,
     );
@@ -214,38 +214,38 @@ fn an_iscsi_client_with_both_nodes_addresses_continues_over_the_other_one() {
 
 const SEGMENT_BYTES: u64 = 1 << 30;
 
-/// Goal for the longest I/O stall during `holdfast node stop`.
+/// Goal for the longest I/O stall during `holdfast host stop`.
 const PLANNED_GOAL: Duration = Duration::from_millis(200);
 
-/// Stops `node` gracefully and restarts it while writers use another node, then checks their results.
+/// Stops `host` gracefully and restarts it while writers use another host, then checks their results.
 /// `firsts` holds the first block of each writer.
-fn planned_restart(cluster: &mut Cluster, node: usize, what: &str, firsts: &[u64]) {
-    let through = another(&[node]);
+fn planned_restart(cluster: &mut Cluster, host: usize, what: &str, firsts: &[u64]) {
+    let through = another(&[host]);
     let plan = |first: &u64| WritePlan { first: *first, ..WritePlan::through(cluster, through) };
     let writers: Vec<Writer> = firsts.iter().map(plan).map(Writer::start).collect();
     let wait_more = |count| writers.iter().for_each(|w| w.wait_more(count, LIMIT));
     wait_more(1000);
     let moment = Instant::now();
-    cluster.cli(node, &["node", "stop"]);
-    cluster.wait_exit(node);
+    cluster.cli(host, &["host", "stop"]);
+    cluster.wait_exit(host);
     let ended = moment.elapsed();
     wait_more(1000);
     until("control knows that it was stopped", LIMIT, || {
-        cluster.json(through, &["node", "show", &node.to_string()])["state"] == "stopped"
+        cluster.json(through, &["host", "show", &host.to_string()])["state"] == "stopped"
     });
     until("status shows the stop as planned", LIMIT, || {
         let said = cluster.cli(through, &["status"]);
         said.contains("is stopped on request") && !said.contains("does not answer")
     });
-    cluster.start_node(node);
+    cluster.start_host(host);
     cluster.wait_healthy();
-    // Check that the stop was clean. The `node-stopped` event is logged only if writeback finishes before the
+    // Check that the stop was clean. The `host-stopped` event is logged only if writeback finishes before the
     // shutdown timeout.
-    let events = cluster.json(node, &["events", "--last", "1000", "--recorded-by", &node.to_string()]);
-    let is_clean = events.as_array().is_some_and(|all| all.iter().any(|e| e["kind"] == "node-stopped"));
+    let events = cluster.json(host, &["events", "--last", "1000", "--recorded-by", &host.to_string()]);
+    let is_clean = events.as_array().is_some_and(|all| all.iter().any(|e| e["kind"] == "host-stopped"));
     let reports: Vec<_> = writers.into_iter().map(Writer::stop).collect();
     let stall = reports.iter().map(|r| r.longest_wait_since(moment)).max().unwrap_or_default();
-    println!("holdfast node stop of {what} ended after {ended:.3?}");
+    println!("holdfast host stop of {what} ended after {ended:.3?}");
     record_measurement(format!("longest stall at the planned stop of {what}"), stall, PLANNED_GOAL);
     if stall > PLANNED_GOAL {
         // Print the events that may explain the stall: activations, director decisions and the stop itself.

@@ -14,7 +14,7 @@ const EXTENTS: u64 = 24;
 const BLOCKS: u64 = EXTENTS * EXTENT_BLOCKS;
 const SEGMENT_BLOCKS: u64 = 1 << 18;
 
-/// Writes and discards scattered blocks through one node until `stop` is set, and reads each block before.
+/// Writes and discards scattered blocks through one host until `stop` is set, and reads each block before.
 /// Returns the version of each changed block.
 fn guest(address: &str, stop: &AtomicBool) -> BTreeMap<u64, u64> {
     let mut client = Client::connect(address, "child", LIMIT).expect("the clone opens");
@@ -31,7 +31,7 @@ fn guest(address: &str, stop: &AtomicBool) -> BTreeMap<u64, u64> {
         });
         match done {
             Err(error) if is_refusal(&error) => fail_run(format!("block {block}: {error}")),
-            other => other.expect("the guest's node stays up"),
+            other => other.expect("the guest's host stays up"),
         }
         // This waits for nothing. At full speed, the guest would soon leave no inherited block to flatten.
         std::thread::sleep(std::time::Duration::from_millis(5));
@@ -74,7 +74,7 @@ fn a_clone_is_flattened_under_writes_and_kills_and_its_origin_is_freed() {
     let (address, stop) = (cluster.address(1).to_owned(), AtomicBool::new(false));
     let versions = std::thread::scope(|scope| {
         let (guest, ends) = (scope.spawn(|| guest(&address, &stop)), SetOnDrop(&stop));
-        // The node of the task dies, after the first blocks were copied.
+        // The host of the task dies, after the first blocks were copied.
         let begun = cluster.post(2, "/v1/volumes/child/flatten", &json!({})).expect("the task starts");
         let task = begun["id"].to_string();
         until("blocks are copied", LIMIT, || {
@@ -83,7 +83,7 @@ fn a_clone_is_flattened_under_writes_and_kills_and_its_origin_is_freed() {
             task.is_some_and(|task| task["state"] != "running" || !task["progress"].is_null())
         });
         cluster.kill(2);
-        cluster.start_node(2);
+        cluster.start_host(2);
         // A fast host may have finished before the kill.
         if cluster.try_cli(1, &["task", "wait", &task]).is_err() {
             cluster.run(3, "volume flatten child");
@@ -102,7 +102,7 @@ fn a_clone_is_flattened_under_writes_and_kills_and_its_origin_is_freed() {
     assert_eq!(cluster.json(1, &["bin", "held"])["items"], json!([]));
     // Each clone has as much data as the origin had. The child also has its discard bits.
     until("the origin's space is free", LIMIT, || {
-        (1..=3).all(|node| cluster.allocated(node) == 2 * (EXTENTS + 1) + 1)
+        (1..=3).all(|host| cluster.allocated(host) == 2 * (EXTENTS + 1) + 1)
     });
 
     cluster.assert_content(3, "grandchild", &early);

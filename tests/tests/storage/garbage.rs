@@ -58,7 +58,7 @@ fn garbage_on_every_port_ends_that_connection_and_nothing_else() {
             let _ = stream.read(&mut [0; 1024]);
         }
     }
-    (1..=3).for_each(|n| assert!(cluster.is_running(n), "garbage ended node {n}"));
+    (1..=3).for_each(|n| assert!(cluster.is_running(n), "garbage ended host {n}"));
     assert_serves(&cluster, 1);
 }
 
@@ -99,7 +99,7 @@ fn a_thousand_silent_connections_and_half_logins_stop_nobody_and_cost_little() {
 }
 
 #[test]
-fn a_node_without_a_certificate_cannot_speak_to_the_others() {
+fn a_host_without_a_certificate_cannot_speak_to_the_others() {
     let cluster = Cluster::start(1);
     // A TLS handshake without a client certificate must fail with the matching alert.
     for port in [7400, 7401] {
@@ -113,10 +113,10 @@ fn a_node_without_a_certificate_cannot_speak_to_the_others() {
 }
 
 #[test]
-fn a_node_with_the_certificate_of_another_cluster_cannot_join_read_or_write() {
+fn a_host_with_the_certificate_of_another_cluster_cannot_join_read_or_write() {
     let foreign = {
-        // Copy the identity (key and certificate) of node 3 of a second cluster. It will replace that of our
-        // node 3, whose daemon starts only if the node ID matches.
+        // Copy the identity (key and certificate) of host 3 of a second cluster. It will replace that of our
+        // host 3, whose daemon starts only if the host ID matches.
         let other = Cluster::start(3);
         let kept = tempfile::tempdir().expect("a folder");
         let to = kept.path().join("identity");
@@ -130,14 +130,14 @@ fn a_node_with_the_certificate_of_another_cluster_cannot_join_read_or_write() {
     succeed("rm", &["-r", &identity.to_string_lossy()]);
     succeed("cp", &["-r", &foreign.path().join("identity").to_string_lossy(), &identity.to_string_lossy()]);
     cluster.spawn(3);
-    // With the foreign identity, node 3 cannot rejoin. The other nodes keep serving.
+    // With the foreign identity, host 3 cannot rejoin. The other hosts keep serving.
     assert_serves(&cluster, 2);
-    until("node 3 is down for the others", LIMIT, || {
+    until("host 3 is down for the others", LIMIT, || {
         let status = cluster.json(1, &["status"]);
-        status["nodes"].as_array().is_some_and(|n| n.iter().any(|n| n["id"] == 3 && n["state"] == "down"))
+        status["hosts"].as_array().is_some_and(|n| n.iter().any(|n| n["id"] == 3 && n["state"] == "down"))
     });
-    // Check that node 3 is down because its certificate is rejected, and not because its daemon has exited.
-    cluster.wait_event("no-connection", "node 3", "does not belong to this cluster");
+    // Check that host 3 is down because its certificate is rejected, and not because its daemon has exited.
+    cluster.wait_event("no-connection", "host 3", "does not belong to this cluster");
     assert!(!cluster.is_healthy());
     assert_serves(&cluster, 3);
 }

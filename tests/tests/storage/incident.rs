@@ -2,13 +2,13 @@
 //! loopback, and all lose the storage network at once. In the incident, every host fenced itself.
 //!
 //! The kernel has its own timeouts. It aborts an unanswered command, resets the logical unit, and fails the
-//! command after a few rounds. The failure aborts the file system's journal and makes an OCFS2 node fence
+//! command after a few rounds. The failure aborts the file system's journal and makes an OCFS2 host fence
 //! itself. By default this takes Linux seven minutes. The test divides each timeout by 15, so its outage
 //! corresponds to ten minutes.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::guest::Guest;
-use holdfast_tests::hosts::{Cut, isolated};
+use holdfast_tests::namespaces::{Cut, isolated};
 use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 use std::time::{Duration, Instant};
@@ -30,7 +30,7 @@ fn connect(guest: &mut Guest, host: usize) {
     let manual = config_from_manual("/etc/iscsi/iscsid.conf");
     let target = format!("-T iqn.2026-11.io.holdfast:{VOLUME} -p 10.0.2.2");
     guest.run(&format!(
-        "mkdir -p /run/lock /var/lib/iscsi /etc/iscsi/nodes /etc/iscsi/send_targets
+        "mkdir -p /run/lock /var/lib/iscsi /etc/iscsi/hosts /etc/iscsi/send_targets
          echo InitiatorName=iqn.2026-11.test:host{host} >/etc/iscsi/initiatorname.iscsi
          cat >/etc/iscsi/iscsid.conf <<'END'
 {manual}node.session.err_timeo.abort_timeout = 1
@@ -63,12 +63,12 @@ fn join_o2cb(guest: &mut Guest, host: usize) {
          cluster=/sys/kernel/config/cluster/vms
          mkdir $cluster
          for i in 1 2; do
-             mkdir $cluster/node/host$i
-             echo 7777 >$cluster/node/host$i/ipv4_port
-             echo 10.78.0.$i >$cluster/node/host$i/ipv4_address
-             echo $i >$cluster/node/host$i/num
+             mkdir $cluster/host/host$i
+             echo 7777 >$cluster/host/host$i/ipv4_port
+             echo 10.78.0.$i >$cluster/host/host$i/ipv4_address
+             echo $i >$cluster/host/host$i/num
          done
-         echo 1 >$cluster/node/host{host}/local
+         echo 1 >$cluster/host/host{host}/local
          echo 16 >$cluster/heartbeat/dead_threshold"
     ));
 }
@@ -106,7 +106,7 @@ fn hosts_that_share_a_file_system_survive_a_storage_network_outage() {
         );
         for (_, guest) in &mut guests {
             // Sleep after mounting, so that a few OCFS2 heartbeats pass (2 s apart). Only then can an OCFS2
-            // node negotiate a longer timeout with its peers.
+            // host negotiate a longer timeout with its peers.
             guest.run("mount.ocfs2 /dev/sda /mnt && sleep 5");
             guest.run(WRITE);
         }
@@ -117,10 +117,10 @@ fn hosts_that_share_a_file_system_survive_a_storage_network_outage() {
 
         for host in 1..=3 {
             let others: Vec<usize> = (1..=3).filter(|other| *other != host).collect();
-            cluster.hosts().cut(host, &others, Cut::All);
+            cluster.namespaces().cut(host, &others, Cut::All);
         }
         std::thread::sleep(OUTAGE);
-        (1..=3).for_each(|host| cluster.hosts().heal(host));
+        (1..=3).for_each(|host| cluster.namespaces().heal(host));
         let healed = Instant::now();
 
         for (host, guest) in &mut guests {

@@ -1,4 +1,4 @@
-//! Runs third-party initiators against every node over both protocols. Data written with one protocol is
+//! Runs third-party initiators against every host over both protocols. Data written with one protocol is
 //! verified with the other.
 
 use holdfast_tests::cluster::VOLUME;
@@ -18,14 +18,14 @@ fn image(folder: &Path, version: u64) -> PathBuf {
 }
 
 #[test]
-fn qemu_img_copies_in_through_one_protocol_and_out_through_the_other_on_every_node() {
+fn qemu_img_copies_in_through_one_protocol_and_out_through_the_other_on_every_host() {
     let cluster = Cluster::start(3);
-    for node in 1..=3 {
-        let image = image(cluster.folder(), node as u64);
+    for host in 1..=3 {
+        let image = image(cluster.folder(), host as u64);
         let image = image.to_string_lossy();
-        let (to, from) = match node % 2 {
-            0 => (cluster.iscsi(node), cluster.nbd(node % 3 + 1)),
-            _ => (cluster.nbd(node), cluster.iscsi(node % 3 + 1)),
+        let (to, from) = match host % 2 {
+            0 => (cluster.iscsi(host), cluster.nbd(host % 3 + 1)),
+            _ => (cluster.nbd(host), cluster.iscsi(host % 3 + 1)),
         };
         succeed("qemu-img", &["convert", "-n", "-f", "raw", "-O", "raw", &image, &to]);
         succeed("qemu-img", &["compare", "-f", "raw", "-F", "raw", &image, &from]);
@@ -41,9 +41,9 @@ fn qemu_img_copies_in_through_one_protocol_and_out_through_the_other_on_every_no
 #[test]
 fn qemu_io_patterns_written_over_nbd_read_over_iscsi_and_the_other_way_round() {
     let cluster = Cluster::start(3);
-    for node in 1..=3 {
-        let mut nbd = QemuIo::open(&cluster.nbd(node));
-        let mut iscsi = QemuIo::open(&cluster.iscsi(node % 3 + 1));
+    for host in 1..=3 {
+        let mut nbd = QemuIo::open(&cluster.nbd(host));
+        let mut iscsi = QemuIo::open(&cluster.iscsi(host % 3 + 1));
         // Test whole blocks, a sector within a block, and a range that crosses block and extent boundaries.
         for (pattern, range) in [("0x11", "0 64k"), ("0x22", "70144 512"), ("0x33", "1045504 6656")] {
             nbd.run(&format!("write -P {pattern} {range}"), LIMIT).expect("NBD writes");
@@ -56,7 +56,7 @@ fn qemu_io_patterns_written_over_nbd_read_over_iscsi_and_the_other_way_round() {
         iscsi.run("discard 2560k 512k", LIMIT).expect("iSCSI discards");
         nbd.run("read -P 0 2560k 512k", LIMIT).expect("what was discarded reads as zeroes");
         drop((nbd, iscsi));
-        for image in [cluster.nbd(node), cluster.iscsi(node)] {
+        for image in [cluster.nbd(host), cluster.iscsi(host)] {
             succeed(
                 "qemu-io",
                 &[
@@ -76,20 +76,20 @@ fn qemu_io_patterns_written_over_nbd_read_over_iscsi_and_the_other_way_round() {
 }
 
 #[test]
-fn iscsi_tools_find_the_volume_on_every_node_with_its_size() {
+fn iscsi_tools_find_the_volume_on_every_host_with_its_size() {
     let cluster = Cluster::start(3);
     let mut serials = Vec::new();
-    for node in 1..=3 {
-        let portal = format!("iscsi://{}:3260", cluster.address(node));
+    for host in 1..=3 {
+        let portal = format!("iscsi://{}:3260", cluster.address(host));
         let listed = succeed("iscsi-ls", &["-s", &portal]);
         assert!(listed.contains(&format!("iqn.2026-11.io.holdfast:{VOLUME}")), "{listed}");
-        let capacity = succeed("iscsi-readcapacity16", &[&cluster.iscsi(node)]);
+        let capacity = succeed("iscsi-readcapacity16", &[&cluster.iscsi(host)]);
         assert!(capacity.contains(&SIZE.to_string()), "{capacity}");
-        let inquiry = succeed("iscsi-inq", &[&cluster.iscsi(node)]);
+        let inquiry = succeed("iscsi-inq", &[&cluster.iscsi(host)]);
         assert!(inquiry.to_lowercase().contains("holdfast"), "{inquiry}");
-        serials.push(succeed("iscsi-inq", &["-e", "1", "-c", "0x83", &cluster.iscsi(node)]));
+        serials.push(succeed("iscsi-inq", &["-e", "1", "-c", "0x83", &cluster.iscsi(host)]));
     }
-    // Multipath groups paths by the device identification page, so the page must be identical on all nodes.
+    // Multipath groups paths by the device identification page, so the page must be identical on all hosts.
     let naa = |text: &String| {
         text.lines().filter(|l| l.contains("Designator:")).map(str::to_owned).collect::<Vec<_>>()
     };
@@ -97,21 +97,21 @@ fn iscsi_tools_find_the_volume_on_every_node_with_its_size() {
 }
 
 #[test]
-fn nbdinfo_and_nbdcopy_work_against_every_node() {
+fn nbdinfo_and_nbdcopy_work_against_every_host() {
     let cluster = Cluster::start(3);
     let image = image(cluster.folder(), 9);
-    for node in 1..=3 {
-        let info = succeed("nbdinfo", &[&cluster.nbd(node)]);
+    for host in 1..=3 {
+        let info = succeed("nbdinfo", &[&cluster.nbd(host)]);
         assert!(info.contains(&SIZE.to_string()) && info.contains("can_multi_conn: true"), "{info}");
-        let list = succeed("nbdinfo", &["--list", &format!("nbd://{}:10809", cluster.address(node))]);
+        let list = succeed("nbdinfo", &["--list", &format!("nbd://{}:10809", cluster.address(host))]);
         assert!(list.contains(VOLUME), "{list}");
-        let copy = cluster.folder().join(format!("copy{node}"));
-        succeed("nbdcopy", &[&image.to_string_lossy(), &cluster.nbd(node)]);
-        succeed("nbdcopy", &[&cluster.nbd(node % 3 + 1), &copy.to_string_lossy()]);
+        let copy = cluster.folder().join(format!("copy{host}"));
+        succeed("nbdcopy", &[&image.to_string_lossy(), &cluster.nbd(host)]);
+        succeed("nbdcopy", &[&cluster.nbd(host % 3 + 1), &copy.to_string_lossy()]);
         let (wrote, read) =
             (std::fs::read(&image).expect("readable"), std::fs::read(&copy).expect("readable"));
         assert_eq!(read.len() as u64, SIZE);
-        assert!(read.starts_with(&wrote), "the copy through node {node} differs");
+        assert!(read.starts_with(&wrote), "the copy through host {host} differs");
         std::fs::remove_file(&copy).expect("the copy is ours");
     }
     let map = succeed("nbdinfo", &["--map", &cluster.nbd(1)]);
@@ -119,11 +119,11 @@ fn nbdinfo_and_nbdcopy_work_against_every_node() {
 }
 
 #[test]
-fn fio_verifies_what_it_wrote_at_depth_against_every_node() {
+fn fio_verifies_what_it_wrote_at_depth_against_every_host() {
     let cluster = Cluster::start(3);
-    for node in 1..=3 {
-        let (name, uri) = (format!("--name=node{node}"), format!("--uri={}", cluster.nbd(node)));
-        let offset = format!("--offset={}M", node * 100);
+    for host in 1..=3 {
+        let (name, uri) = (format!("--name=host{host}"), format!("--uri={}", cluster.nbd(host)));
+        let offset = format!("--offset={}M", host * 100);
         let job = [
             "--ioengine=nbd",
             "--rw=randrw",

@@ -12,7 +12,7 @@ const PIECE: usize = 1 << 20;
 /// Number of 1 MiB writes per segment. The writes to one segment alone exceed what an owner may retain for an
 /// unreachable copy.
 const PIECES: u64 = 40;
-/// Maximum growth of a daemon's memory while another node is down: the `retained_bytes` limit plus allocator
+/// Maximum growth of a daemon's memory while another host is down: the `retained_bytes` limit plus allocator
 /// overhead. The test writes about three times as much in that time.
 const MAX_MEMORY_GROWTH: u64 = 56 << 20;
 
@@ -26,20 +26,20 @@ fn write_to_each(cluster: &Cluster, byte: u8) {
     }
 }
 
-/// Makes `node` the owner of every segment by reading through it. Ownership moves to the node that issues a
+/// Makes `host` the owner of every segment by reading through it. Ownership moves to the host that issues a
 /// segment's I/O.
-fn own_all(cluster: &Cluster, node: usize) {
-    let mut client = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
-    until("the node owns every segment", LIMIT, || {
+fn own_all(cluster: &Cluster, host: usize) {
+    let mut client = Client::connect(cluster.address(host), VOLUME, LIMIT).expect("the export opens");
+    until("the host owns every segment", LIMIT, || {
         for at in (0..SEGMENTS).map(|segment| segment * GIB) {
             (0..10).for_each(|_| _ = client.read(at, 4096).expect("a read"));
         }
-        (0..SEGMENTS as usize).all(|segment| cluster.owner(segment) == node)
+        (0..SEGMENTS as usize).all(|segment| cluster.owner(segment) == host)
     });
 }
 
 #[test]
-fn memory_retained_for_a_down_node_is_bounded_across_segments() {
+fn memory_retained_for_a_down_host_is_bounded_across_segments() {
     let options = Options { volume: format!("{SEGMENTS}G"), ..Options::new(3) };
     let mut cluster = Cluster::with(options.without_huge_pages());
     own_all(&cluster, 1);
@@ -51,7 +51,7 @@ fn memory_retained_for_a_down_node_is_bounded_across_segments() {
     let after = cluster.usage().1;
     println!("a copy of {SEGMENTS} segments is away: {} KiB", after.saturating_sub(before) >> 10);
     assert!(after <= before + MAX_MEMORY_GROWTH, "{} MiB are kept for it", (after - before) >> 20);
-    cluster.start_node(3);
+    cluster.start_host(3);
     cluster.wait_healthy();
     cluster.assert_copies_equal();
 }

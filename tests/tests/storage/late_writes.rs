@@ -1,11 +1,11 @@
 //! Tests delayed writes. A gateway freezes while it holds an unacknowledged write. The initiator rewrites the
-//! block through another node, and then the gateway resumes. The old write must not take effect
+//! block through another host, and then the gateway resumes. The old write must not take effect
 //! (replication.md H13).
 
 use holdfast_replication::dedup::MAX_FENCED_SESSIONS;
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
-use holdfast_tests::hosts::{self, Cut, isolated};
 use holdfast_tests::libiscsi::Session;
+use holdfast_tests::namespaces::{self, Cut, isolated};
 use holdfast_tests::nbd::{Client, Command};
 use holdfast_tests::pattern::{BLOCK, assert_version, content};
 use holdfast_tests::process::Signal;
@@ -19,7 +19,7 @@ const SHORT_WAIT: Duration = Duration::from_millis(300);
 /// Time to watch for a delayed write to take effect.
 const LATE_WRITE_WINDOW: Duration = Duration::from_secs(3);
 
-/// Returns a cluster, the node to freeze, and the node to which the initiator fails over. Neither node owns
+/// Returns a cluster, the host to freeze, and the host to which the initiator fails over. Neither host owns
 /// the segment, so the freeze does not affect the owner.
 fn start() -> (Cluster, usize, usize) {
     let cluster = Cluster::start(3);
@@ -29,17 +29,17 @@ fn start() -> (Cluster, usize, usize) {
     (cluster, owner % 3 + 1, (owner + 1) % 3 + 1)
 }
 
-fn log_in(cluster: &Cluster, node: usize, isid: u32) -> Session {
-    let portal = format!("{}:3260", hosts::enter(cluster.address(node)));
+fn log_in(cluster: &Cluster, host: usize, isid: u32) -> Session {
+    let portal = format!("{}:3260", namespaces::enter(cluster.address(host)));
     let target = format!("iqn.2026-11.io.holdfast:{VOLUME}");
     Session::login_as(&portal, &target, isid).expect("the login succeeds")
 }
 
 /// Sends SIGSTOP to a daemon and waits until all its threads have stopped, so that none can still process a
 /// request.
-fn freeze(cluster: &mut Cluster, node: usize) {
-    cluster.signal(node, Signal::Stop);
-    let threads = format!("/proc/{}/task", cluster.pid(node));
+fn freeze(cluster: &mut Cluster, host: usize) {
+    cluster.signal(host, Signal::Stop);
+    let threads = format!("/proc/{}/task", cluster.pid(host));
     until("every thread stands still", LIMIT, || {
         let threads = std::fs::read_dir(&threads).expect("the daemon runs").flatten();
         let mut states = threads.flat_map(|t| std::fs::read_to_string(t.path().join("stat")));
@@ -47,7 +47,7 @@ fn freeze(cluster: &mut Cluster, node: usize) {
     });
 }
 
-/// Freezes node `frozen` and simulates an initiator's failover to `other`. Returns the old and the new
+/// Freezes host `frozen` and simulates an initiator's failover to `other`. Returns the old and the new
 /// session, which have the same ISID. The old one has a write of block 0 (version 3) pending. The new one has
 /// written version 4.
 fn moved_session(cluster: &mut Cluster, frozen: usize, other: usize) -> (Session, Session) {
@@ -56,20 +56,20 @@ fn moved_session(cluster: &mut Cluster, frozen: usize, other: usize) -> (Session
     freeze(cluster, frozen);
     before.begin_write(0, &content(0, 3)).expect("the socket takes the write");
     let mut after = log_in(cluster, other, ISID);
-    after.write(0, &content(0, 4), LIMIT).expect("a write over the other node");
+    after.write(0, &content(0, 4), LIMIT).expect("a write over the other host");
     (before, after)
 }
 
-fn node_is_down(cluster: &Cluster, asked: usize, node: usize) -> bool {
-    let status = cluster.json(asked, &["node", "ls"]);
-    status.as_array().is_some_and(|nodes| {
-        nodes.iter().any(|n| n["id"].as_u64() == Some(node as u64) && n["state"] == "down")
+fn host_is_down(cluster: &Cluster, asked: usize, host: usize) -> bool {
+    let status = cluster.json(asked, &["host", "ls"]);
+    status.as_array().is_some_and(|hosts| {
+        hosts.iter().any(|n| n["id"].as_u64() == Some(host as u64) && n["state"] == "down")
     })
 }
 
 /// Asserts that block 0 stays at `version` for long enough that a delayed write would have appeared.
-fn assert_stays(cluster: &Cluster, node: usize, version: u64) {
-    let mut reader = Client::connect(cluster.address(node), VOLUME, LIMIT).expect("the export opens");
+fn assert_stays(cluster: &Cluster, host: usize, version: u64) {
+    let mut reader = Client::connect(cluster.address(host), VOLUME, LIMIT).expect("the export opens");
     let end = std::time::Instant::now() + LATE_WRITE_WINDOW;
     while std::time::Instant::now() < end {
         let data = reader.read(0, BLOCK).expect("a read");
@@ -94,7 +94,7 @@ fn a_frozen_gateways_write_does_not_land_after_its_initiator_logged_out_elsewher
     let (mut cluster, frozen, other) = start();
     let (mut before, after) = moved_session(&mut cluster, frozen, other);
     drop(after);
-    until("the frozen node is declared down", LIMIT, || node_is_down(&cluster, other, frozen));
+    until("the frozen host is declared down", LIMIT, || host_is_down(&cluster, other, frozen));
     cluster.signal(frozen, Signal::Cont);
     assert!(
         before.wait_response(LIMIT).is_err(),
@@ -105,7 +105,7 @@ fn a_frozen_gateways_write_does_not_land_after_its_initiator_logged_out_elsewher
 }
 
 /// The old session's write must not overwrite the new session's, even if the sessions share only the
-/// initiator name. This happens with libiscsi, which picks a random ISID for each login. The frozen node
+/// initiator name. This happens with libiscsi, which picks a random ISID for each login. The frozen host
 /// resumes shortly after the new write is sent or, in the last round, after it completes.
 #[test]
 fn a_frozen_gateways_write_does_not_land_after_its_initiator_reconnected_under_another_isid() {
@@ -121,7 +121,7 @@ fn a_frozen_gateways_write_does_not_land_after_its_initiator_reconnected_under_a
         after.begin_write(0, &content(0, version + 2)).expect("the socket takes the write");
         let early = after.wait_response(waits);
         cluster.signal(frozen, Signal::Cont);
-        early.or_else(|_| after.wait_response(LIMIT)).expect("a write over the other node");
+        early.or_else(|_| after.wait_response(LIMIT)).expect("a write over the other host");
         assert_stays(&cluster, other, version + 2);
         cluster.wait_healthy();
         version += 3;
@@ -129,7 +129,7 @@ fn a_frozen_gateways_write_does_not_land_after_its_initiator_reconnected_under_a
 }
 
 /// Packets between a gateway and the owner are delayed. The initiator aborts a write on that gateway. Once
-/// the abort is confirmed, it rewrites the block through another node. The aborted write must not overwrite
+/// the abort is confirmed, it rewrites the block through another host. The aborted write must not overwrite
 /// the new data.
 #[test]
 fn an_aborted_write_does_not_land_after_the_abort_is_confirmed() {
@@ -138,17 +138,17 @@ fn an_aborted_write_does_not_land_after_the_abort_is_confirmed() {
         let mut first = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
         first.write(0, &content(0, 1)).expect("a write before");
         let owner = cluster.owner(0);
-        let (node, other) = (owner % 3 + 1, (owner + 1) % 3 + 1);
-        let mut session = log_in(&cluster, node, ISID);
+        let (host, other) = (owner % 3 + 1, (owner + 1) % 3 + 1);
+        let mut session = log_in(&cluster, host, ISID);
         let mut path = log_in(&cluster, other, ISID + 1);
         session.write(0, &content(0, 2), LIMIT).expect("a write before");
-        cluster.hosts().cut(node, &[owner], Cut::All);
+        cluster.namespaces().cut(host, &[owner], Cut::All);
         let task = session.begin_write(0, &content(0, 3)).expect("the socket takes the write");
         let aborted = session.abort(task, SHORT_WAIT);
         if aborted.is_ok() {
             path.write(0, &content(0, 4), LIMIT).expect("a write over the other path");
         }
-        cluster.hosts().heal(node);
+        cluster.namespaces().heal(host);
         if aborted.is_err() {
             session.abort(task, LIMIT).expect("it is aborted once it is known what became of it");
             path.write(0, &content(0, 4), LIMIT).expect("a write over the other path");
@@ -158,10 +158,10 @@ fn an_aborted_write_does_not_land_after_the_abort_is_confirmed() {
 }
 
 /// The initiator has two concurrent sessions, as with multipath, so no new login reveals that it switched
-/// paths. The write pending on the frozen node must still fail, because a node that is declared down is
+/// paths. The write pending on the frozen host must still fail, because a host that is declared down is
 /// fenced.
 #[test]
-fn a_frozen_gateways_write_does_not_land_once_its_node_was_declared_down() {
+fn a_frozen_gateways_write_does_not_land_once_its_host_was_declared_down() {
     let (mut cluster, frozen, other) = start();
     let mut before = log_in(&cluster, frozen, ISID);
     let mut path = log_in(&cluster, other, ISID + 1);
@@ -169,7 +169,7 @@ fn a_frozen_gateways_write_does_not_land_once_its_node_was_declared_down() {
     path.write(BLOCK as u64, &content(1, 1), LIMIT).expect("a write over the other path");
     freeze(&mut cluster, frozen);
     before.begin_write(0, &content(0, 3)).expect("the socket takes the write");
-    until("the frozen node is declared down", LIMIT, || node_is_down(&cluster, other, frozen));
+    until("the frozen host is declared down", LIMIT, || host_is_down(&cluster, other, frozen));
     path.write(0, &content(0, 4), LIMIT).expect("a write over the other path");
     cluster.signal(frozen, Signal::Cont);
     assert!(before.wait_response(LIMIT).is_err(), "the write of a fenced gateway was answered as good");
@@ -177,7 +177,7 @@ fn a_frozen_gateways_write_does_not_land_once_its_node_was_declared_down() {
     path.write(0, &content(0, 5), LIMIT).expect("the other path goes on");
     log_in(&cluster, frozen, ISID)
         .write(0, &content(0, 6), LIMIT)
-        .expect("the thawed node serves a new login");
+        .expect("the thawed host serves a new login");
     cluster.wait_healthy();
 }
 
@@ -185,16 +185,16 @@ fn a_frozen_gateways_write_does_not_land_once_its_node_was_declared_down() {
 /// restarts with a new ISID, no later login replaces that session.
 #[test]
 fn sessions_of_initiators_that_died_while_they_wrote_are_not_kept_for_ever() {
-    let (mut cluster, node, other) = start();
+    let (mut cluster, host, other) = start();
     let kept = |cluster: &Cluster| cluster.metric(other, "holdfast_sessions_kept");
-    let mut dies = log_in(&cluster, node, ISID);
+    let mut dies = log_in(&cluster, host, ISID);
     dies.write(0, &content(0, 2), LIMIT).expect("a write before");
-    let mut lives = log_in(&cluster, node, ISID + 1);
+    let mut lives = log_in(&cluster, host, ISID + 1);
     lives.write(BLOCK as u64, &content(1, 1), LIMIT).expect("a write");
-    let others: Vec<usize> = (1..=3).filter(|n| *n != node).collect();
+    let others: Vec<usize> = (1..=3).filter(|n| *n != host).collect();
     others.iter().for_each(|other| freeze(&mut cluster, *other));
     dies.begin_write(0, &content(0, 3)).expect("the socket takes the write");
-    until("the write is under way", LIMIT, || cluster.metric(node, "holdfast_requests_waiting") > 0.0);
+    until("the write is under way", LIMIT, || cluster.metric(host, "holdfast_requests_waiting") > 0.0);
     drop(dies);
     others.iter().for_each(|other| cluster.signal(*other, Signal::Cont));
     cluster.wait_healthy();
@@ -207,18 +207,18 @@ fn sessions_of_initiators_that_died_while_they_wrote_are_not_kept_for_ever() {
 /// those can fail a login.
 const MAX_LOGIN_RETRIES: u32 = 10;
 
-/// An initiator logs in to two nodes alternately, and each login fences its previous session. After
+/// An initiator logs in to two hosts alternately, and each login fences its previous session. After
 /// `MAX_FENCED_SESSIONS` fences, a gateway starts a new incarnation. Other clients must not notice.
 #[test]
-fn an_initiator_that_changes_nodes_all_the_time_disturbs_nobody() {
-    let (cluster, node, other) = start();
+fn an_initiator_that_changes_hosts_all_the_time_disturbs_nobody() {
+    let (cluster, host, other) = start();
     let mut clients =
-        [node, other].map(|n| Client::connect(cluster.address(n), VOLUME, LIMIT).expect("the export opens"));
+        [host, other].map(|n| Client::connect(cluster.address(n), VOLUME, LIMIT).expect("the export opens"));
     let (logins, mut again) = (3 * MAX_FENCED_SESSIONS as u64, 0);
     let mut open = None;
     for n in 1..=logins {
         let session = loop {
-            let mut session = log_in(&cluster, if n % 2 == 0 { node } else { other }, ISID);
+            let mut session = log_in(&cluster, if n % 2 == 0 { host } else { other }, ISID);
             match session.write(0, &content(0, n + 1), LIMIT) {
                 Ok(()) => break session,
                 // The write fails if the gateway started a new incarnation while it was registering this
@@ -245,14 +245,14 @@ fn an_initiator_that_changes_nodes_all_the_time_disturbs_nobody() {
 }
 
 #[test]
-fn an_iscsi_initiator_that_stayed_with_a_frozen_node_keeps_its_session() {
+fn an_iscsi_initiator_that_stayed_with_a_frozen_host_keeps_its_session() {
     let (mut cluster, frozen, other) = start();
     let mut session = log_in(&cluster, frozen, ISID);
     session.write(0, &content(0, 2), LIMIT).expect("a write before");
     for version in [3, 4] {
         freeze(&mut cluster, frozen);
         session.begin_write(0, &content(0, version)).expect("the socket takes the write");
-        until("the frozen node is declared down", LIMIT, || node_is_down(&cluster, other, frozen));
+        until("the frozen host is declared down", LIMIT, || host_is_down(&cluster, other, frozen));
         cluster.signal(frozen, Signal::Cont);
         session
             .wait_response(LIMIT)
@@ -265,31 +265,31 @@ fn an_iscsi_initiator_that_stayed_with_a_frozen_node_keeps_its_session() {
 }
 
 #[test]
-fn writes_of_an_nbd_client_that_left_a_frozen_node_never_land() {
+fn writes_of_an_nbd_client_that_left_a_frozen_host_never_land() {
     let (mut cluster, frozen, other) = start();
     let mut before = Client::connect(cluster.address(frozen), VOLUME, LIMIT).expect("the export opens");
     before.write(0, &content(0, 2)).expect("a write before");
     freeze(&mut cluster, frozen);
     before.send(Command::Write, 0, BLOCK as u32, &content(0, 3)).expect("the socket takes the write");
     drop(before);
-    until("the frozen node is declared down", LIMIT, || node_is_down(&cluster, other, frozen));
+    until("the frozen host is declared down", LIMIT, || host_is_down(&cluster, other, frozen));
     let mut after = Client::connect(cluster.address(other), VOLUME, LIMIT).expect("the export opens");
-    after.write(0, &content(0, 4)).expect("a write over the other node");
+    after.write(0, &content(0, 4)).expect("a write over the other host");
     cluster.signal(frozen, Signal::Cont);
-    until("the thawed node is up", LIMIT, || !node_is_down(&cluster, other, frozen));
+    until("the thawed host is up", LIMIT, || !host_is_down(&cluster, other, frozen));
     assert_stays(&cluster, other, 4);
     cluster.wait_healthy();
 }
 
 #[test]
-fn an_nbd_client_that_stayed_with_a_frozen_node_gets_its_answer_when_it_thaws() {
+fn an_nbd_client_that_stayed_with_a_frozen_host_gets_its_answer_when_it_thaws() {
     let (mut cluster, frozen, other) = start();
     let mut client = Client::connect(cluster.address(frozen), VOLUME, LIMIT).expect("the export opens");
     client.write(0, &content(0, 2)).expect("a write before");
     freeze(&mut cluster, frozen);
     let cookie =
         client.send(Command::Write, 0, BLOCK as u32, &content(0, 3)).expect("the socket takes the write");
-    until("the frozen node is declared down", LIMIT, || node_is_down(&cluster, other, frozen));
+    until("the frozen host is declared down", LIMIT, || host_is_down(&cluster, other, frozen));
     cluster.signal(frozen, Signal::Cont);
     client.reply(cookie, 0).expect("the write is answered");
     assert_version(0, &client.read(0, BLOCK).expect("a read"), 3);
@@ -297,7 +297,7 @@ fn an_nbd_client_that_stayed_with_a_frozen_node_gets_its_answer_when_it_thaws() 
 }
 
 #[test]
-fn the_newer_of_two_quick_logins_wins_on_the_same_node_and_on_another() {
+fn the_newer_of_two_quick_logins_wins_on_the_same_host_and_on_another() {
     let cluster = Cluster::start(3);
     for round in 0..18 {
         let _older = log_in(&cluster, round % 3 + 1, ISID);

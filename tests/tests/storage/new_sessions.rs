@@ -11,7 +11,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 
-/// File descriptor limit for the daemon. The node itself needs a few dozen.
+/// File descriptor limit for the daemon. The host itself needs a few dozen.
 const FILES: &str = "256";
 
 /// Encodes an immediate iSCSI login request that moves from the operational stage to the full feature phase.
@@ -25,7 +25,7 @@ fn login(target: &str) -> Vec<u8> {
 }
 
 #[test]
-fn a_volume_can_be_used_over_a_node_that_has_not_heard_of_it() {
+fn a_volume_can_be_used_over_a_host_that_has_not_heard_of_it() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.leader();
     let late = leader % 3 + 1;
@@ -36,7 +36,7 @@ fn a_volume_can_be_used_over_a_node_that_has_not_heard_of_it() {
             .try_cli(leader, &create)
             .map_or_else(|said| said.contains("there is a volume named"), |_| true)
     });
-    // Send the login while the node is still frozen, so that it arrives before the cluster map that contains
+    // Send the login while the host is still frozen, so that it arrives before the cluster map that contains
     // the new volume. The login must succeed anyway.
     let mut initiator = TcpStream::connect((cluster.address(late), 3260)).expect("the socket listens");
     initiator.write_all(&login("new")).expect("the kernel takes it");
@@ -52,15 +52,15 @@ fn idle_initiators_do_not_exhaust_the_file_descriptors() {
     let mut cluster = Cluster::start(1);
     cluster.kill(1);
     let mut limited = Command::new("sh");
-    limited.args(["-c", "ulimit -n $0; exec \"$@\"", FILES]).arg(binary()).args(["node", "run", "--dir"]);
+    limited.args(["-c", "ulimit -n $0; exec \"$@\"", FILES]).arg(binary()).args(["host", "run", "--dir"]);
     limited.arg(cluster.dir(1));
     let daemon = ChildGuard::spawn_quiet(&mut limited);
-    until("the node serves", LIMIT, || Client::connect(cluster.address(1), VOLUME, LIMIT).is_ok());
+    until("the host serves", LIMIT, || Client::connect(cluster.address(1), VOLUME, LIMIT).is_ok());
     let files: usize = FILES.parse().expect("a number");
     let crowd: Vec<Client> =
         (0..files).map_while(|_| Client::connect(cluster.address(1), VOLUME, LIMIT).ok()).collect();
     println!("{} initiators with {FILES} files", crowd.len());
-    until("the node says that it does well", LIMIT, || cluster.json(1, &["status"])["health"] == "healthy");
+    until("the host says that it does well", LIMIT, || cluster.json(1, &["status"])["health"] == "healthy");
     until("an event tells of it", LIMIT, || {
         let events = cluster.json(1, &["events", "--last", "1000"]).to_string();
         events.contains("connection-refused") && events.contains("too many initiators are connected")
@@ -80,14 +80,14 @@ fn deleting_a_volume_in_use_requires_disconnect() {
     let mut client = Client::connect(cluster.address(2), VOLUME, LIMIT).expect("the export opens");
     client.write(0, &[1; 4096]).expect("a write");
     let said = cluster.refused(1, &["volume", "rm", VOLUME, "--yes"]);
-    assert!(said.contains("through node 2") && said.contains("--disconnect"), "{said}");
+    assert!(said.contains("through host 2") && said.contains("--disconnect"), "{said}");
     client.write(0, &[2; 4096]).expect("it is served as before");
     cluster.cli(1, &["volume", "rm", VOLUME, "--yes", "--disconnect"]);
     until("its session ends", LIMIT, || client.read(0, 4096).is_err());
 }
 
 #[test]
-fn a_volume_is_not_deleted_while_a_node_that_may_have_clients_is_silent_or_down() {
+fn a_volume_is_not_deleted_while_a_host_that_may_have_clients_is_silent_or_down() {
     let mut cluster = Cluster::start(3);
     let asked = cluster.leader();
     let silent = asked % 3 + 1;
@@ -100,7 +100,7 @@ fn a_volume_is_not_deleted_while_a_node_that_may_have_clients_is_silent_or_down(
     let mut client = Client::connect(cluster.address(silent), VOLUME, LIMIT).expect("the export opens");
     client.write(0, &[1; 4096]).expect("a write");
     cluster.signal(silent, Signal::Stop);
-    let why = format!("node {silent} does not answer");
+    let why = format!("host {silent} does not answer");
     assert_refused(&cluster, &why);
     cluster.wait_down(asked, silent);
     assert_refused(&cluster, &why);
@@ -108,15 +108,15 @@ fn a_volume_is_not_deleted_while_a_node_that_may_have_clients_is_silent_or_down(
     client.write(0, &[2; 4096]).expect("the client continues");
     drop(client);
 
-    // An iSCSI session must prevent the deletion even after its node's daemon has restarted. The session is
+    // An iSCSI session must prevent the deletion even after its host's daemon has restarted. The session is
     // then recorded only in the cluster map.
     let (portal, target) =
         (format!("{}:3260", cluster.address(silent)), format!("iqn.2026-11.io.holdfast:{VOLUME}"));
     let mut session = Session::login_as(&portal, &target, 1).expect("the login succeeds");
     session.write(0, &[3; 4096], LIMIT).expect("a write");
     cluster.kill(silent);
-    cluster.start_node(silent);
+    cluster.start_host(silent);
     cluster.wait_healthy();
-    assert_refused(&cluster, &format!("holdfast.bench:1 through node {silent}"));
+    assert_refused(&cluster, &format!("holdfast.bench:1 through host {silent}"));
     cluster.cli(asked, &["volume", "rm", VOLUME, "--yes", "--disconnect"]);
 }

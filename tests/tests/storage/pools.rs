@@ -75,7 +75,7 @@ fn a_second_pool_holds_every_kind_of_volume_and_is_deleted_only_when_empty() {
     cluster.run(1, &format!("disk rm {disk}"));
     cluster.run(1, "pool rebalance fast --pause");
     cluster.run(1, "pool rm fast");
-    until("the other node has dropped the pool", LIMIT, || cluster.json(2, &["pool", "ls"])[1].is_null());
+    until("the other host has dropped the pool", LIMIT, || cluster.json(2, &["pool", "ls"])[1].is_null());
     assert_ne!(
         cluster.json(2, &["pool", "create", "fast"])["balance"],
         "paused",

@@ -15,7 +15,7 @@ use std::time::Duration;
 /// First block for sequential bulk writes, beyond the range of the random writes.
 const BULK_FROM: u64 = 1 << 16;
 
-/// Runs two writers until `die` kills all nodes. The first writes random blocks. The second writes bulk data
+/// Runs two writers until `die` kills all hosts. The first writes random blocks. The second writes bulk data
 /// that it soon overwrites, partly with single blocks.
 fn write_until_all_die(cluster: &mut Cluster, die: impl FnOnce(&mut Cluster)) -> [Report; 2] {
     // Write without pauses, so that many requests are in flight at the crash.
@@ -31,7 +31,7 @@ fn write_until_all_die(cluster: &mut Cluster, die: impl FnOnce(&mut Cluster)) ->
 }
 
 #[test]
-fn all_nodes_are_killed_at_once_and_every_acknowledged_write_is_there() {
+fn all_hosts_are_killed_at_once_and_every_acknowledged_write_is_there() {
     let mut cluster = Cluster::start(3);
     for round in 0..2 {
         let reports = write_until_all_die(&mut cluster, Cluster::kill_all);
@@ -93,7 +93,7 @@ fn assert_nothing_is_lost(backend: &str, cuts: RangeInclusive<u64>) {
 }
 
 #[test]
-fn the_power_of_all_nodes_is_cut_and_every_acknowledged_write_is_there() {
+fn the_power_of_all_hosts_is_cut_and_every_acknowledged_write_is_there() {
     assert_nothing_is_lost("auto", 1..=2);
 }
 

@@ -9,7 +9,7 @@ use holdfast_tests::wait::LIMIT;
 use std::sync::mpsc;
 use std::time::Duration;
 
-/// Time for which a read must block while both other nodes are frozen. If the owner relied on its lease, it
+/// Time for which a read must block while both other hosts are frozen. If the owner relied on its lease, it
 /// would answer much sooner.
 const MIN_BLOCKED: Duration = Duration::from_millis(300);
 

@@ -13,30 +13,30 @@ use std::time::{Duration, Instant};
 
 const REPLACE_AFTER: Duration = Duration::from_secs(3);
 
-fn cluster(nodes: usize) -> Cluster {
-    let mut options = Options::new(nodes);
+fn cluster(hosts: usize) -> Cluster {
+    let mut options = Options::new(hosts);
     options.environment = vec![("HOLDFAST_REPLACE_AFTER".to_owned(), REPLACE_AFTER.as_secs().to_string())];
     Cluster::with(options)
 }
 
-fn disks(cluster: &Cluster, node: usize) -> Vec<Value> {
+fn disks(cluster: &Cluster, host: usize) -> Vec<Value> {
     let all = cluster.query_any(&["disk", "ls"]).as_array().cloned().unwrap_or_default();
-    all.into_iter().filter(|d| d["node"] == node).collect()
+    all.into_iter().filter(|d| d["host"] == host).collect()
 }
 
 #[test]
 fn a_lost_host_is_replaced_under_writes_and_frees_its_copy_if_it_returns() {
     let mut cluster = cluster(4);
     let (carriers, _) = cluster.copies();
-    let spare = (1..=4).find(|n| !carriers.contains(n)).expect("four nodes, three copies");
+    let spare = (1..=4).find(|n| !carriers.contains(n)).expect("four hosts, three copies");
     let free = |c: &Cluster, n: usize| disks(c, n)[0]["free"].as_u64().unwrap_or(0);
     // Compute `empty`, the free space above which a disk counts as empty. Even an empty disk reports less
-    // than its size, so wait for the spare node's report. Allow a 2% margin, because free space is reported
+    // than its size, so wait for the spare host's report. Allow a 2% margin, because free space is reported
     // in steps of 1%.
     let size = disks(&cluster, spare)[0]["size"].as_u64().unwrap_or(0);
-    until("control knows how much room the spare node has", LIMIT, || free(&cluster, spare) < size);
+    until("control knows how much room the spare host has", LIMIT, || free(&cluster, spare) < size);
     let empty = free(&cluster, spare) - free(&cluster, spare) / 50;
-    // Choose the owner's node as the one to lose. This is harder than losing a replica, because ownership
+    // Choose the owner's host as the one to lose. This is harder than losing a replica, because ownership
     // must move too.
     let lost = cluster.owner(0);
     let mut plan = WritePlan::through(&cluster, spare);
@@ -46,22 +46,22 @@ fn a_lost_host_is_replaced_under_writes_and_frees_its_copy_if_it_returns() {
     until("the copy that will be lost holds something", LIMIT, || free(&cluster, lost) < empty);
     let killed = Instant::now();
     cluster.kill(lost);
-    until("three copies are in sync again, none of them on the lost node", LIMIT, || {
-        let (nodes, in_sync) = cluster.copies();
-        in_sync && nodes.len() == 3 && !nodes.contains(&lost)
+    until("three copies are in sync again, none of them on the lost host", LIMIT, || {
+        let (hosts, in_sync) = cluster.copies();
+        in_sync && hosts.len() == 3 && !hosts.contains(&lost)
     });
     let took = killed.elapsed();
     println!("a lost host's copy was placed anew and in sync {took:.1?} after the SIGKILL");
     assert!(took >= REPLACE_AFTER, "it was not waited for");
-    assert!(cluster.copies().0.contains(&spare), "the spare node took it over");
+    assert!(cluster.copies().0.contains(&spare), "the spare host took it over");
     let events = cluster.events("copy-replaced");
-    let why = format!("node {lost} has been unavailable for too long");
+    let why = format!("host {lost} has been unavailable for too long");
     assert!(events.iter().any(|e| e["reason"] == why.as_str()), "no event says why: {events:?}");
     writer.wait_more(500, LIMIT);
     cluster.assert_copies_equal();
-    // Restart the lost node. Its copy has been replaced, so the node must free that copy and not use it
+    // Restart the lost host. Its copy has been replaced, so the host must free that copy and not use it
     // again.
-    cluster.start_node(lost);
+    cluster.start_host(lost);
     cluster.wait_healthy();
     until("its old copy is freed", LIMIT, || free(&cluster, lost) >= empty);
     assert_eq!(disks(&cluster, lost)[0]["copies"], 0);
@@ -81,7 +81,7 @@ fn a_disk_that_died_is_replaced_by_the_one_added_at_its_path_under_writes() {
     writer.wait_more(500, LIMIT);
     cluster.kill(lost);
     std::fs::remove_file(cluster.disk(lost)).expect("the disk can be taken away");
-    cluster.start_node(lost);
+    cluster.start_host(lost);
     let missing = |c: &Cluster| disks(c, lost)[0]["state"] == "missing";
     until("the disk is found to be missing", LIMIT, || missing(&cluster));
     let says = |c: &Cluster, words: &str| {
@@ -107,9 +107,9 @@ fn a_disk_that_died_is_replaced_by_the_one_added_at_its_path_under_writes() {
     assert_eq!(state(&cluster, false).0.as_deref(), Some("ok"));
     writer.wait_more(500, LIMIT);
     cluster.assert_copies_equal();
-    // The new disk has the same path as the dead one. After a restart, the node must not confuse the two.
+    // The new disk has the same path as the dead one. After a restart, the host must not confuse the two.
     cluster.kill(lost);
-    cluster.start_node(lost);
+    cluster.start_host(lost);
     cluster.wait_healthy();
     assert_eq!(state(&cluster, true).0.as_deref(), Some("missing"));
     assert_eq!(cluster.events("disk-regressed"), Vec::<Value>::new(), "no disk was taken for another");
@@ -126,67 +126,67 @@ fn a_host_that_was_removed_has_no_vote_and_changes_nothing_when_it_is_back() {
     let name = lost.to_string();
     let writer = Writer::start(WritePlan::through(&cluster, others[0]));
     writer.wait_more(500, LIMIT);
-    let said = cluster.refused(others[0], &["node", "rm", &name]);
-    assert!(said.contains("is still running") && said.contains("holdfast node stop"), "{said}");
+    let said = cluster.refused(others[0], &["host", "rm", &name]);
+    assert!(said.contains("is still running") && said.contains("holdfast host stop"), "{said}");
     cluster.kill(lost);
-    until("the node is down", LIMIT, || node(&cluster, lost).is_some_and(|n| n["state"] == "down"));
-    let said = cluster.refused(others[1], &["node", "rm", &name]);
+    until("the host is down", LIMIT, || host(&cluster, lost).is_some_and(|n| n["state"] == "down"));
+    let said = cluster.refused(others[1], &["host", "rm", &name]);
     assert!(said.contains("still holds 1 copies of segments"), "{said}");
     until("its copy has another place", LIMIT, || {
-        let (nodes, in_sync) = cluster.copies();
-        in_sync && !nodes.contains(&lost)
+        let (hosts, in_sync) = cluster.copies();
+        in_sync && !hosts.contains(&lost)
     });
-    // `node rm` now succeeds, because the node is down and holds no copies. Any node accepts the command.
-    cluster.cli(others[2], &["node", "rm", &name]);
-    assert!(node(&cluster, lost).is_none() && disks(&cluster, lost).is_empty());
+    // `host rm` now succeeds, because the host is down and holds no copies. Any host accepts the command.
+    cluster.cli(others[2], &["host", "rm", &name]);
+    assert!(host(&cluster, lost).is_none() && disks(&cluster, lost).is_empty());
     until("the others are healthy", LIMIT, || cluster.query_any(&["status"])["health"] == "healthy");
-    assert_eq!(cluster.events("node-removed").len(), 1);
-    // Check that the removed node has lost its vote: kill another node and commit a change. If there were
-    // still four voters, the two running nodes would have no majority.
+    assert_eq!(cluster.events("host-removed").len(), 1);
+    // Check that the removed host has lost its vote: kill another host and commit a change. If there were
+    // still four voters, the two running hosts would have no majority.
     cluster.kill(others[2]);
     cluster.cli(others[0], &["volume", "create", "other", "--size", "64M", "--copies", "1"]);
     writer.wait_more(500, LIMIT);
-    // The removed node restarts. It learns of its removal and keeps running without disturbing the cluster.
-    cluster.start_node(lost);
-    until("the removed node says so itself", LIMIT, || {
+    // The removed host restarts. It learns of its removal and keeps running without disturbing the cluster.
+    cluster.start_host(lost);
+    until("the removed host says so itself", LIMIT, || {
         let status = cluster.json(lost, &["status"]);
         status["problems"][0]["summary"]
             .as_str()
-            .is_some_and(|p| p.contains("this node was removed from the cluster"))
+            .is_some_and(|p| p.contains("this host was removed from the cluster"))
     });
     let order = ["volume", "resize", VOLUME, "--size", "2G"];
-    assert!(cluster.refused(lost, &order).contains("this node was removed from the cluster"));
+    assert!(cluster.refused(lost, &order).contains("this host was removed from the cluster"));
     cluster.wait_event("connection-refused", "not a member", "was removed, stop its daemon");
-    cluster.start_node(others[2]);
+    cluster.start_host(others[2]);
     let said_by = |n: usize| cluster.try_json(n, &["status"]).unwrap_or_default();
     until("the others are healthy", LIMIT, || others.iter().all(|n| said_by(*n)["health"] == "healthy"));
-    assert_eq!(said_by(others[0])["nodes"].as_array().map(Vec::len), Some(3));
-    assert!(cluster.is_running(lost), "nothing ended the removed node's daemon");
-    // The removed node must learn of its removal even if it restarts without its Raft state.
+    assert_eq!(said_by(others[0])["hosts"].as_array().map(Vec::len), Some(3));
+    assert!(cluster.is_running(lost), "nothing ended the removed host's daemon");
+    // The removed host must learn of its removal even if it restarts without its Raft state.
     cluster.kill(lost);
     std::fs::remove_dir_all(cluster.dir(lost).join("control")).expect("it can be removed");
-    cluster.start_node(lost);
+    cluster.start_host(lost);
     until("it is told again", LIMIT, || {
         let status = cluster.try_json(lost, &["status"]).unwrap_or_default();
         status["problems"][0]["summary"]
             .as_str()
-            .is_some_and(|p| p.contains("this node was removed from the cluster"))
+            .is_some_and(|p| p.contains("this host was removed from the cluster"))
     });
-    // Stop the removed node and verify the written data. Then check that a host can still join as a new node.
+    // Stop the removed host and verify the written data. Then check that a host can still join as a new host.
     cluster.kill(lost);
     writer.wait_more(500, LIMIT);
     let report = writer.stop();
     println!("longest stall of a write meanwhile: {:.3?}", report.longest_wait());
     report.assert_intact(&cluster, &others);
-    let again = cluster.add_node("1G", None);
+    let again = cluster.add_host("1G", None);
     until("the host that joined anew is up", LIMIT, || {
-        node(&cluster, again).is_some_and(|n| n["state"] == "up")
+        host(&cluster, again).is_some_and(|n| n["state"] == "up")
     });
     cluster.assert_copies_equal();
 }
 
-fn node(cluster: &Cluster, number: usize) -> Option<Value> {
-    let all = cluster.query_any(&["node", "ls"]).as_array().cloned().unwrap_or_default();
+fn host(cluster: &Cluster, number: usize) -> Option<Value> {
+    let all = cluster.query_any(&["host", "ls"]).as_array().cloned().unwrap_or_default();
     all.into_iter().find(|n| n["id"] == number)
 }
 
@@ -201,10 +201,10 @@ fn a_lost_disk_that_was_removed_is_not_opened_when_it_is_found_again() {
     assert!(said.contains("is still in service"), "{said}");
     cluster.kill(lost);
     std::fs::rename(&file, &away).expect("the disk can be taken away");
-    cluster.start_node(lost);
+    cluster.start_host(lost);
     until("its copy has another place", LIMIT, || {
-        let (nodes, in_sync) = cluster.copies();
-        in_sync && !nodes.contains(&lost)
+        let (hosts, in_sync) = cluster.copies();
+        in_sync && !hosts.contains(&lost)
     });
     assert_eq!(cluster.json(lost, &["disk", "show", &id[..8]])["state"], "missing");
     cluster.cli(cluster.owner(0), &["disk", "rm", &id[..8]]);
@@ -212,7 +212,7 @@ fn a_lost_disk_that_was_removed_is_not_opened_when_it_is_found_again() {
     assert!(cluster.refused(lost, &["disk", "rm", &id]).contains("does not exist"));
     cluster.kill(lost);
     std::fs::rename(&away, &file).expect("the disk can be put back");
-    cluster.start_node(lost);
+    cluster.start_host(lost);
     until("it is said that the disk is not opened", LIMIT, || !cluster.events("disk-skipped").is_empty());
     cluster.wait_healthy();
     assert!(disks(&cluster, lost).is_empty());
@@ -239,7 +239,7 @@ fn opening_a_disk_is_retried_until_it_succeeds_and_is_recorded() {
     let (file, away) = (cluster.disk(late).to_owned(), cluster.folder().join("late"));
     cluster.kill(late);
     std::fs::rename(&file, &away).expect("the disk can be taken away");
-    cluster.start_node(late);
+    cluster.start_host(late);
     until("the disk is found to be missing", LIMIT, || is(&cluster, "missing"));
     writer.wait_more(500, LIMIT);
     std::fs::rename(&away, &file).expect("the disk can be put back");
@@ -251,7 +251,7 @@ fn opening_a_disk_is_retried_until_it_succeeds_and_is_recorded() {
     cluster.kill(late);
     let openings = cluster.dir(late).join("openings.json").display().to_string();
     holdfast_tests::succeed("mount", &["--bind", &openings, &openings]);
-    cluster.start_node(late);
+    cluster.start_host(late);
     until("the disk is not used", LIMIT, || refused(&cluster) == 2);
     until("its copies are waited for", LIMIT, || is(&cluster, "silent"));
     holdfast_tests::succeed("umount", &[&openings]);
@@ -268,26 +268,26 @@ fn opening_a_disk_is_retried_until_it_succeeds_and_is_recorded() {
 #[test]
 fn a_disk_whose_addition_fails_is_not_used() {
     let cluster = cluster(3);
-    let node = cluster.owner(0);
-    let ids = |c: &Cluster| disks(c, node).iter().map(|d| d["id"].to_string()).collect::<Vec<_>>();
+    let host = cluster.owner(0);
+    let ids = |c: &Cluster| disks(c, host).iter().map(|d| d["id"].to_string()).collect::<Vec<_>>();
     let before = ids(&cluster);
     // `disk add` must refuse a sparse file whose file system lacks space even for the journal.
     let small = SmallFs::mount(&cluster.folder().join("small"), 64);
     let sparse = small.path().join("disk");
     File::create(&sparse).and_then(|f| f.set_len(4 << 30)).expect("the file can be made");
     let sparse = sparse.display().to_string();
-    let why = cluster.refused(node, &["disk", "add", &sparse]);
+    let why = cluster.refused(host, &["disk", "add", &sparse]);
     println!("{why}");
     assert!(why.contains(&sparse) && why.contains("has only"), "{why}");
     // Replace `openings.json` with a directory. `disk add` then fails to record the disk locally, after the
     // control plane has registered it.
-    let openings = cluster.dir(node).join("openings.json");
+    let openings = cluster.dir(host).join("openings.json");
     let aside = openings.with_extension("aside");
     std::fs::rename(&openings, &aside)
         .and_then(|()| std::fs::create_dir(&openings))
         .expect("it can be moved");
     let path = cluster.folder().join("second").display().to_string();
-    let why = cluster.refused(node, &["disk", "add", &format!("{path}:1G")]);
+    let why = cluster.refused(host, &["disk", "add", &format!("{path}:1G")]);
     println!("{why}");
     assert_eq!(ids(&cluster), before);
     let refused = cluster.events("disk-refused");
@@ -295,10 +295,10 @@ fn a_disk_whose_addition_fails_is_not_used() {
     std::fs::remove_dir(&openings)
         .and_then(|()| std::fs::rename(&aside, &openings))
         .expect("it can be put back");
-    cluster.cli(node, &["disk", "add", &path]);
+    cluster.cli(host, &["disk", "add", &path]);
     let serves = |d: &Value| d["path"] == path.as_str() && d["state"] == "ok";
-    until("the disk serves", LIMIT, || disks(&cluster, node).iter().any(serves));
-    assert_eq!(disks(&cluster, node).len(), before.len() + 1);
+    until("the disk serves", LIMIT, || disks(&cluster, host).iter().any(serves));
+    assert_eq!(disks(&cluster, host).len(), before.len() + 1);
 }
 
 /// Simulates a daemon that died after registering a disk with the control plane, but before recording it
@@ -306,30 +306,30 @@ fn a_disk_whose_addition_fails_is_not_used() {
 #[test]
 fn a_disk_that_only_the_map_lists_is_reported_as_missing() {
     let mut cluster = cluster(3);
-    let node = cluster.owner(0) % 3 + 1;
-    let list = cluster.dir(node).join("disks.json");
-    let before = std::fs::read(&list).expect("the node has its list");
+    let host = cluster.owner(0) % 3 + 1;
+    let list = cluster.dir(host).join("disks.json");
+    let before = std::fs::read(&list).expect("the host has its list");
     let path = cluster.folder().join("second").display().to_string();
-    cluster.cli(node, &["disk", "add", &format!("{path}:1G")]);
+    cluster.cli(host, &["disk", "add", &format!("{path}:1G")]);
     let state = |c: &Cluster| {
-        disks(c, node).into_iter().find(|d| d["path"] == path.as_str()).map(|d| d["state"].clone())
+        disks(c, host).into_iter().find(|d| d["path"] == path.as_str()).map(|d| d["state"].clone())
     };
     until("the disk serves", LIMIT, || state(&cluster) == Some("ok".into()));
-    cluster.kill(node);
+    cluster.kill(host);
     std::fs::write(&list, before).expect("the list can be what it was");
-    cluster.start_node(node);
+    cluster.start_host(host);
     until("the disk is found to be missing", LIMIT, || state(&cluster) == Some("missing".into()));
     let problems = cluster.query_any(&["status"])["problems"].to_string();
-    assert!(problems.contains(&format!("{path} of node {node} is missing or cannot be used")), "{problems}");
+    assert!(problems.contains(&format!("{path} of host {host} is missing or cannot be used")), "{problems}");
     let refused = cluster.events("disk-refused");
     assert!(
         refused.iter().any(|e| e["reason"].as_str().is_some_and(|w| w.contains("disk add` was interrupted"))),
         "{refused:?}"
     );
     let id =
-        disks(&cluster, node).into_iter().find(|d| d["path"] == path.as_str()).expect("it is listed")["id"]
+        disks(&cluster, host).into_iter().find(|d| d["path"] == path.as_str()).expect("it is listed")["id"]
             .clone();
-    cluster.cli(node, &["disk", "rm", id.as_str().expect("an id")]);
+    cluster.cli(host, &["disk", "rm", id.as_str().expect("an id")]);
     cluster.wait_healthy();
     assert_eq!(state(&cluster), None);
 }
@@ -351,17 +351,17 @@ fn the_last_of_three_hosts_continues_after_the_operator_declares_two_lost() {
     let asked = others[0];
     for n in [carriers[0], carriers[1]] {
         cluster.kill(n);
-        until("the node is down", LIMIT, || node(&cluster, n).is_some_and(|n| n["state"] == "down"));
+        until("the host is down", LIMIT, || host(&cluster, n).is_some_and(|n| n["state"] == "down"));
     }
     // Start a second writer, which must stall until the volume is salvaged. It uses blocks that the first
     // writer did not touch.
     let waits = Writer::start(WritePlan { first: 1 << 16, ..WritePlan::through(&cluster, others[1]) });
-    cluster.cli(asked, &["node", "lost", &first]);
-    let said = cluster.refused(asked, &["node", "lost", &second]);
+    cluster.cli(asked, &["host", "lost", &first]);
+    let said = cluster.refused(asked, &["host", "lost", &second]);
     assert!(said.contains("may have no other copy") && said.contains("--accept-loss"), "{said}");
     let said = cluster.refused(asked, &["volume", "salvage", VOLUME, "--yes"]);
     assert!(said.contains("volume 'demo' has nothing to salvage"), "{said}");
-    cluster.cli(asked, &["node", "lost", &second, "--accept-loss"]);
+    cluster.cli(asked, &["host", "lost", &second, "--accept-loss"]);
     until("status says what to do", LIMIT, || {
         cluster.query_any(&["status"])["problems"].to_string().contains("holdfast volume salvage demo")
     });
@@ -372,13 +372,13 @@ fn the_last_of_three_hosts_continues_after_the_operator_declares_two_lost() {
     waits.wait_more(500, LIMIT);
     println!("from `volume salvage` to 500 answers to a writer: {:.1?}", salvaged.elapsed());
     until("three copies are in sync, none of them on a lost host", LIMIT, || {
-        let (nodes, in_sync) = cluster.copies();
-        in_sync && nodes.len() == 3 && !nodes.contains(&carriers[0]) && !nodes.contains(&carriers[1])
+        let (hosts, in_sync) = cluster.copies();
+        in_sync && hosts.len() == 3 && !hosts.contains(&carriers[0]) && !hosts.contains(&carriers[1])
     });
     // A lost host returns. Its disk starts empty, and it does not disturb the cluster.
-    cluster.start_node(carriers[1]);
+    cluster.start_host(carriers[1]);
     until("its old copy is gone", LIMIT, || disks(&cluster, carriers[1])[0]["incarnation"] == 2);
-    cluster.cli(asked, &["node", "rm", &first]);
+    cluster.cli(asked, &["host", "rm", &first]);
     cluster.wait_healthy();
     let after = waits.stop();
     after.assert_intact(&cluster, &[others[0], others[1], carriers[2]]);
@@ -437,14 +437,14 @@ fn a_running_host_that_was_declared_lost_is_not_used() {
     let first = writer.stop();
     cluster.signal(lost, Signal::Stop);
     let number = lost.to_string();
-    until("it is taken for lost", LIMIT, || cluster.try_cli(asked, &["node", "lost", &number]).is_ok());
-    // The lost node's copy must leave the in-sync set, which starts a new epoch. No writes are running, so
+    until("it is taken for lost", LIMIT, || cluster.try_cli(asked, &["host", "lost", &number]).is_ok());
+    // The lost host's copy must leave the in-sync set, which starts a new epoch. No writes are running, so
     // this cannot depend on the owner noticing the missing copy.
     let segment = |c: &Cluster| c.json(asked, &["volume", "show", VOLUME])["segments"][0].clone();
     let epoch = |c: &Cluster| segment(c)["granted_epoch"].as_u64().expect("an epoch");
     until("its copy leaves the set", LIMIT, || epoch(&cluster) > 1);
     cluster.signal(lost, Signal::Cont);
-    until("it is up", LIMIT, || node(&cluster, lost).is_some_and(|n| n["state"] == "up"));
+    until("it is up", LIMIT, || host(&cluster, lost).is_some_and(|n| n["state"] == "up"));
     let before = epoch(&cluster);
     // Use blocks that the first writer did not touch.
     let writer = Writer::start(WritePlan { first: 1 << 16, ..WritePlan::through(&cluster, asked) });
@@ -454,7 +454,7 @@ fn a_running_host_that_was_declared_lost_is_not_used() {
     assert_eq!(disks(&cluster, lost)[0]["state"], "failed");
     let report = writer.stop();
     cluster.kill(lost);
-    cluster.start_node(lost);
+    cluster.start_host(lost);
     cluster.wait_healthy();
     assert_eq!(disks(&cluster, lost)[0]["incarnation"], 2);
     for report in [first, report] {
@@ -467,27 +467,27 @@ fn a_running_host_that_was_declared_lost_is_not_used() {
 fn a_disk_restored_from_an_older_image_is_detected_and_rebuilt() {
     let mut cluster = cluster(3);
     let owner = cluster.owner(0);
-    let node = owner % 3 + 1;
+    let host = owner % 3 + 1;
     let writer = Writer::start(WritePlan::through(&cluster, owner));
     writer.wait_more(1000, LIMIT);
-    cluster.kill(node);
+    cluster.kill(host);
     let image = cluster.folder().join("older.img");
-    std::fs::copy(cluster.disk(node), &image).expect("the image can be kept");
-    cluster.start_node(node);
+    std::fs::copy(cluster.disk(host), &image).expect("the image can be kept");
+    cluster.start_host(host);
     until("it is in sync", LIMIT, || cluster.copies().1);
     writer.wait_more(1000, LIMIT);
-    cluster.kill(node);
-    std::fs::copy(&image, cluster.disk(node)).expect("the image can be put back");
-    cluster.start_node(node);
+    cluster.kill(host);
+    std::fs::copy(&image, cluster.disk(host)).expect("the image can be put back");
+    cluster.start_host(host);
     until("it is found out", LIMIT, || cluster.events("disk-regressed").len() == 1);
-    until("it is built anew", LIMIT, || cluster.copies().1 && disks(&cluster, node)[0]["state"] == "ok");
-    assert_eq!(disks(&cluster, node)[0]["incarnation"], 2);
+    until("it is built anew", LIMIT, || cluster.copies().1 && disks(&cluster, host)[0]["state"] == "ok");
+    assert_eq!(disks(&cluster, host)[0]["incarnation"], 2);
     writer.wait_more(500, LIMIT);
     writer.stop().assert_intact(&cluster, &[1, 2, 3]);
     cluster.assert_copies_equal();
     // The rebuilt disk opens normally after another restart.
-    cluster.kill(node);
-    cluster.start_node(node);
+    cluster.kill(host);
+    cluster.start_host(host);
     cluster.wait_healthy();
     assert_eq!(cluster.events("disk-regressed").len(), 1);
 }

@@ -45,7 +45,7 @@ fn resync_after_missing(cluster: &mut Cluster, write: impl Fn(&str)) -> u64 {
     cluster.kill(away);
     write(&uri);
     let before = copied(cluster);
-    cluster.start_node(away);
+    cluster.start_host(away);
     // Keep writing until the resync reports completion.
     let mut plan = WritePlan::through(cluster, owner);
     plan.first = (512 << 20) / BLOCK as u64;
@@ -103,14 +103,14 @@ fn a_replica_whose_log_overlaps_the_owners_gets_records_and_no_image() {
     let mut cluster = Cluster::start(3);
     let owner = cluster.owner(0);
     let away = owner % 3 + 1;
-    let named = format!("resync of the copy on node {away}");
+    let named = format!("resync of the copy on host {away}");
     // First case: a short outage. The copy stays in the in-sync set and receives the records that it missed,
     // so no resync may be logged.
     let writer = Writer::start(WritePlan::through(&cluster, owner));
     writer.wait_more(500, LIMIT);
     cluster.kill(away);
     writer.wait_more(200, LIMIT);
-    cluster.start_node(away);
+    cluster.start_host(away);
     cluster.wait_healthy();
     writer.stop().assert_intact(&cluster, &[1, 2, 3]);
     assert_in_time(cluster.replication_events(&named).is_empty(), "the outage was too short for a resync");
@@ -119,13 +119,13 @@ fn a_replica_whose_log_overlaps_the_owners_gets_records_and_no_image() {
     cluster.kill(away);
     write_blocks(&cluster, owner, FAR..FAR + 64, 1);
     until("it left the set", LIMIT, || {
-        !cluster.replication_events(&format!("copy on node {away} leaves the set")).is_empty()
+        !cluster.replication_events(&format!("copy on host {away} leaves the set")).is_empty()
     });
     let mut plan = WritePlan::through(&cluster, owner);
     plan.first = FAR + 64;
     let writer = Writer::start(plan);
     writer.wait_more(100, LIMIT);
-    cluster.start_node(away);
+    cluster.start_host(away);
     until("the resync is done", LIMIT, || cluster.replication_events(&named).len() >= 2);
     cluster.wait_healthy();
     writer.wait_more(100, LIMIT);
@@ -154,13 +154,13 @@ fn a_check_compares_all_copies_while_writes_continue() {
 #[test]
 fn a_check_finds_a_block_with_a_wrong_checksum_on_one_disk() {
     let mut cluster = Cluster::start(3);
-    let (node, block) = (2, 11);
-    write_blocks(&cluster, node, 0..32, 1);
-    cluster.stop_node(node);
-    DiskImage::open(cluster.disk(node)).flip_bit_of(&content(block, 1));
-    cluster.start_node(node);
+    let (host, block) = (2, 11);
+    write_blocks(&cluster, host, 0..32, 1);
+    cluster.stop_host(host);
+    DiskImage::open(cluster.disk(host)).flip_bit_of(&content(block, 1));
+    cluster.start_host(host);
     cluster.wait_healthy();
-    let found = finding_on(&cluster, node);
+    let found = finding_on(&cluster, host);
     assert_eq!(found["offset"], block * BLOCK as u64, "{found:#}");
     cluster.assert_copies_equal();
 }
@@ -168,19 +168,19 @@ fn a_check_finds_a_block_with_a_wrong_checksum_on_one_disk() {
 #[test]
 fn an_older_page_whose_checksum_matches_is_noticed_and_repaired() {
     let mut cluster = Cluster::start(3);
-    let (node, block) = (3, 5);
+    let (host, block) = (3, 5);
     // The old image must have a page for each extent. Otherwise the start would notice that one is missing.
     let mut client = cluster.open(1, VOLUME);
     for block in (FAR..FAR + ROUND_BLOCKS).step_by(256) {
         client.write(block * BLOCK as u64, &content(block, 1)).expect("the write ends well");
     }
     drop(client);
-    write_blocks(&cluster, node, 0..32, 1);
-    cluster.stop_node(node);
-    let before = DiskImage::open(cluster.disk(node)).snapshot();
-    cluster.start_node(node);
+    write_blocks(&cluster, host, 0..32, 1);
+    cluster.stop_host(host);
+    let before = DiskImage::open(cluster.disk(host)).snapshot();
+    cluster.start_host(host);
     cluster.wait_healthy();
-    write_blocks(&cluster, node, block..block + 1, 2);
+    write_blocks(&cluster, host, block..block + 1, 2);
     // Write enough to wrap the journal around, so that it no longer holds version 2 of the block. Otherwise
     // journal replay would repair the stale block that the test plants below.
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
@@ -188,34 +188,34 @@ fn an_older_page_whose_checksum_matches_is_noticed_and_repaired() {
         client.write(block * BLOCK as u64, &run(block, 256, 1)).expect("the write ends well");
     }
     drop(client);
-    write_blocks(&cluster, node, FAR..FAR + 1, 2);
-    cluster.stop_node(node);
+    write_blocks(&cluster, host, FAR..FAR + 1, 2);
+    cluster.stop_host(host);
     // Restore the extent's old data and metadata. All checksums are valid, but the content is stale.
-    DiskImage::open(cluster.disk(node)).restore_data_area(&before);
-    cluster.start_node(node);
+    DiskImage::open(cluster.disk(host)).restore_data_area(&before);
+    cluster.start_host(host);
     cluster.wait_healthy();
     assert_eq!(cluster.full_check()["findings"], serde_json::json!([]));
     cluster.wait_event("store", "is damaged or outdated (extent 0", "");
     cluster.wait_healthy();
-    cluster.make_owner(node);
-    cluster.assert_content(node, VOLUME, &[(block..block + 1, 2)]);
+    cluster.make_owner(host);
+    cluster.assert_content(host, VOLUME, &[(block..block + 1, 2)]);
 }
 
-/// Runs a full check and returns the first finding for `node`.
-fn finding_on(cluster: &Cluster, node: usize) -> serde_json::Value {
+/// Runs a full check and returns the first finding for `host`.
+fn finding_on(cluster: &Cluster, host: usize) -> serde_json::Value {
     let report = cluster.full_check();
-    let found = report["findings"].as_array().expect("a list").iter().find(|f| f["node"] == node);
-    found.unwrap_or_else(|| panic!("nothing was found on node {node}: {report:#}")).clone()
+    let found = report["findings"].as_array().expect("a list").iter().find(|f| f["host"] == host);
+    found.unwrap_or_else(|| panic!("nothing was found on host {host}: {report:#}")).clone()
 }
 
-/// Writes blocks and waits until the node has written the last one back from its journal.
-fn write_blocks(cluster: &Cluster, node: usize, blocks: std::ops::Range<u64>, version: u64) {
+/// Writes blocks and waits until the host has written the last one back from its journal.
+fn write_blocks(cluster: &Cluster, host: usize, blocks: std::ops::Range<u64>, version: u64) {
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     for block in blocks.clone() {
         client.write(block * BLOCK as u64, &content(block, version)).expect("the write ends well");
     }
     let last = content(blocks.end - 1, version);
-    until("the disk holds what was written", LIMIT, || DiskImage::open(cluster.disk(node)).holds(&last));
+    until("the disk holds what was written", LIMIT, || DiskImage::open(cluster.disk(host)).holds(&last));
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn a_check_waits_for_a_returning_copy_and_names_an_absent_one() {
     cluster.kill(away);
     cluster.wait_down(asked, away);
     let skipped = cluster.check()["skipped"].clone();
-    let named = format!("node {away} ");
+    let named = format!("host {away} ");
     let said =
         skipped.as_array().expect("a list").iter().map(|s| s.as_str().unwrap_or("")).collect::<Vec<_>>();
     assert!(
@@ -237,10 +237,10 @@ fn a_check_waits_for_a_returning_copy_and_names_an_absent_one() {
     );
     cluster.spawn(away);
     until("it is up again", LIMIT, || {
-        cluster.json(asked, &["node", "show", &away.to_string()])["state"] == "up"
+        cluster.json(asked, &["host", "show", &away.to_string()])["state"] == "up"
     });
-    // Run the check at once, when the restarted node may not yet have opened its disk or reconnected to the
-    // owner. The check must wait for that node's copy and not skip it.
+    // Run the check at once, when the restarted host may not yet have opened its disk or reconnected to the
+    // owner. The check must wait for that host's copy and not skip it.
     let report = cluster.check();
     assert_eq!(report["findings"], serde_json::json!([]), "{report:#}");
     assert_in_time(report["skipped"] == serde_json::json!([]), format!("{report:#}"));

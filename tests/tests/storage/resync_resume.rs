@@ -1,4 +1,4 @@
-//! Interrupts a resync twice, by killing first the learner's node and then the owner's. The resync must
+//! Interrupts a resync twice, by killing first the learner's host and then the owner's. The resync must
 //! resume without copying completed extents again.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
@@ -18,13 +18,13 @@ fn cluster() -> Cluster {
     Cluster::with(options)
 }
 
-/// Waits until the resync of a node's copy has completed `at_least` extents. Returns the completed and total
+/// Waits until the resync of a host's copy has completed `at_least` extents. Returns the completed and total
 /// counts.
-fn wait_resync_progress(cluster: &Cluster, node: usize, at_least: u64) -> (u64, u64) {
-    wait_for(&format!("the copy on node {node} has {at_least} extents"), LIMIT, || {
+fn wait_resync_progress(cluster: &Cluster, host: usize, at_least: u64) -> (u64, u64) {
+    wait_for(&format!("the copy on host {host} has {at_least} extents"), LIMIT, || {
         let detail = cluster.query_any(&["volume", "show", VOLUME]);
         let copies = detail["segments"][0]["copies"].as_array()?.clone();
-        let copy = copies.into_iter().find(|c| c["node"] == node)?;
+        let copy = copies.into_iter().find(|c| c["host"] == host)?;
         let extents = |field: &str| Some(copy["resync"][field].as_u64()? / MIB);
         let (done, total) = (extents("done_bytes")?, extents("total_bytes")?);
         (total >= MISSED && done >= at_least).then_some((done, total))
@@ -40,13 +40,13 @@ fn a_resync_that_was_interrupted_continues_from_what_is_there() {
     let (uri, size) = (format!("--uri={}", cluster.nbd(owner)), format!("--size={MISSED}M"));
     let job = ["--name=missed", "--ioengine=nbd", "--rw=write", "--bs=1M", "--iodepth=4", &size, &uri];
     succeed("fio", &job);
-    cluster.start_node(away);
+    cluster.start_host(away);
     let (first, _) = wait_resync_progress(&cluster, away, MISSED / 4);
     cluster.kill(away);
-    cluster.start_node(away);
+    cluster.start_host(away);
     let (second, total) = wait_resync_progress(&cluster, away, MISSED / 2);
     cluster.kill(owner);
-    let named = format!("resync of the copy on node {away} done");
+    let named = format!("resync of the copy on host {away} done");
     let said = wait_for("the resync ends under another owner", LIMIT, || {
         cluster.replication_events(&named).into_iter().next()
     });
@@ -55,7 +55,7 @@ fn a_resync_that_was_interrupted_continues_from_what_is_there() {
     println!("killed at {first} and at {second} of {total} extents; the last attempt copied {bytes} bytes");
     assert!(second > first, "it began anew");
     assert!(bytes <= (total - second + IN_FLIGHT_EXTENTS) * MIB, "{said}");
-    cluster.start_node(owner);
+    cluster.start_host(owner);
     cluster.wait_healthy();
     cluster.assert_copies_equal();
 }

@@ -15,28 +15,28 @@ const DAMAGED: u64 = 7;
 const INTACT: u64 = 1000;
 
 /// Writes both blocks, and damages every copy while all daemons are stopped.
-fn cluster_with_damage(nodes: usize, damage: impl Fn(&DiskImage)) -> Cluster {
-    let mut cluster = Cluster::with(Options::new(nodes));
+fn cluster_with_damage(hosts: usize, damage: impl Fn(&DiskImage)) -> Cluster {
+    let mut cluster = Cluster::with(Options::new(hosts));
     let mut client = connect(&cluster);
     // The second write's round of writeback records that the first extent's page is durable.
     for (block, extent) in [(DAMAGED, 0), (INTACT, 3)] {
         client.write(block * BLOCK as u64, &content(block, 1)).expect("a write");
         until("every copy has written the block back", LIMIT, || {
-            (1..=nodes).all(|n| !DiskImage::open(cluster.disk(n)).newest_page(extent).is_empty())
+            (1..=hosts).all(|n| !DiskImage::open(cluster.disk(n)).newest_page(extent).is_empty())
         });
     }
     // A third round records that the second write need not be replayed.
     client.write(2 * INTACT * BLOCK as u64, &content(2 * INTACT, 1)).expect("a write");
     until("every copy has finished another round", LIMIT, || {
-        (1..=nodes).all(|n| !DiskImage::open(cluster.disk(n)).newest_page(7).is_empty())
+        (1..=hosts).all(|n| !DiskImage::open(cluster.disk(n)).newest_page(7).is_empty())
     });
     drop(client);
     cluster.kill_all();
-    for n in 1..=nodes {
+    for n in 1..=hosts {
         damage(&DiskImage::open(cluster.disk(n)));
         cluster.spawn(n);
     }
-    (1..=nodes).for_each(|n| cluster.wait_responsive(n));
+    (1..=hosts).for_each(|n| cluster.wait_responsive(n));
     cluster
 }
 

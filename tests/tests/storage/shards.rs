@@ -1,4 +1,4 @@
-//! Tests nodes that run several data threads.
+//! Tests hosts that run several data threads.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::nbd::{Client, Command};
@@ -9,16 +9,16 @@ use holdfast_tests::writer::Writer;
 use holdfast_tests::{record_measurement, until};
 use std::time::{Duration, Instant};
 
-fn add_disk(cluster: &Cluster, node: usize, pool: &str) {
-    let path = cluster.dir(node).join(format!("{pool}.img")).display().to_string();
-    cluster.cli(node, &["disk", "add", &format!("{path}:1G"), "--pool", pool]);
+fn add_disk(cluster: &Cluster, host: usize, pool: &str) {
+    let path = cluster.dir(host).join(format!("{pool}.img")).display().to_string();
+    cluster.cli(host, &["disk", "add", &format!("{path}:1G"), "--pool", pool]);
     until("the disk is ready", LIMIT, || {
-        let disks = cluster.json(node, &["disk", "ls"]);
+        let disks = cluster.json(host, &["disk", "ls"]);
         disks.as_array().into_iter().flatten().any(|disk| disk["path"] == path && disk["state"] == "ok")
     });
 }
 
-/// Nodes 1 and 3 send to the second shard of node 2, so their connections must leave it.
+/// Hosts 1 and 3 send to the second shard of host 2, so their connections must leave it.
 #[test]
 fn a_paused_shard_stops_only_its_own_volumes() {
     let cluster = Cluster::with(Options { shards: vec![1, 2, 1], ..Options::new(3) });
@@ -36,9 +36,9 @@ fn a_paused_shard_stops_only_its_own_volumes() {
     let (paused, began) = (StoppedThread::named(cluster.pid(2), "data-1"), Instant::now());
     let cookie = waiting.send(Command::Write, 0, BLOCK as u32, &new).expect("the request is sent");
     let login =
-        |node| Client::connect(cluster.address(node), "running", LIMIT).expect("the first login works");
+        |host| Client::connect(cluster.address(host), "running", LIMIT).expect("the first login works");
     login(2).write(0, &new).expect("a write beside the paused shard");
-    assert_eq!(login(3).read(0, BLOCK).expect("a read from another node"), new);
+    assert_eq!(login(3).read(0, BLOCK).expect("a read from another host"), new);
     record_measurement(
         "longest wait for a volume beside a paused shard",
         began.elapsed(),
@@ -53,7 +53,7 @@ fn a_paused_shard_stops_only_its_own_volumes() {
 #[test]
 fn a_volume_across_shards_and_its_clone_survive_a_kill_and_another_number_of_shards() {
     let mut cluster = Cluster::with(Options { shards: vec![2, 3, 2], ..Options::new(3) });
-    (1..=3).for_each(|node| add_disk(&cluster, node, "default"));
+    (1..=3).for_each(|host| add_disk(&cluster, host, "default"));
     cluster.cli(1, &["volume", "resize", VOLUME, "--size", "4G"]);
     let content = |segment: u64| pattern::run(segment, 64, 1);
     let mut client = cluster.open(1, VOLUME);
@@ -67,31 +67,31 @@ fn a_volume_across_shards_and_its_clone_survive_a_kill_and_another_number_of_sha
     cluster.kill(3);
     iscsi.wait_more(100, LIMIT);
     cluster.set_shards(3, 4);
-    cluster.start_node(3);
+    cluster.start_host(3);
     cluster.wait_healthy();
     nbd.wait_more(100, LIMIT);
     [before, nbd.stop(), iscsi.stop()].iter().for_each(|report| report.assert_intact(&cluster, &[3]));
-    for node in 1..=3 {
-        let mut clone = cluster.open(node, "clone");
+    for host in 1..=3 {
+        let mut clone = cluster.open(host, "clone");
         for segment in 0..4 {
             assert!(
                 clone.read(segment << 30, 64 * BLOCK).expect("a read") == content(segment),
-                "segment {segment} through node {node}"
+                "segment {segment} through host {host}"
             );
         }
     }
     cluster.assert_copies_equal();
 }
 
-/// Starts a node whose volume belongs to the shard `data-0`.
-fn node_with_two_shards() -> Cluster {
+/// Starts a host whose volume belongs to the shard `data-0`.
+fn host_with_two_shards() -> Cluster {
     Cluster::with(Options { shards: vec![2], volume: "64M".into(), ..Options::new(1) })
 }
 
 /// A VM's snapshot relies on this, if its disks belong to different shards (replication.md N2).
 #[test]
 fn a_late_shard_handles_a_request_under_the_map_from_before_the_request() {
-    let cluster = node_with_two_shards();
+    let cluster = host_with_two_shards();
     let mut client = cluster.open(1, VOLUME);
     let paused = StoppedThread::named(cluster.pid(1), "data-0");
     cluster.cli(1, &["volume", "resize", VOLUME, "--size", "128M"]);
@@ -110,7 +110,7 @@ fn hang_first_shard(cluster: &Cluster) -> StoppedThread {
 
 #[test]
 fn a_volume_is_not_removed_while_the_shard_of_its_client_hangs() {
-    let cluster = node_with_two_shards();
+    let cluster = host_with_two_shards();
     let mut client = cluster.open(1, VOLUME);
     let paused = hang_first_shard(&cluster);
     let refusal = cluster.refused(1, &["volume", "rm", VOLUME, "--yes"]);
@@ -121,7 +121,7 @@ fn a_volume_is_not_removed_while_the_shard_of_its_client_hangs() {
 
 #[test]
 fn logins_that_wait_for_a_hung_shard_do_not_pile_up() {
-    let cluster = node_with_two_shards();
+    let cluster = host_with_two_shards();
     let open_files =
         || std::fs::read_dir(format!("/proc/{}/fd", cluster.pid(1))).expect("the daemon runs").count();
     let _paused = hang_first_shard(&cluster);

@@ -1,5 +1,5 @@
 //! Tests a disk that hangs while its host and the network keep working. I/O continues with the other copies,
-//! and every node reports the disk. The cluster recovers when the disk responds again.
+//! and every host reports the disk. The cluster recovers when the disk responds again.
 
 use holdfast_tests::cluster::{Cluster, VOLUME};
 use holdfast_tests::powered::FaultyDisks;
@@ -13,26 +13,26 @@ use std::time::{Duration, Instant};
 const OWNER_GOAL: Duration = Duration::from_secs(3);
 const REPLICA_GOAL: Duration = Duration::from_millis(200);
 
-/// Returns true if every node reports the disk of `victim` as unresponsive.
+/// Returns true if every host reports the disk of `victim` as unresponsive.
 fn is_reported(cluster: &Cluster, victim: usize) -> bool {
-    let line = format!("of node {victim} does not answer");
+    let line = format!("of host {victim} does not answer");
     cluster.all_report_problem(&line)
 }
 
-/// Hangs the disk of `victim` while writers run on every node, and checks the recovery.
+/// Hangs the disk of `victim` while writers run on every host, and checks the recovery.
 fn hang_under_writes(victim: usize, powered: &FaultyDisks, cluster: &Cluster, role: &str, goal: Duration) {
     let writers = Writer::through_each(cluster);
     let wait_more = |count| writers.iter().for_each(|(_, w)| w.wait_more(count, LIMIT));
     wait_more(500);
     let moment = Instant::now();
     let hung = powered.hang(victim);
-    until("every node names the disk", LIMIT, || is_reported(cluster, victim));
-    println!("every node named the disk after {:.1?}", moment.elapsed());
+    until("every host names the disk", LIMIT, || is_reported(cluster, victim));
+    println!("every host named the disk after {:.1?}", moment.elapsed());
     let disks = cluster.json(victim, &["disk", "ls"]);
     let states: Vec<_> =
-        disks.as_array().expect("a list").iter().map(|d| (&d["node"], &d["state"])).collect();
-    for (node, state) in &states {
-        assert_in_time((*state == "silent") == (**node == victim), format!("only one is silent: {states:?}"));
+        disks.as_array().expect("a list").iter().map(|d| (&d["host"], &d["state"])).collect();
+    for (host, state) in &states {
+        assert_in_time((*state == "silent") == (**host == victim), format!("only one is silent: {states:?}"));
     }
     wait_more(500);
     cluster.wait_behind(victim);
@@ -46,7 +46,7 @@ fn hang_under_writes(victim: usize, powered: &FaultyDisks, cluster: &Cluster, ro
     for (through, report) in writers.map(|(through, writer)| (through, writer.stop())) {
         let stall = report.longest_wait_since(moment);
         record_measurement(
-            format!("longest stall when the disk of {role} hangs, through node {through}"),
+            format!("longest stall when the disk of {role} hangs, through host {through}"),
             stall,
             goal,
         );
@@ -64,11 +64,11 @@ fn powered() -> (FaultyDisks, Cluster) {
 }
 
 #[test]
-fn while_an_owners_disk_hangs_other_nodes_serve() {
+fn while_an_owners_disk_hangs_other_hosts_serve() {
     let (powered, cluster) = powered();
     let owner = cluster.owner(0);
     hang_under_writes(owner, &powered, &cluster, "the owner", OWNER_GOAL);
-    cluster.wait_diagnosed(owner, &["disk", &format!("node-{owner}"), "does not answer"]);
+    cluster.wait_diagnosed(owner, &["disk", &format!("host-{owner}"), "does not answer"]);
 }
 
 #[test]
@@ -79,9 +79,9 @@ fn while_a_replicas_disk_hangs_nobody_waits() {
 }
 
 /// The owner's disk hangs while nothing is being written, so only a stuck read reveals the fault. Another
-/// node must answer that read.
+/// host must answer that read.
 #[test]
-fn a_read_of_a_disk_that_hangs_is_answered_by_another_node() {
+fn a_read_of_a_disk_that_hangs_is_answered_by_another_host() {
     let (powered, cluster) = powered();
     let owner = cluster.owner(0);
     let mut client = holdfast_tests::nbd::Client::connect(cluster.address(owner), VOLUME, LIMIT)
@@ -95,14 +95,14 @@ fn a_read_of_a_disk_that_hangs_is_answered_by_another_node() {
     let moment = Instant::now();
     assert_eq!(client.read(0, block.len()).expect("it is read"), block);
     let waited = moment.elapsed();
-    record_measurement("a read of a disk that hangs is answered by another node after", waited, OWNER_GOAL);
+    record_measurement("a read of a disk that hangs is answered by another host after", waited, OWNER_GOAL);
     drop(hung);
 }
 
-/// A node that starts with a hanging disk must not wait for it. The node serves its initiators from the other
+/// A host that starts with a hanging disk must not wait for it. The host serves its initiators from the other
 /// copies.
 #[test]
-fn a_node_that_starts_with_a_hung_disk_serves_from_remote_copies() {
+fn a_host_that_starts_with_a_hung_disk_serves_from_remote_copies() {
     let (powered, mut cluster) = powered();
     let victim = cluster.owner(0);
     let writer = Writer::start(WritePlan::through(&cluster, victim % 3 + 1));
@@ -110,18 +110,18 @@ fn a_node_that_starts_with_a_hung_disk_serves_from_remote_copies() {
     cluster.kill(victim);
     let hung = powered.hang(victim);
     let moment = Instant::now();
-    cluster.start_node(victim);
+    cluster.start_host(victim);
     let mut plan = WritePlan::through(&cluster, victim);
     plan.first = 1 << 15;
     let own = Writer::start(plan);
     own.wait_more(200, LIMIT);
     let waited = moment.elapsed();
     record_measurement(
-        "a node that starts with a disk that hangs serves 200 writes after",
+        "a host that starts with a disk that hangs serves 200 writes after",
         waited,
         OWNER_GOAL,
     );
-    until("every node names the disk", LIMIT, || is_reported(&cluster, victim));
+    until("every host names the disk", LIMIT, || is_reported(&cluster, victim));
     assert_eq!(cluster.metric(victim, "holdfast_disks_silent"), 1.0);
     writer.wait_more(200, LIMIT);
     drop(hung);

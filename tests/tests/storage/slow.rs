@@ -1,5 +1,5 @@
-//! Tests a slow disk that takes 300 ms longer for every request but never fails or hangs. Other nodes take
-//! over its segments, and every node reports the disk until it recovers.
+//! Tests a slow disk that takes 300 ms longer for every request but never fails or hangs. Other hosts take
+//! over its segments, and every host reports the disk until it recovers.
 
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::powered::FaultyDisks;
@@ -11,19 +11,19 @@ use std::time::{Duration, Instant};
 
 /// Latency added to each read, write and flush.
 const ADDED_LATENCY: Duration = Duration::from_millis(300);
-/// Goal for the time until every node reports the slow disk.
+/// Goal for the time until every host reports the slow disk.
 const DETECTION_GOAL: Duration = Duration::from_secs(10);
 /// Number of requests per writer that are measured after ownership has moved.
 const MEASURED_REQUESTS: u64 = 1_000;
 
-/// Returns true if every node reports the disk of `victim` as slow.
+/// Returns true if every host reports the disk of `victim` as slow.
 fn is_reported(cluster: &Cluster, victim: usize) -> bool {
-    let line = format!("of node {victim} is slow");
+    let line = format!("of host {victim} is slow");
     cluster.all_report_problem(&line)
 }
 
 #[test]
-fn while_an_owners_disk_is_slow_other_nodes_serve() {
+fn while_an_owners_disk_is_slow_other_hosts_serve() {
     let powered = FaultyDisks::new();
     let cluster = Cluster::with(powered.options());
     let victim = cluster.owner(0);
@@ -32,9 +32,9 @@ fn while_an_owners_disk_is_slow_other_nodes_serve() {
     wait_more(500);
     let moment = Instant::now();
     powered.slow_down(victim, ADDED_LATENCY);
-    until("every node names the disk", LIMIT, || is_reported(&cluster, victim));
+    until("every host names the disk", LIMIT, || is_reported(&cluster, victim));
     let named = moment.elapsed();
-    until("another node owns the segment", LIMIT, || cluster.owner(0) != victim);
+    until("another host owns the segment", LIMIT, || cluster.owner(0) != victim);
     let (moved, begun) = (moment.elapsed(), Instant::now());
     let before = writers.each_ref().map(|(_, w)| w.done());
     wait_more(MEASURED_REQUESTS);
@@ -43,12 +43,12 @@ fn while_an_owners_disk_is_slow_other_nodes_serve() {
     let answered = done.iter().zip(before).map(|(after, before)| after - before).sum::<u64>();
     let disks = cluster.json(victim % 3 + 1, &["disk", "ls"]);
     for disk in disks.as_array().expect("a list") {
-        let is_victims = disk["node"] == victim;
+        let is_victims = disk["host"] == victim;
         assert_in_time((disk["state"] == "slow") == is_victims, format!("only one is slow: {disks:#}"));
     }
     let status = cluster.json(victim, &["status"]);
     assert_in_time(status["health"] == "degraded", format!("{status:#}"));
-    cluster.wait_diagnosed(victim, &[&format!("of node {victim} is slow")]);
+    cluster.wait_diagnosed(victim, &[&format!("of host {victim} is slow")]);
     assert_in_time(cluster.metric(victim, "holdfast_disks_slow") == 1.0, "the disk is slow, not silent");
     powered.slow_down(victim, Duration::ZERO);
     until("nobody complains any more", LIMIT, || {
@@ -56,20 +56,20 @@ fn while_an_owners_disk_is_slow_other_nodes_serve() {
     });
     cluster.wait_healthy();
     wait_more(300);
-    record_measurement("every node names a slow disk after", named, DETECTION_GOAL);
-    println!("another node owned after {moved:.1?}");
+    record_measurement("every host names a slow disk after", named, DETECTION_GOAL);
+    println!("another host owned after {moved:.1?}");
     for (through, report) in writers.map(|(through, writer)| (through, writer.stop())) {
         // Find the longest wait after ownership moved. Skip requests that started within `ADDED_LATENCY` of
         // the move, because they may still have waited for the slow disk.
         let waited = report.longest_wait_between(begun + ADDED_LATENCY, ended);
         println!(
-            "a writer through node {through} waited {:.3?} until then",
+            "a writer through host {through} waited {:.3?} until then",
             report.longest_wait_between(moment, begun)
         );
         // Use `ADDED_LATENCY` as the goal: a longer wait suggests that a request still depended on the slow
         // disk.
         record_measurement(
-            format!("longest wait beside a slow disk that owns nothing, through node {through}"),
+            format!("longest wait beside a slow disk that owns nothing, through host {through}"),
             waited,
             ADDED_LATENCY,
         );
@@ -84,7 +84,7 @@ fn while_an_owners_disk_is_slow_other_nodes_serve() {
     cluster.assert_copies_equal();
 }
 
-/// A leader whose data directory is on a slow disk must pass leadership to another node. Otherwise every
+/// A leader whose data directory is on a slow disk must pass leadership to another host. Otherwise every
 /// control plane change would wait for that disk, including takeovers from a failed host.
 #[test]
 fn a_leader_whose_data_folder_is_on_a_slow_disk_hands_over_leadership() {
@@ -105,18 +105,18 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_hands_over_leadership() {
     };
     let (mut changes, moment) = (0, Instant::now());
     let mut longest = Duration::ZERO;
-    until("another node leads", LIMIT, || {
+    until("another host leads", LIMIT, || {
         longest = longest.max(change().1);
         changes += 1;
         cluster.leader() != victim
     });
     println!(
-        "the leader's data folder takes {ADDED_LATENCY:?} more for each flush: another node led after {:.1?} and {changes} changes, \
+        "the leader's data folder takes {ADDED_LATENCY:?} more for each flush: another host led after {:.1?} and {changes} changes, \
          the longest {longest:.3?}",
         moment.elapsed()
     );
-    let line = format!("node {victim} is slow to write its control plane state");
-    until("every node names it", LIMIT, || cluster.all_report_problem(&line));
+    let line = format!("host {victim} is slow to write its control plane state");
+    until("every host names it", LIMIT, || cluster.all_report_problem(&line));
     cluster.wait_diagnosed(asked, &[&line]);
     let mut times: Vec<Duration> = (0..9).map(|_| change()).filter(|c| c.0).map(|c| c.1).collect();
     times.sort_unstable();
@@ -126,7 +126,7 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_hands_over_leadership() {
         times[times.len() / 2],
         ADDED_LATENCY,
     );
-    assert_in_time(cluster.leader() != victim, "the slow node won another election");
+    assert_in_time(cluster.leader() != victim, "the slow host won another election");
     flushes.restore(pid);
     until("nobody complains any more", LIMIT, || {
         cluster.json(asked, &["status"])["problems"] == serde_json::json!([])
@@ -138,7 +138,7 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_hands_over_leadership() {
 fn a_large_trim_under_a_snapshot_waits_instead_of_other_volumes() {
     const TRIMMED: u32 = 200 << 20;
     let powered = FaultyDisks::new();
-    let cluster = Cluster::with(Options { nodes: 1, ..powered.options() });
+    let cluster = Cluster::with(Options { hosts: 1, ..powered.options() });
     cluster.run(1, "volume create trimmed --size 256M");
     let (mut client, mebibyte) = (cluster.open(1, "trimmed"), vec![7; 1 << 20]);
     (0..TRIMMED).step_by(1 << 20).for_each(|offset| client.write(offset.into(), &mebibyte).expect("a write"));

@@ -56,7 +56,7 @@ impl Chain {
 
     fn start(cluster: &Cluster) -> Chain {
         let (acknowledged, stop) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
-        let addresses: Vec<String> = (1..=3).map(|node| cluster.address(node).to_owned()).collect();
+        let addresses: Vec<String> = (1..=3).map(|host| cluster.address(host).to_owned()).collect();
         let (count, ends) = (acknowledged.clone(), stop.clone());
         let thread = std::thread::spawn(move || {
             let mut longest = Duration::ZERO;
@@ -89,11 +89,11 @@ impl Chain {
     }
 
     /// Takes a snapshot, checks that it shows an instant during the command, and returns its content.
-    fn snapshot(&self, cluster: &Cluster, node: usize, name: &str) -> Vec<u64> {
+    fn snapshot(&self, cluster: &Cluster, host: usize, name: &str) -> Vec<u64> {
         let earliest = self.acknowledged.load(SeqCst);
-        cluster.run(node, &format!("volume snapshot demo {name}"));
+        cluster.run(host, &format!("volume snapshot demo {name}"));
         let latest = self.acknowledged.load(SeqCst) + 1;
-        let found = Self::read(&mut cluster.open(node, &format!("demo@{name}")));
+        let found = Self::read(&mut cluster.open(host, &format!("demo@{name}")));
         let count = found.iter().copied().max().unwrap_or(0);
         if found != Self::state(count) || !(earliest..=latest).contains(&count) {
             fail_run(format!(
@@ -141,17 +141,17 @@ fn snapshots_and_clones_stay_right_while_owners_die_and_all_space_comes_back() {
         }
         cluster.run(other, &format!("volume snapshot demo b{round} --rm --yes"));
         expected.retain(|(export, _)| *export != format!("demo@b{round}"));
-        cluster.start_node(owner);
+        cluster.start_host(owner);
         cluster.wait_healthy();
     }
     let (count, longest) = (chain.acknowledged.clone(), chain.stop());
     record_measurement("longest write with snapshots and killed owners", longest, Duration::from_secs(5));
 
-    // Read everything from each copy in turn: a node reads its own copy of a snapshot.
-    for node in 1..=3 {
+    // Read everything from each copy in turn: a host reads its own copy of a snapshot.
+    for host in 1..=3 {
         for (export, state) in &expected {
-            if Chain::read(&mut cluster.open(node, export)) != *state {
-                fail_run(format!("{export} has changed, as read through node {node}"));
+            if Chain::read(&mut cluster.open(host, export)) != *state {
+                fail_run(format!("{export} has changed, as read through host {host}"));
             }
         }
     }
@@ -166,7 +166,7 @@ fn snapshots_and_clones_stay_right_while_owners_die_and_all_space_comes_back() {
     (1..=rounds)
         .for_each(|round| drop(cluster.run(1, &format!("volume rm child{round} --now --yes --disconnect"))));
     until("only the two written extents are allocated", LIMIT, || {
-        (1..=3).all(|node| cluster.allocated(node) == 2)
+        (1..=3).all(|host| cluster.allocated(host) == 2)
     });
     let (found, count) = (Chain::read(&mut cluster.open(1, VOLUME)), count.load(SeqCst));
     assert!(found == Chain::state(count) || found == Chain::state(count + 1), "the volume itself is intact");
@@ -234,7 +234,7 @@ fn an_interrupted_rollback_leaves_the_volume_read_only_until_it_is_repeated() {
     cluster.stop_worker(2, || true);
     cluster.cut_power(2);
     cluster.refused(1, &["task", "wait", &begun.expect("the rollback starts")["id"].to_string()]);
-    cluster.start_node(2);
+    cluster.start_host(2);
     until("the problem is shown", LIMIT, || {
         cluster.run(1, "status").contains("rollback of volume demo was interrupted")
     });
@@ -312,9 +312,9 @@ fn a_pool_that_fills_up_refuses_writes_and_harms_no_snapshot() {
     cluster.run(1, "pool reclaim --after 5s");
     cluster.wait_event("space-reclaimed", "bin entry scratch was deleted", "");
     cluster.run(2, "volume snapshot demo full");
-    for node in 1..=3 {
-        (1..version).for_each(|v| cluster.assert_content(node, &format!("demo@v{v}"), &[(0..blocks, v)]));
-        cluster.assert_content(node, "demo@full", &[(0..first, version), (first..blocks, version - 1)]);
+    for host in 1..=3 {
+        (1..version).for_each(|v| cluster.assert_content(host, &format!("demo@v{v}"), &[(0..blocks, v)]));
+        cluster.assert_content(host, "demo@full", &[(0..first, version), (first..blocks, version - 1)]);
     }
     cluster.run(1, "volume snapshot demo v1 --rm --yes");
     until("writes continue", LIMIT, || client.write(0, &content(0, 99)).is_ok());
@@ -327,7 +327,7 @@ fn a_hundred_clones_are_read_from_all_copies_of_their_origin() {
     cluster.fill(VOLUME, 0..256, 1);
     cluster.run(1, "volume snapshot demo base");
     (0..100).for_each(|number| drop(cluster.run(1, &format!("volume clone demo@base c{number}"))));
-    let served = || [1, 2, 3].map(|node| cluster.metric(node, "holdfast_snapshot_reads_total"));
+    let served = || [1, 2, 3].map(|host| cluster.metric(host, "holdfast_snapshot_reads_total"));
     let before = served();
     std::thread::scope(|scope| {
         for number in 0..100 {
@@ -340,5 +340,5 @@ fn a_hundred_clones_are_read_from_all_copies_of_their_origin() {
     let shares: Vec<f64> = served().iter().zip(before).map(|(after, before)| after - before).collect();
     let total: f64 = shares.iter().sum();
     assert!(total >= 100.0 && shares.iter().all(|share| *share > total / 10.0), "{shares:?}");
-    assert!((1..=3).all(|node| cluster.allocated(node) <= 1), "reading a clone allocates nothing");
+    assert!((1..=3).all(|host| cluster.allocated(host) <= 1), "reading a clone allocates nothing");
 }

@@ -51,14 +51,14 @@ fn a_disk_that_a_daemon_uses_is_not_wiped() {
     assert_refused(set_up(&cluster, &["init"], disk), disk, "is in use");
     assert_refused(join(&cluster, disk), disk, "is in use");
     cluster.kill(1);
-    cluster.start_node(1);
+    cluster.start_host(1);
     if connect(&cluster).read(0, BLOCK).expect("a read") != content(0, 1) {
         fail_run("the only copy of a block is lost");
     }
 }
 
 #[test]
-fn the_disk_of_a_stopped_node_is_wiped_only_after_it_was_given_up_and_no_volume_needs_it() {
+fn the_disk_of_a_stopped_host_is_wiped_only_after_it_was_given_up_and_no_volume_needs_it() {
     let mut cluster = Cluster::start(3);
     // Create a single-copy volume of three segments, so that each of the three disks holds the only copy of a
     // segment.
@@ -89,7 +89,7 @@ fn the_first_run_does_not_format_a_disk_that_received_data_after_init() {
         File::open(&disk).is_ok_and(|file| file.try_lock().is_ok())
     });
     let dir = cluster.folder().join("new");
-    let daemon = ["60", &binary().to_string_lossy(), "node", "run", "--dir", &dir.to_string_lossy()];
+    let daemon = ["60", &binary().to_string_lossy(), "host", "run", "--dir", &dir.to_string_lossy()];
     assert_refused(run("timeout", &daemon), &disk, "holds data now");
 }
 

@@ -10,7 +10,7 @@ const TEST: [&str; 5] = ["cluster", "test", "tiny", "--memory", "128M"];
 fn assert_nothing_is_left(cluster: &Cluster) {
     until("the temporary objects are gone", LIMIT, || {
         ["vm", "volume", "bin"].iter().all(|noun| !cluster.cli(1, &[noun, "ls"]).contains("cluster-test"))
-            && (1..=3).all(|node| cluster.vm_pids(node).is_empty())
+            && (1..=3).all(|host| cluster.vm_pids(host).is_empty())
     });
 }
 
@@ -51,7 +51,7 @@ fn a_cluster_passes_its_test_and_an_interrupted_test_leaves_nothing() {
     drop(client);
     assert!(cluster.refused(1, &TEST).contains(&format!("task {task} is running")));
     cluster.kill(2);
-    cluster.start_node(2);
+    cluster.start_host(2);
     assert_nothing_is_left(&cluster);
     cluster.wait_healthy();
 }

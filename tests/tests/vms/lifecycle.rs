@@ -35,7 +35,7 @@ fn the_old_process_of_a_vm_on_a_frozen_host_cannot_write() {
     let frozen = Instant::now();
     until("the machine runs elsewhere", LIMIT, || {
         let vm = cluster.json(watcher, &["vm", "show", "web"]);
-        vm["state"] == "running" && vm["node"] != home
+        vm["state"] == "running" && vm["host"] != home
     });
     let new = pulse.wait_newer_than(before.generation);
     record::record_measurement(
@@ -69,7 +69,7 @@ fn a_vm_survives_its_daemon_and_its_host_and_obeys_a_guest_shutdown() {
     let first = pulse.wait_newer_than(0);
     let process = cluster.vm_pids(home);
 
-    // The console works through another node.
+    // The console works through another host.
     assert!(cluster.type_into("web", home % 3 + 1, "echo generation $((6 * 7))\n").contains("generation 42"));
 
     // An NBD client that connects over TCP must be refused if it requests the export name of the VM's QEMU
@@ -79,7 +79,7 @@ fn a_vm_survives_its_daemon_and_its_host_and_obeys_a_guest_shutdown() {
 
     // Kill only the daemon. The QEMU process keeps running.
     cluster.kill(home);
-    cluster.start_node(home);
+    cluster.start_host(home);
     let count = pulse.latest().map(|beat| beat.count);
     until("the guest goes on writing", LIMIT, || pulse.latest().map(|beat| beat.count) > count);
     assert_eq!((cluster.wait_vm_runs("web", None), cluster.vm_pids(home)), (home, process));
@@ -91,7 +91,7 @@ fn a_vm_survives_its_daemon_and_its_host_and_obeys_a_guest_shutdown() {
     record::record_measurement("a dead host's machine runs again after", cut.elapsed(), RESTART_GOAL);
     let second = pulse.wait_newer_than(first.generation);
     assert!(second.count >= first.count, "it goes on from the same disk: {first:?}, {second:?}");
-    cluster.start_node(home);
+    cluster.start_host(home);
 
     // A guest that shuts down stays stopped.
     cluster.cli(other, &["vm", "shutdown", "web"]);
@@ -180,9 +180,9 @@ fn invalid_vms_and_images_are_refused_in_one_line_and_leave_nothing() {
     assert!(cluster.refused(1, &["vm", "reset", "web"]).contains("is not running"));
 }
 
-/// Subscribes to `/v1/watch` on a node's API socket and returns the events.
-fn watch(cluster: &Cluster, node: usize) -> impl Iterator<Item = serde_json::Value> {
-    let mut socket = UnixStream::connect(cluster.dir(node).join("run/api.sock")).expect("the API listens");
+/// Subscribes to `/v1/watch` on a host's API socket and returns the events.
+fn watch(cluster: &Cluster, host: usize) -> impl Iterator<Item = serde_json::Value> {
+    let mut socket = UnixStream::connect(cluster.dir(host).join("run/api.sock")).expect("the API listens");
     socket.write_all(b"GET /v1/watch HTTP/1.1\r\nHost: holdfast\r\n\r\n").expect("it takes a request");
     // Skip lines that are not JSON objects: they are HTTP headers and chunk sizes.
     let lines = BufReader::new(socket).lines().map_while(Result::ok);

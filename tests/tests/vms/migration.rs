@@ -54,14 +54,14 @@ fn a_vm_migrates_and_its_guest_does_not_notice() {
     );
 
     // A host in maintenance is evacuated and accepts no VMs.
-    assert!(cluster.cli(1, &["node", "maintenance", "on", &other.to_string(), "--dry-run"]).contains("web"));
-    cluster.cli(1, &["node", "maintenance", "on", &other.to_string()]);
+    assert!(cluster.cli(1, &["host", "maintenance", "on", &other.to_string(), "--dry-run"]).contains("web"));
+    cluster.cli(1, &["host", "maintenance", "on", &other.to_string()]);
     let third = cluster.wait_vm_runs("web", Some(other));
     let after = wait_progress(&mut pulse);
     assert_eq!(after.generation, before.generation, "it did not boot");
     let refused = cluster.refused(1, &["vm", "migrate", "web", "--to", &other.to_string()]);
     assert!(refused.contains("it is in maintenance"), "{refused}");
-    cluster.cli(1, &["node", "maintenance", "off", &other.to_string()]);
+    cluster.cli(1, &["host", "maintenance", "off", &other.to_string()]);
     cluster.cli(1, &["vm", "migrate", "web", "--to", &other.to_string()]);
     wait_progress(&mut pulse);
     assert_ne!(third, other);
@@ -88,14 +88,14 @@ fn any_crash_during_a_migration_leaves_one_guest_with_a_correct_disk() {
             hold_migration(&cluster, home)
         });
         let (other, third) = (home % 3 + 1, (home + 1) % 3 + 1);
-        let node = if is_source { home } else { other };
+        let host = if is_source { home } else { other };
         match is_daemon {
-            true => cluster.kill(node),
-            false => cluster.signal_vms(node, Signal::Kill),
+            true => cluster.kill(host),
+            false => cluster.signal_vms(host, Signal::Kill),
         }
         cluster.signal_vms(other, Signal::Cont);
         if is_daemon {
-            cluster.start_node(node);
+            cluster.start_host(host);
         }
         // The migration may still succeed, if little of the memory was left to send.
         let has_moved = migrates.0.wait().expect("it is our child").success();
@@ -106,17 +106,17 @@ fn any_crash_during_a_migration_leaves_one_guest_with_a_correct_disk() {
     }
 }
 
-/// Waits until the VM runs and has no other process. Returns its node.
+/// Waits until the VM runs and has no other process. Returns its host.
 fn wait_one_process(cluster: &Cluster) -> usize {
     wait_for("one process is left, and runs", LIMIT, || {
         let vm = cluster.vm("web");
-        let home = vm["node"].as_u64()? as usize;
+        let home = vm["host"].as_u64()? as usize;
         let is_alone = (1..=3).all(|n| cluster.vm_pids(n).len() == usize::from(n == home));
         (vm["state"] == "running" && is_alone).then_some(home)
     })
 }
 
-/// Starts a migration to the node after `home`, and freezes the target's QEMU while it receives memory. Returns
+/// Starts a migration to the host after `home`, and freezes the target's QEMU while it receives memory. Returns
 /// the running command, or `None` if the migration was refused or got too far.
 fn hold_migration(cluster: &Cluster, home: usize) -> Option<ChildGuard> {
     let (other, third) = (home % 3 + 1, (home + 1) % 3 + 1);
@@ -130,7 +130,7 @@ fn hold_migration(cluster: &Cluster, home: usize) -> Option<ChildGuard> {
     });
     cluster.signal_vms(other, Signal::Stop);
     let vm = cluster.vm("web");
-    if is_sending && vm["node"] == home && vm["migration_target"] == other {
+    if is_sending && vm["host"] == home && vm["migration_target"] == other {
         return Some(migrates);
     }
     println!("the migration was not held: {vm}");
@@ -139,7 +139,7 @@ fn hold_migration(cluster: &Cluster, home: usize) -> Option<ChildGuard> {
     None
 }
 
-/// Starts a migration to node `to` by sending the command to node `by`. Does not wait for completion.
+/// Starts a migration to host `to` by sending the command to host `by`. Does not wait for completion.
 fn migrate(cluster: &Cluster, by: usize, to: usize) -> ChildGuard {
     let arguments = ["vm", "migrate", "web", "--to", &to.to_string(), "--dir"];
     ChildGuard::spawn_quiet(Command::new(binary()).args(arguments).arg(cluster.dir(by)))

@@ -2,7 +2,7 @@
 //! virtual links.
 
 use holdfast_tests::cluster::{Cluster, Options};
-use holdfast_tests::hosts::{Cut, isolated};
+use holdfast_tests::namespaces::{Cut, isolated};
 use holdfast_tests::ovs::OpenVswitch;
 use holdfast_tests::process::{ChildGuard, Signal, binary};
 use holdfast_tests::wait::LIMIT;
@@ -10,24 +10,24 @@ use holdfast_tests::{fail_run, until, wait_for};
 use serde_json::Value;
 use std::process::Command;
 
-fn cluster_of_hosts(nodes: usize) -> Cluster {
-    let cluster = Cluster::with(Options { hosts: true, ..Options::new(nodes) });
+fn cluster_of_hosts(members: usize) -> Cluster {
+    let cluster = Cluster::with(Options { hosts: true, ..Options::new(members) });
     cluster.add_image();
     cluster
 }
 
 /// Creates the bridge `br0` on a host, with `eth1` as its uplink.
 fn make_bridge(cluster: &Cluster, host: usize) {
-    cluster.hosts().ip(host, &["link", "add", "br0", "type", "bridge"]);
+    cluster.namespaces().ip(host, &["link", "add", "br0", "type", "bridge"]);
     for device in ["eth1", "br0"] {
-        cluster.hosts().ip(host, &["link", "set", device, "up"]);
+        cluster.namespaces().ip(host, &["link", "set", device, "up"]);
     }
-    cluster.hosts().ip(host, &["link", "set", "eth1", "master", "br0"]);
+    cluster.namespaces().ip(host, &["link", "set", "eth1", "master", "br0"]);
 }
 
 /// Returns a host's network devices whose names start with `begin`.
 fn devices(cluster: &Cluster, host: usize, begin: &str) -> Vec<String> {
-    let all = cluster.hosts().ip(host, &["-brief", "link"]);
+    let all = cluster.namespaces().ip(host, &["-brief", "link"]);
     let names = all.lines().filter_map(|line| line.split(['@', ' ']).next());
     // The ends of a tap's relay have its name and a letter.
     names.filter(|name| name.starts_with(begin) && !name.ends_with(['i', 'o'])).map(str::to_owned).collect()
@@ -47,7 +47,7 @@ fn wait_reached(cluster: &Cluster, from: &str, to: &str) {
 fn guests_on_two_hosts_reach_each_other_and_a_host_without_the_bridge_gets_no_vm() {
     isolated(|| {
         let mut cluster = cluster_of_hosts(3);
-        cluster.hosts().plug(&[1, 2], "eth1");
+        cluster.namespaces().plug(&[1, 2], "eth1");
         (1..=2).for_each(|host| make_bridge(&cluster, host));
         cluster.cli(3, &["network", "add", "lan", "--bridge", "br0"]);
         for vm in ["web", "db"] {
@@ -80,9 +80,9 @@ fn guests_on_two_hosts_reach_each_other_and_a_host_without_the_bridge_gets_no_vm
 
         // Delete and recreate the bridge on the host of `web` while that guest is running. The guest must
         // regain its network connection.
-        cluster.hosts().ip(web, &["link", "delete", "br0"]);
+        cluster.namespaces().ip(web, &["link", "delete", "br0"]);
         until("the host is known to lack it", LIMIT, || {
-            cluster.json(3, &["network", "show", "lan"])["nodes"].as_array().map(Vec::len) == Some(1)
+            cluster.json(3, &["network", "show", "lan"])["hosts"].as_array().map(Vec::len) == Some(1)
         });
         until("an alarm says so", LIMIT, || {
             cluster.json(3, &["alarm", "ls"]).to_string().contains("running VMs have lost their network")
@@ -98,7 +98,7 @@ fn guests_on_two_hosts_reach_each_other_and_a_host_without_the_bridge_gets_no_vm
         let tap = devices(&cluster, db, "hft");
         cluster.kill(db);
         cluster.signal_vms(db, Signal::Kill);
-        cluster.start_node(db);
+        cluster.start_host(db);
         until("its tap is taken away", LIMIT, || !devices(&cluster, db, "hft").contains(&tap[0]));
         for vm in ["web", "db"] {
             cluster.cli(1, &["vm", "rm", vm, "--yes", "--force"]);
@@ -113,22 +113,22 @@ fn guests_on_two_hosts_reach_each_other_and_a_host_without_the_bridge_gets_no_vm
 fn bridges_are_created_and_restored_on_each_host_but_never_take_its_own_devices() {
     isolated(|| {
         let cluster = cluster_of_hosts(2);
-        cluster.hosts().plug(&[1, 2], "eth1");
+        cluster.namespaces().plug(&[1, 2], "eth1");
         let network = cluster.json(1, &["network", "add", "dmz", "--uplink", "eth1"]);
         let bridge = network["bridge"].as_str().expect("control named it").to_owned();
         let has_it = |host| {
-            let ports = cluster.hosts().ip(host, &["-brief", "link", "show", "master", &bridge]);
+            let ports = cluster.namespaces().ip(host, &["-brief", "link", "show", "master", &bridge]);
             ports.contains("eth1")
         };
         until("each host has it", LIMIT, || {
             let seen = cluster.json(1, &["network", "show", "dmz"]);
-            seen["nodes"].as_array().map(Vec::len) == Some(2)
+            seen["hosts"].as_array().map(Vec::len) == Some(2)
         });
         assert!(has_it(1) && has_it(2));
-        cluster.hosts().ip(1, &["link", "delete", &bridge]);
+        cluster.namespaces().ip(1, &["link", "delete", &bridge]);
         until("it is back", LIMIT, || !devices(&cluster, 1, &bridge).is_empty() && has_it(1));
 
-        // Choose the device that carries the node's own address as a network's uplink. The node must not
+        // Choose the device that carries the host's own address as a network's uplink. The host must not
         // bridge that device, so a VM on this network must wait and report why.
         cluster.cli(1, &["network", "add", "own", "--uplink", "net"]);
         let make = ["vm", "run", "tiny", "web", "--memory", "128M", "--network", "own", "--stopped"];
@@ -152,7 +152,7 @@ fn bridges_are_created_and_restored_on_each_host_but_never_take_its_own_devices(
 /// Returns the number of frames that a guest has sent through `tap` to its host's bridge. A `tiny` guest sends
 /// a DHCP request every few seconds until it gets an answer, and these networks have no DHCP server.
 fn frames(cluster: &Cluster, host: usize, tap: &str) -> u64 {
-    let said = cluster.hosts().ip(host, &["-json", "-statistics", "link", "show", tap]);
+    let said = cluster.namespaces().ip(host, &["-json", "-statistics", "link", "show", tap]);
     let links: Value = serde_json::from_str(&said).expect("ip prints JSON");
     links[0]["stats64"]["rx"]["packets"].as_u64().expect("ip prints counters")
 }
@@ -175,12 +175,12 @@ fn wait_for_sender(cluster: &Cluster, hosts: &[usize], except: Option<&str>) -> 
 fn an_isolated_host_silences_a_guest_before_its_replacement_sends_but_not_one_without_ha() {
     isolated(|| {
         let cluster = cluster_of_hosts(3);
-        cluster.hosts().plug(&[1, 2, 3], "eth1");
+        cluster.namespaces().plug(&[1, 2, 3], "eth1");
         let wait_hosts_with_lan = |count| {
             until(&format!("{count} hosts have the network"), LIMIT, || {
                 let lan = cluster.query_any(&["network", "show", "lan"]);
                 let hosts = |list: &str| lan[list].as_array().map_or(0, Vec::len);
-                (hosts("nodes"), hosts("missing")) == (count, 3 - count)
+                (hosts("hosts"), hosts("missing")) == (count, 3 - count)
             });
         };
         // The same name is an Open vSwitch bridge here, and a Linux bridge on the other hosts.
@@ -199,7 +199,7 @@ fn an_isolated_host_silences_a_guest_before_its_replacement_sends_but_not_one_wi
         (2..=3).for_each(|host| make_bridge(&cluster, host));
         wait_hosts_with_lan(3);
 
-        cluster.hosts().cut(1, &[2, 3], Cut::All);
+        cluster.namespaces().cut(1, &[2, 3], Cut::All);
         let (host, new) = wait_for_sender(&cluster, &[2, 3], None);
         let count =
             || (frames(&cluster, 1, &old), frames(&cluster, 1, &pinned), frames(&cluster, host, &new));
@@ -214,12 +214,12 @@ fn an_isolated_host_silences_a_guest_before_its_replacement_sends_but_not_one_wi
             now.1 >= before.1 + 3 && now.2 >= before.2 + 3
         });
         let vm = wait_for("the VM is shown", LIMIT, || cluster.try_json(host, &["vm", "show", "pinned"]));
-        if vm["node"] != 1 {
+        if vm["host"] != 1 {
             fail_run(format!("a VM with --no-ha left its host: {vm}"));
         }
 
         // The returning host ends the old guest. The VM without HA keeps its process, and therefore its tap.
-        cluster.hosts().heal(1);
+        cluster.namespaces().heal(1);
         until("only the VM without HA is left on host 1", LIMIT, || {
             devices(&cluster, 1, "hft") == [&*pinned]
         });
@@ -240,7 +240,7 @@ fn guest_vlans(ovs: &OpenVswitch) -> Vec<String> {
 fn a_guest_on_open_vswitch_changes_its_network_and_its_port_follows_a_migration() {
     isolated(|| {
         let mut cluster = cluster_of_hosts(2);
-        cluster.hosts().plug(&[1, 2], "eth1");
+        cluster.namespaces().plug(&[1, 2], "eth1");
         let mut switches = [1, 2].map(|host| OpenVswitch::start(host, cluster.dir(host)));
         switches.iter().for_each(|ovs| ovs.add_bridge("vs0", "eth1"));
         for (network, vlan) in [("lan", "20"), ("dmz", "30")] {
@@ -282,7 +282,7 @@ fn a_guest_on_open_vswitch_changes_its_network_and_its_port_follows_a_migration(
 
         cluster.kill(home);
         switches[home - 1].restart_empty();
-        cluster.start_node(home);
+        cluster.start_host(home);
         switches[home - 1].add_bridge("vs0", "eth1");
         cluster.wait_healthy();
         wait_reached(&cluster, "web", "db");

@@ -1,13 +1,13 @@
 //! Tests that an old guest is frozen before its successor starts, whatever happens to its daemon.
 
 use holdfast_tests::cluster::{Cluster, Options};
-use holdfast_tests::hosts::{Cut, isolated};
+use holdfast_tests::namespaces::{Cut, isolated};
 use holdfast_tests::vms::HeartbeatReader;
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{record_measurement, succeed, until};
 use std::time::{Duration, Instant};
 
-/// Boots the VM `web`. Returns its node and another one.
+/// Boots the VM `web`. Returns its host and another one.
 fn boot(cluster: &Cluster) -> (usize, usize) {
     cluster.add_image();
     cluster.run_vm("web", &[]);
@@ -18,7 +18,7 @@ fn boot(cluster: &Cluster) -> (usize, usize) {
 
 /// Returns true once the VM has left `home`, where no guest may run then.
 fn has_failed_over(cluster: &Cluster, home: usize, asked: usize) -> bool {
-    let has_moved = cluster.try_json(asked, &["vm", "show", "web"]).is_some_and(|vm| vm["node"] != home);
+    let has_moved = cluster.try_json(asked, &["vm", "show", "web"]).is_some_and(|vm| vm["host"] != home);
     assert!(!has_moved || !cluster.has_running_qemu(home), "the old guest runs beside its successor");
     has_moved
 }
@@ -39,12 +39,12 @@ fn a_daemon_in_a_crash_loop_loses_its_vm_and_an_alarm_says_why() {
         has_failed_over(&cluster, home, other)
     });
     record_measurement("failover from a crash loop", began.elapsed(), Duration::from_secs(20));
-    cluster.wait_alarm(other, "node-crashing", "exits after each start");
-    cluster.wait_diagnosed(other, &[&format!("node-{home}"), "exits after each start"]);
+    cluster.wait_alarm(other, "host-crashing", "exits after each start");
+    cluster.wait_diagnosed(other, &[&format!("host-{home}"), "exits after each start"]);
 
     lists.iter().for_each(|path| std::fs::write(path, &whole).expect("written"));
-    cluster.start_node(home);
-    until("the node serves again", LIMIT, || {
+    cluster.start_host(home);
+    until("the host serves again", LIMIT, || {
         cluster.has_health("healthy") && cluster.vm_pids(home).is_empty()
     });
 }
@@ -63,12 +63,12 @@ fn a_guest_is_frozen_without_its_daemon_and_continues_unless_it_has_a_successor(
         succeed("kill", &["-KILL", succeed("pgrep", &["-f", &watchdog]).trim()]);
         let mut pulse = HeartbeatReader::connect(&cluster, other, "web");
         let last = pulse.latest().expect("it wrote before");
-        cluster.start_node(home);
+        cluster.start_host(home);
         pulse.wait_more(&last, 10);
         assert_eq!(cluster.vm_pids(home), process);
 
         cluster.cli(other, &["ha", "arm"]);
-        cluster.hosts().cut(home, &[other, other % 3 + 1], Cut::All);
+        cluster.namespaces().cut(home, &[other, other % 3 + 1], Cut::All);
         let began = Instant::now();
         cluster.kill(home);
         cluster.spawn(home);

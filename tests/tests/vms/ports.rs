@@ -4,7 +4,7 @@
 use holdfast_bridges::{BridgeStatus, Bridges, HostNetwork};
 use holdfast_network::{Allowance, Port, PortSettings, Vlans};
 use holdfast_tests::guest::in_debian_kernel;
-use holdfast_tests::hosts::isolated;
+use holdfast_tests::namespaces::isolated;
 use holdfast_tests::ovs::OpenVswitch;
 use holdfast_tests::process::Signal;
 use holdfast_tests::tap::Tap;

@@ -1,7 +1,7 @@
 //! Tests that a fault which the hosts share stops no guest, and that a guest which stands still is reported.
 
 use holdfast_tests::cluster::{Cluster, Options};
-use holdfast_tests::hosts::{Cut, isolated, simulate_reboot};
+use holdfast_tests::namespaces::{Cut, isolated, simulate_reboot};
 use holdfast_tests::post::WebServer;
 use holdfast_tests::preload::FlushFaults;
 use holdfast_tests::process::Signal;
@@ -25,7 +25,7 @@ const COUNTER: [&[u8]; 6] = [
 /// The VM `web`, with the guest that it first had.
 struct Guest {
     home: usize,
-    /// The other nodes of a cluster of three.
+    /// The other hosts of a cluster of three.
     others: [usize; 2],
     pids: Vec<String>,
 }
@@ -47,7 +47,7 @@ impl Guest {
     }
 
     fn has_moved(&self, cluster: &Cluster) -> bool {
-        cluster.try_json(self.others[0], &["vm", "show", "web"]).is_some_and(|vm| vm["node"] != self.home)
+        cluster.try_json(self.others[0], &["vm", "show", "web"]).is_some_and(|vm| vm["host"] != self.home)
     }
 
     fn assert_continues(&self, cluster: &Cluster) {
@@ -57,20 +57,20 @@ impl Guest {
     }
 }
 
-fn wait_for_writes(cluster: &Cluster, node: usize) {
-    let mut disk = cluster.open(node, "web");
+fn wait_for_writes(cluster: &Cluster, host: usize) {
+    let mut disk = cluster.open(host, "web");
     let mut counter = || disk.read(512, 512).expect("a read");
     let before = counter();
     until("the guest writes", LIMIT, || counter() != before);
 }
 
-fn wait_for_majority(cluster: &Cluster, node: usize, is_there: bool) {
-    until("the majority changes", LIMIT, || cluster.json(node, &["status"])["control_quorum"] == is_there);
+fn wait_for_majority(cluster: &Cluster, host: usize, is_there: bool) {
+    until("the majority changes", LIMIT, || cluster.json(host, &["status"])["control_quorum"] == is_there);
 }
 
-fn stop_daemon(cluster: &mut Cluster, node: usize) {
-    cluster.signal(node, Signal::Term);
-    cluster.wait_exit(node);
+fn stop_daemon(cluster: &mut Cluster, host: usize) {
+    cluster.signal(host, Signal::Term);
+    cluster.wait_exit(host);
 }
 
 #[test]
@@ -79,9 +79,9 @@ fn a_guest_outlasts_a_switch_whose_port_returns_late_and_is_shown_as_frozen_mean
         let cluster = Cluster::with(Options { hosts: true, ..Options::new(3) });
         let guest @ Guest { home, others: [second, third], .. } = Guest::boot(&cluster, "");
         let began = Instant::now();
-        cluster.hosts().cut(home, &guest.others, Cut::All);
+        cluster.namespaces().cut(home, &guest.others, Cut::All);
         cluster.wait_down(second, home);
-        cluster.hosts().cut(second, &[third], Cut::All);
+        cluster.namespaces().cut(second, &[third], Cut::All);
         assert_in_time(
             began.elapsed() < Duration::from_secs(10),
             "the switch failed within the takeover time",
@@ -93,10 +93,10 @@ fn a_guest_outlasts_a_switch_whose_port_returns_late_and_is_shown_as_frozen_mean
         assert_eq!(cluster.json(home, &["vm", "show", "web"])["state"], "frozen");
         cluster.wait_diagnosed(home, &["became unreachable", "The same happened to", "Effect:"]);
 
-        cluster.hosts().heal(second);
+        cluster.namespaces().heal(second);
         wait_for_majority(&cluster, second, true);
         assert!(!holds_within(PAST_TAKEOVER, || guest.has_moved(&cluster)));
-        cluster.hosts().heal(home);
+        cluster.namespaces().heal(home);
         guest.assert_continues(&cluster);
         cluster.wait_diagnosed(home, &["was cut off from the others", "The same happened to"]);
     });
@@ -106,11 +106,11 @@ fn a_guest_outlasts_a_switch_whose_port_returns_late_and_is_shown_as_frozen_mean
 fn a_guest_outlasts_the_stop_of_all_daemons_although_its_own_starts_last() {
     let mut cluster = Cluster::start(3);
     let guest @ Guest { home, others, .. } = Guest::boot(&cluster, "");
-    others.into_iter().chain([home]).for_each(|node| stop_daemon(&mut cluster, node));
-    others.into_iter().for_each(|node| cluster.start_node(node));
+    others.into_iter().chain([home]).for_each(|host| stop_daemon(&mut cluster, host));
+    others.into_iter().for_each(|host| cluster.start_host(host));
     cluster.wait_down(others[0], home);
     assert!(!holds_within(PAST_TAKEOVER, || guest.has_moved(&cluster)));
-    cluster.start_node(home);
+    cluster.start_host(home);
     guest.assert_continues(&cluster);
     cluster.wait_event("vm-frozen", "web", "");
 }
@@ -121,10 +121,10 @@ fn restart_with_slow_system_disks(flush_ms: u64) {
     let mut cluster = Cluster::with(Options { environment, ..Options::new(3) });
     let guest = Guest::boot(&cluster, "");
     flushes.slow_down_all(Duration::from_millis(flush_ms));
-    for node in 1..=3 {
-        stop_daemon(&mut cluster, node);
-        cluster.start_node(node);
-        wait_for_writes(&cluster, node);
+    for host in 1..=3 {
+        stop_daemon(&mut cluster, host);
+        cluster.start_host(host);
+        wait_for_writes(&cluster, host);
     }
     guest.assert_continues(&cluster);
 }
@@ -151,19 +151,19 @@ fn a_vm_returns_after_three_power_cuts_and_prefers_a_host_without_quarantine() {
         Guest::boot(&cluster, "");
         for _ in 0..3 {
             cluster.kill_all();
-            (1..=3).for_each(|node| cluster.signal_vms(node, Signal::Kill));
+            (1..=3).for_each(|host| cluster.signal_vms(host, Signal::Kill));
             simulate_reboot(cluster.folder());
-            (1..=3).for_each(|node| cluster.start_node(node));
+            (1..=3).for_each(|host| cluster.start_host(host));
             wait_for_writes(&cluster, 1);
             cluster.wait_healthy();
         }
         until("all hosts are quarantined", LIMIT, || {
-            cluster.run(1, "node ls").matches("quarantined").count() == 3
+            cluster.run(1, "host ls").matches("quarantined").count() == 3
         });
         assert_eq!(cluster.vm("web")["ended"]["cause"], "lost");
-        cluster.wait_diagnosed(1, &["was reset or lost power", "node-1", "node-2", "node-3"]);
+        cluster.wait_diagnosed(1, &["was reset or lost power", "host-1", "host-2", "host-3"]);
         let spared = cluster.wait_vm_runs("web", None) % 3 + 1;
-        for line in [&format!("node end-quarantine {spared}"), "vm stop web", "vm start web"] {
+        for line in [&format!("host end-quarantine {spared}"), "vm stop web", "vm start web"] {
             cluster.run(1, line);
         }
         assert_eq!(cluster.wait_vm_runs("web", None), spared);
@@ -178,11 +178,11 @@ fn a_guest_of_two_hosts_is_frozen_only_once_a_third_has_joined() {
     let status = std::fs::read_to_string(format!("/proc/{}/status", watchdog.trim())).expect("it runs");
     assert!(status.lines().any(|line| line.starts_with("VmLck:") && !line.ends_with(" 0 kB")), "{status}");
     cluster.kill_all();
-    cluster.start_node(home);
+    cluster.start_host(home);
     assert!(!holds_within(PAST_TAKEOVER, || !cluster.has_running_qemu(home)));
-    cluster.start_node(3 - home);
+    cluster.start_host(3 - home);
     cluster.wait_healthy();
-    cluster.add_node("1G", None);
+    cluster.add_host("1G", None);
     cluster.wait_healthy();
     guest.assert_continues(&cluster);
     cluster.kill(home);
@@ -193,15 +193,15 @@ fn a_guest_of_two_hosts_is_frozen_only_once_a_third_has_joined() {
 fn a_guest_without_ha_is_not_frozen_and_leaves_its_absent_host_only_on_an_operators_word() {
     let mut cluster = Cluster::start(3);
     let guest @ Guest { home, others: [other, _], .. } = Guest::boot(&cluster, "--no-ha");
-    assert!(cluster.refused(other, &["node", "confirm-off", &home.to_string(), "--yes"]).contains("answers"));
+    assert!(cluster.refused(other, &["host", "confirm-off", &home.to_string(), "--yes"]).contains("answers"));
     cluster.kill(home);
     cluster.wait_down(other, home);
     cluster.run(other, "vm set web --ha");
-    cluster.wait_alarm(other, "failover-unconfirmed", "holdfast node confirm-off");
+    cluster.wait_alarm(other, "failover-unconfirmed", "holdfast host confirm-off");
     assert!(cluster.has_running_qemu(home) && !guest.has_moved(&cluster));
     assert!(cluster.run(other, "status").contains("!! virtual machine web is waiting"));
     cluster.signal_vms(home, Signal::Kill);
-    cluster.run(other, &format!("node confirm-off {home} --yes"));
+    cluster.run(other, &format!("host confirm-off {home} --yes"));
     wait_for_writes(&cluster, other);
 }
 
@@ -226,9 +226,9 @@ fn blocked_writes_behind_a_planned_stop_are_sent_and_so_is_a_start_without_a_maj
     let (web, holder) = (WebServer::start(cluster.address(1)), cluster.owner(0));
     cluster.run(1, &format!("alarm target webhook pager {}", web.url()));
     let wait_for_post = |code| until(code, LIMIT, || web.posts().iter().any(|post| post.body.contains(code)));
-    cluster.stop_node(holder);
+    cluster.stop_host(holder);
     wait_for_post("writes-blocked");
-    (1..=3).filter(|node| *node != holder).for_each(|node| cluster.kill(node));
-    cluster.start_node(holder % 3 + 1);
+    (1..=3).filter(|host| *host != holder).for_each(|host| cluster.kill(host));
+    cluster.start_host(holder % 3 + 1);
     wait_for_post("no-quorum");
 }

@@ -81,7 +81,7 @@ fn the_guest_agent_reports_addresses_freezes_and_shuts_down() {
     // thaw them, which the test detects by a freeze succeeding again.
     assert!(cluster.refused(1, &["vm", "freeze", "web"]).contains("has been disabled"));
     cluster.kill(1);
-    cluster.start_node(1);
+    cluster.start_host(1);
     until("they go on", LIMIT, || cluster.try_cli(1, &["vm", "freeze", "web", "--for", "1s"]).is_ok());
     cluster.cli(1, &["vm", "thaw", "web"]);
 
@@ -89,7 +89,7 @@ fn the_guest_agent_reports_addresses_freezes_and_shuts_down() {
     let hwclock = "rm -f /sbin/hwclock; printf '#!/bin/sh\\necho \"clock\" set >/clock' >/sbin/hwclock; chmod +x /sbin/hwclock\n";
     cluster.type_into("web", 1, hwclock);
     let _monitor = pause(&mut cluster);
-    cluster.start_node(1);
+    cluster.start_host(1);
     until("the guest's clock is set", LIMIT, || {
         cluster.type_into("web", 1, "cat /clock\n").contains("clock set")
     });

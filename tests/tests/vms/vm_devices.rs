@@ -161,7 +161,7 @@ fn the_reason_why_qemu_refuses_its_command_line_is_shown_and_the_vm_starts_once_
     for said in
         [cluster.refused(1, &run), cluster.run(1, "vm ls"), cluster.refused(1, &["vm", "start", "db"])]
     {
-        assert!(said.contains("its last start failed on node-1") && said.contains(reason), "{said}");
+        assert!(said.contains("its last start failed on host-1") && said.contains(reason), "{said}");
     }
     cluster.wait_alarm(1, "vm-crashing", reason);
 
@@ -169,22 +169,22 @@ fn the_reason_why_qemu_refuses_its_command_line_is_shown_and_the_vm_starts_once_
     cluster.run(1, "vm stop db");
     until("it has ended", LIMIT, || cluster.vm("db")["state"] == "stopped");
     std::fs::write(&arguments, "").expect("a file");
-    cluster.run(1, "node maintenance on node-1");
+    cluster.run(1, "host maintenance on host-1");
     let said = cluster.run(1, "vm start db");
     assert!(said.contains("is pending") && !said.contains(reason), "{said}");
-    cluster.run(1, "node maintenance off node-1");
+    cluster.run(1, "host maintenance off host-1");
     cluster.wait_vm_runs("db", None);
     assert_eq!(cluster.vm("db")["reason"], Value::Null);
 }
 
-fn ask_qemu(cluster: &Cluster, node: usize, query: &str) -> Value {
-    tell_qemu(cluster, node, query, json!({}))
+fn ask_qemu(cluster: &Cluster, host: usize, query: &str) -> Value {
+    tell_qemu(cluster, host, query, json!({}))
 }
 
-/// Sends a command to the only QEMU of a node, over the monitor that the daemon leaves free.
-fn tell_qemu(cluster: &Cluster, node: usize, command: &str, arguments: Value) -> Value {
+/// Sends a command to the only QEMU of a host, over the monitor that the daemon leaves free.
+fn tell_qemu(cluster: &Cluster, host: usize, command: &str, arguments: Value) -> Value {
     let request = json!({ "execute": command, "arguments": arguments, "id": 1 });
-    let processes = std::fs::read_dir(cluster.dir(node).join("vms")).expect("the node has run a VM");
+    let processes = std::fs::read_dir(cluster.dir(host).join("vms")).expect("the host has run a VM");
     let monitor = processes.flatten().find_map(|process| {
         // The full path may be too long for a socket address.
         let folder = std::fs::File::open(process.path()).ok()?;
@@ -199,8 +199,8 @@ fn tell_qemu(cluster: &Cluster, node: usize, command: &str, arguments: Value) ->
     answers.find(|answer| answer["id"] == 1).expect("QEMU answers")["return"].take()
 }
 
-fn has_cdrom(cluster: &Cluster, node: usize, image: &str) -> bool {
-    ask_qemu(cluster, node, "query-block").to_string().contains(&format!("image-{image}"))
+fn has_cdrom(cluster: &Cluster, host: usize, image: &str) -> bool {
+    ask_qemu(cluster, host, "query-block").to_string().contains(&format!("image-{image}"))
 }
 
 /// Creates a bootable ISO of the `tiny` system, with `from=cdrom` on its kernel command line. Returns the
@@ -289,7 +289,7 @@ fn a_vm_is_installed_from_a_cdrom_and_boots_from_its_disk_from_then_on() {
 
     // A new daemon knows which medium the guest has, and can eject it.
     cluster.kill(1);
-    cluster.start_node(1);
+    cluster.start_host(1);
     until("the daemon has adopted the VM", LIMIT, || {
         cluster.try_json(1, &["vm", "show", "new"]).is_some_and(|vm| vm["state"] == "running")
     });
@@ -326,9 +326,9 @@ fn uefi_variables_follow_a_vm_and_its_screen_is_visible() {
     // Every move must keep the generation ID, and a CD-ROM that the running guest got.
     cluster.run(1, "vm set web --cdrom tiny");
     let generation_id = cluster.vm("web")["generation_id"].clone();
-    let assert_kept = |cluster: &Cluster, node| {
-        assert_eq!(ask_qemu(cluster, node, "query-vm-generation-id")["guid"], generation_id);
-        assert!(has_cdrom(cluster, node, "tiny"));
+    let assert_kept = |cluster: &Cluster, host| {
+        assert_eq!(ask_qemu(cluster, host, "query-vm-generation-id")["guid"], generation_id);
+        assert!(has_cdrom(cluster, host, "tiny"));
     };
     assert_kept(&cluster, home);
 
@@ -343,7 +343,7 @@ fn uefi_variables_follow_a_vm_and_its_screen_is_visible() {
         Some((first.generation, 0))
     );
 
-    // Open the screen through a node that does not host the VM.
+    // Open the screen through a host that does not host the VM.
     let mut viewer = Command::new(binary());
     viewer.args(["vm", "screen", "web", "--dir"]).arg(cluster.dir(home)).stdout(Stdio::piped());
     let mut viewer = ChildGuard(viewer.spawn().expect("it runs"));

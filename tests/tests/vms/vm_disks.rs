@@ -5,7 +5,7 @@ use holdfast_tests::nbd::Client;
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{run, until};
 
-/// Runs a command until it succeeds, because a node notices a little later that a client has left.
+/// Runs a command until it succeeds, because a host notices a little later that a client has left.
 fn insist(cluster: &Cluster, arguments: &[&str]) -> String {
     holdfast_tests::wait_for(&arguments.join(" "), LIMIT, || cluster.try_cli(1, arguments).ok())
 }
@@ -26,7 +26,7 @@ fn a_vm_process_reaches_only_its_own_disks_through_its_socket() {
     for restarts in [false, true] {
         if restarts {
             cluster.kill(1);
-            cluster.start_node(1);
+            cluster.start_host(1);
         }
         assert!(nbdinfo("--size", &format!("web@web.{process}")).is_ok());
         for export in [VOLUME, "mail", &format!("mail@web.{process}"), "image-tiny"] {
@@ -50,16 +50,16 @@ fn volumes_in_use_are_neither_attached_nor_deleted_and_an_attached_volume_outliv
         let _client = Client::connect(cluster.address(2), volume, LIMIT).expect("the export opens");
         until("the client is named", LIMIT, || {
             let said = cluster.refused(1, command);
-            said.contains("is in use: a client over nbd through node 2") && said.contains("add --force")
+            said.contains("is in use: a client over nbd through host 2") && said.contains("add --force")
         });
     }
     cluster.kill(3);
     for command in [&attach[..], &delete] {
-        until("the silent node is named", LIMIT, || {
-            cluster.refused(1, command).contains("node 3 does not answer")
+        until("the silent host is named", LIMIT, || {
+            cluster.refused(1, command).contains("host 3 does not answer")
         });
     }
-    cluster.start_node(3);
+    cluster.start_host(3);
     insist(&cluster, &attach);
     let client = Client::connect(cluster.address(2), VOLUME, LIMIT).expect("the export opens");
     let said = cluster.refused(1, &["vm", "disk", "rm", "web", VOLUME, "--delete", "--yes"]);

@@ -95,10 +95,10 @@ fn a_start_does_not_undo_a_stop_and_a_windows_guest_boots() {
             cluster.post(other, &format!("/v1/vms/web/{action}"), &serde_json::json!({})).is_some()
         });
     }
-    cluster.start_node(home);
+    cluster.start_host(home);
     pulse.wait_newer_than(generation);
     until("the download is removed", LIMIT, || !abandoned.exists());
-    let node = cluster.wait_vm_runs("web", None);
+    let host = cluster.wait_vm_runs("web", None);
     let line = |pid: &String| std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    assert!(cluster.vm_pids(node).iter().any(|pid| line(pid).contains("base=localtime")));
+    assert!(cluster.vm_pids(host).iter().any(|pid| line(pid).contains("base=localtime")));
 }

@@ -14,11 +14,11 @@ const RESTART_WITHIN: Duration = Duration::from_secs(60);
 /// Upper limit of a guest's heartbeats per second.
 const BEATS_PER_SECOND: u64 = 10;
 
-/// Stops a daemon as an upgrade does, and waits until the other nodes have recorded the planned stop.
-fn stop_daemon(cluster: &mut Cluster, node: usize) {
-    cluster.signal(node, Signal::Term);
-    cluster.wait_exit(node);
-    until("the node counts as stopped on request", LIMIT, || {
+/// Stops a daemon as an upgrade does, and waits until the other hosts have recorded the planned stop.
+fn stop_daemon(cluster: &mut Cluster, host: usize) {
+    cluster.signal(host, Signal::Term);
+    cluster.wait_exit(host);
+    until("the host counts as stopped on request", LIMIT, || {
         let status = cluster.query_any(&["status"]);
         status["problems"].to_string().contains("is stopped on request")
     });
@@ -35,7 +35,7 @@ fn a_deliberately_stopped_daemon_keeps_its_guests_for_60_seconds() {
     pulse.wait_newer_than(0);
     let process = cluster.vm_pids(home);
     let has_moved = |cluster: &Cluster, stopped: Instant| {
-        let has_moved = cluster.vm("web")["node"] != home;
+        let has_moved = cluster.vm("web")["host"] != home;
         if has_moved && stopped.elapsed() < RESTART_WITHIN {
             fail_run(format!("a VM left its host {:?} after a planned stop", stopped.elapsed()));
         }
@@ -47,7 +47,7 @@ fn a_deliberately_stopped_daemon_keeps_its_guests_for_60_seconds() {
     holds_within(TAKEOVER_AFTER * 2, || has_moved(&cluster, stopped));
     assert!(cluster.has_running_qemu(home), "an upgrade freezes no guest");
     let last = pulse.latest().expect("it wrote before");
-    cluster.start_node(home);
+    cluster.start_host(home);
     pulse.wait_more(&last, BEATS_PER_SECOND);
     if cluster.vm_pids(home) != process {
         fail_run("a VM got a new process when its daemon returned");
@@ -66,7 +66,7 @@ fn a_deliberately_stopped_daemon_keeps_its_guests_for_60_seconds() {
 fn without_a_majority_a_guest_keeps_running_and_none_is_started() {
     let mut cluster = Cluster::start(3);
     cluster.add_image();
-    // The VM starts on the host with the only copy of its disk, so its I/O needs no other node.
+    // The VM starts on the host with the only copy of its disk, so its I/O needs no other host.
     cluster.run_vm("web", &["--copies", "1"]);
     cluster.run_vm("spare", &["--copies", "1", "--stopped"]);
     let home = cluster.wait_vm_runs("web", None);
@@ -74,11 +74,11 @@ fn without_a_majority_a_guest_keeps_running_and_none_is_started() {
     pulse.wait_newer_than(0);
     until("the VM's host has and owns its disk", LIMIT, || {
         let segment = &cluster.query_any(&["volume", "show", "web"])["segments"][0];
-        segment["owner"] == home && segment["copies"][0]["node"] == home
+        segment["owner"] == home && segment["copies"][0]["host"] == home
     });
 
-    let others: Vec<usize> = (1..=3).filter(|node| *node != home).collect();
-    others.iter().for_each(|node| cluster.kill(*node));
+    let others: Vec<usize> = (1..=3).filter(|host| *host != home).collect();
+    others.iter().for_each(|host| cluster.kill(*host));
     until("the majority is lost", LIMIT, || cluster.query_any(&["status"])["control_quorum"] == false);
     let (process, last) = (cluster.vm_pids(home), pulse.latest().expect("it wrote before"));
     if cluster.try_cli(home, &["vm", "start", "spare"]).is_ok() {
@@ -94,7 +94,7 @@ fn without_a_majority_a_guest_keeps_running_and_none_is_started() {
     if holds_within(TAKEOVER_AFTER, || cluster.vm_pids(home).iter().any(|pid| !process.contains(pid))) {
         fail_run("a crashed VM was restarted without a majority");
     }
-    cluster.start_node(others[0]);
+    cluster.start_host(others[0]);
     until("the majority restarts the crashed VM", LIMIT, || {
         let vm = cluster.vm("web");
         vm["state"] == "running" && vm["generation"].as_u64() > Some(last.generation)

@@ -24,7 +24,7 @@ fn a_qemu_that_hangs_is_reported_does_not_block_maintenance_and_can_be_reset() {
     assert!(said.contains("attaching (once"), "{said}");
 
     // The command returns when the migration has failed.
-    let said = cluster.cli(1, &["node", "maintenance", "on", &home.to_string()]);
+    let said = cluster.cli(1, &["host", "maintenance", "on", &home.to_string()]);
     assert!(said.contains("cannot migrate and stay on it"), "{said}");
     until("an alarm is raised", LIMIT, || has_alarm(&cluster, "vm-unresponsive"));
     let vm = cluster.vm("web");
@@ -79,9 +79,9 @@ fn the_last_host_shows_its_guest_as_frozen_and_says_why_once() {
     let home = cluster.wait_vm_runs("web", None);
     let mut pulse = HeartbeatReader::connect(&cluster, home, "web");
     let before = pulse.wait_newer_than(0);
-    let others: Vec<usize> = (1..=3).filter(|node| *node != home).collect();
+    let others: Vec<usize> = (1..=3).filter(|host| *host != home).collect();
     let earlier = cluster.events("vm-paused").len();
-    others.iter().for_each(|node| cluster.kill(*node));
+    others.iter().for_each(|host| cluster.kill(*host));
     until("the guest is shown as frozen", LIMIT, || cluster.vm("web")["state"] == "frozen");
     until("the status has lost its majority", LIMIT, || {
         cluster.query_any(&["status"])["control_quorum"] == false
@@ -89,6 +89,6 @@ fn the_last_host_shows_its_guest_as_frozen_and_says_why_once() {
     let why = cluster.cli(home, &["why", "web"]);
     assert!(why.contains("had no majority") && !why.contains("was cut off from the others"), "{why}");
     assert_eq!(cluster.events("vm-paused").len(), earlier + 1);
-    others.iter().for_each(|node| cluster.start_node(*node));
+    others.iter().for_each(|host| cluster.start_host(*host));
     pulse.wait_more(&before, 100);
 }

@@ -1,7 +1,7 @@
 //! Tests the promises about VMs that depend on systemd, on a host that runs the units of the package.
 
 use holdfast_tests::cluster::{Cluster, Options};
-use holdfast_tests::hosts::{self, isolated};
+use holdfast_tests::namespaces::{self, isolated};
 use holdfast_tests::nbd::Client;
 use holdfast_tests::systemd::SystemdHost;
 use holdfast_tests::wait::LIMIT;
@@ -47,8 +47,8 @@ fn a_guest_cannot_reach_the_hosts_and_leaves_in_order_when_its_host_shuts_down()
         cluster.add_image();
         cluster.run_vm("web", &["--disk", "64M"]);
         until("the VM runs under systemd", LIMIT, || {
-            let migrate = ["vm", "migrate", "web", "--to", &host.node.to_string()];
-            cluster.wait_vm_runs("web", None) == host.node || cluster.try_cli(1, &migrate).is_ok()
+            let migrate = ["vm", "migrate", "web", "--to", &host.host.to_string()];
+            cluster.wait_vm_runs("web", None) == host.host || cluster.try_cli(1, &migrate).is_ok()
         });
         check_hosts_are_closed(&cluster, &host);
         check_only_own_disk_socket_is_visible(&host);
@@ -83,7 +83,7 @@ fn check_sockets_close_only_with_a_stop(cluster: &Cluster, host: &SystemdHost) {
     let socket = |property| host.succeed(&["systemctl", "show", "-P", property, "holdfast.socket"]);
     let opened = socket("InvocationID");
     host.succeed(&["systemctl", "restart", "holdfast.service"]);
-    host.succeed(&["holdfast", "node", "ls"]);
+    host.succeed(&["holdfast", "host", "ls"]);
     assert_eq!((socket("InvocationID"), socket("ActiveState").trim()), (opened, "active"));
     host.succeed(&["systemctl", "stop", "holdfast.service"]);
     until("the sockets close", LIMIT, || socket("ActiveState").trim() == "inactive");
@@ -105,18 +105,18 @@ fn check_hosts_are_closed(cluster: &Cluster, host: &SystemdHost) {
         "the daemon found that systemd cannot guard the loopback; this test needs a kernel with \
          CONFIG_CGROUP_BPF: {command_line}"
     );
-    cluster.hosts().ip(host.node, &["address", "add", &format!("{HOST_V6}/64"), "dev", "net", "nodad"]);
-    let loopback = hosts::loopback(host.node);
+    cluster.namespaces().ip(host.host, &["address", "add", &format!("{HOST_V6}/64"), "dev", "net", "nodad"]);
+    let loopback = namespaces::loopback(host.host);
     let listen = std::thread::spawn(move || {
-        hosts::enter(&loopback);
+        namespaces::enter(&loopback);
         TcpListener::bind(("::", SERVICE_PORT))
     });
     let _service = listen.join().expect("the host exists").expect("the port is free");
 
     // A local route lets the service stand in for another machine, without giving the host an address.
-    let [own, other, neighbour, name_server] = [host.node, 1, 52, 53].map(hosts::address);
+    let [own, other, neighbour, name_server] = [host.host, 1, 52, 53].map(namespaces::address);
     for address in [OUTSIDE[0], OUTSIDE[1], &neighbour, &name_server] {
-        cluster.hosts().ip(host.node, &["route", "add", "local", address, "dev", "lo"]);
+        cluster.namespaces().ip(host.host, &["route", "add", "local", address, "dev", "lo"]);
     }
     host.succeed(&[
         "sh",
@@ -127,7 +127,7 @@ fn check_hosts_are_closed(cluster: &Cluster, host: &SystemdHost) {
         let target = (address, SERVICE_PORT);
         until(&format!("the guest reaches {target:?}"), LIMIT, || guest_reaches(cluster, target));
     }
-    cluster.hosts().ip(1, &["address", "add", "203.0.113.2/24", "dev", "net"]);
+    cluster.namespaces().ip(1, &["address", "add", "203.0.113.2/24", "dev", "net"]);
     until("another host's new subnet is closed", LIMIT, || {
         !guest_reaches(cluster, (OUTSIDE[0], SERVICE_PORT))
     });
@@ -203,12 +203,12 @@ fn check_shutdown(cluster: &Cluster, host: &mut SystemdHost) {
 
     until("the VM has ended with its host and is assigned to another", AT_ONCE, || {
         let vm = cluster.vm("web");
-        let has_ended = vm["ended"]["node"] == host.node && vm["ended"]["cause"] == "stopped";
-        has_ended && vm["node"].is_u64() && vm["node"] != host.node
+        let has_ended = vm["ended"]["host"] == host.host && vm["ended"]["cause"] == "stopped";
+        has_ended && vm["host"].is_u64() && vm["host"] != host.host
     });
     let mut disk = Client::connect(cluster.address(1), "web", LIMIT).expect("the export opens");
     if !disk.read(FAREWELL_BLOCK * 4096, 4096).expect("a read").starts_with(b"farewell") {
         fail_run("a guest could not shut down in order before its host did");
     }
-    cluster.wait_vm_runs("web", Some(host.node));
+    cluster.wait_vm_runs("web", Some(host.host));
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 use holdfast_evidence::read::Progress;
-use holdfast_grammar::{NODE_OPTIONS, PROGRAM, collect_command, diagnose_command, forwarded_command};
+use holdfast_grammar::{CONNECT_OPTIONS, PROGRAM, collect_command, diagnose_command, forwarded_command};
 use indicatif::ProgressStyle;
 
 use crate::collect::{Limit, Sources};
@@ -55,10 +55,10 @@ fn print(text: &str) {
     let _ = std::io::stdout().lock().write_all(text.as_bytes());
 }
 
-fn refuse_node_options(matches: &ArgMatches, options: &[(&str, &str)]) -> Result<(), String> {
+fn refuse_connect_options(matches: &ArgMatches, options: &[(&str, &str)]) -> Result<(), String> {
     match holdfast_grammar::given_option(matches, options) {
         Some(long) => {
-            Err(format!("--{long} is for commands that ask a node; this one reads logs and asks none"))
+            Err(format!("--{long} is for commands that ask a host; this one reads logs and asks none"))
         }
         None => Ok(()),
     }
@@ -69,7 +69,7 @@ fn guard_state() -> Option<PathBuf> {
 }
 
 fn run_collect(matches: &ArgMatches) -> ExitCode {
-    if let Err(e) = refuse_node_options(matches, &NODE_OPTIONS[1..]) {
+    if let Err(e) = refuse_connect_options(matches, &CONNECT_OPTIONS[1..]) {
         return fail(&e);
     }
     let (Some(out), Some(root)) = (matches.get_one::<PathBuf>("output"), matches.get_one::<PathBuf>("root"))
@@ -79,7 +79,7 @@ fn run_collect(matches: &ArgMatches) -> ExitCode {
     let data = matches.get_one::<PathBuf>("dir").map(PathBuf::as_path);
     for (option, folder, next) in [
         ("--root", Some(root.as_path()), "it is the root of the tree to read"),
-        ("--dir", data, "it is the folder that `holdfast node run --dir` got"),
+        ("--dir", data, "it is the folder that `holdfast host run --dir` got"),
     ] {
         // Fail early. Otherwise a missing directory would only be noticed when the bundle is analysed.
         if let Some(folder) = folder
@@ -146,9 +146,9 @@ fn options(matches: &ArgMatches) -> Result<Options, String> {
 }
 
 fn run_analysis(matches: &ArgMatches) -> ExitCode {
-    // With --cluster, `holdfast` has asked the nodes, and has added their bundles to the command line.
+    // With --cluster, `holdfast` has asked the hosts, and has added their bundles to the command line.
     let is_cluster = matches.get_flag("cluster");
-    if let Err(e) = refuse_node_options(matches, if is_cluster { &[] } else { &NODE_OPTIONS }) {
+    if let Err(e) = refuse_connect_options(matches, if is_cluster { &[] } else { &CONNECT_OPTIONS }) {
         return fail(&e);
     }
     let mut bundles: Vec<PathBuf> =
@@ -162,7 +162,7 @@ fn run_analysis(matches: &ArgMatches) -> ExitCode {
     }
     bundles.extend(matches.get_many::<PathBuf>("fetched").into_iter().flatten().cloned());
     if is_cluster && !matches.contains_id("fetched") {
-        return fail("only `holdfast diagnose --cluster` can ask the nodes for their logs");
+        return fail("only `holdfast diagnose --cluster` can ask the hosts for their logs");
     } else if bundles.is_empty() {
         return fail("give a bundle (a folder, an archive or a log), --live or --cluster; see --help");
     }
@@ -306,13 +306,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn options_of_commands_that_ask_a_node_are_refused() {
+    fn options_of_commands_that_ask_a_host_are_refused() {
         for args in
-            [["holdfast", "diagnose", "x", "--node", "a"], ["holdfast", "--node", "a", "diagnose", "x"]]
+            [["holdfast", "diagnose", "x", "--connect", "a"], ["holdfast", "--connect", "a", "diagnose", "x"]]
         {
             let matches = forwarded_command().get_matches_from(args);
             let sub = matches.subcommand_matches("diagnose").unwrap();
-            assert!(refuse_node_options(sub, &NODE_OPTIONS).is_err_and(|e| e.contains("--node")), "{args:?}");
+            assert!(
+                refuse_connect_options(sub, &CONNECT_OPTIONS).is_err_and(|e| e.contains("--connect")),
+                "{args:?}"
+            );
         }
     }
 

@@ -85,9 +85,9 @@ const JOURNAL: &str = "journalctl";
 const LOGS: &str = "var/log";
 const FULL: &str = "the bundle is full";
 
-/// Default data directory of a node, relative to the file system root.
+/// Default data directory of a host, relative to the file system root.
 const DATA_DIR: &str = "var/lib/holdfast";
-/// The entries of a node's data directory that go into the bundle. Tokens, the node identity and control
+/// The entries of a host's data directory that go into the bundle. Tokens, the host identity and control
 /// plane state are never collected.
 const DATA: [&str; 2] = ["events", "daemon.log"];
 
@@ -144,7 +144,7 @@ pub fn parse_omissions<'a>(path: &str, note: &'a str) -> impl Iterator<Item = (b
 pub struct Sources<'a> {
     /// The root of the host's tree. If it is `/`, the output of commands such as `dmesg` is included too.
     pub root: &'a Path,
-    /// The node's data directory, if it is not the usual one. Its daemon need not run.
+    /// The host's data directory, if it is not the usual one. Its daemon need not run.
     pub data: Option<&'a Path>,
     /// The guard's state folder, if it is not the usual one.
     pub guard: Option<&'a Path>,
@@ -235,7 +235,7 @@ fn list_sources(Sources { root, data, guard }: Sources<'_>, done: &mut Collected
     items.extend(tree(root.join(LOGS), LOGS));
     if data.is_some() && !items.iter().any(|item| item.name.starts_with(&format!("{DATA_DIR}/"))) {
         done.left_out
-            .push(format!("{}: no events of a node in it; is it a node's data folder?", folder.display()));
+            .push(format!("{}: no events of a host in it; is it a host's data folder?", folder.display()));
     }
     items
 }

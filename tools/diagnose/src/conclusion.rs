@@ -70,16 +70,16 @@ pub fn lead_with(report: &mut Report, conclusion: Explanation) {
     report.conclusion = Some(conclusion);
 }
 
-/// Replaces "something failed" if the only errors say that a node was not heard, and the cluster knows no fault.
+/// Replaces "something failed" if the only errors say that a host was not heard, and the cluster knows no fault.
 fn excuse_absences(report: &mut Report) {
     let is_absence =
-        |id: &String| report.facts.iter().any(|it| it.id == *id && it.rule == "holdfast.node-dead");
+        |id: &String| report.facts.iter().any(|it| it.id == *id && it.rule == "holdfast.host-dead");
     let mut errors = report.lines.iter().filter(|line| line.severity >= Severity::Error).peekable();
     let has_only_absences =
         errors.peek().is_some() && errors.all(|line| line.fact.as_ref().is_some_and(is_absence));
     if has_only_absences && report.summary.verdict == Verdict::SomethingFailed {
         let text = Localised::new(
-            "The cluster knows no fault at the asked time, by default the last day. An orderly stop also silences a node",
+            "The cluster knows no fault at the asked time, by default the last day. An orderly stop also silences a host",
             &[],
         );
         (report.summary.headline, report.summary.headline_zh) = (text.en, text.zh);

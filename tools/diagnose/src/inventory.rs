@@ -36,8 +36,8 @@ pub enum Log {
     Array,
     /// The logs of the other hosts of a cluster.
     Peers,
-    /// The logs of the Holdfast nodes that facts name.
-    Nodes,
+    /// The logs of the Holdfast hosts that facts name.
+    Hosts,
 }
 
 impl Log {
@@ -67,7 +67,7 @@ impl Log {
             Log::Ceph => Localised::new("the logs of the OSDs and monitors", &[]),
             Log::Df => Localised::new("the output of df on {host}", &[]),
             Log::Peers => Localised::new("the logs of the other hosts", &[]),
-            Log::Nodes => Localised::new("the logs of the nodes that are away", &[]),
+            Log::Hosts => Localised::new("the logs of the hosts that are away", &[]),
         };
         (file, Localised::new("`holdfast collect -o FILE` on each host concerned", &[]))
     }
@@ -109,7 +109,7 @@ impl Inventory<'_> {
             Log::Switch => return self.has_device(&["switch"], fact),
             Log::Array => return self.has_device(&["array", "target"], fact),
             Log::Peers => return self.has_peers(fact),
-            Log::Nodes => return self.has_named_nodes(),
+            Log::Hosts => return self.has_named_hosts(),
         };
         let is_logged = |(index, file): (usize, &FileReport)| {
             let mut kinds =
@@ -148,12 +148,12 @@ impl Inventory<'_> {
         !self.has_silent_hosts && BTreeSet::from_iter(hosts).len() > 1
     }
 
-    fn has_named_nodes(&self) -> bool {
+    fn has_named_hosts(&self) -> bool {
         let own = self.facts.iter().filter(|fact| fact.rule.starts_with("holdfast."));
         let mut named = own
-            .flat_map(|fact| ["node", "n2", "n3"].map(|key| fact.fields.get(key)?.parse::<u32>().ok()))
+            .flat_map(|fact| ["host", "n2", "n3"].map(|key| fact.fields.get(key)?.parse::<u32>().ok()))
             .flatten();
-        !self.has_silent_hosts && named.all(|node| self.files.iter().any(|file| file.node == Some(node)))
+        !self.has_silent_hosts && named.all(|host| self.files.iter().any(|file| file.host == Some(host)))
     }
 
     /// Returns the files that have lines, except for the logs of another time than that of a fact.
@@ -170,7 +170,7 @@ impl Inventory<'_> {
     }
 }
 
-/// Returns true if the files of `host` speak for the host of a fact. Several nodes on one machine are named `host/node1`.
+/// Returns true if the files of `host` speak for the host of a fact. Several hosts on one machine are named `host/host1`.
 pub(crate) fn is_same_machine(host: &str, of_fact: &str) -> bool {
     of_fact == "cluster" || host.split('/').next() == of_fact.split('/').next()
 }

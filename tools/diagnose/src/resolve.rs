@@ -56,8 +56,8 @@ pub struct Resolver {
     alias: BTreeMap<(String, String), String>,
 }
 
-/// Path of the node's data directory in a `holdfast collect` bundle, regardless of its location on the host.
-const NODE_DATA: &str = "var/lib/holdfast/";
+/// Path of the host's data directory in a `holdfast collect` bundle, regardless of its location on the host.
+const HOST_DATA: &str = "var/lib/holdfast/";
 const HALF_YEAR: i64 = 182 * DAY_SECONDS * MICROS;
 /// Tolerance when a log with uptimes is fitted into a boot.
 const BOOT_SLACK: i64 = 3600 * MICROS;
@@ -142,11 +142,11 @@ impl Resolver {
         for (root, name) in &root_name {
             by_name.entry(name.clone()).or_default().insert((*root).to_owned());
         }
-        let mut nodes: BTreeMap<&str, String> = BTreeMap::new();
+        let mut hosts: BTreeMap<&str, String> = BTreeMap::new();
         for (name, roots) in by_name.iter().filter(|(_, roots)| roots.len() > 1) {
             if are_same_host(files, roots) {
                 let of = files.iter().filter(|f| roots.contains(&f.root));
-                nodes.extend(of.filter_map(|f| Some((f.root.as_str(), format!("{name}/node{}", f.node?)))));
+                hosts.extend(of.filter_map(|f| Some((f.root.as_str(), format!("{name}/host{}", f.host?)))));
             } else if are_distinct_hosts(files, roots) {
                 self.duplicate_names.push(name.clone());
                 for root in roots {
@@ -158,8 +158,8 @@ impl Resolver {
         for file in files {
             let name = &root_name[file.root.as_str()];
             let below = &file.path[file.root.len().min(file.path.len())..];
-            let node = nodes.get(file.root.as_str()).filter(|_| below.starts_with(NODE_DATA));
-            let unique = node
+            let host_id = hosts.get(file.root.as_str()).filter(|_| below.starts_with(HOST_DATA));
+            let unique = host_id
                 .or_else(|| self.alias.get(&(file.root.clone(), name.clone())))
                 .cloned()
                 .unwrap_or_else(|| name.clone());

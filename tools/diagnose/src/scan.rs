@@ -186,7 +186,7 @@ impl<'r> Scanner<'r> {
                 restarts: Vec::new(),
                 crontab: None,
                 userspace: false,
-                node: None,
+                host: None,
                 wtmp: Vec::new(),
                 content: None,
                 gbk: false,

@@ -1,6 +1,6 @@
 //! The argument definitions of `holdfast guard`.
 
-use crate::NODE_OPTIONS;
+use crate::CONNECT_OPTIONS;
 use clap::{Arg, ArgAction, Command, value_parser};
 use std::path::PathBuf;
 
@@ -26,7 +26,7 @@ pub fn command() -> Command {
         .arg(state.help(format!(
             "The guard's history [default: {DEFAULT_STATE} for this host, and none for another ROOT; without a ROOT, ${STATE_VARIABLE} comes first]"
         )))
-        .args(NODE_OPTIONS.map(|(id, long)| path(id, "VALUE").long(long).global(true).hide(true)))
+        .args(CONNECT_OPTIONS.map(|(id, long)| path(id, "VALUE").long(long).global(true).hide(true)))
         .subcommands([check(), changes(), restore(), accept(), expect(), quarantine(), baseline(), watch(), repair()])
 }
 
@@ -70,9 +70,9 @@ fn changes() -> Command {
         .arg(
             Arg::new("host")
                 .long("host")
-                .value_name("NODE")
+                .value_name("HOST")
                 .conflicts_with("diff")
-                .help("Read the copy of another host's journal that this node keeps as its witness"),
+                .help("Read the copy of another host's journal that this host keeps as its witness"),
         )
         .after_help(
             "Examples:
@@ -199,7 +199,7 @@ fn watch() -> Command {
     let socket = path("socket", "PATH").long("socket").env(SOCKET_VARIABLE).default_value(DEFAULT_SOCKET);
     Command::new("watch")
         .about("Record every change with its author, in the foreground; holdfast-guard.service runs this")
-        .args([root(), socket.help("Socket on which the node's daemon reads the findings")])
+        .args([root(), socket.help("Socket on which the host's daemon reads the findings")])
         .after_help("Examples:\n  holdfast guard watch\n\nAuthors are known only with root's rights.")
 }
 

@@ -31,11 +31,12 @@ Examples:
   holdfast diagnose bundle --rules ./my-rules --json | jq .lines
   holdfast diagnose rules explain iscsi.refused";
 
-/// Global `holdfast` options that select a node, as (ID, long name). `diagnose` takes them only with
-/// `--cluster`, and `collect` never connects to a node. `collect` has its own `--dir` instead.
-pub const NODE_OPTIONS: [(&str, &str); 3] = [("dir", "dir"), ("node", "node"), ("token_file", "token-file")];
+/// Global `holdfast` options that select a host, as (ID, long name). `diagnose` takes them only with
+/// `--cluster`, and `collect` never connects to a host. `collect` has its own `--dir` instead.
+pub const CONNECT_OPTIONS: [(&str, &str); 3] =
+    [("dir", "dir"), ("connect", "connect"), ("token_file", "token-file")];
 
-/// A node's data directory, unless `--dir` or [`DIR_VARIABLE`] names another.
+/// A host's data directory, unless `--dir` or [`DIR_VARIABLE`] names another.
 pub const DEFAULT_DIR: &str = "/var/lib/holdfast";
 pub const DIR_VARIABLE: &str = "HOLDFAST_DIR";
 
@@ -52,7 +53,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "use a duration like 90s, 30m, 2h or 1d".to_owned())
 }
 
-/// Returns the long name of the first of these [`NODE_OPTIONS`] that the command line has.
+/// Returns the long name of the first of these [`CONNECT_OPTIONS`] that the command line has.
 pub fn given_option<'a>(matches: &ArgMatches, options: &[(&str, &'a str)]) -> Option<&'a str> {
     let is_given = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
     options.iter().find(|(id, _)| is_given(id)).map(|(_, long)| *long)
@@ -77,7 +78,7 @@ pub fn diagnose_command() -> Command {
                 .long("cluster")
                 .action(ArgAction::SetTrue)
                 .conflicts_with("live")
-                .help("Read the logs of every node that answers; times are then in UTC"),
+                .help("Read the logs of every host that answers; times are then in UTC"),
         )
         // `holdfast` passes on the result of --cluster in these three.
         .arg(Arg::new("conclusion").long("conclusion").value_parser(value_parser!(PathBuf)).hide(true))
@@ -124,7 +125,7 @@ pub fn diagnose_command() -> Command {
                 .value_parser(value_parser!(PathBuf))
                 .help("Write the report to FILE (.html, .pdf, .json or text)"),
         )
-        .args(NODE_OPTIONS.map(|(id, long)| Arg::new(id).long(long).hide(true)))
+        .args(CONNECT_OPTIONS.map(|(id, long)| Arg::new(id).long(long).hide(true)))
         .subcommand(rules_command())
 }
 
@@ -157,7 +158,7 @@ fn rules_command() -> Command {
 /// Defines the `collect` command, which has its own `--dir` option.
 pub fn collect_command() -> Command {
     Command::new("collect")
-        .args(NODE_OPTIONS[1..].iter().map(|(id, long)| Arg::new(*id).long(*long).hide(true)))
+        .args(CONNECT_OPTIONS[1..].iter().map(|(id, long)| Arg::new(*id).long(*long).hide(true)))
         .about("Collect this host's logs into a bundle of limited size, without secrets")
         .after_help("Exit: 0 the bundle was written, 2 it was not.\n\nExamples:\n  holdfast collect -o /tmp/host.tar.gz\n  holdfast collect --dir ./one -o /tmp/one.tar.gz")
         .arg(
@@ -190,7 +191,7 @@ pub fn collect_command() -> Command {
                 .long("dir")
                 .value_name("DIR")
                 .value_parser(value_parser!(PathBuf))
-                .help("The data directory of a node on this host, for its events [default: ROOT/var/lib/holdfast]"),
+                .help("The data directory of a host on this host, for its events [default: ROOT/var/lib/holdfast]"),
         )
 }
 
@@ -203,9 +204,9 @@ pub fn forwarded_subcommands() -> [Command; 3] {
 /// subcommand.
 pub fn forwarded_command() -> Command {
     let global = |(id, long)| Arg::new(id).long(long).global(true).hide(true);
-    let [dir, node, token_file] = NODE_OPTIONS.map(global);
+    let [dir, host, token_file] = CONNECT_OPTIONS.map(global);
     Command::new("holdfast")
-        .args([dir.value_parser(value_parser!(PathBuf)).env("HOLDFAST_DIR"), node, token_file])
+        .args([dir.value_parser(value_parser!(PathBuf)).env("HOLDFAST_DIR"), host, token_file])
         .arg(Arg::new("json").long("json").action(ArgAction::SetTrue).global(true).hide(true))
         .subcommand_required(true)
         .subcommands(forwarded_subcommands())
@@ -222,14 +223,14 @@ mod tests {
     }
 
     #[test]
-    fn options_of_commands_that_ask_a_node_are_not_shown() {
+    fn options_of_commands_that_ask_a_host_are_not_shown() {
         for (path, shown) in
             [(&["diagnose"][..], &[][..]), (&["diagnose", "rules"], &[]), (&["collect"], &["--dir"])]
         {
             let args = ["holdfast"].iter().chain(path).chain(&["--help"]);
             let help = forwarded_command().try_get_matches_from(args).unwrap_err().to_string();
             assert!(help.contains(&format!("Usage: holdfast {}", path.join(" "))), "{help}");
-            for (_, long) in NODE_OPTIONS {
+            for (_, long) in CONNECT_OPTIONS {
                 let option = format!("--{long}");
                 assert_eq!(
                     help.contains(&option),

@@ -9,8 +9,8 @@ use std::path::PathBuf;
 /// A failure, worded for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("--{0} is for commands that ask a node; run the guard's commands on the host itself")]
-    NodeOption(&'static str),
+    #[error("--{0} is for commands that ask a host; run the guard's commands on the host itself")]
+    ConnectOption(&'static str),
     #[error("cannot open {root}: {source}; give a folder that contains etc")]
     Root { root: PathBuf, source: io::Error },
     #[error("nothing in {root} could be checked: {why}")]
@@ -67,7 +67,7 @@ pub enum Error {
     Installing,
     #[error("{0} is not damaged, and an old version may give access back; edit it, or choose a --version")]
     MayGiveAccess(HostPath),
-    #[error("the node in {data} keeps no journal of {host}; `holdfast node show {host}` names its witnesses")]
+    #[error("the host in {data} keeps no journal of {host}; `holdfast host show {host}` names its witnesses")]
     NotWitnessed { host: String, data: PathBuf },
     #[error("{id} cannot be quarantined: {why}")]
     NoQuarantine { id: String, why: String },

@@ -27,7 +27,7 @@ mod watch;
 
 use clap::{Arg, ArgAction, ArgMatches};
 use error::Error;
-use holdfast_grammar::{NODE_OPTIONS, forwarded_command, given_option, guard};
+use holdfast_grammar::{CONNECT_OPTIONS, forwarded_command, given_option, guard};
 use std::process::ExitCode;
 
 const FAILED: u8 = 2;
@@ -37,11 +37,11 @@ fn main() -> ExitCode {
     let umask = rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o077));
     let matches = arguments();
     let Some((name, arguments)) = matches.subcommand() else { return ExitCode::from(FAILED) };
-    // A witness keeps the journals in its node's directory.
+    // A witness keeps the journals in its host's directory.
     let reads_copy = arguments.try_contains_id("host").is_ok_and(|is_given| is_given);
-    let refused = Vec::from_iter(NODE_OPTIONS.into_iter().filter(|(id, _)| !(reads_copy && *id == "dir")));
+    let refused = Vec::from_iter(CONNECT_OPTIONS.into_iter().filter(|(id, _)| !(reads_copy && *id == "dir")));
     let result = match given_option(arguments, &refused) {
-        Some(option) => Err(Error::NodeOption(option)),
+        Some(option) => Err(Error::ConnectOption(option)),
         None => commands::run(name, arguments, umask),
     };
     result.unwrap_or_else(|error| {

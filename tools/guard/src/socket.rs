@@ -1,4 +1,4 @@
-//! Serves the guard's summary, journal and activity to the node's daemon and to the commands. Each connection carries
+//! Serves the guard's summary, journal and activity to the host's daemon and to the commands. Each connection carries
 //! one [`GuardRequest`] and one JSON document.
 
 use crate::activity::Activity;

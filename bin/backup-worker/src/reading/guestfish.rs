@@ -66,7 +66,7 @@ impl Guestfish {
         let path = std::env::var_os("PATH").unwrap_or_default();
         if !std::env::split_paths(&path).any(|folder| folder.join(PROGRAM).exists()) {
             return Err(Fault::Refused(format!(
-                "reading files needs {PROGRAM} on the node's host; run `apt-get install --no-install-recommends {PROGRAM}` there"
+                "reading files needs {PROGRAM} on the host; run `apt-get install --no-install-recommends {PROGRAM}` there"
             )));
         }
         // The appliance's user cannot enter the data directory.
@@ -105,7 +105,7 @@ impl Guestfish {
             )?;
         }
         self.ask("run", &[]).map(drop).map_err(|fault| {
-            Fault::Refused(format!("{PROGRAM} did not start ({fault}); `libguestfs-test-tool`, run on the node's host by a user other than root, shows why"))
+            Fault::Refused(format!("{PROGRAM} did not start ({fault}); `libguestfs-test-tool`, run on the host by a user other than root, shows why"))
         })
     }
 

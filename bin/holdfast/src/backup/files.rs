@@ -18,7 +18,7 @@ use std::io;
 use std::path::PathBuf;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
-/// List the files in a backup, or copy some to this computer; the node's host needs guestfish
+/// List the files in a backup, or copy some to this computer; the host needs guestfish
 #[derive(Args)]
 #[command(after_help = "Examples:
   holdfast backup files web /etc/nginx

@@ -32,7 +32,7 @@ pub struct Restore {
     /// Pool for the volumes [default: each original's pool; outside `default` also its copies]
     #[arg(long, value_parser = value::name)]
     pool: Option<String>,
-    /// Number of copies of each volume [default: 3, or the number of nodes if smaller]
+    /// Number of copies of each volume [default: 3, or the number of hosts if smaller]
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
     copies: Option<u8>,
     /// Use network NEW in place of OLD; repeat it for several. NEW alone is for a machine with one network
@@ -133,7 +133,7 @@ impl Restore {
                 backup.target
             )))?;
         }
-        // The node finds the original of a restore in place, because another object may have its name now.
+        // The host finds the original of a restore in place, because another object may have its name now.
         let name = name.or((!in_place).then(|| disk.clone().unwrap_or(backup.name)));
         let request = RestoreBackup {
             name,

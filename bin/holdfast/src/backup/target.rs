@@ -29,7 +29,7 @@ pub enum Target {
 Every host must reach the target under this location, so a folder must be a mounted share. S3 and SFTP
 need rclone on every host.")]
     Add(Box<Add>),
-    /// Change a target's credentials, location or limits, and open it from every node
+    /// Change a target's credentials, location or limits, and open it from every host
     #[command(after_help = "Examples:
   holdfast backup target set offsite --access-key AKIA8 --secret-key-file secret.txt
   holdfast backup target set offsite --bandwidth 20M --check-limit 50G
@@ -123,7 +123,7 @@ pub struct Prune {
     target: TargetOption,
 }
 
-/// The options with which a node reaches a target.
+/// The options with which a host reaches a target.
 #[derive(Args)]
 struct Connection {
     /// Bytes per second for each job except a restore, like 20M; 0 means no limit
@@ -166,15 +166,15 @@ fn bytes(text: &str) -> Result<u64, String> {
     if text == "0" { Ok(0) } else { size::parse(text).map_err(|error| error.to_string()) }
 }
 
-/// Returns a warning about the nodes that cannot open a target, or an empty text.
+/// Returns a warning about the hosts that cannot open a target, or an empty text.
 fn failures_text(name: &str, failed: &BTreeMap<String, String>) -> String {
     if failed.is_empty() {
         return String::new();
     }
     let lines: Vec<String> =
-        failed.iter().map(|(node, reason)| output::printable(&format!("  {node}: {reason}"))).collect();
+        failed.iter().map(|(host, reason)| output::printable(&format!("  {host}: {reason}"))).collect();
     format!(
-        "\n\nWarning: these nodes could not open the target, so their backups will fail:\n{}\n\
+        "\n\nWarning: these hosts could not open the target, so their backups will fail:\n{}\n\
          `holdfast backup target set {name}` tries again.",
         lines.join("\n")
     )
@@ -207,7 +207,7 @@ impl Set {
         };
         let send = |to: &Context| to.send(&CHANGE_BACKUP_TARGET, &self.name, &request);
         self.consent.change(context, &self.name, send, |changed| {
-            let failures = failures_text(&self.name, &changed.failed_nodes);
+            let failures = failures_text(&self.name, &changed.failed_hosts);
             Ok(format!("Backup target {} is saved, and its repository opens.{failures}", self.name))
         })
     }
@@ -257,7 +257,7 @@ impl Add {
                 new.target.name
             );
         }
-        text += &failures_text(&new.target.name, &new.failed_nodes);
+        text += &failures_text(&new.target.name, &new.failed_hosts);
         output::done(context.json(), &new, &text)
     }
 }

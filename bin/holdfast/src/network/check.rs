@@ -54,10 +54,10 @@ fn text(check: &NetworkCheck) -> String {
     let mut parts = Vec::from_iter(titles.chunks(MAX_COLUMNS).enumerate().map(|(page, titles)| {
         let row = |host: &HostNetworks| {
             let cells = host.results().skip(page * MAX_COLUMNS).take(MAX_COLUMNS).map(word);
-            Vec::from_iter([host.node.to_string(), host.name.clone()].into_iter().chain(cells))
+            Vec::from_iter([host.host.to_string(), host.name.clone()].into_iter().chain(cells))
         };
         output::matrix_text(
-            &[&["NODE", "NAME"], titles].concat(),
+            &[&["HOST", "NAME"], titles].concat(),
             &Vec::from_iter(check.hosts.iter().map(row)),
         )
     }));
@@ -92,7 +92,7 @@ mod tests {
         for (states, verdict) in [([Ok, Untested], "incomplete."), ([Missing, Untested], "No faults found.")]
         {
             let host = |state: NetworkState| HostNetworks {
-                node: 1,
+                host: 1,
                 name: "a".into(),
                 storage: Ok.into(),
                 networks: vec![state.into()],

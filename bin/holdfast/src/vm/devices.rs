@@ -26,7 +26,7 @@ pub struct Set {
     /// Give a Windows guest its host's newest virtual hardware at the next start
     #[arg(long)]
     upgrade_hardware: bool,
-    /// Number of copies of each disk, on separate nodes; see `holdfast volume set`
+    /// Number of copies of each disk, on separate hosts; see `holdfast volume set`
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
     copies: Option<u8>,
     /// Lower the number of copies without the confirmation prompt; required without a terminal
@@ -77,14 +77,14 @@ If the volume does not exist, it is created with the given --size.")]
         /// Size of a new volume
         #[arg(long, value_parser = value::volume_size)]
         size: Option<u64>,
-        /// Number of copies of a new volume, on separate nodes [default: 3, or the number of nodes if
+        /// Number of copies of a new volume, on separate hosts [default: 3, or the number of hosts if
         /// smaller]
         #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
         copies: Option<u8>,
         /// Pool for a new volume [default: the first disk's pool; outside `default` also its copies]
         #[arg(long, value_parser = value::name)]
         pool: Option<String>,
-        /// Attach the volume even if it has clients or a node does not answer; their writes fail while the
+        /// Attach the volume even if it has clients or a host does not answer; their writes fail while the
         /// virtual machine runs
         #[arg(long, requires = "volume")]
         force: bool,

@@ -38,7 +38,7 @@ pub struct Import {
     /// named in the XML file]
     #[arg(long, value_name = "NETWORK", value_parser = value::name)]
     network: Vec<String>,
-    /// Number of copies of each disk, on separate nodes [default: 3, or the number of nodes if smaller]
+    /// Number of copies of each disk, on separate hosts [default: 3, or the number of hosts if smaller]
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
     copies: Option<u8>,
     /// Pool for the disks [default: default]

@@ -44,10 +44,10 @@ pub struct SettingFlags {
     /// first
     #[arg(long)]
     priority: Option<u8>,
-    /// High availability: restart the virtual machine on another node when its node fails; initially on
+    /// High availability: restart the virtual machine on another host when its host fails; initially on
     #[arg(long)]
     ha: bool,
-    /// Do not restart the virtual machine on another node when its node fails
+    /// Do not restart the virtual machine on another host when its host fails
     #[arg(long, conflicts_with = "ha")]
     no_ha: bool,
     /// The guest is Windows: give it a clock in local time and Hyper-V's interfaces, and keep its virtual hardware
@@ -103,8 +103,8 @@ pub(super) fn rows(vm: &Vm) -> Vec<(&'static str, String)> {
     let emulated = if vm.emulated { ", emulated without KVM" } else { "" };
     let firmware = if settings.uefi { ", with UEFI" } else { "" };
     let ha = match settings.high_availability {
-        true => "on (restarts on another node if its node fails)",
-        false => "off (stays on its node)",
+        true => "on (restarts on another host if its host fails)",
+        false => "off (stays on its host)",
     };
     let mut rows = vec![
         ("size", format!("{}, {} of memory", cpus_text(settings), show(settings.memory))),

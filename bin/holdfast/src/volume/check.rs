@@ -64,13 +64,13 @@ fn text(report: &CheckReport) -> String {
             f.segment.to_string(),
             f.offset.to_string(),
             show(f.len),
-            f.node.to_string(),
+            f.host.to_string(),
             healed.into(),
             f.description.clone(),
         ]
     };
     let rows = report.findings.iter().map(row).collect();
-    let head = ["SEGMENT", "OFFSET", "LENGTH", "NODE", "REPAIRED", "PROBLEM"];
+    let head = ["SEGMENT", "OFFSET", "LENGTH", "HOST", "REPAIRED", "PROBLEM"];
     text.push_str(&format!("\n{}", output::table_text(head, rows)));
     if report.omitted_blocks > 0 {
         text.push_str(&format!("\n{} more blocks differ and are not listed.", report.omitted_blocks));

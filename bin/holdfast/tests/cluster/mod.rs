@@ -1,7 +1,7 @@
-//! The two things that the command talks to in these tests: recorded responses, and a real node without disks.
+//! The two things that the command talks to in these tests: recorded responses, and a real host without disks.
 //!
 //! `responses.txt` has a section for each test, with lines of the form `METHOD PATH -> STATUS JSON`. The lines of a
-//! request are used in order, and the last one repeats. To record a response, ask a node with
+//! request are used in order, and the last one repeats. To record a response, ask a host with
 //! `curl --unix-socket DIR/run/api.sock http://holdfast/PATH`.
 
 use super::{command, run};
@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-/// The real nodes of one process share an address, so only one runs at a time.
+/// The real hosts of one process share an address, so only one runs at a time.
 static ADDRESS: Mutex<()> = Mutex::new(());
 
 pub struct Cluster {
@@ -55,16 +55,16 @@ impl Cluster {
         cluster
     }
 
-    /// Starts the node `alpha` of the cluster `lab`.
+    /// Starts the host `alpha` of the cluster `lab`.
     pub fn real() -> Self {
         let (mut cluster, turn) = (Self::new(), ADDRESS.lock().unwrap_or_else(PoisonError::into_inner));
-        let init = format!("init --addr {} --name lab --node-name alpha", cluster.address().ip());
+        let init = format!("init --addr {} --name lab --host-name alpha", cluster.address().ip());
         assert!(run(&cluster.dir(), &init).status.success());
-        cluster.daemon = Some((command(&cluster.dir(), "node run").spawn().unwrap(), turn));
+        cluster.daemon = Some((command(&cluster.dir(), "host run").spawn().unwrap(), turn));
         let deadline = Instant::now() + Duration::from_secs(60);
-        while !String::from_utf8_lossy(&run(&cluster.dir(), "events --json").stdout).contains("node-started")
+        while !String::from_utf8_lossy(&run(&cluster.dir(), "events --json").stdout).contains("host-started")
         {
-            assert!(Instant::now() < deadline, "[timeout] the node does not start");
+            assert!(Instant::now() < deadline, "[timeout] the host does not start");
             std::thread::sleep(Duration::from_millis(20));
         }
         cluster
@@ -74,7 +74,7 @@ impl Cluster {
         self.folder.path().to_owned()
     }
 
-    /// Returns the API address of the real node, which no other process uses.
+    /// Returns the API address of the real host, which no other process uses.
     pub fn address(&self) -> SocketAddr {
         let [_, high, middle, low] = std::process::id().to_be_bytes();
         (Ipv4Addr::new(127, 220 + high % 32, middle, low), 7402).into()

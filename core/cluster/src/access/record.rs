@@ -3,7 +3,7 @@
 use crate::ClusterMap;
 use alloc::{string::String, vec::Vec};
 use core::fmt;
-use holdfast_types::{NodeId, ProcessIncarnation, UnixSeconds};
+use holdfast_types::{HostId, ProcessIncarnation, UnixSeconds};
 use serde::{Deserialize, Serialize};
 
 /// The permissions of a token. Each role includes the permissions of the roles listed before it.
@@ -44,11 +44,11 @@ pub struct ApiToken {
     pub used: Option<UnixSeconds>,
 }
 
-/// The certificate that the operator has installed for the console and the API. The node that proposes it has
+/// The certificate that the operator has installed for the console and the API. The host that proposes it has
 /// validated it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsoleCertificate {
-    /// The DNS name for which nodes present the certificate, in lower case.
+    /// The DNS name for which hosts present the certificate, in lower case.
     pub name: String,
     /// Certificates in DER, starting with the server's.
     pub chain: Vec<Vec<u8>>,
@@ -88,17 +88,17 @@ pub struct IdempotentRequest {
     pub began: UnixSeconds,
     /// HTTP status and body of the response, once there is one.
     pub response: Option<(u16, Vec<u8>)>,
-    /// The daemon that executes the request. `None` if its node was not in the map.
-    pub daemon: Option<(NodeId, ProcessIncarnation)>,
+    /// The daemon that executes the request. `None` if its host was not in the map.
+    pub daemon: Option<(HostId, ProcessIncarnation)>,
 }
 
 impl IdempotentRequest {
-    /// Returns the node that began the request, if it has stopped or restarted without storing a response.
-    pub fn abandoned_by(&self, map: &ClusterMap) -> Option<NodeId> {
-        let (node, run) = self.daemon.filter(|_| self.response.is_none())?;
+    /// Returns the host that began the request, if it has stopped or restarted without storing a response.
+    pub fn abandoned_by(&self, map: &ClusterMap) -> Option<HostId> {
+        let (host, run) = self.daemon.filter(|_| self.response.is_none())?;
         let is_running =
-            map.nodes.get(&node).is_some_and(|n| n.incarnation == run && n.state.is_responsive());
-        (!is_running).then_some(node)
+            map.hosts.get(&host).is_some_and(|n| n.incarnation == run && n.state.is_responsive());
+        (!is_running).then_some(host)
     }
 }
 
@@ -117,6 +117,6 @@ impl fmt::Debug for TokenHash {
 pub struct Token {
     /// The time from which the token is rejected.
     pub expires: UnixSeconds,
-    /// The node that joined with this token. `None` while the token is unused.
-    pub used: Option<NodeId>,
+    /// The host that joined with this token. `None` while the token is unused.
+    pub used: Option<HostId>,
 }

@@ -11,9 +11,9 @@ pub(crate) fn check(map: &ClusterMap) {
         let id = info.key.segment;
         let volume = map.volumes.get(&id.volume);
         let volume = volume.unwrap_or_else(|| panic!("segment {id} belongs to a volume"));
-        let nodes: BTreeSet<_> = info.members.iter().map(|m| m.node).collect();
-        assert!(nodes.len() >= volume.copies.into(), "{id}: only an extra member shares a node");
-        assert!(info.members.len() <= nodes.len() + 1, "{id}: only one copy moves at a time");
+        let hosts: BTreeSet<_> = info.members.iter().map(|m| m.host).collect();
+        assert!(hosts.len() >= volume.copies.into(), "{id}: only an extra member shares a host");
+        assert!(info.members.len() <= hosts.len() + 1, "{id}: only one copy moves at a time");
         assert!(info.members.len() <= usize::from(crate::MAX_COPIES) + 1, "{id}: the members are limited");
         check_segment(map, info);
     }
@@ -28,7 +28,7 @@ pub(crate) fn check(map: &ClusterMap) {
         assert!(map.segments.contains_key(id), "reports are deleted with their segment");
     }
     for disk in map.disks.values() {
-        assert!(map.nodes.contains_key(&disk.node), "a disk belongs to a node");
+        assert!(map.hosts.contains_key(&disk.host), "a disk belongs to a host");
         assert!(map.pools.contains_key(&disk.pool), "a disk belongs to a pool");
         assert!(disk.state == DiskState::Failed || disk.incarnation.0 > 0, "incarnations count from one");
     }
@@ -58,10 +58,10 @@ pub(crate) fn check(map: &ClusterMap) {
         let is_read = lineage.snapshots.iter().any(|snapshot| lineage.origin_at(snapshot.number).is_some());
         assert!(is_read, "a flattened clone keeps its origin only for its snapshots");
     }
-    for node in map.nodes.values() {
-        assert!(node.incarnation.0 <= node.highest_incarnation, "no run that was not given out");
-        assert!(!(node.is_expelled && node.state.is_responsive()), "an expelled node never returns");
-        assert!(node.id.0 < map.next_node, "numbers are never reused");
+    for host in map.hosts.values() {
+        assert!(host.incarnation.0 <= host.highest_incarnation, "no run that was not given out");
+        assert!(!(host.is_expelled && host.state.is_responsive()), "an expelled host never returns");
+        assert!(host.id.0 < map.next_host, "numbers are never reused");
     }
 }
 
@@ -74,13 +74,13 @@ fn check_segment(map: &ClusterMap, info: &SegmentInfo) {
         // I11).
         assert_eq!(info.active.set, info.granted.set, "{id}: one epoch has one S");
     }
-    let owner_in_set = info.granted.set.iter().any(|r| r.node == info.granted.owner);
+    let owner_in_set = info.granted.set.iter().any(|r| r.host == info.granted.owner);
     assert!(owner_in_set, "{id}: the owner has a copy in its S");
     check_set(info, &info.active.set);
     check_set(info, &info.granted.set);
     for member in &info.members {
         let disk = map.disks.get(&member.disk);
-        let current = disk.is_some_and(|d| d.node == member.node && d.incarnation == member.incarnation);
+        let current = disk.is_some_and(|d| d.host == member.host && d.incarnation == member.incarnation);
         assert!(current, "{id}: members are named by their disk's current incarnation");
         let on_disk = info.members.iter().filter(|o| o.disk == member.disk).count();
         assert_eq!(on_disk, 1, "{id}: no two members share a disk");
@@ -91,8 +91,8 @@ fn check_set(info: &SegmentInfo, set: &[ReplicaRef]) {
     let id = info.key.segment;
     assert!(!set.is_empty(), "{id}: S is never empty");
     for copy in set {
-        let twice = set.iter().filter(|o| o.node == copy.node || o.disk == copy.disk).count();
-        assert_eq!(twice, 1, "{id}: no node and no disk is in S twice");
+        let twice = set.iter().filter(|o| o.host == copy.host || o.disk == copy.disk).count();
+        assert_eq!(twice, 1, "{id}: no host and no disk is in S twice");
         // Every copy in the in-sync set S must be on the disk of a member (invariant I13). The member may
         // have a newer disk incarnation. The copy in S is then lost, and counts as absent wherever S is used.
         let member = info.members.iter().find(|m| m.disk == copy.disk);

@@ -11,7 +11,7 @@ use crate::{
     ClusterMap, CommandError, CommandOf, CommandResult, MAX_BATCH, MAX_NAME_CHARS, MAX_TEXT_BYTES, NameFault,
     SingleCommand, SingleResult,
 };
-use crate::{access, backups, nodes, segments, snapshots};
+use crate::{access, backups, hosts, segments, snapshots};
 use alloc::{string::ToString, vec::Vec};
 use holdfast_types::ClusterId;
 
@@ -63,12 +63,12 @@ fn apply_single<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Result<Single
 
 fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
     match command {
-        CommandOf::Bootstrap { cluster, name, first } => nodes::bootstrap(map, cluster, name, first),
+        CommandOf::Bootstrap { cluster, name, first } => hosts::bootstrap(map, cluster, name, first),
         CommandOf::Segment(command) => Ok(segments::apply(map, command)),
         CommandOf::Batch(_) | CommandOf::AtVersion { .. } => Err(CommandError::NestedBatch),
-        CommandOf::RaiseFormat { to } => Ok(nodes::raise_format(map, to)),
+        CommandOf::RaiseFormat { to } => Ok(hosts::raise_format(map, to)),
         CommandOf::Alarm(change) => access::alarm(map, &change),
-        CommandOf::Node(command) => command.apply(map),
+        CommandOf::Host(command) => command.apply(map),
         CommandOf::Disk(command) => command.apply(map),
         CommandOf::Pool(command) => command.apply(map),
         CommandOf::Volume(command) => command.apply(map),

@@ -22,7 +22,7 @@ fn run(map: &mut ClusterMap, command: Command) -> Result<CommandResult, CommandE
     }
     if command.is_idempotent()
         && answer.is_ok()
-        && !matches!(command, Command::Node(NodeCommand::GatewayRenewed { .. }))
+        && !matches!(command, Command::Host(HostCommand::GatewayRenewed { .. }))
     {
         let after = map.clone();
         assert_eq!(apply(map, command.clone()), answer, "a repeat gets the same answer: {command:?}");
@@ -40,21 +40,21 @@ fn refused(map: &mut ClusterMap, command: Command) -> String {
 }
 
 fn bootstrap(id: u128) -> Command {
-    Command::Bootstrap { cluster: ClusterId(id), name: "site".into(), first: new_node("n1", 1) }
+    Command::Bootstrap { cluster: ClusterId(id), name: "site".into(), first: new_host("n1", 1) }
 }
 
-fn new_node(name: &str, n: u8) -> NewNode {
-    NewNode { name: name.into(), address: format!("10.0.0.{n}"), key: KeyHash([n; 32]) }
+fn new_host(name: &str, n: u8) -> NewHost {
+    NewHost { name: name.into(), address: format!("10.0.0.{n}"), key: KeyHash([n; 32]) }
 }
 
-fn started(node: u16, boot_nonce: u64) -> Command {
-    Command::Node(NodeCommand::Started { node: NodeId(node), boot_nonce, address: format!("10.0.0.{node}") })
+fn started(host: u16, boot_nonce: u64) -> Command {
+    Command::Host(HostCommand::Started { host: HostId(host), boot_nonce, address: format!("10.0.0.{host}") })
 }
 
-fn add_disk(node: u16, gib: u64) -> Command {
+fn add_disk(host: u16, gib: u64) -> Command {
     Command::Disk(DiskCommand::Add {
-        disk: DiskId(u128::from(node)),
-        node: NodeId(node),
+        disk: DiskId(u128::from(host)),
+        host: HostId(host),
         size: gib << 30,
         path: "/dev/sdb".into(),
         pool: "default".into(),
@@ -72,14 +72,14 @@ fn create(name: &str, size: u64, copies: u8) -> Command {
     })
 }
 
-/// Returns a map with `nodes` running nodes, each with one 10 GiB disk.
-fn cluster(nodes: u16) -> ClusterMap {
+/// Returns a map with `hosts` running hosts, each with one 10 GiB disk.
+fn cluster(hosts: u16) -> ClusterMap {
     let mut map = ClusterMap::default();
     ok(&mut map, bootstrap(7));
-    for n in 2..=nodes {
-        ok(&mut map, Command::Node(NodeCommand::Add(new_node(&format!("n{n}"), n as u8))));
+    for n in 2..=hosts {
+        ok(&mut map, Command::Host(HostCommand::Add(new_host(&format!("n{n}"), n as u8))));
     }
-    for n in 1..=nodes {
+    for n in 1..=hosts {
         ok(&mut map, started(n, 100 + u64::from(n)));
         ok(&mut map, add_disk(n, 10));
     }
@@ -100,8 +100,8 @@ fn grant(
     let command = SegmentCommand::Grant {
         segment: info.key,
         expect: info.granted.epoch,
-        owner: NodeId(owner),
-        owner_incarnation: map.nodes[&NodeId(owner)].incarnation,
+        owner: HostId(owner),
+        owner_incarnation: map.hosts[&HostId(owner)].incarnation,
         set,
         reason,
     };
@@ -129,7 +129,7 @@ const REFUSED: SegmentCommandResult = SegmentCommandResult::Refused;
 fn nothing_works_before_bootstrap_and_bootstrap_works_once() {
     let mut map = ClusterMap::default();
     assert_eq!(run(&mut map, started(1, 1)), Err(CommandError::NotBootstrapped));
-    assert_eq!(ok(&mut map, bootstrap(7)), CommandResult::Node(NodeId(1)));
+    assert_eq!(ok(&mut map, bootstrap(7)), CommandResult::Host(HostId(1)));
     assert_eq!(map.version, 1);
     assert_eq!(run(&mut map, bootstrap(8)), Err(CommandError::AlreadyBootstrapped { have: ClusterId(7) }));
     assert!(map.pools.contains_key("default"));
@@ -153,19 +153,19 @@ fn names_are_checked_and_the_message_says_what_is_allowed() {
 }
 
 #[test]
-fn each_node_start_is_a_new_incarnation_and_stale_reports_are_rejected() {
+fn each_host_start_is_a_new_incarnation_and_stale_reports_are_rejected() {
     let mut map = cluster(1);
     let run_of = |n| CommandResult::Incarnation(ProcessIncarnation(n));
     assert_eq!(ok(&mut map, started(1, 9)), run_of(2));
-    let late = Command::Node(NodeCommand::Down { node: NodeId(1), incarnation: ProcessIncarnation(1) });
+    let late = Command::Host(HostCommand::Down { host: HostId(1), incarnation: ProcessIncarnation(1) });
     assert!(refused(&mut map, late).contains("incarnation 2"));
-    assert_eq!(map.nodes[&NodeId(1)].state, NodeState::Up);
+    assert_eq!(map.hosts[&HostId(1)].state, HostState::Up);
     let incarnation = ProcessIncarnation(2);
-    ok(&mut map, Command::Node(NodeCommand::Stopping { node: NodeId(1), incarnation }));
-    ok(&mut map, Command::Node(NodeCommand::Up { node: NodeId(1), incarnation }));
-    assert_eq!(map.nodes[&NodeId(1)].state, NodeState::Stopping, "answering is not staying");
+    ok(&mut map, Command::Host(HostCommand::Stopping { host: HostId(1), incarnation }));
+    ok(&mut map, Command::Host(HostCommand::Up { host: HostId(1), incarnation }));
+    assert_eq!(map.hosts[&HostId(1)].state, HostState::Stopping, "answering is not staying");
     assert_eq!(
-        ok(&mut map, Command::Node(NodeCommand::GatewayRenewed { node: NodeId(1), incarnation })),
+        ok(&mut map, Command::Host(HostCommand::GatewayRenewed { host: HostId(1), incarnation })),
         run_of(3)
     );
     assert_eq!(ok(&mut map, started(1, 10)), run_of(4), "a gateway's number is not given to a daemon again");
@@ -190,7 +190,7 @@ fn a_disk_with_an_outdated_nonce_gets_a_new_incarnation_and_leaves_every_set() {
     // incarnation.
     assert_eq!(ok(&mut map, opened(50, 60, true)), incarnation(2));
     let info = info(&map, 0);
-    let now = ReplicaRef { node: NodeId(2), disk, incarnation: DiskIncarnation(2) };
+    let now = ReplicaRef { host: HostId(2), disk, incarnation: DiskIncarnation(2) };
     assert!(info.members.contains(&now), "it is a member, to be resynced");
     assert!(!info.active.set.contains(&now) && !info.granted.set.contains(&now));
     assert!(info.active.set.iter().all(|r| r.disk != disk || !map.reachable(r)), "its old copy is lost");
@@ -223,7 +223,7 @@ fn copies_on_a_silent_disk_are_intact_but_unreachable() {
     let (disk, incarnation) = (DiskId(1), DiskIncarnation(1));
     let says = |silent| Command::Disk(DiskCommand::Silent { disk, incarnation, silent });
     ok(&mut map, says(true));
-    let copy = ReplicaRef { node: NodeId(1), disk, incarnation };
+    let copy = ReplicaRef { host: HostId(1), disk, incarnation };
     assert!(map.intact(&copy) && !map.reachable(&copy));
     assert!(refused(&mut map, create("other", 1 << 30, 3)).contains("in pool 'default': found 2 (2 up)"));
     // A free-space report does not clear the `Silent` state.
@@ -248,7 +248,7 @@ fn a_slow_disk_serves_and_counts_as_slow_only_beside_faster_ones() {
     assert_eq!(slow(&map), [1]);
     ok(&mut map, create("demo", 1 << 30, 3));
     assert_eq!(info(&map, 0).granted.set.len(), 3);
-    assert_ne!(info(&map, 0).granted.owner, NodeId(1));
+    assert_ne!(info(&map, 0).granted.owner, HostId(1));
     ok(&mut map, says(2, true));
     assert_eq!(slow(&map), [0u128; 0], "most are: no place is better");
     ok(&mut map, Command::Disk(DiskCommand::Missing { disk: DiskId(2), incarnation }));
@@ -308,7 +308,7 @@ fn impossible_volumes_are_refused_with_figures() {
         (create("v", 4096, 9), "not 9"),
         (
             create("v", 4096, 4),
-            "too few nodes have a disk with free space in pool 'default': found 3 (3 up), but a volume with 4 copies needs 4",
+            "too few hosts have a disk with free space in pool 'default': found 3 (3 up), but a volume with 4 copies needs 4",
         ),
         (
             create("v", 1 << 40, 3),
@@ -334,11 +334,11 @@ fn impossible_volumes_are_refused_with_figures() {
 }
 
 #[test]
-fn a_volume_is_refused_while_a_write_quorum_of_its_nodes_is_down() {
+fn a_volume_is_refused_while_a_write_quorum_of_its_hosts_is_down() {
     let mut map = cluster(3);
-    ok(&mut map, Command::Node(NodeCommand::Down { node: NodeId(2), incarnation: ProcessIncarnation(1) }));
+    ok(&mut map, Command::Host(HostCommand::Down { host: HostId(2), incarnation: ProcessIncarnation(1) }));
     ok(&mut map, create("demo", 1 << 30, 3));
-    ok(&mut map, Command::Node(NodeCommand::Down { node: NodeId(3), incarnation: ProcessIncarnation(1) }));
+    ok(&mut map, Command::Host(HostCommand::Down { host: HostId(3), incarnation: ProcessIncarnation(1) }));
     assert!(
         refused(&mut map, create("two", 1 << 30, 3))
             .contains("(1 up), but a volume with 3 copies needs 3 (2 up)")
@@ -390,7 +390,7 @@ fn grants_and_activations_are_compare_and_set() {
     let stale = SegmentCommand::Grant {
         segment: key,
         expect: Epoch(1),
-        owner: NodeId(3),
+        owner: HostId(3),
         owner_incarnation: ProcessIncarnation(1),
         set: all,
         reason: GrantReason::Takeover,
@@ -414,7 +414,7 @@ fn a_takeover_never_adds_and_only_the_active_owner_adds_a_resynced_member() {
     let all = info(&map, 0).members;
     let two = vec![all[0], all[1]];
     assert_eq!(activate(&mut map), DONE);
-    let stranger = ReplicaRef { node: NodeId(3), disk: DiskId(99), incarnation: DiskIncarnation(1) };
+    let stranger = ReplicaRef { host: HostId(3), disk: DiskId(99), incarnation: DiskIncarnation(1) };
     assert_eq!(grant(&mut map, 1, vec![], GrantReason::Takeover), REFUSED);
     assert_eq!(
         grant(&mut map, 3, two.clone(), GrantReason::Takeover),
@@ -450,7 +450,7 @@ fn a_grant_to_an_ended_run_of_a_daemon_is_refused() {
     let command = SegmentCommand::Grant {
         segment: info.key,
         expect: Epoch(1),
-        owner: NodeId(2),
+        owner: HostId(2),
         owner_incarnation: ProcessIncarnation(1),
         set: info.members,
         reason: GrantReason::Takeover,
@@ -459,36 +459,36 @@ fn a_grant_to_an_ended_run_of_a_daemon_is_refused() {
 }
 
 #[test]
-fn a_token_admits_one_node_once() {
+fn a_token_admits_one_host_once() {
     let mut map = cluster(1);
     let hash = TokenHash([3; 32]);
     let spend = |now, name: &str| {
-        Command::Node(NodeCommand::Join { hash, now: UnixSeconds(now), node: new_node(name, 2) })
+        Command::Host(HostCommand::Join { hash, now: UnixSeconds(now), host: new_host(name, 2) })
     };
     assert_eq!(run(&mut map, spend(0, "n2")), Err(CommandError::NoSuchToken));
     ok(&mut map, Command::Access(AccessCommand::CreateJoinToken { hash, expires: UnixSeconds(100) }));
     assert_eq!(run(&mut map, spend(100, "n2")), Err(CommandError::TokenExpired));
-    assert!(refused(&mut map, spend(99, "n1")).contains("there is a node named 'n1' already"));
-    assert_eq!(ok(&mut map, spend(99, "n2")), CommandResult::Node(NodeId(2)));
-    assert_eq!(run(&mut map, spend(99, "n3")), Err(CommandError::TokenUsed { by: NodeId(2) }));
-    assert_eq!(ok(&mut map, spend(99, "n2")), CommandResult::Node(NodeId(2)), "the answer was lost");
-    // A retried join presents a new key. The key can be replaced only until the node first starts.
+    assert!(refused(&mut map, spend(99, "n1")).contains("there is a host named 'n1' already"));
+    assert_eq!(ok(&mut map, spend(99, "n2")), CommandResult::Host(HostId(2)));
+    assert_eq!(run(&mut map, spend(99, "n3")), Err(CommandError::TokenUsed { by: HostId(2) }));
+    assert_eq!(ok(&mut map, spend(99, "n2")), CommandResult::Host(HostId(2)), "the answer was lost");
+    // A retried join presents a new key. The key can be replaced only until the host first starts.
     let again = |n| {
-        Command::Node(NodeCommand::Join {
+        Command::Host(HostCommand::Join {
             hash,
             now: UnixSeconds(99),
-            node: NewNode { key: KeyHash([n; 32]), ..new_node("n2", 2) },
+            host: NewHost { key: KeyHash([n; 32]), ..new_host("n2", 2) },
         })
     };
-    assert_eq!(ok(&mut map, again(10)), CommandResult::Node(NodeId(2)));
-    assert_eq!(map.nodes[&NodeId(2)].key, KeyHash([10; 32]));
+    assert_eq!(ok(&mut map, again(10)), CommandResult::Host(HostId(2)));
+    assert_eq!(map.hosts[&HostId(2)].key, KeyHash([10; 32]));
     ok(&mut map, started(2, 1));
-    // Once the node has started, a retried join must fail even with the node's own key. Node keys are public,
+    // Once the host has started, a retried join must fail even with the host's own key. Host keys are public,
     // so anyone who finds the spent token could supply that key.
     for key in [10, 11] {
-        assert_eq!(run(&mut map, again(key)), Err(CommandError::TokenUsed { by: NodeId(2) }));
+        assert_eq!(run(&mut map, again(key)), Err(CommandError::TokenUsed { by: HostId(2) }));
     }
-    assert_eq!(map.nodes[&NodeId(2)].key, KeyHash([10; 32]));
+    assert_eq!(map.hosts[&HostId(2)].key, KeyHash([10; 32]));
 }
 
 #[test]
@@ -499,21 +499,21 @@ fn rotating_the_admin_token_revokes_unused_join_tokens() {
         ok(&mut map, Command::Access(AccessCommand::CreateJoinToken { hash, expires: UnixSeconds(100) }));
     }
     let join = |hash, n| {
-        Command::Node(NodeCommand::Join { hash, now: UnixSeconds(1), node: new_node(&format!("n{n}"), n) })
+        Command::Host(HostCommand::Join { hash, now: UnixSeconds(1), host: new_host(&format!("n{n}"), n) })
     };
     ok(&mut map, join(spent, 2));
     ok(&mut map, Command::Access(AccessCommand::RotateAdminToken { hash: admin }));
     assert_eq!(map.admin_token, Some(admin));
     assert_eq!(run(&mut map, join(open, 3)), Err(CommandError::NoSuchToken));
-    assert_eq!(ok(&mut map, join(spent, 2)), CommandResult::Node(NodeId(2)), "its answer may have been lost");
+    assert_eq!(ok(&mut map, join(spent, 2)), CommandResult::Host(HostId(2)), "its answer may have been lost");
 }
 
 #[test]
 fn a_batch_succeeds_command_by_command() {
     let mut map = cluster(1);
-    let started = |node, boot_nonce| {
-        SingleCommand::Node(NodeCommand::Started {
-            node: NodeId(node),
+    let started = |host, boot_nonce| {
+        SingleCommand::Host(HostCommand::Started {
+            host: HostId(host),
             boot_nonce,
             address: "10.0.0.1".into(),
         })
@@ -521,48 +521,48 @@ fn a_batch_succeeds_command_by_command() {
     let batch = Command::Batch(vec![started(1, 5), started(9, 5)]);
     let CommandResult::Batch(results) = ok(&mut map, batch) else { panic!("a batch answers as one") };
     assert_eq!(results[0], Ok(SingleResult::Incarnation(ProcessIncarnation(2))));
-    assert_eq!(results[1], Err(CommandError::NoSuchNode(NodeId(9))));
+    assert_eq!(results[1], Err(CommandError::NoSuchHost(HostId(9))));
 }
 
-fn down(map: &mut ClusterMap, node: NodeId) {
-    let incarnation = map.nodes[&node].incarnation;
-    ok(map, Command::Node(NodeCommand::Down { node, incarnation }));
+fn down(map: &mut ClusterMap, host: HostId) {
+    let incarnation = map.hosts[&host].incarnation;
+    ok(map, Command::Host(HostCommand::Down { host, incarnation }));
 }
 
 #[test]
-fn only_a_down_node_without_copies_can_be_removed() {
+fn only_a_down_host_without_copies_can_be_removed() {
     let mut map = cluster(3);
     ok(&mut map, create("demo", 1 << 30, 2));
     let members = info(&map, 0).members;
-    let busy = members[0].node;
+    let busy = members[0].host;
     let idle =
-        (1..=3).map(NodeId).find(|n| members.iter().all(|m| m.node != *n)).expect("three nodes, two copies");
+        (1..=3).map(HostId).find(|n| members.iter().all(|m| m.host != *n)).expect("three hosts, two copies");
     assert_eq!(
-        run(&mut map, Command::Node(NodeCommand::Remove { node: idle })),
-        Err(CommandError::NodeAnswers { node: idle })
+        run(&mut map, Command::Host(HostCommand::Remove { host: idle })),
+        Err(CommandError::HostAnswers { host: idle })
     );
     down(&mut map, busy);
     assert!(
-        refused(&mut map, Command::Node(NodeCommand::Remove { node: busy })).contains("still holds 1 copies")
+        refused(&mut map, Command::Host(HostCommand::Remove { host: busy })).contains("still holds 1 copies")
     );
     down(&mut map, idle);
     assert!(!map.was_removed(idle));
-    ok(&mut map, Command::Node(NodeCommand::Remove { node: idle }));
+    ok(&mut map, Command::Host(HostCommand::Remove { host: idle }));
     assert!(map.was_removed(idle) && map.disks_of(idle).next().is_none());
-    // The removed node's daemon and disk cannot rejoin, and its ID is not reused.
-    assert_eq!(run(&mut map, started(idle.0, 9)), Err(CommandError::NoSuchNode(idle)));
+    // The removed host's daemon and disk cannot rejoin, and its ID is not reused.
+    assert_eq!(run(&mut map, started(idle.0, 9)), Err(CommandError::NoSuchHost(idle)));
     let disk = DiskId(u128::from(idle.0));
     let opened =
         Command::Disk(DiskCommand::Opened { disk, expect_nonce: 1, new_nonce: 2, is_outdated: false });
     assert_eq!(run(&mut map, opened), Err(CommandError::NoSuchDisk(disk)));
     assert_eq!(
-        ok(&mut map, Command::Node(NodeCommand::Add(new_node("new", 9)))),
-        CommandResult::Node(NodeId(4))
+        ok(&mut map, Command::Host(HostCommand::Add(new_host("new", 9)))),
+        CommandResult::Host(HostId(4))
     );
-    let never = NodeId(5);
+    let never = HostId(5);
     assert_eq!(
-        run(&mut map, Command::Node(NodeCommand::Remove { node: never })),
-        Err(CommandError::NoSuchNode(never))
+        run(&mut map, Command::Host(HostCommand::Remove { host: never })),
+        Err(CommandError::NoSuchHost(never))
     );
     assert!(!map.was_removed(never));
 }
@@ -586,9 +586,9 @@ fn only_a_lost_disk_without_copies_can_be_removed() {
     assert!(map.tombstones.values().any(|t| t.copies.iter().any(|c| c.disk == busy)));
     ok(&mut map, remove(busy));
     assert!(!map.tombstones.values().any(|t| t.copies.iter().any(|c| c.disk == busy)));
-    // The disk of a down node can be removed too, because it may have been lost with its host.
-    let last = DiskId(u128::from(members[0].node.0));
-    down(&mut map, members[0].node);
+    // The disk of a down host can be removed too, because it may have been lost with its host.
+    let last = DiskId(u128::from(members[0].host.0));
+    down(&mut map, members[0].host);
     ok(&mut map, remove(last));
     assert!(map.disks.is_empty() && map.tombstones.is_empty());
 }
@@ -616,23 +616,23 @@ fn the_map_survives_being_written_and_read() {
 }
 
 #[test]
-fn a_node_that_was_stopped_on_purpose_is_not_reported_as_missing() {
+fn a_host_that_was_stopped_on_purpose_is_not_reported_as_missing() {
     let mut map = cluster(3);
     let incarnation = ProcessIncarnation(1);
-    let node = NodeId(2);
-    ok(&mut map, Command::Node(NodeCommand::Stopping { node, incarnation }));
-    ok(&mut map, Command::Node(NodeCommand::Down { node, incarnation }));
-    assert_eq!(map.nodes[&node].state, NodeState::Stopped);
-    // The node must stay `Stopped`, even if it responds for a moment longer and is then reported down again.
-    ok(&mut map, Command::Node(NodeCommand::Up { node, incarnation }));
-    ok(&mut map, Command::Node(NodeCommand::Down { node, incarnation }));
-    assert_eq!(map.nodes[&node].state, NodeState::Stopped);
+    let host = HostId(2);
+    ok(&mut map, Command::Host(HostCommand::Stopping { host, incarnation }));
+    ok(&mut map, Command::Host(HostCommand::Down { host, incarnation }));
+    assert_eq!(map.hosts[&host].state, HostState::Stopped);
+    // The host must stay `Stopped`, even if it responds for a moment longer and is then reported down again.
+    ok(&mut map, Command::Host(HostCommand::Up { host, incarnation }));
+    ok(&mut map, Command::Host(HostCommand::Down { host, incarnation }));
+    assert_eq!(map.hosts[&host].state, HostState::Stopped);
     ok(&mut map, started(2, 77));
-    assert_eq!(map.nodes[&node].state, NodeState::Up);
+    assert_eq!(map.hosts[&host].state, HostState::Up);
 }
 
 #[test]
-fn a_new_node_cannot_have_a_number_as_its_name() {
-    let result = run(&mut cluster(2), Command::Node(NodeCommand::Add(new_node("2", 9))));
+fn a_new_host_cannot_have_a_number_as_its_name() {
+    let result = run(&mut cluster(2), Command::Host(HostCommand::Add(new_host("2", 9))));
     assert!(matches!(result, Err(CommandError::BadName { .. })), "{result:?}");
 }

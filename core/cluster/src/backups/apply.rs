@@ -6,7 +6,7 @@ use super::planning::{remove_policy, set_policy};
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
 use crate::{
     Attempt, BackupCommand, BackupDamage, BackupJob, BackupTarget, BackupWork, ClusterMap, CommandError,
-    MAX_VANISHED_BACKUPS, NewTask, NewVm, NodeState, ObjectType, Restored, SingleResult, StoredBackup,
+    HostState, MAX_VANISHED_BACKUPS, NewTask, NewVm, ObjectType, Restored, SingleResult, StoredBackup,
     Subject, TaskId, TaskWork, UnixSeconds, snapshots, tasks, vms, volumes,
 };
 use alloc::{collections::BTreeMap, format, string::String, sync::Arc, vec, vec::Vec};
@@ -345,13 +345,13 @@ pub(crate) fn task_ended(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) {
     let TaskWork::Backup(BackupJob { target, work }) = task.work.clone() else { return };
     let attempt = Some(Attempt { ended: now, error: task.error.clone() }.into());
     let is_running =
-        map.nodes.get(&task.node).is_some_and(|n| n.incarnation == task.run && n.state == NodeState::Up);
+        map.hosts.get(&task.host).is_some_and(|n| n.incarnation == task.run && n.state == HostState::Up);
     let was_cut_short = task.error.is_some() && !is_running;
     if let Some(marked) = map.backup_targets.get_mut(&target).filter(|_| work.may_mark()) {
         marked.make_mut().last_task_at_marking = map.last_task;
     }
     match work {
-        // The end of a daemon says nothing about the repository. The job stays due, and another node starts it.
+        // The end of a daemon says nothing about the repository. The job stays due, and another host starts it.
         BackupWork::Verify { .. } | BackupWork::Check | BackupWork::Prune | BackupWork::PruneNow
             if was_cut_short => {}
         BackupWork::Store { subject, .. } if map.volumes_of(subject).is_empty() => {}

@@ -14,7 +14,7 @@ use crate::{
 };
 use alloc::{format, string::String};
 use core::ops::RangeInclusive;
-use holdfast_types::{Growing, NodeId, VmId};
+use holdfast_types::{Growing, HostId, VmId};
 use serde::{Deserialize, Serialize};
 
 /// Share of each disk, in percent, that a rehearsal leaves free. It must never cause the deletion of recovery points.
@@ -66,8 +66,8 @@ pub struct Rehearsal {
     pub restore_seconds: u64,
     /// Time for which the guest ran.
     pub boot_seconds: u64,
-    /// The node that has the picture of the screen, if there is one.
-    pub picture_on: Option<NodeId>,
+    /// The host that has the picture of the screen, if there is one.
+    pub picture_on: Option<HostId>,
 }
 
 impl Rehearsal {
@@ -131,7 +131,7 @@ impl ClusterMap {
         Some(format!(
             "the copy would leave less than {HEADROOM_PERCENT} % of disk {} on {} free",
             disk.path,
-            self.host_name(disk.node)
+            self.host_name(disk.host)
         ))
     }
 }

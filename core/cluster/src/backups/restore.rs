@@ -1,4 +1,4 @@
-//! The state of a running restore, which lets any node continue it (docs/decisions/0087).
+//! The state of a running restore, which lets any host continue it (docs/decisions/0087).
 //!
 //! A restore in place holds its volumes as a rollback does, so an unfinished one leaves them read-only.
 
@@ -10,12 +10,12 @@ use crate::{
 };
 use alloc::{string::String, vec::Vec};
 use core::ops::Range;
-use holdfast_types::{Growing, NodeId, SnapshotNumber, VolumeId};
+use holdfast_types::{Growing, HostId, SnapshotNumber, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of lost ranges, so that they fit into the result of a task.
 const MAX_LOST_RANGES: usize = 400;
-/// Maximum number of moves without progress. The restore itself may be what stops the nodes.
+/// Maximum number of moves without progress. The restore itself may be what stops the hosts.
 const MAX_MOVES: u8 = 3;
 
 /// The options and the progress of a restore.
@@ -78,10 +78,10 @@ pub enum RestoreCommand {
         task: Growing<NewTask>,
         now: UnixSeconds,
     },
-    /// Records progress, unless the task has left `node`.
-    Advance { task: TaskId, node: NodeId, point: RestorePoint },
-    /// Gives the task to the current daemon of `node`, and fences its former worker.
-    Move { task: TaskId, node: NodeId },
+    /// Records progress, unless the task has left `host`.
+    Advance { task: TaskId, host: HostId, point: RestorePoint },
+    /// Gives the task to the current daemon of `host`, and fences its former worker.
+    Move { task: TaskId, host: HostId },
 }
 
 impl ClusterMap {
@@ -102,7 +102,7 @@ impl ClusterMap {
 
 impl RestoreCommand {
     pub(super) fn apply(self, map: &mut ClusterMap) -> Outcome {
-        let (task, node, point) = match self {
+        let (task, host, point) = match self {
             Self::InPlace { target, backup, subject, volumes, accept_loss, task, now } => {
                 super::check_target(map, &target)?;
                 let ids: Vec<VolumeId> = volumes.iter().map(|(volume, _)| *volume).collect();
@@ -116,16 +116,16 @@ impl RestoreCommand {
                 ids.into_iter().for_each(|volume| hold(map, volume, task));
                 return Ok((SingleResult::Task(task), Changed::Yes));
             }
-            Self::Advance { task, node, point } => (task, node, Some(point)),
-            Self::Move { task, node } => (task, node, None),
+            Self::Advance { task, host, point } => (task, host, Some(point)),
+            Self::Move { task, host } => (task, host, None),
         };
-        Ok((SingleResult::Done, update(map, task, node, point).map_or(Changed::No, |()| Changed::Yes)))
+        Ok((SingleResult::Done, update(map, task, host, point).map_or(Changed::No, |()| Changed::Yes)))
     }
 }
 
 /// Records a point, or else moves the task. Returns `None` if nothing has changed.
-fn update(map: &mut ClusterMap, task: TaskId, node: NodeId, point: Option<RestorePoint>) -> Option<()> {
-    let run = map.nodes.get(&node)?.incarnation;
+fn update(map: &mut ClusterMap, task: TaskId, host: HostId, point: Option<RestorePoint>) -> Option<()> {
+    let run = map.hosts.get(&host)?.incarnation;
     let task = map.tasks.get_mut(&task).filter(|task| task.ended.is_none())?.make_mut();
     let TaskWork::Backup(job) = &mut task.work else { return None };
     let (volumes, state) = match &mut job.work {
@@ -133,13 +133,13 @@ fn update(map: &mut ClusterMap, task: TaskId, node: NodeId, point: Option<Restor
         BackupWork::RestoreSite { state, .. } => (Vec::new(), state),
         _ => return None,
     };
-    let (state, is_there) = (state.make_mut(), (task.node, task.run) == (node, run));
+    let (state, is_there) = (state.make_mut(), (task.host, task.run) == (host, run));
     match point {
         Some(point) if is_there && point.lost.len() <= MAX_LOST_RANGES && point != state.point => {
             (state.point, state.moves) = (point, 0)
         }
         None if !is_there => {
-            (task.node, task.run, state.moves) = (node, run, state.moves.saturating_add(1));
+            (task.host, task.run, state.moves) = (host, run, state.moves.saturating_add(1));
             for (volume, _) in volumes {
                 if map.volumes.contains_key(&volume) {
                     vms::reserve_for_task(map, volume);

@@ -5,14 +5,14 @@ use crate::disks::apply::wear;
 use crate::segments::apply::lost;
 use crate::{ClusterMap, Reclaimable, disks};
 use alloc::{string::String, vec::Vec};
-use holdfast_types::{DiskId, DiskIncarnation, ExtentIndex, NodeId, SegmentId, UnixSeconds};
+use holdfast_types::{DiskId, DiskIncarnation, ExtentIndex, HostId, SegmentId, UnixSeconds};
 use serde::{Deserialize, Serialize};
 
 /// A change to disks. The order of variants is part of the log format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DiskCommand {
     /// Adds a formatted disk to a pool. Returns `DiskIncarnation`.
-    Add { disk: DiskId, node: NodeId, size: u64, path: String, pool: String, boot_nonce: u64 },
+    Add { disk: DiskId, host: HostId, size: u64, path: String, pool: String, boot_nonce: u64 },
     /// Reports that a disk was opened. A disk with outdated content gets a new incarnation. Returns `DiskIncarnation`,
     /// or `MapChanged` unless the map has `expect_nonce`: the late command of a dead daemon must not empty a disk.
     Opened { disk: DiskId, expect_nonce: u64, new_nonce: u64, is_outdated: bool },
@@ -21,7 +21,7 @@ pub enum DiskCommand {
     NewIncarnation { disk: DiskId, expect: DiskIncarnation, boot_nonce: u64 },
     /// Reports that a disk failed a flush or had too many other errors.
     Failed { disk: DiskId, incarnation: DiskIncarnation },
-    /// Reports that a running node cannot find its disk.
+    /// Reports that a running host cannot find its disk.
     Missing { disk: DiskId, incarnation: DiskIncarnation },
     /// Reports that a disk has stopped completing I/O requests, or has resumed.
     Silent { disk: DiskId, incarnation: DiskIncarnation, silent: bool },
@@ -40,11 +40,11 @@ pub enum DiskCommand {
     /// failing disk of its pool is evacuating.
     EvacuateFailing { disk: DiskId },
     /// Declares a disk permanently lost and marks it as failed. Fails while the disk serves I/O, unless it is
-    /// slow or has a damaged copy. `accept_loss` works as in `NodeCommand::Lost`.
+    /// slow or has a damaged copy. `accept_loss` works as in `HostCommand::Lost`.
     Lost { disk: DiskId, accept_loss: bool },
     /// Removes a disk permanently. Fails while the disk holds copies, or serves I/O and is not evacuating.
     Remove { disk: DiskId },
-    /// Reports the path at which a node has found its disk. A missing disk is being opened now, and keeps its copies.
+    /// Reports the path at which a host has found its disk. A missing disk is being opened now, and keeps its copies.
     Found { disk: DiskId, path: String },
     /// Reports what the drive says of itself.
     ReportSmart { disk: DiskId, report: crate::Smart },
@@ -57,8 +57,8 @@ impl DiskCommand {
 
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         match self {
-            Self::Add { disk, node, size, path, pool, boot_nonce } => {
-                disks::add(map, disks::NewDisk { disk, node, size, path, pool, boot_nonce })
+            Self::Add { disk, host, size, path, pool, boot_nonce } => {
+                disks::add(map, disks::NewDisk { disk, host, size, path, pool, boot_nonce })
             }
             Self::Opened { disk, expect_nonce, new_nonce, is_outdated } => {
                 disks::opened(map, disk, expect_nonce, new_nonce, is_outdated)

@@ -4,7 +4,7 @@
 use crate::volumes::space::Room;
 use crate::{ClusterMap, Disk, DiskState, UnixSeconds};
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
-use holdfast_types::{DiskId, ExtentIndex, NodeId, SegmentId};
+use holdfast_types::{DiskId, ExtentIndex, HostId, SegmentId};
 use serde::{Deserialize, Serialize};
 
 /// Number of damaged extents from which a disk counts as failing. A single defect touches only a few.
@@ -96,7 +96,7 @@ impl ClusterMap {
     }
 
     /// Returns true if it is safe to evacuate this failing disk now. The last check reads the segments of the
-    /// disk's node.
+    /// disk's host.
     pub fn may_evacuate_failing(&self, disk: &Disk) -> bool {
         disk.serves()
             && self.allows_automatic_evacuation(disk)
@@ -111,16 +111,16 @@ fn has_room_elsewhere(map: &ClusterMap, disk: &Disk) -> bool {
     let room = Room::new(map);
     let spare = |d: &Disk| (room.on(d.id) + d.job_reserve()).saturating_sub(d.size / RESERVE_FRACTION);
     let others = map.disks_to_balance(&disk.pool).filter(|d| d.id != disk.id && map.is_good_target(d));
-    let mut targets: Vec<(NodeId, u64)> = others.map(|d| (d.node, spare(d))).collect();
-    // An evacuation fills the other disks of the same node first, so those must suffice.
-    if targets.iter().any(|(node, _)| *node == disk.node) {
-        targets.retain(|(node, _)| *node == disk.node);
+    let mut targets: Vec<(HostId, u64)> = others.map(|d| (d.host, spare(d))).collect();
+    // An evacuation fills the other disks of the same host first, so those must suffice.
+    if targets.iter().any(|(host, _)| *host == disk.host) {
+        targets.retain(|(host, _)| *host == disk.host);
     }
-    let on_node = map.segments.on_node(disk.node);
-    on_node.filter(|info| info.members.iter().any(|m| m.disk == disk.id)).all(|info| {
-        let is_free = |node: NodeId| node == disk.node || info.members.iter().all(|m| m.node != node);
+    let on_host = map.segments.on_host(disk.host);
+    on_host.filter(|info| info.members.iter().any(|m| m.disk == disk.id)).all(|info| {
+        let is_free = |host: HostId| host == disk.host || info.members.iter().all(|m| m.host != host);
         let (bytes, most) = (map.copy_bytes(info.key.segment), map.max_copy_bytes(info.key.segment));
-        let target = targets.iter_mut().find(|(node, spare)| *spare >= most && is_free(*node));
+        let target = targets.iter_mut().find(|(host, spare)| *spare >= most && is_free(*host));
         target.map(|(_, spare)| *spare -= bytes).is_some()
     })
 }

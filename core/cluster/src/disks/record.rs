@@ -2,14 +2,14 @@
 
 use crate::{ClusterMap, DiskWear, FREE_SPACE_REPORT_FRACTION, FULL_FRACTION, Reclaimable};
 use alloc::{string::String, vec::Vec};
-use holdfast_types::{DiskId, DiskIncarnation, Growing, NodeId, ReplicaRef};
+use holdfast_types::{DiskId, DiskIncarnation, Growing, HostId, ReplicaRef};
 use serde::{Deserialize, Serialize};
 
-/// A disk of a node.
+/// A disk of a host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disk {
     pub id: DiskId,
-    pub node: NodeId,
+    pub host: HostId,
     /// The incarnation of the disk's content. It increases each time the disk restarts empty.
     pub incarnation: DiskIncarnation,
     pub state: DiskState,
@@ -17,13 +17,13 @@ pub struct Disk {
     pub size: u64,
     /// Free space in bytes, as last reported.
     pub free: u64,
-    /// The path at which the disk's node last found the device or file.
+    /// The path at which the disk's host last found the device or file.
     pub path: String,
     /// Random value chosen when the disk was last opened. An outdated image of the disk has a different value
     /// (replication.md H20).
     pub boot_nonce: u64,
     pub pool: String,
-    /// True if the node reports the disk as slow. For decisions, use [`ClusterMap::is_slow`].
+    /// True if the host reports the disk as slow. For decisions, use [`ClusterMap::is_slow`].
     pub slow: bool,
     /// True if the disk receives no new copies, and its copies move to other disks.
     pub is_evacuating: bool,
@@ -66,7 +66,7 @@ pub enum DiskState {
     Full,
     /// The disk has failed and can return only in a new incarnation (replication.md H21).
     Failed,
-    /// The node is running but cannot find the disk.
+    /// The host is running but cannot find the disk.
     Missing,
     /// The disk has stopped completing I/O requests. Its data is intact but unreachable.
     Silent,
@@ -82,13 +82,13 @@ impl ClusterMap {
         self.disks.values().filter(|disk| disk.is_evacuating).map(|disk| disk.id)
     }
 
-    pub fn disks_of(&self, node: NodeId) -> impl Iterator<Item = &Disk> {
-        self.disks.values().filter(move |d| d.node == node)
+    pub fn disks_of(&self, host: HostId) -> impl Iterator<Item = &Disk> {
+        self.disks.values().filter(move |d| d.host == host)
     }
 
     /// Returns the number of segment copies on the disk.
     pub fn copies_on_disk(&self, disk: &Disk) -> u64 {
-        let member = ReplicaRef { node: disk.node, disk: disk.id, incarnation: disk.incarnation };
+        let member = ReplicaRef { host: disk.host, disk: disk.id, incarnation: disk.incarnation };
         self.segments.count_by_member().get(&member).copied().unwrap_or(0)
     }
 

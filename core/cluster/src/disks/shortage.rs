@@ -1,6 +1,6 @@
 //! The recovery points that hold space on a disk which is short of it (decision 0064).
 //!
-//! The map does not know the size of a snapshot. The disk's node measures it, and reports the result.
+//! The map does not know the size of a snapshot. The disk's host measures it, and reports the result.
 
 use crate::{BackupWork, ClusterMap, Disk};
 use alloc::collections::{BTreeMap, BTreeSet};

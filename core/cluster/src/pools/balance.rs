@@ -7,12 +7,12 @@ use crate::mix::mix;
 use crate::segments::outages::resyncing;
 use crate::volumes::space::Room;
 use crate::{
-    ClusterMap, CopyCommand, Disk, DiskState, FREE_SPACE_REPORT_FRACTION, NodeState, Replacement,
+    ClusterMap, CopyCommand, Disk, DiskState, FREE_SPACE_REPORT_FRACTION, HostState, Replacement,
     ReplacementReason, SingleCommand, Volume,
 };
 use alloc::vec::Vec;
 use holdfast_placement::{BalanceMove, DiskUsage, MovableSegment, USAGE_ERROR_PERCENT, balance, is_uneven};
-use holdfast_types::{EXTENT_BYTES, NodeId, ReplicaRef, SEGMENT_BYTES, SegmentId, SegmentInfo};
+use holdfast_types::{EXTENT_BYTES, HostId, ReplicaRef, SEGMENT_BYTES, SegmentId, SegmentInfo};
 
 /// Maximum number of segments that one plan reads. A larger pool is searched in another place each turn.
 const MAX_SEARCHED_SEGMENTS: usize = 8192;
@@ -22,8 +22,8 @@ const _: () = assert!(USAGE_ERROR_PERCENT * FREE_SPACE_REPORT_FRACTION >= 100);
 /// The reason why no copy of a pool moves automatically at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MoveObstacle {
-    /// A node with a disk in the pool is not up, or is in maintenance.
-    NodeAway(NodeId),
+    /// A host with a disk in the pool is not up, or is in maintenance.
+    HostAway(HostId),
     /// A segment of the pool lacks a copy, or copies are being rebuilt or evacuated in any pool.
     Repair,
 }
@@ -51,12 +51,12 @@ impl ClusterMap {
     /// Returns the reason why the pool must not start a move that only improves it.
     pub fn move_obstacle(&self, pool: &str) -> Option<MoveObstacle> {
         let disks = || self.disks.values().filter(|d| d.pool == pool);
-        let is_away = |node: &NodeId| {
-            self.nodes.get(node).is_none_or(|n| n.state != NodeState::Up) || self.is_in_maintenance(*node)
+        let is_away = |host: &HostId| {
+            self.hosts.get(host).is_none_or(|n| n.state != HostState::Up) || self.is_in_maintenance(*host)
         };
-        // A node that was declared lost has only failed disks, and will not return.
-        if let Some(node) = disks().filter(|d| d.state != DiskState::Failed).map(|d| d.node).find(is_away) {
-            return Some(MoveObstacle::NodeAway(node));
+        // A host that was declared lost has only failed disks, and will not return.
+        if let Some(host) = disks().filter(|d| d.state != DiskState::Failed).map(|d| d.host).find(is_away) {
+            return Some(MoveObstacle::HostAway(host));
         }
         let is_degraded = |info: &SegmentInfo| {
             let id = info.key.segment;
@@ -127,7 +127,7 @@ pub(crate) fn may_balance(map: &ClusterMap, info: &SegmentInfo) -> bool {
 
 fn usages(map: &ClusterMap, pool: &str, room: impl Fn(&Disk) -> u64) -> Vec<DiskUsage> {
     let usage = |d: &Disk| DiskUsage {
-        replica: ReplicaRef { node: d.node, disk: d.id, incarnation: d.incarnation },
+        replica: ReplicaRef { host: d.host, disk: d.id, incarnation: d.incarnation },
         size: d.size,
         used: d.used(),
         room: room(d),

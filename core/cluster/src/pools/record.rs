@@ -4,7 +4,7 @@ use crate::ClusterMap;
 use alloc::string::String;
 use serde::{Deserialize, Serialize};
 
-/// Name of the pool that a cluster begins with. The first disks of each node join it.
+/// Name of the pool that a cluster begins with. The first disks of each host join it.
 pub const DEFAULT_POOL: &str = "default";
 
 /// A group of disks on which volumes are placed.

@@ -7,15 +7,15 @@
 use crate::ClusterMap;
 use crate::segments::record::Summary;
 use alloc::{sync::Arc, vec, vec::Vec};
-use holdfast_types::{NodeId, ProcessIncarnation, SegmentId, SegmentInfo, VolumeId};
+use holdfast_types::{HostId, ProcessIncarnation, SegmentId, SegmentInfo, VolumeId};
 
-/// The faults that make a settled segment worth reading. Both tables are indexed by node ID, and are empty if
-/// no node has such a fault.
+/// The faults that make a settled segment worth reading. Both tables are indexed by host ID, and are empty if
+/// no host has such a fault.
 #[derive(Default)]
 struct Faults {
-    /// True for a node with a copy that is unreachable or on an evacuating disk.
+    /// True for a host with a copy that is unreachable or on an evacuating disk.
     has_faulty_copy: Vec<bool>,
-    /// The daemon incarnation that can serve as the owner on each node.
+    /// The daemon incarnation that can serve as the owner on each host.
     live_incarnation: Vec<Option<ProcessIncarnation>>,
 }
 
@@ -25,9 +25,9 @@ impl Faults {
     }
 
     fn affect(&self, segment: &Summary) -> bool {
-        let is_faulty = |node: NodeId| self.has_faulty_copy.get(usize::from(node.0)) == Some(&true);
+        let is_faulty = |host: HostId| self.has_faulty_copy.get(usize::from(host.0)) == Some(&true);
         let live = self.live_incarnation.get(usize::from(segment.owner.0));
-        live.is_some_and(|live| *live != Some(segment.owner_incarnation)) || segment.nodes().any(is_faulty)
+        live.is_some_and(|live| *live != Some(segment.owner_incarnation)) || segment.hosts().any(is_faulty)
     }
 }
 
@@ -39,12 +39,12 @@ impl ClusterMap {
 
     /// Returns the unsettled segments, and those with a copy that is unreachable or on an evacuating disk.
     pub fn segments_to_repair(&self) -> impl Iterator<Item = &Arc<SegmentInfo>> {
-        self.select(Faults { has_faulty_copy: self.nodes_with_faulty_copies(), ..Faults::default() })
+        self.select(Faults { has_faulty_copy: self.hosts_with_faulty_copies(), ..Faults::default() })
     }
 
     /// Returns the segments to repair, and those whose owner is gone. All other segments are healthy.
     pub fn segments_to_check(&self) -> impl Iterator<Item = &Arc<SegmentInfo>> {
-        let has_faulty_copy = self.nodes_with_faulty_copies();
+        let has_faulty_copy = self.hosts_with_faulty_copies();
         self.select(Faults { has_faulty_copy, live_incarnation: self.live_incarnations() })
     }
 
@@ -72,11 +72,11 @@ impl ClusterMap {
         first.is_some_and(|(segment, _)| segment.volume == volume)
     }
 
-    fn nodes_with_faulty_copies(&self) -> Vec<bool> {
+    fn hosts_with_faulty_copies(&self) -> Vec<bool> {
         let mut table = Vec::new();
         let copies = self.segments.count_by_member().keys();
         for copy in copies.filter(|copy| !self.reachable(copy) || self.is_evacuating(copy.disk)) {
-            let at = usize::from(copy.node.0);
+            let at = usize::from(copy.host.0);
             table.resize(table.len().max(at + 1), false);
             table[at] = true;
         }
@@ -84,14 +84,14 @@ impl ClusterMap {
     }
 
     fn live_incarnations(&self) -> Vec<Option<ProcessIncarnation>> {
-        let live = |node| self.nodes.get(&node).filter(|n| n.state.is_responsive()).map(|n| n.incarnation);
+        let live = |host| self.hosts.get(&host).filter(|n| n.state.is_responsive()).map(|n| n.incarnation);
         let owners = || self.segments.count_by_owner().keys();
-        let is_gone = |(node, incarnation): &(NodeId, ProcessIncarnation)| live(*node) != Some(*incarnation);
+        let is_gone = |(host, incarnation): &(HostId, ProcessIncarnation)| live(*host) != Some(*incarnation);
         let Some((last, _)) = owners().next_back().filter(|_| owners().any(is_gone)) else {
             return Vec::new();
         };
         let mut table = vec![None; usize::from(last.0) + 1];
-        owners().for_each(|(node, _)| table[usize::from(node.0)] = live(*node));
+        owners().for_each(|(host, _)| table[usize::from(host.0)] = live(*host));
         table
     }
 }

@@ -23,7 +23,7 @@ pub enum CopyCommand {
     /// in-sync set. This is a compare-and-set on the granted epoch. Returns `Segment`.
     Remove { segment: SegmentKey, expect: Epoch, copy: ReplicaRef },
     /// Reports that a disk has freed a copy that is listed in a tombstone. Ignored if the tombstone is newer than
-    /// `map_version`, the node's map at that time.
+    /// `map_version`, the host's map at that time.
     Freed { segment: SegmentKey, disk: DiskId, map_version: u64 },
     /// Reports the state of an in-sync copy. Ignored unless `epoch` is the segment's active epoch.
     Report { segment: SegmentKey, epoch: Epoch, copy: ReplicaRef, report: Growing<CopyReport> },

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct Tombstone {
     /// The copies that have not been freed yet.
     pub copies: Vec<ReplicaRef>,
-    /// The map version that last added a copy. It tells two tombstones of the same copy apart, for a node that has
+    /// The map version that last added a copy. It tells two tombstones of the same copy apart, for a host that has
     /// skipped the maps between them and for a report that arrives late.
     pub since: u64,
 }
@@ -25,12 +25,12 @@ impl ClusterMap {
         }
     }
 
-    /// Returns true if, according to the map, the copy is intact, its node responds, and its disk is not
+    /// Returns true if, according to the map, the copy is intact, its host responds, and its disk is not
     /// silent.
     pub fn reachable(&self, copy: &ReplicaRef) -> bool {
-        let node_up = self.is_responsive(copy.node);
+        let host_up = self.is_responsive(copy.host);
         let answers = self.disks.get(&copy.disk).is_some_and(|d| d.state != DiskState::Silent);
-        node_up && answers && self.intact(copy)
+        host_up && answers && self.intact(copy)
     }
 
     /// Returns true if the copy must be freed before its disk may hold this segment again.
@@ -39,10 +39,10 @@ impl ClusterMap {
     }
 
     /// Returns true if the copy's data exists: its disk is in the same incarnation and is neither failed nor
-    /// missing. The node may be down, and the disk may be silent.
+    /// missing. The host may be down, and the disk may be silent.
     pub fn intact(&self, copy: &ReplicaRef) -> bool {
         self.disks.get(&copy.disk).is_some_and(|d| {
-            d.node == copy.node
+            d.host == copy.host
                 && d.incarnation == copy.incarnation
                 && matches!(d.state, DiskState::Ok | DiskState::Full | DiskState::Silent)
         })

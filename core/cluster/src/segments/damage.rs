@@ -1,7 +1,7 @@
 //! Reports of damage on disks that still work (docs/decisions/0051).
 //!
 //! A copy that lost an extent page cannot serve reads, and only a complete copy can repair it. The state of its
-//! disk does not show this, so its node reports it. The other in-sync copies of the segment then report too. The
+//! disk does not show this, so its host reports it. The other in-sync copies of the segment then report too. The
 //! control plane can thus tell a segment that will repair itself from a segment that needs an operator.
 //!
 //! A copy also reports if its log ends before the last activation. No owner continues a segment with only such copies.
@@ -12,7 +12,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use holdfast_types::{DiskId, LogPosition, ReplicaRef, SegmentId, SegmentInfo, VolumeId};
 use serde::{Deserialize, Serialize};
 
-/// The state of an in-sync copy, as reported by its node.
+/// The state of an in-sync copy, as reported by its host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyReport {
     pub condition: CopyCondition,
@@ -28,7 +28,7 @@ pub enum CopyCondition {
     Complete,
     /// The copy lost an extent page.
     Damaged,
-    /// An operator chose to continue with this damaged copy. Its node must mark the copy as complete.
+    /// An operator chose to continue with this damaged copy. Its host must mark the copy as complete.
     LossAccepted,
 }
 

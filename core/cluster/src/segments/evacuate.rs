@@ -1,15 +1,15 @@
 //! The rules for moving copies off a working disk (docs/decisions/0050).
 //!
 //! A moving segment has one member more than its volume has copies. The extra member is resynced like any
-//! learner, while the old copy stays in the in-sync set S. On the same node, the new copy then takes the old
-//! one's place in a single grant. On another node, it is added first, and a second grant drops the old copy.
-//! S therefore never shrinks below the volume's number of copies, and never lists a node twice. The same steps
+//! learner, while the old copy stays in the in-sync set S. On the same host, the new copy then takes the old
+//! one's place in a single grant. On another host, it is added first, and a second grant drops the old copy.
+//! S therefore never shrinks below the volume's number of copies, and never lists a host twice. The same steps
 //! remove the surplus members of a volume whose number of copies was lowered.
 //!
 //! The map records only which disks are evacuating, and which copies move for balance. Every step follows from
 //! the segment's current state, so a move survives faults, a new leader and a cancellation.
 
-use crate::{ClusterMap, CopyCommand, CopyCondition, DiskState, NodeState, SingleCommand};
+use crate::{ClusterMap, CopyCommand, CopyCondition, DiskState, HostState, SingleCommand};
 use alloc::vec::Vec;
 use holdfast_types::{GrantReason, ReplicaRef, SegmentCommand, SegmentInfo, seal_quorum};
 
@@ -36,20 +36,20 @@ pub(crate) fn may_join(map: &ClusterMap, info: &SegmentInfo, learner: &ReplicaRe
     }
     let set = &info.active.set;
     let relieves = |copy: &ReplicaRef| is_leaving(map, info, copy) && !is_leaving(map, info, learner);
-    match set.iter().find(|copy| copy.node == learner.node) {
-        Some(on_same_node) => relieves(on_same_node),
+    match set.iter().find(|copy| copy.host == learner.host) {
+        Some(on_same_host) => relieves(on_same_host),
         None => set.len() < wanted_copies(map, info) || set.iter().any(relieves),
     }
 }
 
-/// Returns true if the segment keeps enough members without `copy`, all on different nodes. The copy must be
+/// Returns true if the segment keeps enough members without `copy`, all on different hosts. The copy must be
 /// outside the active and the granted in-sync set.
 pub(crate) fn is_dispensable(map: &ClusterMap, info: &SegmentInfo, copy: &ReplicaRef) -> bool {
     let others = || info.members.iter().filter(|m| *m != copy);
     has_extra_member(map, info)
         && info.members.contains(copy)
         && info.active.set.iter().chain(&info.granted.set).all(|r| r.disk != copy.disk)
-        && others().all(|a| others().filter(|b| b.node == a.node).count() == 1)
+        && others().all(|a| others().filter(|b| b.host == a.host).count() == 1)
 }
 
 /// Returns the next command that rids a segment of its extra member, or `None` while the move needs it.
@@ -86,7 +86,7 @@ fn drop_extra_copies(map: &ClusterMap, info: &SegmentInfo) -> Option<SingleComma
     let (active, wanted) = (&info.active.set, wanted_copies(map, info));
     let mut ranked = active.clone();
     ranked.sort_by_key(|copy| {
-        (is_leaving(map, info, copy), !is_available(map, info, copy), map.is_in_maintenance(copy.node))
+        (is_leaving(map, info, copy), !is_available(map, info, copy), map.is_in_maintenance(copy.host))
     });
     let dropped = ranked.get(wanted..).filter(|dropped| !dropped.is_empty())?;
     shrink_set(map, info, active.iter().filter(|copy| !dropped.contains(copy)).copied().collect())
@@ -94,7 +94,7 @@ fn drop_extra_copies(map: &ClusterMap, info: &SegmentInfo) -> Option<SingleComma
 
 /// Returns true if the segment can rely on this in-sync copy.
 pub(crate) fn is_available(map: &ClusterMap, info: &SegmentInfo, copy: &ReplicaRef) -> bool {
-    map.nodes.get(&copy.node).is_some_and(|node| node.state == NodeState::Up)
+    map.hosts.get(&copy.host).is_some_and(|host| host.state == HostState::Up)
         && map.reachable(copy)
         && !map.has_condition(info.key.segment, copy.disk, CopyCondition::Damaged)
 }
@@ -111,12 +111,12 @@ pub(crate) fn shrink_set(
         return None;
     }
     // The newest copy inherits the ownership, which keeps the number of segments per owner balanced.
-    let owner = set.iter().rev().min_by_key(|r| (r.node != info.granted.owner, map.is_slow(r.disk)))?.node;
+    let owner = set.iter().rev().min_by_key(|r| (r.host != info.granted.owner, map.is_slow(r.disk)))?.host;
     Some(SingleCommand::Segment(SegmentCommand::Grant {
         segment: info.key,
         expect: info.granted.epoch,
         owner,
-        owner_incarnation: map.nodes.get(&owner)?.incarnation,
+        owner_incarnation: map.hosts.get(&owner)?.incarnation,
         set,
         reason: GrantReason::Drop,
     }))

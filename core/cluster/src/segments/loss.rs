@@ -1,4 +1,4 @@
-//! Computes which copies of an in-sync set S survive the permanent loss of disks and nodes.
+//! Computes which copies of an in-sync set S survive the permanent loss of disks and hosts.
 //!
 //! A copy survives unless its disk has failed or was emptied; an unreachable or missing disk may return. A
 //! seal quorum is enough copies to overlap every write quorum, so a surviving seal quorum has every
@@ -9,7 +9,7 @@ use crate::segments::damage::copy_to_salvage;
 use crate::{ClusterMap, CommandError, CopyCondition, Disk, DiskState};
 use alloc::{collections::BTreeMap, collections::BTreeSet, string::String, sync::Arc, vec::Vec};
 use holdfast_types::{
-    DiskId, Epoch, Grant, LogPosition, NodeId, ProcessIncarnation, ReplicaRef, SegmentId, SegmentInfo,
+    DiskId, Epoch, Grant, HostId, LogPosition, ProcessIncarnation, ReplicaRef, SegmentId, SegmentInfo,
     seal_quorum,
 };
 
@@ -20,7 +20,7 @@ type Disks = BTreeMap<DiskId, Disk>;
 /// emptied then count as lost.
 pub(crate) static NO_DISKS: BTreeSet<DiskId> = BTreeSet::new();
 
-/// The effect of lost nodes or disks on one volume, according to the cluster map.
+/// The effect of lost hosts or disks on one volume, according to the cluster map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
     /// Name of the volume.
@@ -39,12 +39,12 @@ pub fn losses(map: &ClusterMap) -> Vec<Loss> {
     losses_by(map, map.segments_to_repair(), |info| survivors(&map.disks, &info.active.set, &NO_DISKS))
 }
 
-/// Returns the volumes that would or might lose data if `nodes` were permanently lost.
+/// Returns the volumes that would or might lose data if `hosts` were permanently lost.
 ///
 /// Checks each segment's granted in-sync set as well as its active one. The map may lack the last committed
 /// commands, so a pending grant may in fact have been activated.
-pub fn losses_without(map: &ClusterMap, nodes: &BTreeSet<NodeId>) -> Vec<Loss> {
-    let lost = map.disks.values().filter(|d| nodes.contains(&d.node)).map(|d| d.id).collect();
+pub fn losses_without(map: &ClusterMap, hosts: &BTreeSet<HostId>) -> Vec<Loss> {
+    let lost = map.disks.values().filter(|d| hosts.contains(&d.host)).map(|d| d.id).collect();
     losses_by(map, map.segments.values(), |info| {
         let pending = info.granted.epoch != info.active.epoch;
         match survivors(&map.disks, &info.active.set, &lost) {
@@ -59,10 +59,10 @@ pub fn losses_without(map: &ClusterMap, nodes: &BTreeSet<NodeId>) -> Vec<Loss> {
     })
 }
 
-/// Returns true if the pending grant exchanges a copy for another one on the same node. If that grant was in fact
-/// activated, the old copy lacks writes although its node survives.
+/// Returns true if the pending grant exchanges a copy for another one on the same host. If that grant was in fact
+/// activated, the old copy lacks writes although its host survives.
 pub(crate) fn is_exchanging(info: &SegmentInfo) -> bool {
-    let displaces = |new: &ReplicaRef, old: &ReplicaRef| new.node == old.node && new.disk != old.disk;
+    let displaces = |new: &ReplicaRef, old: &ReplicaRef| new.host == old.host && new.disk != old.disk;
     info.granted.set.iter().any(|new| info.active.set.iter().any(|old| displaces(new, old)))
 }
 
@@ -93,7 +93,7 @@ pub fn segments_needing_disk(map: &ClusterMap, disk: DiskId) -> usize {
         set.iter().any(|r| r.disk == disk.id && r.incarnation == disk.incarnation)
             && (survivors(&map.disks, set, &without) != Survivors::Enough || has_last_complete_copy())
     };
-    map.segments.on_node(disk.node).filter(|info| needs(info)).count()
+    map.segments.on_host(disk.host).filter(|info| needs(info)).count()
 }
 
 fn losses_by<'a>(
@@ -182,7 +182,7 @@ pub(crate) fn continue_with(map: &mut ClusterMap, segment: SegmentId, set: Vec<R
 pub(crate) fn disown(map: &mut ClusterMap, segment: SegmentId, after: u64) {
     map.segments.update(segment, |info| {
         let set = info.active.set.clone();
-        let owner = set.first().map_or(info.granted.owner, |r| r.node);
+        let owner = set.first().map_or(info.granted.owner, |r| r.host);
         let epoch = Epoch(info.granted.epoch.0 + after);
         info.granted = Grant { epoch, owner, owner_incarnation: ProcessIncarnation(0), set };
     });

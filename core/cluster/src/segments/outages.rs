@@ -1,7 +1,7 @@
-//! Tracks the grace periods that pass before copies are replaced. They apply to down nodes, unresponsive
+//! Tracks the grace periods that pass before copies are replaced. They apply to down hosts, unresponsive
 //! (silent) disks, and copies that cannot be rebuilt because their disk is full.
 //!
-//! The map has no clock, so every node measures these times, and the leader uses its own measurements. A
+//! The map has no clock, so every host measures these times, and the leader uses its own measurements. A
 //! daemon restart resets all grace periods.
 //!
 //! A copy is waiting for space while it is outside the in-sync set S and its disk accepts no new segments.
@@ -10,7 +10,7 @@
 
 use crate::{ClusterMap, DiskState};
 use alloc::collections::{BTreeMap, BTreeSet};
-use holdfast_types::{DiskId, Duration, NodeId, ReplicaRef, SegmentInfo, SegmentKey, Time};
+use holdfast_types::{DiskId, Duration, HostId, ReplicaRef, SegmentInfo, SegmentKey, Time};
 
 /// Time after which a resync no longer counts against the limit on concurrent rebuilds. A copy that cannot
 /// finish therefore delays other rebuilds by at most this long.
@@ -19,12 +19,12 @@ const RESYNC_OVERDUE_AFTER: Duration = Duration::from_secs(120);
 /// A copy together with the key of its segment.
 pub type CopyKey = (SegmentKey, ReplicaRef);
 
-/// The nodes, disks and copies whose outage has outlasted the grace period, so that the affected copies may
+/// The hosts, disks and copies whose outage has outlasted the grace period, so that the affected copies may
 /// be replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExpiredOutages {
-    /// Unresponsive nodes.
-    pub nodes: BTreeSet<NodeId>,
+    /// Unresponsive hosts.
+    pub hosts: BTreeSet<HostId>,
     /// Disks that have stopped completing I/O requests.
     pub disks: BTreeSet<DiskId>,
     /// Copies that are outside the in-sync set S and on full disks.
@@ -34,17 +34,17 @@ pub struct ExpiredOutages {
 }
 
 impl ExpiredOutages {
-    /// Treats `nodes`, all silent disks and all copies waiting for space as already expired. Used to predict
+    /// Treats `hosts`, all silent disks and all copies waiting for space as already expired. Used to predict
     /// which copies could not be placed if nothing changes.
-    pub fn without_grace_period(map: &ClusterMap, nodes: BTreeSet<NodeId>) -> Self {
-        Self { nodes, disks: silent_disks(map).collect(), copies: waiting_for_space(map), ..Self::default() }
+    pub fn without_grace_period(map: &ClusterMap, hosts: BTreeSet<HostId>) -> Self {
+        Self { hosts, disks: silent_disks(map).collect(), copies: waiting_for_space(map), ..Self::default() }
     }
 }
 
-/// The times since which nodes have been down, disks have been silent, and copies have waited for space.
+/// The times since which hosts have been down, disks have been silent, and copies have waited for space.
 #[derive(Clone, Debug, Default)]
 pub struct OutageTracker {
-    nodes: BTreeMap<NodeId, Time>,
+    hosts: BTreeMap<HostId, Time>,
     disks: BTreeMap<DiskId, Time>,
     copies: BTreeMap<CopyKey, Time>,
     resyncs: BTreeMap<CopyKey, Time>,
@@ -53,8 +53,8 @@ pub struct OutageTracker {
 impl OutageTracker {
     /// Starts and clears timers according to `map`. Call for every new map.
     pub fn observe_map(&mut self, now: Time, map: &ClusterMap) {
-        let away = map.nodes.values().filter(|n| n.incarnation.0 > 0 && !n.state.is_responsive());
-        let nodes = away.map(|n| (n.id, self.nodes.get(&n.id).copied().unwrap_or(now))).collect();
+        let away = map.hosts.values().filter(|n| n.incarnation.0 > 0 && !n.state.is_responsive());
+        let hosts = away.map(|n| (n.id, self.hosts.get(&n.id).copied().unwrap_or(now))).collect();
         let disks = silent_disks(map).map(|d| (d, self.disks.get(&d).copied().unwrap_or(now))).collect();
         let got_there = |(key, copy): &&CopyKey| {
             map.segments.get(&key.segment).is_some_and(|info| info.key == *key && in_some_set(info, copy))
@@ -63,7 +63,7 @@ impl OutageTracker {
         let since = |of: &CopyKey| self.copies.get(of).filter(|_| !moving.contains(&of.1.disk));
         let copies =
             waiting_for_space(map).into_iter().map(|of| (of, since(&of).copied().unwrap_or(now))).collect();
-        (self.nodes, self.disks, self.copies) = (nodes, disks, copies);
+        (self.hosts, self.disks, self.copies) = (hosts, disks, copies);
         self.resyncs =
             resyncing(map).map(|copy| (copy, self.resyncs.get(&copy).copied().unwrap_or(now))).collect();
     }
@@ -72,7 +72,7 @@ impl OutageTracker {
     pub fn expired(&self, now: Time, after: Duration) -> ExpiredOutages {
         let late = |since: &Time| now.since(*since) >= after;
         ExpiredOutages {
-            nodes: self.nodes.iter().filter(|(_, since)| late(since)).map(|(node, _)| *node).collect(),
+            hosts: self.hosts.iter().filter(|(_, since)| late(since)).map(|(host, _)| *host).collect(),
             disks: self.disks.iter().filter(|(_, since)| late(since)).map(|(disk, _)| *disk).collect(),
             copies: self.copies.iter().filter(|(_, since)| late(since)).map(|(copy, _)| *copy).collect(),
             resyncs: self

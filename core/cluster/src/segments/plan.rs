@@ -1,13 +1,13 @@
 //! Plans the grants that the leader proposes when segment owners are lost. This module extracts each
 //! segment's state from the map, and holdfast-placement makes the decision.
 
-use crate::{ClusterMap, NodeState, SingleCommand};
+use crate::{ClusterMap, HostState, SingleCommand};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     vec::Vec,
 };
 use holdfast_placement::{CopyAvailability, NextGrant, TakeoverInput, next_grant};
-use holdfast_types::{NodeId, ReplicaRef, SegmentCommand, SegmentId, SegmentInfo, SegmentKey, seal_quorum};
+use holdfast_types::{HostId, ReplicaRef, SegmentCommand, SegmentId, SegmentInfo, SegmentKey, seal_quorum};
 
 /// Maximum number of grants per plan. The remaining grants follow in the next plan.
 const MAX_GRANTS: usize = 512;
@@ -40,7 +40,7 @@ pub struct BlockedSegment {
 /// Plans grants for the segments that have lost their owner or their write quorum. `stuck` lists segments whose
 /// activation has timed out, so that another owner should try.
 pub fn plan_grants(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> ControlPlan {
-    let mut owned = map.owned_by_node();
+    let mut owned = map.owned_by_host();
     let mut plan = ControlPlan::default();
     let (mut activating, mut deferred) = (activating_by_owner(map, stuck), 0);
     for info in map.segments_to_check() {
@@ -60,8 +60,8 @@ pub fn plan_grants(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> ControlPlan
             }
             NextGrant::Grant { owner, set, reason } => {
                 *activating.entry(owner).or_default() += 1;
-                // The lookup always succeeds, because a node that holds copies cannot be removed.
-                let Some(node) = map.nodes.get(&owner) else { continue };
+                // The lookup always succeeds, because a host that holds copies cannot be removed.
+                let Some(host) = map.hosts.get(&owner) else { continue };
                 if let Some(count) = owned.get_mut(&info.granted.owner) {
                     *count -= 1;
                 }
@@ -70,7 +70,7 @@ pub fn plan_grants(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> ControlPlan
                     segment: info.key,
                     expect: info.granted.epoch,
                     owner,
-                    owner_incarnation: node.incarnation,
+                    owner_incarnation: host.incarnation,
                     set,
                     reason,
                 }));
@@ -81,7 +81,7 @@ pub fn plan_grants(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> ControlPlan
 }
 
 /// Counts the grants that each owner is working on. A grant that cannot be activated must not hold up others.
-fn activating_by_owner(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> BTreeMap<NodeId, usize> {
+fn activating_by_owner(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> BTreeMap<HostId, usize> {
     let mut counts = BTreeMap::new();
     for info in map
         .unsettled_segments()
@@ -96,7 +96,7 @@ fn activating_by_owner(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> BTreeMa
 }
 
 fn owner_lives(map: &ClusterMap, info: &SegmentInfo) -> bool {
-    let owner = map.nodes.get(&info.granted.owner);
+    let owner = map.hosts.get(&info.granted.owner);
     owner.is_some_and(|n| n.state.is_responsive() && n.incarnation == info.granted.owner_incarnation)
 }
 
@@ -105,9 +105,9 @@ fn takeover_input(map: &ClusterMap, info: &SegmentInfo, stuck: bool) -> Takeover
         replica: *replica,
         intact: map.intact(replica),
         reachable: map.reachable(replica),
-        may_own: map.nodes.get(&replica.node).is_some_and(|n| n.state == NodeState::Up),
+        may_own: map.hosts.get(&replica.host).is_some_and(|n| n.state == HostState::Up),
         slow: map.is_slow(replica.disk)
-            || map.nodes.get(&replica.node).is_some_and(|n| n.service.fault.is_some()),
+            || map.hosts.get(&replica.host).is_some_and(|n| n.service.fault.is_some()),
     };
     TakeoverInput {
         active: info.active.set.iter().map(copy).collect(),

@@ -9,7 +9,7 @@
 use crate::MAX_COPIES;
 use alloc::collections::BTreeMap;
 use alloc::{sync::Arc, vec::Vec};
-use holdfast_types::{NodeId, ProcessIncarnation, ReplicaRef, SegmentId, SegmentInfo, VolumeId};
+use holdfast_types::{HostId, ProcessIncarnation, ReplicaRef, SegmentId, SegmentInfo, VolumeId};
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -26,7 +26,7 @@ pub struct Segments {
 /// Segment counts. Entries whose count is zero are removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Counts {
-    by_owner: BTreeMap<(NodeId, ProcessIncarnation), u64>,
+    by_owner: BTreeMap<(HostId, ProcessIncarnation), u64>,
     by_member: BTreeMap<ReplicaRef, u64>,
 }
 
@@ -43,10 +43,10 @@ pub(crate) struct VolumeSegments {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Summary {
     /// The granted owner.
-    pub owner: NodeId,
+    pub owner: HostId,
     pub owner_incarnation: ProcessIncarnation,
-    /// The nodes of the members, each once. The unused rest is zero, which is no node's ID.
-    nodes: [NodeId; MAX_MEMBERS],
+    /// The hosts of the members, each once. The unused rest is zero, which is no host's ID.
+    hosts: [HostId; MAX_MEMBERS],
     /// The number of members, if the grant is activated and all members are in sync. Otherwise zero.
     pub settled_copies: u8,
 }
@@ -55,11 +55,11 @@ impl Summary {
     fn of(info: &SegmentInfo) -> Self {
         let (members, set) = (&info.members, &info.active.set);
         let is_first = |(position, member): &(usize, &ReplicaRef)| {
-            members[..*position].iter().all(|earlier| earlier.node != member.node)
+            members[..*position].iter().all(|earlier| earlier.host != member.host)
         };
-        let mut nodes = [NodeId(0); MAX_MEMBERS];
-        for (node, (_, member)) in nodes.iter_mut().zip(members.iter().enumerate().filter(is_first)) {
-            *node = member.node;
+        let mut hosts = [HostId(0); MAX_MEMBERS];
+        for (host, (_, member)) in hosts.iter_mut().zip(members.iter().enumerate().filter(is_first)) {
+            *host = member.host;
         }
         let is_settled = info.active.epoch == info.granted.epoch
             && members.len() <= MAX_MEMBERS
@@ -68,14 +68,14 @@ impl Summary {
         Self {
             owner: info.granted.owner,
             owner_incarnation: info.granted.owner_incarnation,
-            nodes,
+            hosts,
             settled_copies: if is_settled { members.len() as u8 } else { 0 },
         }
     }
 
-    /// Returns the nodes that have a copy of the segment.
-    pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.nodes.iter().copied().take_while(|node| node.0 != 0)
+    /// Returns the hosts that have a copy of the segment.
+    pub fn hosts(&self) -> impl Iterator<Item = HostId> {
+        self.hosts.iter().copied().take_while(|host| host.0 != 0)
     }
 }
 
@@ -148,15 +148,15 @@ impl Segments {
         self.volumes.get(&volume).map_or(&[], |volume| &volume.infos)
     }
 
-    /// Returns the segments that have a copy on `node`.
-    pub fn on_node(&self, node: NodeId) -> impl Iterator<Item = &Arc<SegmentInfo>> {
+    /// Returns the segments that have a copy on `host`.
+    pub fn on_host(&self, host: HostId) -> impl Iterator<Item = &Arc<SegmentInfo>> {
         let all = self.volumes.values().flat_map(|volume| volume.summaries());
-        all.filter(move |(summary, _)| summary.nodes.contains(&node)).map(|(_, info)| info)
+        all.filter(move |(summary, _)| summary.hosts.contains(&host)).map(|(_, info)| info)
     }
 
-    /// Returns each node once for every segment of the volume of which it has a copy.
-    pub fn nodes_of_volume(&self, volume: VolumeId) -> impl Iterator<Item = NodeId> {
-        self.volumes.get(&volume).into_iter().flat_map(|volume| &volume.summaries).flat_map(Summary::nodes)
+    /// Returns each host once for every segment of the volume of which it has a copy.
+    pub fn hosts_of_volume(&self, volume: VolumeId) -> impl Iterator<Item = HostId> {
+        self.volumes.get(&volume).into_iter().flat_map(|volume| &volume.summaries).flat_map(Summary::hosts)
     }
 
     /// Returns the segments of the volumes that this map does not share with `other`. They include every
@@ -168,7 +168,7 @@ impl Segments {
     }
 
     /// Returns the number of segments granted to each daemon incarnation that has any.
-    pub fn count_by_owner(&self) -> &BTreeMap<(NodeId, ProcessIncarnation), u64> {
+    pub fn count_by_owner(&self) -> &BTreeMap<(HostId, ProcessIncarnation), u64> {
         &self.counts.by_owner
     }
 

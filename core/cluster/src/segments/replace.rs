@@ -1,9 +1,9 @@
 //! Plans the commands that the leader proposes to replace lost copies.
 //!
-//! A copy is lost when its node runs without its disk. It is also lost when its node is down or its disk is
+//! A copy is lost when its host runs without its disk. It is also lost when its host is down or its disk is
 //! silent beyond the grace period.
 //!
-//! The copy must first leave the in-sync set S. The segment's owner drops copies on down nodes. This planner
+//! The copy must first leave the in-sync set S. The segment's owner drops copies on down hosts. This planner
 //! drops copies on lost or emptied disks, because an idle owner does not notice them. It does so even without
 //! a replacement disk, because the smaller S survives one more loss. Another disk then replaces the copy
 //! among the members, and the owner resyncs it like any learner.
@@ -16,20 +16,20 @@
 //! Copies on evacuating disks move with the capacity that lost copies leave unused. See [`crate::segments::evacuate`].
 //!
 //! To prevent rebuild storms, drops and concurrent rebuilds are limited across the cluster. Copies on down
-//! nodes are not replaced while more than a third of the nodes are down, which suggests a wider outage.
+//! hosts are not replaced while more than a third of the hosts are down, which suggests a wider outage.
 
 use crate::segments::evacuate::{finish_move, has_extra_member, wanted_copies};
 use crate::segments::outages::resyncing;
 use crate::volumes::space::Room;
 use crate::{
-    ClusterMap, CopyCommand, DiskState, ExpiredOutages, NodeState, Shortage, SingleCommand,
+    ClusterMap, CopyCommand, DiskState, ExpiredOutages, HostState, Shortage, SingleCommand,
     pools::candidates::candidates,
 };
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use core::cell::LazyCell;
 use holdfast_placement::{Candidate, replacement};
 use holdfast_types::{
-    DiskId, GrantReason, NodeId, ReplicaRef, SegmentCommand, SegmentId, SegmentInfo, SegmentKey, seal_quorum,
+    DiskId, GrantReason, HostId, ReplicaRef, SegmentCommand, SegmentId, SegmentInfo, SegmentKey, seal_quorum,
     write_quorum,
 };
 
@@ -94,9 +94,9 @@ impl Waiting {
         let shortage = |(segment, from): &(SegmentId, ReplicaRef)| {
             let (info, pool) = (map.segments.get(segment)?, &map.volumes.get(&segment.volume)?.pool);
             // Nearly full disks are no candidates, but their figures tell the operator where to free space.
-            let usable = map.disks_to_balance(pool).filter(|d| map.nodes[&d.node].state == NodeState::Up);
-            let is_apart = |node| info.members.iter().all(|m| m == from || m.node != node);
-            let targets = usable.filter(|d| is_apart(d.node));
+            let usable = map.disks_to_balance(pool).filter(|d| map.hosts[&d.host].state == HostState::Up);
+            let is_apart = |host| info.members.iter().all(|m| m == from || m.host != host);
+            let targets = usable.filter(|d| is_apart(d.host));
             room.shortage(targets.max_by_key(|d| (room.on(d.id), d.free))?.id, map.max_copy_bytes(*segment))
         };
         Self {
@@ -112,9 +112,9 @@ impl Waiting {
 pub enum ReplacementReason {
     /// The copy's disk has failed.
     Failed,
-    /// The copy's node is running but cannot find the disk.
+    /// The copy's host is running but cannot find the disk.
     Missing,
-    /// The copy's node has been down for longer than the grace period.
+    /// The copy's host has been down for longer than the grace period.
     Away,
     /// The copy's disk has been silent for longer than the grace period.
     Silent,
@@ -129,7 +129,7 @@ pub enum ReplacementReason {
 /// Plans drops and replacements of lost copies, for all activated segments whose owner is up.
 pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> ReplacementPlan {
     let mut plan = ReplacementPlan::default();
-    let waits = too_many_nodes_down(map);
+    let waits = too_many_hosts_down(map);
     let running = resyncing(map).filter(|copy| !given_up.resyncs.contains(copy)).count();
     let mut slots = MAX_REBUILDS.saturating_sub(running);
     let mut pools: BTreeMap<&str, Vec<Candidate>> = BTreeMap::new();
@@ -180,7 +180,7 @@ pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> Replace
             let command = SingleCommand::Copy(CopyCommand::Replace { segment, expect, from: *from, to });
             plan.replacements.push(Replacement { command, segment, from: *from, to, reason });
             // Plan at most one replacement per segment. The map does not show this replacement yet, so a
-            // second one could choose the same node.
+            // second one could choose the same host.
             continue 'segments;
         }
         if !drops && copies_to_move(map, info).next().is_some() {
@@ -246,14 +246,14 @@ fn reason(
     copy: &ReplicaRef,
     given_up: &ExpiredOutages,
 ) -> Option<ReplacementReason> {
-    let node = map.nodes.get(&copy.node)?;
+    let host = map.hosts.get(&copy.host)?;
     let disk = map.disks.get(&copy.disk)?;
     match disk.state {
-        // Replace a copy on a failed disk without a grace period, even if its node is down. A disk failure is
+        // Replace a copy on a failed disk without a grace period, even if its host is down. A disk failure is
         // permanent.
         DiskState::Failed => Some(ReplacementReason::Failed),
-        _ if !node.state.is_responsive() => {
-            given_up.nodes.contains(&copy.node).then_some(ReplacementReason::Away)
+        _ if !host.state.is_responsive() => {
+            given_up.hosts.contains(&copy.host).then_some(ReplacementReason::Away)
         }
         DiskState::Missing => Some(ReplacementReason::Missing),
         DiskState::Silent => given_up.disks.contains(&copy.disk).then_some(ReplacementReason::Silent),
@@ -271,17 +271,17 @@ fn is_freeing_space(map: &ClusterMap, plan: &ReplacementPlan, disk: DiskId) -> b
         || plan.replacements.iter().any(|r| r.from.disk == disk)
 }
 
-/// Returns true if more than a third of the nodes that ever started are unresponsive.
-fn too_many_nodes_down(map: &ClusterMap) -> bool {
+/// Returns true if more than a third of the hosts that ever started are unresponsive.
+fn too_many_hosts_down(map: &ClusterMap) -> bool {
     let ran = || map.members().filter(|n| n.incarnation.0 > 0);
     ran().filter(|n| !n.state.is_responsive()).count() * 3 > ran().count()
 }
 
 /// Returns true if the segment's granted owner is up and has activated the grant.
 fn is_served(map: &ClusterMap, info: &SegmentInfo) -> bool {
-    let owner = map.nodes.get(&info.granted.owner);
+    let owner = map.hosts.get(&info.granted.owner);
     info.active.epoch == info.granted.epoch
-        && owner.is_some_and(|n| n.state == NodeState::Up && n.incarnation == info.granted.owner_incarnation)
+        && owner.is_some_and(|n| n.state == HostState::Up && n.incarnation == info.granted.owner_incarnation)
 }
 
 /// Returns a disk if [`place`] would find one. This is much faster, because it stops at the first such disk.
@@ -292,7 +292,7 @@ fn first_place(
     disks: &[Candidate],
     room: &Room,
 ) -> Option<ReplicaRef> {
-    let (others, fits) = (other_nodes(info, from), fits(map, info, room));
+    let (others, fits) = (other_hosts(info, from), fits(map, info, room));
     disks.iter().filter(fits).find_map(|disk| replacement([disk], from, &others))
 }
 
@@ -304,11 +304,11 @@ fn place(
     disks: &[Candidate],
     room: &Room,
 ) -> Option<ReplicaRef> {
-    replacement(disks.iter().filter(fits(map, info, room)), from, &other_nodes(info, from))
+    replacement(disks.iter().filter(fits(map, info, room)), from, &other_hosts(info, from))
 }
 
-fn other_nodes(info: &SegmentInfo, from: &ReplicaRef) -> Vec<NodeId> {
-    info.members.iter().filter(|m| *m != from).map(|m| m.node).collect()
+fn other_hosts(info: &SegmentInfo, from: &ReplicaRef) -> Vec<HostId> {
+    info.members.iter().filter(|m| *m != from).map(|m| m.host).collect()
 }
 
 /// Returns the test whether a disk has room for a copy of the segment, and holds no unfreed one.
@@ -341,7 +341,7 @@ fn drop_from_set(map: &ClusterMap, info: &SegmentInfo, lost: &ReplicaRef) -> Opt
     let set: Vec<ReplicaRef> = active.iter().filter(|r| r.disk != lost.disk).copied().collect();
     let reachable = set.iter().filter(|r| map.reachable(r)).count();
     let owner = info.granted.owner;
-    let has_owner = set.iter().any(|r| r.node == owner && map.reachable(r));
+    let has_owner = set.iter().any(|r| r.host == owner && map.reachable(r));
     if !has_owner || reachable < seal_quorum(active.len()) || reachable < write_quorum(set.len()) {
         return None;
     }

@@ -4,13 +4,13 @@
 use crate::mix::mix;
 use crate::{ClusterMap, UnixSeconds};
 use alloc::vec::Vec;
-use holdfast_types::{NodeId, SegmentId, SegmentKey};
+use holdfast_types::{HostId, SegmentId, SegmentKey};
 
-/// Returns the segments owned by `node` that became due in `(after, until]`, ordered by due time. Each
+/// Returns the segments owned by `host` that became due in `(after, until]`, ordered by due time. Each
 /// segment is due once per `every` seconds.
 pub fn due_for_scrub(
     map: &ClusterMap,
-    node: NodeId,
+    host: HostId,
     after: UnixSeconds,
     until: UnixSeconds,
     every: u64,
@@ -20,8 +20,8 @@ pub fn due_for_scrub(
     }
     let owned = map
         .segments
-        .on_node(node)
-        .filter(|info| info.granted.owner == node && info.active.epoch == info.granted.epoch);
+        .on_host(host)
+        .filter(|info| info.granted.owner == host && info.active.epoch == info.granted.epoch);
     // Hashing spreads consecutive segments over the period.
     let slot = |id: SegmentId| mix(u64::from(id.index), id.volume.0) % every;
     let at = |id: SegmentId| {

@@ -7,23 +7,23 @@
 
 use crate::{ClusterMap, FenceTarget, SessionKey};
 use alloc::collections::{BTreeMap, BTreeSet};
-use holdfast_types::{NodeId, SessionId};
+use holdfast_types::{HostId, SessionId};
 
-/// Returns the abandoned sessions that `node` must fence and end.
+/// Returns the abandoned sessions that `host` must fence and end.
 ///
-/// Each node handles the sessions of its own gateway. The node with the lowest ID also handles the sessions
+/// Each host handles the sessions of its own gateway. The host with the lowest ID also handles the sessions
 /// of former members. `open` lists the daemon's open sessions and must be read after `map`.
 pub fn abandoned_sessions(
     map: &ClusterMap,
-    node: NodeId,
+    host: HostId,
     open: &BTreeSet<SessionId>,
 ) -> BTreeMap<SessionKey, FenceTarget> {
-    let Some(run) = map.nodes.get(&node).map(|n| n.incarnation) else { return BTreeMap::new() };
-    let is_first = map.members().next().is_some_and(|first| first.id == node);
-    let is_abandoned = |of: &FenceTarget| match of.gateway.node == node {
+    let Some(run) = map.hosts.get(&host).map(|n| n.incarnation) else { return BTreeMap::new() };
+    let is_first = map.members().next().is_some_and(|first| first.id == host);
+    let is_abandoned = |of: &FenceTarget| match of.gateway.host == host {
         // Session IDs are reused across daemon incarnations, so check the incarnation too.
         true => of.gateway.incarnation < run || !open.contains(&of.session),
-        false => is_first && map.nodes.get(&of.gateway.node).is_none_or(|node| node.is_expelled),
+        false => is_first && map.hosts.get(&of.gateway.host).is_none_or(|host| host.is_expelled),
     };
     let kept = map.sessions.iter().filter(|(_, s)| !s.ended);
     let named = kept.map(|(key, s)| (key, FenceTarget { gateway: s.gateway, session: s.session }));

@@ -19,7 +19,7 @@ pub(crate) fn register(map: &mut ClusterMap, key: SessionKey, me: FenceTarget, s
     if !map.volumes.contains_key(&key.volume) {
         return Err(CommandError::NoSuchVolume(key.volume));
     }
-    let superseded = CommandError::NoSuchSession { node: me.gateway.node, session: me.session.0 };
+    let superseded = CommandError::NoSuchSession { host: me.gateway.host, session: me.session.0 };
     let FenceTarget { gateway, session } = me;
     // Record the session under the version that the map will have after this command.
     let registered = map.version + 1;
@@ -53,9 +53,9 @@ pub(crate) fn register(map: &mut ClusterMap, key: SessionKey, me: FenceTarget, s
 /// meantime.
 ///
 /// Fails if a later login replaced the session. Also fails if the initiator has or had a session to the
-/// volume through another node, because multipath initiators switch paths without notice.
+/// volume through another host, because multipath initiators switch paths without notice.
 pub(crate) fn renew(map: &mut ClusterMap, key: SessionKey, me: FenceTarget, was: GatewayId) -> Outcome {
-    let superseded = CommandError::NoSuchSession { node: me.gateway.node, session: me.session.0 };
+    let superseded = CommandError::NoSuchSession { host: me.gateway.host, session: me.session.0 };
     let is_elsewhere = map.sessions.iter().any(|(k, s)| is_other_path((k, s), &key, me.gateway));
     let forgotten = map.sessions_forgotten;
     let Some(have) = map.sessions.get_mut(&key).filter(|s| !s.ended && s.session == me.session) else {
@@ -71,10 +71,10 @@ pub(crate) fn renew(map: &mut ClusterMap, key: SessionKey, me: FenceTarget, was:
     Ok((SingleResult::Fence(have.unfenced.clone()), Changed::Yes))
 }
 
-/// Returns true if a session has the same initiator and volume as `key` but uses a different node than
+/// Returns true if a session has the same initiator and volume as `key` but uses a different host than
 /// `gateway`.
 fn is_other_path((other, session): (&SessionKey, &Session), key: &SessionKey, gateway: GatewayId) -> bool {
-    other.volume == key.volume && session.gateway.node != gateway.node && other.initiator() == key.initiator()
+    other.volume == key.volume && session.gateway.host != gateway.host && other.initiator() == key.initiator()
 }
 
 /// Evicts the oldest ended session once there are more than `MAX_ENDED_SESSIONS`. Raises
@@ -88,7 +88,7 @@ fn forget_old_ended(map: &mut ClusterMap) {
     if let Some((key, registered)) = oldest
         && let Some(gone) = map.sessions.remove(&key)
     {
-        // If the initiator has a session through another node, raise `sessions_forgotten` above every
+        // If the initiator has a session through another host, raise `sessions_forgotten` above every
         // existing registration. `renew` then rejects that session, whose queued writes may be older than
         // those of the evicted session.
         let is_path = |(k, s): (&SessionKey, &Session)| is_other_path((k, s), &key, gone.gateway);
@@ -106,7 +106,7 @@ pub(crate) fn fenced(
 ) -> Outcome {
     let have = map.sessions.get_mut(&SessionKey { nexus, volume });
     let have = have.filter(|s| s.gateway == gateway && s.session == session && !s.ended);
-    let have = have.ok_or(CommandError::NoSuchSession { node: gateway.node, session: session.0 })?;
+    let have = have.ok_or(CommandError::NoSuchSession { host: gateway.host, session: session.0 })?;
     let changed = if have.unfenced.is_empty() { Changed::No } else { Changed::Yes };
     have.unfenced.clear();
     Ok((SingleResult::Done, changed))

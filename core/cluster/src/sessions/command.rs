@@ -21,7 +21,7 @@ pub enum SessionCommand {
     Register { nexus: String, gateway: GatewayId, session: SessionId, volume: VolumeId, seen: u64 },
     /// Reports that the earlier sessions returned by `Register` are fenced in the segment logs.
     Fenced { nexus: String, gateway: GatewayId, session: SessionId, volume: VolumeId },
-    /// Moves a session from the gateway incarnation `was` to a later one. Used when a node was declared dead
+    /// Moves a session from the gateway incarnation `was` to a later one. Used when a host was declared dead
     /// but the initiator stayed connected. Returns `Fence`.
     Renew { nexus: String, gateway: GatewayId, session: SessionId, volume: VolumeId, was: GatewayId },
     /// Reports that an initiator's session has ended and has no requests in flight.

@@ -1,7 +1,7 @@
 //! Finds sibling sessions: sessions of the same initiator to the same volume under other ISIDs.
 //!
 //! With multipath, all siblings are in use at once. With libiscsi, which picks a random ISID for each login,
-//! all but the latest are abandoned. The map cannot distinguish these cases, so the nodes that hold the
+//! all but the latest are abandoned. The map cannot distinguish these cases, so the hosts that hold the
 //! connections are queried (docs/decisions/0034).
 
 use crate::{ClusterMap, FenceTarget, Session, SessionKey};

@@ -1,6 +1,6 @@
 //! Divides time into intervals, days, weeks, months and years of a time zone.
 //!
-//! The map holds the zone's offsets, so that all nodes decide alike, whichever zone database they have.
+//! The map holds the zone's offsets, so that all hosts decide alike, whichever zone database they have.
 
 use crate::UnixSeconds;
 use alloc::{string::String, vec::Vec};

@@ -28,11 +28,11 @@ pub(crate) fn begin(
     new.actor.iter().try_for_each(|actor| access::check_requester(actor))?;
     map.last_task += 1;
     let id = TaskId(map.last_task);
-    let NewTask { description, node, run, actor, is_by_admin } = new.clone();
+    let NewTask { description, host, run, actor, is_by_admin } = new.clone();
     let task = Task {
         id,
         description,
-        node,
+        host,
         run,
         actor,
         work,

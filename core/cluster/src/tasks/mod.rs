@@ -1,4 +1,4 @@
-//! Tasks, which are long operations on one node.
+//! Tasks, which are long operations on one host.
 
 pub(crate) mod apply;
 pub(crate) mod command;

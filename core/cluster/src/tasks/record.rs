@@ -3,21 +3,21 @@
 use crate::{BackupJob, SpaceNeed};
 use crate::{BackupWork, Subject};
 use alloc::string::String;
-use holdfast_types::{Growing, NodeId, ProcessIncarnation, UnixSeconds, VmId, VolumeId};
+use holdfast_types::{Growing, HostId, ProcessIncarnation, UnixSeconds, VmId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// The ID of a task. The control plane assigns IDs from 1 and never reuses them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TaskId(pub u64);
 
-/// A long-running operation that executes on one node.
+/// A long-running operation that executes on one host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Task {
     pub id: TaskId,
     /// Human-readable description, such as "copy image tiny to the disk of virtual machine web".
     pub description: String,
-    /// The node that executes the task.
-    pub node: NodeId,
+    /// The host that executes the task.
+    pub host: HostId,
     /// The daemon incarnation that executes the task. The task ends when this incarnation does.
     pub run: ProcessIncarnation,
     pub started: UnixSeconds,
@@ -27,7 +27,7 @@ pub struct Task {
     pub error: Option<String>,
     /// Name of the requester. `None` if the cluster started the task itself.
     pub actor: Option<String>,
-    /// The operation that the node must execute.
+    /// The operation that the host must execute.
     pub work: TaskWork,
     /// The result as JSON. `None` if there is none.
     pub result: Option<String>,
@@ -129,8 +129,8 @@ impl crate::ClusterMap {
 pub struct NewTask {
     /// Human-readable description of the task.
     pub description: String,
-    /// The node that executes the task.
-    pub node: NodeId,
+    /// The host that executes the task.
+    pub host: HostId,
     /// The daemon incarnation that executes the task.
     pub run: ProcessIncarnation,
     /// See [`Task::actor`].

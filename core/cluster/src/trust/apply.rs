@@ -2,10 +2,10 @@
 
 use crate::apply::{Changed, Outcome};
 use crate::{
-    ClusterMap, CommandError, ResetPhase, ResetStage, SingleResult, Token, TokenHash, TrustReset, nodes,
+    ClusterMap, CommandError, ResetPhase, ResetStage, SingleResult, Token, TokenHash, TrustReset, hosts,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
-use holdfast_types::{KeyHash, NodeId, UnixSeconds};
+use holdfast_types::{HostId, KeyHash, UnixSeconds};
 
 const CHANGED: Outcome = Ok((SingleResult::Done, Changed::Yes));
 const UNCHANGED: Outcome = Ok((SingleResult::Done, Changed::No));
@@ -19,8 +19,8 @@ pub(super) fn begin(
     map: &mut ClusterMap,
     now: UnixSeconds,
     no_token: TokenHash,
-    without: &BTreeSet<NodeId>,
-    voters: &[NodeId],
+    without: &BTreeSet<HostId>,
+    voters: &[HostId],
 ) -> Outcome {
     if map.admin_token == Some(no_token) {
         return UNCHANGED;
@@ -31,7 +31,7 @@ pub(super) fn begin(
     map.api_tokens.clear();
     let trust = map.trust.make_mut();
     trust.authority = None;
-    // Nodes may already present the keys of an unfinished reset, so those keys must stay valid.
+    // Hosts may already present the keys of an unfinished reset, so those keys must stay valid.
     if trust.reset.as_ref().is_none_or(|reset| reset.stage.phase == ResetPhase::ReplaceAuthority) {
         let stage = ResetStage { reset: map.version, phase: ResetPhase::CreateKeys };
         trust.reset = Some(TrustReset { stage, keys: BTreeMap::new(), finished: BTreeSet::new() });
@@ -40,15 +40,15 @@ pub(super) fn begin(
     CHANGED
 }
 
-pub(super) fn finish(map: &mut ClusterMap, stage: ResetStage, node: NodeId, key: Option<KeyHash>) -> Outcome {
+pub(super) fn finish(map: &mut ClusterMap, stage: ResetStage, host: HostId, key: Option<KeyHash>) -> Outcome {
     let fits = key.is_some() == (stage.phase == ResetPhase::CreateKeys)
-        && map.trusted_nodes().any(|trusted| trusted == node);
+        && map.trusted_hosts().any(|trusted| trusted == host);
     let Some(reset) = at(map, stage).filter(|_| fits) else { return UNCHANGED };
-    let is_new_key = key.is_some_and(|key| reset.keys.insert(node, key) != Some(key));
-    if reset.finished.insert(node) || is_new_key { CHANGED } else { UNCHANGED }
+    let is_new_key = key.is_some_and(|key| reset.keys.insert(host, key) != Some(key));
+    if reset.finished.insert(host) || is_new_key { CHANGED } else { UNCHANGED }
 }
 
-pub(super) fn stop_waiting(map: &mut ClusterMap, stage: ResetStage, voters: &[NodeId]) -> Outcome {
+pub(super) fn stop_waiting(map: &mut ClusterMap, stage: ResetStage, voters: &[HostId]) -> Outcome {
     let awaited = map.awaited_by_reset();
     if at(map, stage).is_none() || awaited.is_empty() {
         return UNCHANGED;
@@ -68,9 +68,9 @@ pub(super) fn advance(map: &mut ClusterMap, stage: ResetStage) -> Outcome {
         ResetPhase::LearnKeys => reset.stage.phase = ResetPhase::SwitchKeys,
         ResetPhase::SwitchKeys => {
             reset.stage.phase = ResetPhase::ReplaceAuthority;
-            for (node, key) in core::mem::take(&mut reset.keys) {
-                if !map.is_expelled(node) {
-                    map.nodes.entry(node).and_modify(|node| node.key = key);
+            for (host, key) in core::mem::take(&mut reset.keys) {
+                if !map.is_expelled(host) {
+                    map.hosts.entry(host).and_modify(|host| host.key = key);
                 }
             }
         }
@@ -98,28 +98,28 @@ pub(super) fn rejoin(
     map: &mut ClusterMap,
     hash: TokenHash,
     now: UnixSeconds,
-    node: NodeId,
+    host: HostId,
     key: KeyHash,
-    voters: &[NodeId],
+    voters: &[HostId],
 ) -> Outcome {
     let Token { expires, used } = *map.tokens.get(&hash).ok_or(CommandError::NoSuchToken)?;
-    if map.is_former_member(node) {
-        return Err(CommandError::CannotRejoin { node });
+    if map.is_former_member(host) {
+        return Err(CommandError::CannotRejoin { host });
     }
-    let absent = map.nodes.values().filter(|it| it.id == node || !it.state.is_responsive());
+    let absent = map.hosts.values().filter(|it| it.id == host || !it.state.is_responsive());
     let is_needed = !map.trusts_majority(voters, &absent.map(|it| it.id).collect());
-    let record = nodes::find(map, node)?;
+    let record = hosts::find(map, host)?;
     match used {
-        Some(by) if by == node && record.key == key => return Ok((SingleResult::Node(node), Changed::No)),
+        Some(by) if by == host && record.key == key => return Ok((SingleResult::Host(host), Changed::No)),
         Some(by) => return Err(CommandError::TokenUsed { by }),
         None if expires <= now => return Err(CommandError::TokenExpired),
-        None if record.state.is_responsive() => return Err(CommandError::NodeAnswers { node }),
-        None if is_needed => return Err(CommandError::RejoinNeedsMajority { node }),
+        None if record.state.is_responsive() => return Err(CommandError::HostAnswers { host }),
+        None if is_needed => return Err(CommandError::RejoinNeedsMajority { host }),
         None => record.key = key,
     }
-    map.tokens.insert(hash, Token { expires, used: Some(node) });
-    map.trust.make_mut().locked_out.remove(&node);
-    Ok((SingleResult::Node(node), Changed::Yes))
+    map.tokens.insert(hash, Token { expires, used: Some(host) });
+    map.trust.make_mut().locked_out.remove(&host);
+    Ok((SingleResult::Host(host), Changed::Yes))
 }
 
 /// Returns the reset in progress, if it is at `stage`.
@@ -127,17 +127,17 @@ fn at(map: &mut ClusterMap, stage: ResetStage) -> Option<&mut TrustReset> {
     map.trust.make_mut().reset.as_mut().filter(|reset| reset.stage == stage)
 }
 
-fn lock_out(map: &mut ClusterMap, nodes: &BTreeSet<NodeId>, voters: &[NodeId]) -> Result<(), CommandError> {
-    if !map.trusts_majority(voters, nodes) {
+fn lock_out(map: &mut ClusterMap, hosts: &BTreeSet<HostId>, voters: &[HostId]) -> Result<(), CommandError> {
+    if !map.trusts_majority(voters, hosts) {
         return Err(CommandError::TrustNeedsMajority);
     }
     let trust = map.trust.make_mut();
-    for node in map.nodes.values_mut().filter(|node| nodes.contains(&node.id)) {
+    for host in map.hosts.values_mut().filter(|host| hosts.contains(&host.id)) {
         // No key has this hash.
-        node.key = KeyHash::default();
-        trust.locked_out.insert(node.id);
+        host.key = KeyHash::default();
+        trust.locked_out.insert(host.id);
         if let Some(reset) = &mut trust.reset {
-            reset.keys.remove(&node.id);
+            reset.keys.remove(&host.id);
         }
     }
     Ok(())

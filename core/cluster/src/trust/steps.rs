@@ -1,38 +1,38 @@
-//! Decides a node's next step in a trust reset.
+//! Decides a host's next step in a trust reset.
 //!
-//! A step follows from the map and the node's files, so a node continues after a power cut. A node always stores a
+//! A step follows from the map and the host's files, so a host continues after a power cut. A host always stores a
 //! thing before it reports it.
 
 use crate::{ClusterMap, ResetPhase, ResetStage, TrustCommand, TrustReset};
 use alloc::vec::Vec;
-use holdfast_types::{KeyHash, NodeId};
+use holdfast_types::{HostId, KeyHash};
 
-/// Time for which a phase waits for a node. It covers a reboot, and limits the life of a stolen key.
+/// Time for which a phase waits for a host. It covers a reboot, and limits the life of a stolen key.
 pub const RESET_PATIENCE_SECONDS: u64 = 600;
 /// Time for which a leader tries to fetch the new authority, before it creates another one.
 const AUTHORITY_PATIENCE_SECONDS: u64 = 15;
 
-/// A node's knowledge about itself.
+/// A host's knowledge about itself.
 #[derive(Clone, Debug)]
 pub struct TrustFacts {
-    pub node: NodeId,
-    /// The key that the node presents.
+    pub host: HostId,
+    /// The key that the host presents.
     pub key: KeyHash,
-    /// The key that the node has stored for the reset in progress.
+    /// The key that the host has stored for the reset in progress.
     pub next_key: Option<KeyHash>,
-    /// True if the node's stored roster has all keys of the map.
+    /// True if the host's stored roster has all keys of the map.
     pub has_stored_roster: bool,
-    /// SHA-256 of the certificate of the node's authority.
+    /// SHA-256 of the certificate of the host's authority.
     pub authority: [u8; 32],
-    /// True if the node has stored the admin token that the map names.
+    /// True if the host has stored the admin token that the map names.
     pub has_admin_token: bool,
-    /// The voters, if this node leads and they are not being changed.
-    pub leads: Option<Vec<NodeId>>,
-    /// Time for which the node has seen the same stage and authority in the map.
+    /// The voters, if this host leads and they are not being changed.
+    pub leads: Option<Vec<HostId>>,
+    /// Time for which the host has seen the same stage and authority in the map.
     pub waited_seconds: u64,
 }
 
-/// A step that a node executes.
+/// A step that a host executes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TrustStep {
     /// Destroys the stored admin token, and stores a new key for this reset.
@@ -48,15 +48,15 @@ pub enum TrustStep {
     CreateAuthority {
         stage: ResetStage,
     },
-    /// Fetches the authority that the map names from another node, and stores it.
+    /// Fetches the authority that the map names from another host, and stores it.
     FetchAuthority,
     Propose(TrustCommand),
 }
 
 impl TrustFacts {
-    /// Returns the next step, or `None` if the node must wait or has nothing to do. `map` must be current.
+    /// Returns the next step, or `None` if the host must wait or has nothing to do. `map` must be current.
     pub fn next_step(&self, map: &ClusterMap) -> Option<TrustStep> {
-        map.trusted_nodes().find(|node| *node == self.node)?;
+        map.trusted_hosts().find(|host| *host == self.host)?;
         match &map.trust.reset {
             Some(reset) => self.own_step(map, reset).or_else(|| self.leader_step(map, reset)),
             None => self.fetch_step(map),
@@ -68,15 +68,15 @@ impl TrustFacts {
     }
 
     fn own_step(&self, map: &ClusterMap, reset: &TrustReset) -> Option<TrustStep> {
-        let (stage, node, offered) = (reset.stage, self.node, map.next_key(self.node));
+        let (stage, host, offered) = (reset.stage, self.host, map.next_key(self.host));
         match stage.phase {
             ResetPhase::CreateKeys => match self.next_key {
                 None => Some(TrustStep::CreateKey { reset: stage.reset }),
                 Some(key) if offered == Some(key) => None,
-                Some(key) => Some(TrustStep::Propose(TrustCommand::Offer { stage, node, key })),
+                Some(key) => Some(TrustStep::Propose(TrustCommand::Offer { stage, host, key })),
             },
             _ if !self.has_stored_roster => Some(TrustStep::StoreRoster),
-            // A node never confirms a key that somebody else has announced in its name.
+            // A host never confirms a key that somebody else has announced in its name.
             ResetPhase::LearnKeys if offered != self.next_key => None,
             ResetPhase::SwitchKeys if offered != Some(self.key) => {
                 (offered == self.next_key).then_some(TrustStep::SwitchKey { reset: stage.reset })
@@ -90,8 +90,8 @@ impl TrustFacts {
                     false => self.fetch_step(map),
                 }
             }
-            _ if reset.finished.contains(&node) => None,
-            _ => Some(TrustStep::Propose(TrustCommand::Finish { stage, node })),
+            _ if reset.finished.contains(&host) => None,
+            _ => Some(TrustStep::Propose(TrustCommand::Finish { stage, host })),
         }
     }
 
@@ -100,12 +100,12 @@ impl TrustFacts {
         if awaited.is_empty() {
             return reset
                 .finished
-                .contains(&self.node)
+                .contains(&self.host)
                 .then_some(TrustStep::Propose(TrustCommand::Advance { stage }));
         }
-        // The nodes that remain must form a majority now, not only once they have all returned.
+        // The hosts that remain must form a majority now, not only once they have all returned.
         let mut absent = awaited;
-        absent.extend(map.nodes.values().filter(|node| !node.state.is_responsive()).map(|node| node.id));
+        absent.extend(map.hosts.values().filter(|host| !host.state.is_responsive()).map(|host| host.id));
         (self.waited_seconds >= RESET_PATIENCE_SECONDS && map.trusts_majority(&voters, &absent))
             .then_some(TrustStep::Propose(TrustCommand::StopWaiting { stage, voters }))
     }

@@ -3,9 +3,9 @@
 use crate::*;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, vec::Vec};
-use holdfast_types::{ClusterId, KeyHash, NodeId};
+use holdfast_types::{ClusterId, HostId, KeyHash};
 
-const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+const HOSTS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];
 /// More steps than an undisturbed reset takes.
 const MAX_STEPS: usize = 52;
 
@@ -20,8 +20,8 @@ struct Host {
 struct World {
     map: ClusterMap,
     /// The hosts that run.
-    hosts: BTreeMap<NodeId, Host>,
-    leader: NodeId,
+    hosts: BTreeMap<HostId, Host>,
+    leader: HostId,
     /// A command that has been sent, but not applied.
     in_flight: Option<TrustCommand>,
     /// The number of the latest key or authority.
@@ -29,7 +29,7 @@ struct World {
 }
 
 fn roster(map: &ClusterMap) -> BTreeSet<KeyHash> {
-    map.trusted_nodes().flat_map(|node| [Some(map.nodes[&node].key), map.next_key(node)]).flatten().collect()
+    map.trusted_hosts().flat_map(|host| [Some(map.hosts[&host].key), map.next_key(host)]).flatten().collect()
 }
 
 impl World {
@@ -37,13 +37,16 @@ impl World {
     fn after(steps: usize) -> Self {
         let mut map = ClusterMap::default();
         let new =
-            |n: NodeId| NewNode { name: format!("n{n}"), address: "a".into(), key: KeyHash([n.0 as u8; 32]) };
-        apply(&mut map, Command::Bootstrap { cluster: ClusterId(1), name: "c".into(), first: new(NODES[0]) })
+            |n: HostId| NewHost { name: format!("n{n}"), address: "a".into(), key: KeyHash([n.0 as u8; 32]) };
+        apply(&mut map, Command::Bootstrap { cluster: ClusterId(1), name: "c".into(), first: new(HOSTS[0]) })
             .unwrap();
-        for node in NODES {
-            apply(&mut map, Command::Node(NodeCommand::Add(new(node)))).unwrap();
-            apply(&mut map, Command::Node(NodeCommand::Started { node, boot_nonce: 1, address: "a".into() }))
-                .unwrap();
+        for host_id in HOSTS {
+            apply(&mut map, Command::Host(HostCommand::Add(new(host_id)))).unwrap();
+            apply(
+                &mut map,
+                Command::Host(HostCommand::Started { host: host_id, boot_nonce: 1, address: "a".into() }),
+            )
+            .unwrap();
         }
         let host = |n| {
             (
@@ -56,8 +59,8 @@ impl World {
                 },
             )
         };
-        let hosts = NODES.map(host).into();
-        let mut world = Self { map, hosts, leader: NODES[0], in_flight: None, secrets: 3 };
+        let hosts = HOSTS.map(host).into();
+        let mut world = Self { map, hosts, leader: HOSTS[0], in_flight: None, secrets: 3 };
         world.begin(&[]).unwrap();
         for _ in 0..steps {
             world.step(0);
@@ -69,17 +72,17 @@ impl World {
         apply(&mut self.map, Command::Access(AccessCommand::Trust(command)))
     }
 
-    fn begin(&mut self, without: &[NodeId]) -> Result<CommandResult, CommandError> {
+    fn begin(&mut self, without: &[HostId]) -> Result<CommandResult, CommandError> {
         self.secrets += 1;
         let (no_token, without) = (TokenHash([self.secrets; 32]), without.iter().copied().collect());
-        self.propose(TrustCommand::Begin { now: UnixSeconds(1), no_token, without, voters: NODES.into() })
+        self.propose(TrustCommand::Begin { now: UnixSeconds(1), no_token, without, voters: HOSTS.into() })
     }
 
     /// Executes one step, and checks that the hosts would recognise each other with only their files.
     fn step(&mut self, waited_seconds: u64) -> bool {
         let has_moved = match self.in_flight.take() {
             Some(command) => self.propose(command).is_ok(),
-            None => NODES.into_iter().any(|node| self.step_of(node, waited_seconds).is_some()),
+            None => HOSTS.into_iter().any(|host_id| self.step_of(host_id, waited_seconds).is_some()),
         };
         for host in self.hosts.values() {
             assert!(roster(&self.map).contains(&host.key));
@@ -90,12 +93,12 @@ impl World {
         has_moved
     }
 
-    fn step_of(&mut self, node: NodeId, waited_seconds: u64) -> Option<()> {
+    fn step_of(&mut self, host_id: HostId, waited_seconds: u64) -> Option<()> {
         let replaces = self.map.trust.authority;
         let available = replaces.filter(|it| self.hosts.values().any(|host| host.authority == *it));
-        let host = self.hosts.get_mut(&node)?;
+        let host = self.hosts.get_mut(&host_id)?;
         let facts = TrustFacts {
-            node,
+            host: host_id,
             key: host.key,
             next_key: self
                 .map
@@ -106,7 +109,7 @@ impl World {
             has_stored_roster: host.roster == roster(&self.map),
             authority: host.authority,
             has_admin_token: self.map.admin_token == Some(TokenHash(host.authority)),
-            leads: (node == self.leader).then(|| Vec::from(NODES)),
+            leads: (host_id == self.leader).then(|| Vec::from(HOSTS)),
             waited_seconds,
         };
         let secret = [self.secrets + 1; 32];
@@ -141,7 +144,7 @@ impl World {
 #[test]
 fn a_reset_finishes_after_a_power_cut_at_any_step() {
     assert_eq!(World::after(MAX_STEPS).map.trust.reset, None);
-    for (steps, leader) in (0..MAX_STEPS).flat_map(|steps| NODES.map(|node| (steps, node))) {
+    for (steps, leader) in (0..MAX_STEPS).flat_map(|steps| HOSTS.map(|host| (steps, host))) {
         // The command in flight is applied at once, after further steps, or too late to matter.
         for delay in [0, 1, 2, MAX_STEPS] {
             let mut world = World { leader, ..World::after(steps) };
@@ -153,18 +156,18 @@ fn a_reset_finishes_after_a_power_cut_at_any_step() {
                 world.propose(command).unwrap();
             }
             world.assert_finishes();
-            assert_eq!(world.map.trusted_nodes().count(), 3);
+            assert_eq!(world.map.trusted_hosts().count(), 3);
         }
     }
 }
 
 #[test]
 fn a_reset_revokes_all_old_keys_when_a_host_dies_at_any_step() {
-    for (steps, node) in (0..MAX_STEPS).flat_map(|steps| NODES.map(|node| (steps, node))) {
+    for (steps, host) in (0..MAX_STEPS).flat_map(|steps| HOSTS.map(|host| (steps, host))) {
         let mut world = World::after(steps);
-        world.hosts.remove(&node);
+        world.hosts.remove(&host);
         world.leader = *world.hosts.keys().next().unwrap();
-        world.map.nodes.get_mut(&node).unwrap().state = NodeState::Down;
+        world.map.hosts.get_mut(&host).unwrap().state = HostState::Down;
         world.assert_finishes();
     }
 }
@@ -183,8 +186,8 @@ fn a_second_reset_at_any_step_ends_with_a_later_authority() {
 #[test]
 fn a_reset_never_locks_out_a_majority() {
     let mut world = World::after(0);
-    assert_eq!(world.begin(&NODES[1..]), Err(CommandError::TrustNeedsMajority));
-    world.hosts.retain(|node, _| *node == NODES[0]);
+    assert_eq!(world.begin(&HOSTS[1..]), Err(CommandError::TrustNeedsMajority));
+    world.hosts.retain(|host, _| *host == HOSTS[0]);
     while world.step(RESET_PATIENCE_SECONDS) {}
-    assert_eq!(world.map.trusted_nodes().count(), 3);
+    assert_eq!(world.map.trusted_hosts().count(), 3);
 }

@@ -1,14 +1,14 @@
 //! The commands for VMs.
 
 use crate::apply::Outcome;
-use crate::nodes::leases;
+use crate::hosts::leases;
 use crate::vms::apply::devices;
 use crate::vms::apply::migration;
 use crate::{
     AddedDisk, ClusterMap, DesiredState, Interface, InterfaceChange, NewTask, NewVm, VmChange, VmDevice,
     VmExit, VmStall, vms,
 };
-use holdfast_types::{Growing, NodeId, ProcessId, UnixSeconds, VmId};
+use holdfast_types::{Growing, HostId, ProcessId, UnixSeconds, VmId};
 use serde::{Deserialize, Serialize};
 
 /// A change to VMs. The order of variants is part of the log format.
@@ -21,15 +21,15 @@ pub enum VmCommand {
     Change { vm: VmId, change: Growing<VmChange> },
     /// Sets the desired state of a VM.
     SetDesiredState { vm: VmId, wanted: DesiredState, now: UnixSeconds },
-    /// Assigns the VM a new process on `node`. This is a compare-and-set: `expect` must be the VM's current
+    /// Assigns the VM a new process on `host`. This is a compare-and-set: `expect` must be the VM's current
     /// process.
-    Start { vm: VmId, expect: Option<ProcessId>, node: NodeId, now: UnixSeconds },
+    Start { vm: VmId, expect: Option<ProcessId>, host: HostId, now: UnixSeconds },
     /// Reports that a process has stalled, or that it makes progress again. Ignored unless it is the VM's current one.
     Stalled { vm: VmId, process: ProcessId, stall: Option<VmStall> },
     /// Reports that a VM process has exited.
     Ended { vm: VmId, process: ProcessId, ended: Growing<VmExit> },
-    /// Starts a live migration to `node`. `expect` must be the VM's current process. Returns `Task`.
-    Migrate { vm: VmId, expect: ProcessId, node: NodeId, task: Growing<NewTask>, now: UnixSeconds },
+    /// Starts a live migration to `host`. `expect` must be the VM's current process. Returns `Task`.
+    Migrate { vm: VmId, expect: ProcessId, host: HostId, task: Growing<NewTask>, now: UnixSeconds },
     /// Passes ownership of the VM's disks to the migration target `process` while the guest is paused.
     Switch { vm: VmId, process: ProcessId },
     /// Reports that the migration target has loaded all memory. The guest then resumes on the target, and can
@@ -91,11 +91,11 @@ impl VmCommand {
             }
             Self::SetTakeoverTime { seconds } => leases::set_takeover_time(map, seconds),
             Self::SetDesiredState { vm, wanted, now } => vms::set_desired_state(map, vm, wanted, now),
-            Self::Start { vm, expect, node, now } => vms::start(map, vm, expect, node, now),
+            Self::Start { vm, expect, host, now } => vms::start(map, vm, expect, host, now),
             Self::Stalled { vm, process, stall } => Ok(vms::stalled(map, vm, process, stall)),
             Self::Ended { vm, process, ended } => vms::ended(map, vm, process, &ended),
-            Self::Migrate { vm, expect, node, task, now } => {
-                migration::begin(map, vm, expect, (node, &task), now)
+            Self::Migrate { vm, expect, host, task, now } => {
+                migration::begin(map, vm, expect, (host, &task), now)
             }
             Self::Switch { vm, process } => migration::switch(map, vm, process),
             Self::Loaded { vm, process, now } => migration::loaded(map, vm, process, now),

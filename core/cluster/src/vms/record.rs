@@ -9,7 +9,7 @@ use alloc::collections::BTreeSet;
 use alloc::{string::String, vec::Vec};
 use holdfast_network::{Allowance, PortSettings, Rate};
 use holdfast_types::{
-    Attachment, DiskRole, Generation, Growing, NodeId, ProcessId, SnapshotId, UnixSeconds, VmId, VolumeId,
+    Attachment, DiskRole, Generation, Growing, HostId, ProcessId, SnapshotId, UnixSeconds, VmId, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -87,9 +87,9 @@ impl Vm {
     pub fn wanted_of_process(&self) -> DesiredState {
         if self.is_stopping { DesiredState::Stopped } else { self.wanted }
     }
-    /// Returns the nodes on which the VM has a process.
-    pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.run.map(|run| run.node).into_iter().chain(self.migration.map(|other| other.node))
+    /// Returns the hosts on which the VM has a process.
+    pub fn hosts(&self) -> impl Iterator<Item = HostId> {
+        self.run.map(|run| run.host).into_iter().chain(self.migration.map(|other| other.host))
     }
     /// Returns the virtual hardware that the VM must get at its next start, if it keeps its hardware.
     pub fn kept_hardware(&self) -> Option<&str> {
@@ -101,7 +101,7 @@ impl Vm {
     pub fn settings_mut(&mut self) -> &mut VmSettings {
         self.spec.make_mut().settings.make_mut()
     }
-    /// Derives another generation ID. Every node computes the same one for the map version `version`.
+    /// Derives another generation ID. Every host computes the same one for the map version `version`.
     pub(crate) fn renew_generation_id(&mut self, version: u64) {
         let high = mix(mix((self.uuid >> 64) as u64, self.created.0), version);
         self.generation_id = u128::from(high) << 64 | u128::from(mix(self.uuid as u64, high));
@@ -292,7 +292,7 @@ pub enum DesiredState {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VmRun {
     pub process: ProcessId,
-    pub node: NodeId,
+    pub host: HostId,
     /// The fencing generation under which the process got the VM's disks, as it is for a volume without
     /// snapshots. [`VolumeWriter`] has the current one.
     pub generation: Generation,
@@ -309,8 +309,8 @@ pub struct Migration {
     /// The process that does not own the VM's disks: the target until ownership passes to it, and the source
     /// afterwards.
     pub process: ProcessId,
-    /// The node that runs `process`.
-    pub node: NodeId,
+    /// The host that runs `process`.
+    pub host: HostId,
     /// The task that transfers the memory. It runs on the source host.
     pub task: TaskId,
     /// True if `process` is the source, and has exited. The migration can then no longer be rolled back.
@@ -330,7 +330,7 @@ pub struct VmExit {
     pub ending: VmExitKind,
     /// Human-readable explanation of the exit.
     pub reason: String,
-    pub node: NodeId,
+    pub host: HostId,
     pub at: UnixSeconds,
     /// Number of crashes in quick succession.
     pub crashes: u32,

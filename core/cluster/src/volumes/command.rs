@@ -5,7 +5,7 @@ use crate::segments::apply::{differences, lost};
 use crate::volumes::apply::{copies, space};
 use crate::{ClusterMap, Subject, volumes};
 use alloc::{string::String, vec::Vec};
-use holdfast_types::{NodeId, SegmentId, UnixSeconds, VolumeId};
+use holdfast_types::{HostId, SegmentId, UnixSeconds, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// A change to volumes. The order of variants is part of the log format.
@@ -24,8 +24,8 @@ pub enum VolumeCommand {
     Delete { volume: VolumeId },
     /// Changes the number of copies of a volume, or of all volumes of a VM. Origins with fewer copies get as many.
     SetCopies { subject: Subject, copies: u8, may_lower: bool },
-    /// Decides the volume's segments whose copies differ: the copy on `node` stays, and the others are rebuilt.
-    Resolve { volume: VolumeId, node: NodeId },
+    /// Decides the volume's segments whose copies differ: the copy on `host` stays, and the others are rebuilt.
+    Resolve { volume: VolumeId, host: HostId },
 }
 
 impl VolumeCommand {
@@ -48,7 +48,7 @@ impl VolumeCommand {
             Self::SetCopies { subject, copies, may_lower } => {
                 copies::set_copies(map, subject, copies, may_lower)
             }
-            Self::Resolve { volume, node } => differences::resolve(map, volume, node),
+            Self::Resolve { volume, host } => differences::resolve(map, volume, host),
         }
     }
 }

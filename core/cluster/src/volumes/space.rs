@@ -8,7 +8,7 @@ use crate::{ClusterMap, Disk, DiskState, FULL_FRACTION, SingleCommand, TaskId, V
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, sync::Arc, vec::Vec};
 use core::{fmt, ops::Range};
-use holdfast_types::{DiskId, EXTENT_BYTES, NodeId, SEGMENT_BYTES, SegmentId, SegmentInfo, Size, VolumeId};
+use holdfast_types::{DiskId, EXTENT_BYTES, HostId, SEGMENT_BYTES, SegmentId, SegmentInfo, Size, VolumeId};
 use serde::{Deserialize, Serialize};
 
 const EXTENT: u64 = EXTENT_BYTES as u64;
@@ -163,7 +163,7 @@ impl<'a> Room<'a> {
         let d = self.map.disks.get(&disk).filter(|_| needed > self.on(disk))?;
         let (free, reserve, promised) = (d.free, d.job_reserve(), self.promised(disk));
         Some(Shortage {
-            disk: format!("disk {} of node {}", d.path, d.node),
+            disk: format!("disk {} of host {}", d.path, d.host),
             needed,
             free,
             reserve,
@@ -201,13 +201,13 @@ impl ClusterMap {
         (!sizes.is_empty()).then_some(SingleCommand::Volume(VolumeCommand::ReportSizes(sizes)))
     }
 
-    /// Returns the bytes that new jobs may write in a pool, for each node that has a working disk there.
-    pub fn room_by_node(&self, pool: &str) -> BTreeMap<NodeId, u64> {
+    /// Returns the bytes that new jobs may write in a pool, for each host that has a working disk there.
+    pub fn room_by_host(&self, pool: &str) -> BTreeMap<HostId, u64> {
         let (room, mut sums) = (Room::new(self), BTreeMap::new());
         for (id, disk) in
             self.disks.iter().filter(|(_, disk)| disk.pool == pool && disk.state == DiskState::Ok)
         {
-            *sums.entry(disk.node).or_default() += room.on(*id);
+            *sums.entry(disk.host).or_default() += room.on(*id);
         }
         sums
     }
@@ -242,7 +242,7 @@ impl ClusterMap {
         volume.is_some_and(|volume| volume.space.new_copies.contains(&(segment.index, disk)))
     }
 
-    /// Returns true if the copy is being built from nothing on a disk that is nearly full. Its node takes no data
+    /// Returns true if the copy is being built from nothing on a disk that is nearly full. Its host takes no data
     /// for it then, so that the rest of the disk is left to clients.
     pub fn is_paused_copy(&self, segment: SegmentId, disk: DiskId) -> bool {
         let is_joining = |info: &Arc<SegmentInfo>| info.granted.set.iter().any(|copy| copy.disk == disk);

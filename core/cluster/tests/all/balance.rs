@@ -16,34 +16,34 @@ fn planned(map: &ClusterMap) -> Vec<Replacement> {
     start_balancing(map, POOL, 0, 2)
 }
 
-/// Returns three nodes with three copies of six segments, and an empty second disk on `node`. It is the first
-/// disk of a new node if `node` is 4.
-fn uneven(node: u16) -> ClusterMap {
+/// Returns three hosts with three copies of six segments, and an empty second disk on `host`. It is the first
+/// disk of a new host if `host` is 4.
+fn uneven(host: u16) -> ClusterMap {
     let mut map = cluster(3, 3, 6);
     (1..=3).for_each(|n| set_used(&mut map, disk_of(n, 0), 6 << 30));
-    if node == 4 {
-        must(&mut map, Command::Node(NodeCommand::Add(new_node(4))));
+    if host == 4 {
+        must(&mut map, Command::Host(HostCommand::Add(new_host(4))));
         must(
             &mut map,
-            Command::Node(NodeCommand::Started { node: NodeId(4), boot_nonce: 5, address: "n4".into() }),
+            Command::Host(HostCommand::Started { host: HostId(4), boot_nonce: 5, address: "n4".into() }),
         );
     }
-    add_disk(&mut map, node, 1);
+    add_disk(&mut map, host, 1);
     map
 }
 
 /// Starts one move to the new disk of [`uneven`].
-fn moving(node: u16) -> (ClusterMap, Replacement) {
-    let mut map = uneven(node);
+fn moving(host: u16) -> (ClusterMap, Replacement) {
+    let mut map = uneven(host);
     let first = planned(&map).remove(0);
     assert_eq!(propose(&mut map, first.command.clone()), DONE);
     (map, first)
 }
 
 #[test]
-fn a_copy_moves_within_its_node_or_to_a_new_node_and_the_owner_stays() {
-    for node in [1, 4] {
-        let (mut map, Replacement { command, segment, from, to, .. }) = moving(node);
+fn a_copy_moves_within_its_host_or_to_a_new_host_and_the_owner_stays() {
+    for host in [1, 4] {
+        let (mut map, Replacement { command, segment, from, to, .. }) = moving(host);
         let started = map.clone();
         assert_eq!((propose(&mut map, command), &map), (DONE, &started), "a retry changes nothing");
         assert_eq!(map.running_moves(POOL).collect::<Vec<_>>(), [BalanceMove { segment, from, to }]);
@@ -58,13 +58,13 @@ fn a_copy_moves_within_its_node_or_to_a_new_node_and_the_owner_stays() {
 
 #[test]
 fn nothing_moves_while_a_host_is_away_or_copies_need_repair() {
-    use MoveObstacle::{NodeAway, Repair};
-    let (node, disk, incarnation) = (NodeId(3), disk_of(3, 0), DiskIncarnation(1));
+    use MoveObstacle::{HostAway, Repair};
+    let (host, disk, incarnation) = (HostId(3), disk_of(3, 0), DiskIncarnation(1));
     let run = ProcessIncarnation(1);
     for (command, obstacle) in [
-        (Command::Node(NodeCommand::Down { node, incarnation: run }), NodeAway(node)),
-        (Command::Node(NodeCommand::Stopping { node, incarnation: run }), NodeAway(node)),
-        (Command::Node(NodeCommand::SetMaintenance { node, on: true, now: UnixSeconds(1) }), NodeAway(node)),
+        (Command::Host(HostCommand::Down { host, incarnation: run }), HostAway(host)),
+        (Command::Host(HostCommand::Stopping { host, incarnation: run }), HostAway(host)),
+        (Command::Host(HostCommand::SetMaintenance { host, on: true, now: UnixSeconds(1) }), HostAway(host)),
         (Command::Disk(DiskCommand::Failed { disk, incarnation }), Repair),
         (Command::Disk(DiskCommand::Silent { disk, incarnation, silent: true }), Repair),
         (Command::Disk(DiskCommand::NewIncarnation { disk, expect: incarnation, boot_nonce: 9 }), Repair),
@@ -105,7 +105,7 @@ fn a_paused_pool_finishes_its_moves_and_starts_none() {
 fn a_move_is_abandoned_if_its_target_goes_away_or_fills_up() {
     let (disk, incarnation) = (disk_of(4, 1), DiskIncarnation(1));
     for fault in [
-        Command::Node(NodeCommand::Down { node: NodeId(4), incarnation: ProcessIncarnation(1) }),
+        Command::Host(HostCommand::Down { host: HostId(4), incarnation: ProcessIncarnation(1) }),
         Command::Disk(DiskCommand::Failed { disk, incarnation }),
         Command::Disk(DiskCommand::Free { disk, size: 10 << 30, free: 1 << 20 }),
         Command::Disk(DiskCommand::Evacuate { disk, on: true }),
@@ -189,7 +189,7 @@ fn has_obvious_move(map: &ClusterMap) -> bool {
     };
     map.segments.values().any(|info| {
         info.members.iter().any(|from| {
-            let is_free = |to: &&Disk| info.members.iter().all(|m| m == from || m.node != to.node);
+            let is_free = |to: &&Disk| info.members.iter().all(|m| m == from || m.host != to.host);
             map.disks.values().filter(is_free).any(|to| helps(info, &map.disks[&from.disk], to))
         })
     })
@@ -198,7 +198,7 @@ fn has_obvious_move(map: &ClusterMap) -> bool {
 proptest! {
     #[test]
     fn balancing_ends_and_never_makes_the_spread_worse(
-        nodes in 3..6u16,
+        hosts in 3..6u16,
         copies in 1..=3u8,
         added in prop::collection::vec((0..5u16, 2..60u64), 1..5),
         written in prop::collection::vec(prop_oneof![Just(0), Just(SEGMENT_BYTES), 0..SEGMENT_BYTES], 30),
@@ -207,15 +207,15 @@ proptest! {
         errors in prop::collection::vec(-10..=10i64, 7),
     ) {
         // The first disks are full if all their copies have the largest size.
-        let mut map = cluster(nodes, copies, (u64::from(nodes) * 10 / u64::from(copies)).min(30));
+        let mut map = cluster(hosts, copies, (u64::from(hosts) * 10 / u64::from(copies)).min(30));
         let resize = |map: &mut ClusterMap, disk, gib: u64| {
             must(map, Command::Disk(DiskCommand::Free { disk, size: (gib * scale) << 30, free: (gib * scale) << 30 }));
         };
-        (1..=nodes).for_each(|node| resize(&mut map, disk_of(node, 0), 10));
-        for ((node, gib), nth) in added.into_iter().zip(1..) {
-            let node = node % nodes + 1;
-            add_disk(&mut map, node, nth);
-            resize(&mut map, disk_of(node, nth), gib);
+        (1..=hosts).for_each(|host| resize(&mut map, disk_of(host, 0), 10));
+        for ((host, gib), nth) in added.into_iter().zip(1..) {
+            let host = host % hosts + 1;
+            add_disk(&mut map, host, nth);
+            resize(&mut map, disk_of(host, nth), gib);
         }
         let written = written.into_iter().map(|bytes| (bytes * scale).next_multiple_of(1 << 20)).collect();
         let contents = Contents { written, errors };
@@ -237,7 +237,7 @@ proptest! {
             prop_assert!(after.0 >= least && after.1 <= most, "the spread grew");
             prop_assert!(after.2 < squares || !has_data, "a move did not help");
             for info in map.segments.values() {
-                let apart: BTreeSet<NodeId> = info.members.iter().map(|m| m.node).collect();
+                let apart: BTreeSet<HostId> = info.members.iter().map(|m| m.host).collect();
                 prop_assert_eq!(apart.len(), usize::from(copies));
             }
         }

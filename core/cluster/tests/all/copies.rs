@@ -20,7 +20,7 @@ fn assert_settled(map: &ClusterMap, copies: u8) {
 fn every_number_of_copies_becomes_every_other_and_writes_never_wait() {
     for (from, to) in (1..=5).flat_map(|from| (1..=5).map(move |to| (from, to))) {
         let mut map = cluster(5, from, 4);
-        set(&mut map, to, true).expect("five nodes suffice");
+        set(&mut map, to, true).expect("five hosts suffice");
         assert!(map.segments.values().all(|info| usize::from(info.min_copies) <= info.active.set.len()));
         settle(&mut map, from.min(to).into());
         assert_settled(&map, to);
@@ -30,14 +30,14 @@ fn every_number_of_copies_becomes_every_other_and_writes_never_wait() {
 
 #[test]
 fn the_number_changes_while_a_copy_moves() {
-    for (copies, to_same_node) in [(2, true), (2, false), (4, true), (4, false)] {
+    for (copies, to_same_host) in [(2, true), (2, false), (4, true), (4, false)] {
         let mut map = cluster(5, 3, 1);
         let old = info(&map, 0).members[1];
-        to_same_node.then(|| add_disk(&mut map, old.node.0, 1));
+        to_same_host.then(|| add_disk(&mut map, old.host.0, 1));
         apply(&mut map, Command::Disk(DiskCommand::Evacuate { disk: old.disk, on: true }))
             .expect("it exists");
         assert!(lead(&mut map));
-        set(&mut map, copies, true).expect("five nodes suffice");
+        set(&mut map, copies, true).expect("five hosts suffice");
         while lead(&mut map) {
             activate(&mut map);
         }
@@ -52,7 +52,7 @@ fn lowering_needs_consent_and_keeps_only_copies_that_are_in_sync() {
     let mut map = cluster(5, 5, 1);
     assert!(matches!(set(&mut map, 3, false), Err(CommandError::WouldLower { copies: 5, .. })));
     let members = info(&map, 0).members;
-    members[1..3].iter().for_each(|copy| down(&mut map, copy.node.0));
+    members[1..3].iter().for_each(|copy| down(&mut map, copy.host.0));
     assert!(matches!(set(&mut map, 4, true), Err(CommandError::TooFewInSync { segments: 1, .. })));
     set(&mut map, 3, true).expect("three are in sync");
     settle(&mut map, 3);
@@ -60,7 +60,7 @@ fn lowering_needs_consent_and_keeps_only_copies_that_are_in_sync() {
 }
 
 #[test]
-fn raising_is_refused_as_a_whole_without_nodes_or_space() {
+fn raising_is_refused_as_a_whole_without_hosts_or_space() {
     let mut map = cluster(2, 1, 4);
     assert!(matches!(set(&mut map, 3, false), Err(CommandError::NotEnoughDisks { have: 2, need: 3, .. })));
     (0..4).for_each(|index| set_size(&mut map, index, 1 << 30));

@@ -6,8 +6,8 @@ use holdfast_cluster::*;
 use holdfast_types::*;
 use std::collections::BTreeSet;
 
-fn current_cluster(nodes: u16, copies: u8) -> (ClusterMap, Vec<ReplicaRef>) {
-    let map = cluster(nodes, copies, 1);
+fn current_cluster(hosts: u16, copies: u8) -> (ClusterMap, Vec<ReplicaRef>) {
+    let map = cluster(hosts, copies, 1);
     let copies = info(&map, 0).members;
     (map, copies)
 }
@@ -29,18 +29,18 @@ fn salvage(map: &mut ClusterMap) -> Result<CommandResult, CommandError> {
     apply(map, Command::Volume(VolumeCommand::Salvage { volume: VolumeId(1) }))
 }
 
-fn lose_node(
+fn lose_host(
     map: &mut ClusterMap,
     copy: ReplicaRef,
     accept_loss: bool,
 ) -> Result<CommandResult, CommandError> {
-    down(map, copy.node.0);
-    apply(map, Command::Node(NodeCommand::Lost { node: copy.node, accept_loss }))
+    down(map, copy.host.0);
+    apply(map, Command::Host(HostCommand::Lost { host: copy.host, accept_loss }))
 }
 
 fn grant(map: &mut ClusterMap, set: &[ReplicaRef], reason: GrantReason) -> SegmentCommandResult {
     let (key, expect) = (info(map, 0).key, info(map, 0).granted.epoch);
-    let (owner, owner_incarnation, set) = (set[0].node, ProcessIncarnation(1), set.to_vec());
+    let (owner, owner_incarnation, set) = (set[0].host, ProcessIncarnation(1), set.to_vec());
     let result =
         segment(map, SegmentCommand::Grant { segment: key, expect, owner, owner_incarnation, set, reason });
     activate(map);
@@ -54,8 +54,8 @@ fn a_copy_that_has_not_reported_is_waited_for_until_it_is_declared_lost() {
     report(&mut map, copies[1], Damaged, 50, 100);
     assert!(!needs_salvage(&map));
     assert!(matches!(salvage(&mut map), Err(CommandError::NothingToSalvage { .. })));
-    assert_eq!(lose_node(&mut map, copies[2], false), Err(CommandError::WouldLose { segments: 1 }));
-    lose_node(&mut map, copies[2], true).expect("the loss is accepted");
+    assert_eq!(lose_host(&mut map, copies[2], false), Err(CommandError::WouldLose { segments: 1 }));
+    lose_host(&mut map, copies[2], true).expect("the loss is accepted");
     assert_eq!(segments_to_salvage(&map), [(VolumeId(1), 1)].into());
     assert_eq!(segments_needing_disk(&map, copies[2].disk), 1, "it may have the only complete copy");
 
@@ -70,7 +70,7 @@ fn a_copy_that_has_not_reported_is_waited_for_until_it_is_declared_lost() {
 #[test]
 fn a_complete_copy_counts_only_if_it_can_catch_up() {
     let (mut map, copies) = current_cluster(3, 3);
-    lose_node(&mut map, copies[2], false).expect("two copies are left");
+    lose_host(&mut map, copies[2], false).expect("two copies are left");
     report(&mut map, copies[0], Damaged, 50, 100);
     report(&mut map, copies[1], Complete, 0, 50);
     assert!(!needs_salvage(&map));
@@ -84,7 +84,7 @@ fn a_complete_copy_counts_only_if_it_can_catch_up() {
 fn a_salvage_never_chooses_an_unreachable_copy() {
     let (mut map, copies) = current_cluster(3, 3);
     copies.iter().for_each(|copy| report(&mut map, *copy, Damaged, 0, 9));
-    down(&mut map, copies[2].node.0);
+    down(&mut map, copies[2].host.0);
     let mut ahead = map.clone();
     report(&mut ahead, copies[2], Damaged, 0, 10);
     assert!(matches!(salvage(&mut ahead), Err(CommandError::NothingToSalvage { .. })));
@@ -98,7 +98,7 @@ fn a_working_disk_may_be_declared_lost_if_its_copy_is_damaged() {
     let lose = Command::Disk(DiskCommand::Lost { disk: copies[0].disk, accept_loss: false });
     assert_eq!(apply(&mut map, lose.clone()), Err(CommandError::DiskServes { disk: copies[0].disk }));
     report(&mut map, copies[0], Damaged, 0, 9);
-    assert_eq!(lose_node(&mut map.clone(), copies[1], false), Err(CommandError::WouldLose { segments: 1 }));
+    assert_eq!(lose_host(&mut map.clone(), copies[1], false), Err(CommandError::WouldLose { segments: 1 }));
     assert_eq!(apply(&mut map, lose), Ok(CommandResult::Done));
 }
 
@@ -122,7 +122,7 @@ fn reports_end_when_the_damaged_copy_leaves_the_set() {
 fn a_segment_without_a_usable_copy_is_not_passed_from_owner_to_owner() {
     let (mut map, copies) = current_cluster(3, 3);
     let (key, expect, set) = (info(&map, 0).key, info(&map, 0).granted.epoch, copies.clone());
-    let (owner, owner_incarnation, reason) = (copies[1].node, ProcessIncarnation(1), GrantReason::Takeover);
+    let (owner, owner_incarnation, reason) = (copies[1].host, ProcessIncarnation(1), GrantReason::Takeover);
     segment(&mut map, SegmentCommand::Grant { segment: key, expect, owner, owner_incarnation, set, reason });
     let stuck = BTreeSet::from([key.segment]);
     assert_eq!(plan_grants(&map, &stuck).grants.len(), 1);
@@ -135,7 +135,7 @@ fn a_segment_without_a_usable_copy_is_not_passed_from_owner_to_owner() {
 fn a_member_outside_the_set_starts_empty_after_a_salvage() {
     let (mut map, copies) = current_cluster(5, 4);
     assert_eq!(grant(&mut map, &copies[..3], GrantReason::Drop), DONE);
-    copies[1..3].iter().for_each(|copy| drop(lose_node(&mut map, *copy, true).expect("it is lost")));
+    copies[1..3].iter().for_each(|copy| drop(lose_host(&mut map, *copy, true).expect("it is lost")));
     salvage(&mut map).expect("one copy is left");
     assert_eq!(grant(&mut map, &copies[..1], GrantReason::Takeover), DONE);
     let segment = info(&map, 0).key;
@@ -150,12 +150,12 @@ fn a_member_outside_the_set_starts_empty_after_a_salvage() {
 }
 
 #[test]
-fn a_copy_that_still_answers_is_not_added_while_its_node_is_down() {
+fn a_copy_that_still_answers_is_not_added_while_its_host_is_down() {
     let (mut map, copies) = current_cluster(3, 3);
     assert_eq!(grant(&mut map, &copies[..2], GrantReason::Drop), DONE);
     let dropped = info(&map, 0);
     assert_eq!(crate::common::add(&mut map.clone(), &dropped, copies[2]), DONE);
-    crate::common::down(&mut map, copies[2].node.0);
+    crate::common::down(&mut map, copies[2].host.0);
     assert_ne!(crate::common::add(&mut map, &dropped, copies[2]), DONE);
 }
 
@@ -170,7 +170,7 @@ fn outdated_copies_need_a_salvage_only_if_all_have_reported_during_an_activation
     down(&mut map, owner.0);
     let takeover = plan_grants(&map, &BTreeSet::new()).grants.remove(0);
     assert_eq!(propose(&mut map, takeover), DONE);
-    let best = *copies.iter().find(|copy| map.reachable(copy)).expect("two nodes are up");
+    let best = *copies.iter().find(|copy| map.reachable(copy)).expect("two hosts are up");
     for copy in copies {
         assert!(!needs_salvage(&map));
         report(&mut map, copy, Complete, 0, u64::from(copy == best));

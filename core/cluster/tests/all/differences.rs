@@ -19,7 +19,7 @@ fn a_wrong_owner_leaves_the_set_and_returns_only_after_it_was_emptied() {
     assert!(lead(&mut map));
     activate(&mut map);
     let dropped = info(&map, 0);
-    assert!(dropped.granted.owner != wrong.node && map.differences.is_empty());
+    assert!(dropped.granted.owner != wrong.host && map.differences.is_empty());
     assert_eq!(add(&mut map, &dropped, wrong), REFUSED);
     free_tombstones(&mut map);
     let late = add(&mut map, &dropped, wrong);
@@ -44,9 +44,9 @@ fn no_copy_is_built_from_one_in_doubt_until_an_operator_keeps_it() {
         .expect("a report");
     assert!(!lead(&mut map), "one copy alone proves nothing");
 
-    let resolve = |node| Command::Volume(VolumeCommand::Resolve { volume: VolumeId(1), node });
-    assert!(matches!(apply(&mut map, resolve(lost.node)), Err(CommandError::NothingToResolve { .. })));
-    apply(&mut map, resolve(kept.node)).expect("the copy is in sync");
+    let resolve = |host| Command::Volume(VolumeCommand::Resolve { volume: VolumeId(1), host });
+    assert!(matches!(apply(&mut map, resolve(lost.host)), Err(CommandError::NothingToResolve { .. })));
+    apply(&mut map, resolve(kept.host)).expect("the copy is in sync");
     settle(&mut map, 1);
     assert_eq!((map.unsettled_segments().count(), info(&map, 0).active.set.len()), (0, 2));
 }

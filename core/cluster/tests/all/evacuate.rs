@@ -18,13 +18,13 @@ fn fail(map: &mut ClusterMap, disk: DiskId) {
         .expect("the disk exists");
 }
 
-/// Starts to move a copy of a single segment with three copies: not the owner's, and to the same node if
-/// there are three nodes. Returns the map, the old copy and the new one.
-fn moving(nodes: u16) -> (ClusterMap, ReplicaRef, ReplicaRef) {
-    let mut map = cluster(nodes, 3, 1);
+/// Starts to move a copy of a single segment with three copies: not the owner's, and to the same host if
+/// there are three hosts. Returns the map, the old copy and the new one.
+fn moving(hosts: u16) -> (ClusterMap, ReplicaRef, ReplicaRef) {
+    let mut map = cluster(hosts, 3, 1);
     let old = info(&map, 0).members[1];
-    if nodes == 3 {
-        add_disk(&mut map, old.node.0, 1);
+    if hosts == 3 {
+        add_disk(&mut map, old.host.0, 1);
     }
     evacuate(&mut map, old.disk, true);
     assert!(lead(&mut map));
@@ -38,10 +38,10 @@ fn unmovable(map: &ClusterMap) -> std::collections::BTreeMap<DiskId, u64> {
 
 #[test]
 fn every_copy_moves_without_a_loss_of_redundancy_and_the_disk_can_then_be_removed() {
-    for (copies, to_same_node) in (1..=3).flat_map(|copies| [(copies, true), (copies, false)]) {
-        let mut map = cluster(if to_same_node { 3 } else { 4 }, copies, 7);
+    for (copies, to_same_host) in (1..=3).flat_map(|copies| [(copies, true), (copies, false)]) {
+        let mut map = cluster(if to_same_host { 3 } else { 4 }, copies, 7);
         let disk = disk_of(1, 0);
-        if to_same_node {
+        if to_same_host {
             add_disk(&mut map, 1, 1);
         }
         let held = copies_on(&map, disk);
@@ -55,7 +55,7 @@ fn every_copy_moves_without_a_loss_of_redundancy_and_the_disk_can_then_be_remove
         assert_eq!(apply(&mut map, Command::Disk(DiskCommand::Remove { disk })), Err(in_use));
         assert_eq!(plan(&map).replacements.len(), held.min(4), "four copies move at a time");
         settle(&mut map, copies.into());
-        assert_eq!(copies_on(&map, disk_of(1, 1)), if to_same_node { held } else { 0 });
+        assert_eq!(copies_on(&map, disk_of(1, 1)), if to_same_host { held } else { 0 });
         assert!(map.segments.values().all(|s| s.members.len() == usize::from(copies)));
         assert_eq!(map.tombstones.len(), held);
         apply(&mut map, Command::Disk(DiskCommand::Remove { disk })).expect("the disk is empty");
@@ -84,7 +84,7 @@ fn copies_without_a_place_stay_in_sync_and_move_once_a_disk_has_space() {
 fn a_copy_without_a_place_does_not_hold_up_another_copy_of_its_segment() {
     let mut map = cluster(3, 3, 3);
     add_disk(&mut map, 2, 1);
-    (1..=3).for_each(|node| evacuate(&mut map, disk_of(node, 0), true));
+    (1..=3).for_each(|host| evacuate(&mut map, disk_of(host, 0), true));
     settle(&mut map, 3);
     assert_eq!(copies_on(&map, disk_of(2, 1)), 3);
     assert_eq!(unmovable(&map), [(disk_of(1, 0), 3), (disk_of(3, 0), 3)].into());
@@ -105,8 +105,8 @@ fn an_evacuating_disk_receives_no_new_copies() {
 
 #[test]
 fn a_cancelled_move_frees_the_new_copy_and_keeps_the_old_one() {
-    for (nodes, is_added) in [(3, false), (4, false), (4, true)] {
-        let (mut map, old, new) = moving(nodes);
+    for (hosts, is_added) in [(3, false), (4, false), (4, true)] {
+        let (mut map, old, new) = moving(hosts);
         let before = info(&map, 0);
         if is_added {
             assert_eq!(add(&mut map, &before, new), DONE);
@@ -129,11 +129,11 @@ fn the_old_copy_stays_while_another_copy_is_unreachable() {
     assert_eq!(add(&mut map, &before, new), DONE);
     activate(&mut map);
     let mut early = map.clone();
-    down(&mut early, before.members[2].node.0);
+    down(&mut early, before.members[2].host.0);
     assert_eq!(plan(&early), ReplacementPlan::default());
-    // The node fails after the grant that drops the old copy. The old copy is not freed by the activation.
+    // The host fails after the grant that drops the old copy. The old copy is not freed by the activation.
     assert!(lead(&mut map));
-    down(&mut map, before.members[2].node.0);
+    down(&mut map, before.members[2].host.0);
     activate(&mut map);
     assert!(info(&map, 0).members.contains(&old) && map.tombstones.is_empty());
 }
@@ -152,11 +152,11 @@ fn a_copy_in_the_in_sync_set_cannot_be_removed() {
 
 #[test]
 fn a_disk_that_fails_during_a_move_is_replaced_and_the_evacuation_ends() {
-    for (nodes, victim) in [3, 5].into_iter().flat_map(|nodes| [1, 2, 3].map(|victim| (nodes, victim))) {
-        let (mut map, old, _) = moving(nodes);
+    for (hosts, victim) in [3, 5].into_iter().flat_map(|hosts| [1, 2, 3].map(|victim| (hosts, victim))) {
+        let (mut map, old, _) = moving(hosts);
         // The victim is the old copy, a copy that stays, or the new copy.
         let victim = info(&map, 0).members[victim];
-        add_disk(&mut map, victim.node.0, 2);
+        add_disk(&mut map, victim.host.0, 2);
         fail(&mut map, victim.disk);
         settle(&mut map, 2);
         let after = info(&map, 0);
@@ -168,7 +168,7 @@ fn a_disk_that_fails_during_a_move_is_replaced_and_the_evacuation_ends() {
 #[test]
 fn lost_copies_are_rebuilt_before_working_ones_move() {
     let mut map = cluster(3, 3, 12);
-    (1..=3).for_each(|node| add_disk(&mut map, node, 1));
+    (1..=3).for_each(|host| add_disk(&mut map, host, 1));
     fail(&mut map, disk_of(3, 0));
     for grant in plan_grants(&map, &BTreeSet::new()).grants.into_iter().chain(plan(&map).drops) {
         propose(&mut map, grant);
@@ -183,13 +183,13 @@ fn lost_copies_are_rebuilt_before_working_ones_move() {
 fn a_recovery_during_an_exchange_reports_the_doubt_and_empties_the_new_copy() {
     let mut map = cluster(3, 1, 1);
     let old = info(&map, 0).members[0];
-    add_disk(&mut map, old.node.0, 1);
+    add_disk(&mut map, old.host.0, 1);
     evacuate(&mut map, old.disk, true);
     lead(&mut map);
     let moving = info(&map, 0);
     let new = learner(&moving).expect("the copy moves");
-    assert_eq!((new.node, add(&mut map, &moving, new)), (old.node, DONE));
-    let lost = map.nodes.keys().copied().filter(|node| *node != old.node).collect();
+    assert_eq!((new.host, add(&mut map, &moving, new)), (old.host, DONE));
+    let lost = map.hosts.keys().copied().filter(|host| *host != old.host).collect();
     assert_eq!(losses_without(&map, &lost)[0].in_doubt, 1);
     recover(&mut map, &lost);
     assert!(map.has_tombstone(moving.key, &new));

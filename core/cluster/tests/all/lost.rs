@@ -1,12 +1,12 @@
-//! Tests for declaring nodes and disks lost, and for salvaging volumes.
+//! Tests for declaring hosts and disks lost, and for salvaging volumes.
 
 use crate::common::*;
 use holdfast_cluster::*;
 use holdfast_types::*;
 use std::collections::BTreeSet;
 
-fn lose(map: &mut ClusterMap, node: u16, accept_loss: bool) -> Result<CommandResult, CommandError> {
-    apply(map, Command::Node(NodeCommand::Lost { node: NodeId(node), accept_loss }))
+fn lose(map: &mut ClusterMap, host: u16, accept_loss: bool) -> Result<CommandResult, CommandError> {
+    apply(map, Command::Host(HostCommand::Lost { host: HostId(host), accept_loss }))
 }
 
 fn salvage(map: &mut ClusterMap) -> Result<CommandResult, CommandError> {
@@ -18,15 +18,15 @@ fn losses_now(map: &ClusterMap) -> Option<(usize, usize)> {
 }
 
 #[test]
-fn a_node_that_is_lost_is_replaced_at_once_and_only_if_others_have_everything() {
+fn a_host_that_is_lost_is_replaced_at_once_and_only_if_others_have_everything() {
     let mut map = cluster(5, 3, 1);
-    let carriers: Vec<u16> = info(&map, 0).members.iter().map(|m| m.node.0).collect();
+    let carriers: Vec<u16> = info(&map, 0).members.iter().map(|m| m.host.0).collect();
     assert_eq!(
         lose(&mut map, carriers[1], false),
-        Err(CommandError::NodeAnswers { node: NodeId(carriers[1]) })
+        Err(CommandError::HostAnswers { host: HostId(carriers[1]) })
     );
-    // Take two of the five nodes down. With more than a third down, their copies are replaced only after the
-    // nodes are declared lost.
+    // Take two of the five hosts down. With more than a third down, their copies are replaced only after the
+    // hosts are declared lost.
     down(&mut map, carriers[1]);
     down(&mut map, carriers[2]);
     lose(&mut map, carriers[1], false).expect("two of three are left, one of them away");
@@ -47,7 +47,7 @@ fn a_node_that_is_lost_is_replaced_at_once_and_only_if_others_have_everything() 
     assert_eq!(grants.len(), 1);
     assert_eq!(propose(&mut map, grants[0].clone()), DONE);
     activate(&mut map);
-    let set: Vec<u16> = info(&map, 0).active.set.iter().map(|r| r.node.0).collect();
+    let set: Vec<u16> = info(&map, 0).active.set.iter().map(|r| r.host.0).collect();
     assert_eq!(set, [carriers[0]]);
     for _ in 0..2 {
         let plan = plan_replacements(&map, &ExpiredOutages::default());
@@ -55,7 +55,7 @@ fn a_node_that_is_lost_is_replaced_at_once_and_only_if_others_have_everything() 
         assert_eq!(propose(&mut map, plan.replacements[0].command.clone()), DONE);
     }
     for lost in [carriers[1], carriers[2]] {
-        apply(&mut map, Command::Node(NodeCommand::Remove { node: NodeId(lost) }))
+        apply(&mut map, Command::Host(HostCommand::Remove { host: HostId(lost) }))
             .expect("nothing of it is needed");
     }
 }
@@ -63,13 +63,13 @@ fn a_node_that_is_lost_is_replaced_at_once_and_only_if_others_have_everything() 
 #[test]
 fn a_missing_disk_is_awaited_until_it_is_declared_lost() {
     let mut map = cluster(3, 3, 1);
-    let lose = |map: &mut ClusterMap, node: u16, accept_loss: bool| {
-        apply(map, Command::Disk(DiskCommand::Lost { disk: disk_of(node, 0), accept_loss }))
+    let lose = |map: &mut ClusterMap, host: u16, accept_loss: bool| {
+        apply(map, Command::Disk(DiskCommand::Lost { disk: disk_of(host, 0), accept_loss }))
     };
     assert_eq!(lose(&mut map, 1, true), Err(CommandError::DiskServes { disk: disk_of(1, 0) }));
-    for node in [1, 2] {
+    for host in [1, 2] {
         let missing =
-            Command::Disk(DiskCommand::Missing { disk: disk_of(node, 0), incarnation: DiskIncarnation(1) });
+            Command::Disk(DiskCommand::Missing { disk: disk_of(host, 0), incarnation: DiskIncarnation(1) });
         apply(&mut map, missing).expect("it is not found");
     }
     assert_eq!(losses_now(&map), None, "they may be found");
@@ -92,7 +92,7 @@ fn a_missing_disk_is_awaited_until_it_is_declared_lost() {
 }
 
 #[test]
-fn a_silent_disk_of_a_node_that_answers_may_be_given_up() {
+fn a_silent_disk_of_a_host_that_answers_may_be_given_up() {
     let mut map = cluster(3, 3, 1);
     let disk = disk_of(1, 0);
     let silent = Command::Disk(DiskCommand::Silent { disk, incarnation: DiskIncarnation(1), silent: true });
@@ -109,12 +109,12 @@ fn a_silent_disk_of_a_node_that_answers_may_be_given_up() {
 #[test]
 fn a_slow_disk_may_be_given_up_although_it_serves() {
     let mut map = cluster(3, 3, 1);
-    let lose = |map: &mut ClusterMap, node: u16| {
-        apply(map, Command::Disk(DiskCommand::Lost { disk: disk_of(node, 0), accept_loss: false }))
+    let lose = |map: &mut ClusterMap, host: u16| {
+        apply(map, Command::Disk(DiskCommand::Lost { disk: disk_of(host, 0), accept_loss: false }))
     };
-    for node in 1..=3 {
+    for host in 1..=3 {
         let incarnation = DiskIncarnation(1);
-        let slow = Command::Disk(DiskCommand::Slow { disk: disk_of(node, 0), incarnation, slow: true });
+        let slow = Command::Disk(DiskCommand::Slow { disk: disk_of(host, 0), incarnation, slow: true });
         apply(&mut map, slow).expect("control is told");
     }
     lose(&mut map, 1).expect("two others are left");
@@ -125,9 +125,9 @@ fn a_slow_disk_may_be_given_up_although_it_serves() {
 #[test]
 fn salvage_works_with_one_surviving_copy_of_three_but_not_with_none() {
     let mut map = cluster(3, 3, 2);
-    let fail = |map: &mut ClusterMap, node: u16| {
+    let fail = |map: &mut ClusterMap, host: u16| {
         let failed =
-            Command::Disk(DiskCommand::Failed { disk: disk_of(node, 0), incarnation: DiskIncarnation(1) });
+            Command::Disk(DiskCommand::Failed { disk: disk_of(host, 0), incarnation: DiskIncarnation(1) });
         apply(map, failed).expect("it has failed");
     };
     fail(&mut map, 1);
@@ -143,7 +143,7 @@ fn salvage_works_with_one_surviving_copy_of_three_but_not_with_none() {
     assert_eq!(losses_now(&map), Some((2, 0)));
     let mut gone = map.clone();
     salvage(&mut map).expect("one copy is left");
-    assert!(map.segments.values().all(|s| s.active.set.len() == 1 && s.active.set[0].node == NodeId(3)));
+    assert!(map.segments.values().all(|s| s.active.set.len() == 1 && s.active.set[0].host == HostId(3)));
     let nothing = CommandError::NothingToSalvage { name: "demo".into(), gone: 0 };
     assert_eq!(salvage(&mut map), Err(nothing));
     fail(&mut gone, 3);
@@ -155,10 +155,10 @@ fn salvage_works_with_one_surviving_copy_of_three_but_not_with_none() {
 #[test]
 fn a_disk_is_needed_while_acknowledged_writes_may_be_nowhere_else() {
     let mut map = cluster(3, 3, 1);
-    let needed = |map: &ClusterMap| [1, 2, 3].map(|node| segments_needing_disk(map, disk_of(node, 0)));
-    let fail = |map: &mut ClusterMap, node| {
+    let needed = |map: &ClusterMap| [1, 2, 3].map(|host| segments_needing_disk(map, disk_of(host, 0)));
+    let fail = |map: &mut ClusterMap, host| {
         let failed =
-            Command::Disk(DiskCommand::Failed { disk: disk_of(node, 0), incarnation: DiskIncarnation(1) });
+            Command::Disk(DiskCommand::Failed { disk: disk_of(host, 0), incarnation: DiskIncarnation(1) });
         apply(map, failed).expect("it is known")
     };
     down(&mut map, 2);
@@ -178,11 +178,11 @@ fn a_disk_is_needed_while_acknowledged_writes_may_be_nowhere_else() {
 }
 
 #[test]
-fn a_node_is_needed_until_another_node_can_take_its_copies() {
+fn a_host_is_needed_until_another_host_can_take_its_copies() {
     let map = cluster(3, 3, 1);
-    assert_eq!(map.volume_needing_node(NodeId(1)).map(|v| v.name.as_str()), Some("demo"));
+    assert_eq!(map.volume_needing_host(HostId(1)).map(|v| v.name.as_str()), Some("demo"));
     for map in [cluster(4, 3, 1), cluster(3, 2, 1)] {
-        assert!(map.nodes.keys().all(|node| map.volume_needing_node(*node).is_none()));
+        assert!(map.hosts.keys().all(|host| map.volume_needing_host(*host).is_none()));
     }
 }
 
@@ -190,19 +190,19 @@ fn a_node_is_needed_until_another_node_can_take_its_copies() {
 fn the_late_commands_of_an_expelled_owner_change_nothing() {
     let mut map = cluster(3, 2, 1);
     let (segment, granted) = (info(&map, 0).key, info(&map, 0).granted.clone());
-    let (node, incarnation, epoch) = (granted.owner, granted.owner_incarnation, Epoch(granted.epoch.0 + 1));
-    let own = *granted.set.iter().find(|copy| copy.node == node).expect("an owner has a copy");
+    let (host, incarnation, epoch) = (granted.owner, granted.owner_incarnation, Epoch(granted.epoch.0 + 1));
+    let own = *granted.set.iter().find(|copy| copy.host == host).expect("an owner has a copy");
     let shrink = |expect| {
         Command::Segment(SegmentCommand::Grant {
             segment,
             expect,
-            owner: node,
+            owner: host,
             owner_incarnation: incarnation,
             set: vec![own],
             reason: GrantReason::Drop,
         })
     };
-    let expel = Command::Node(NodeCommand::Expel { node, accept_loss: false, now: UnixSeconds(1) });
+    let expel = Command::Host(HostCommand::Expel { host, accept_loss: false, now: UnixSeconds(1) });
     apply(&mut map, shrink(granted.epoch)).expect("it is granted");
     apply(&mut map, expel.clone()).expect("the other copy has every write");
     let before = map.clone();
@@ -214,8 +214,8 @@ fn the_late_commands_of_an_expelled_owner_change_nothing() {
             epoch,
             tail: LogPosition { epoch, lsn: Lsn(999) },
         }),
-        Command::Node(NodeCommand::Up { node, incarnation }),
-        Command::Node(NodeCommand::Started { node, boot_nonce: 99, address: "a".into() }),
+        Command::Host(HostCommand::Up { host, incarnation }),
+        Command::Host(HostCommand::Started { host, boot_nonce: 99, address: "a".into() }),
     ] {
         let _ = apply(&mut map, late.clone());
         assert_eq!(map, before, "{late:?}");

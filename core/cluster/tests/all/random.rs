@@ -38,13 +38,13 @@ enum Step {
     Freed(u8, u16),
     Plan,
     Replace(u8),
-    RemoveNode(u16),
+    RemoveHost(u16),
     RemoveDisk(u16),
     Session(u8, u16, u8),
     Lost(u16, bool),
     LostDisk(u16, bool),
     Salvage(u8),
-    /// Adds a second disk to a node.
+    /// Adds a second disk to a host.
     Spare(u16),
     Evacuate(u16, bool),
     /// Proposes to add a learner, as its owner would.
@@ -60,60 +60,60 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let node = 1..=5u16;
+    let host = 1..=5u16;
     prop_oneof![
-        1 => (node.clone(), any::<u64>()).prop_map(|(n, x)| Step::Start(n, x)),
-        1 => node.clone().prop_map(Step::Down),
-        1 => node.clone().prop_map(Step::Up),
-        1 => node.clone().prop_map(Step::Stopping),
-        1 => node.clone().prop_map(Step::Disk),
-        1 => (node.clone(), any::<bool>()).prop_map(|(n, x)| Step::Open(n, x)),
-        1 => node.clone().prop_map(Step::Fail),
-        1 => node.clone().prop_map(Step::Wipe),
-        1 => (node.clone(), any::<bool>()).prop_map(|(n, x)| Step::Full(n, x)),
-        1 => (node.clone(), any::<bool>()).prop_map(|(n, x)| Step::Silent(n, x)),
-        1 => (node.clone(), any::<bool>()).prop_map(|(n, x)| Step::Slow(n, x)),
+        1 => (host.clone(), any::<u64>()).prop_map(|(n, x)| Step::Start(n, x)),
+        1 => host.clone().prop_map(Step::Down),
+        1 => host.clone().prop_map(Step::Up),
+        1 => host.clone().prop_map(Step::Stopping),
+        1 => host.clone().prop_map(Step::Disk),
+        1 => (host.clone(), any::<bool>()).prop_map(|(n, x)| Step::Open(n, x)),
+        1 => host.clone().prop_map(Step::Fail),
+        1 => host.clone().prop_map(Step::Wipe),
+        1 => (host.clone(), any::<bool>()).prop_map(|(n, x)| Step::Full(n, x)),
+        1 => (host.clone(), any::<bool>()).prop_map(|(n, x)| Step::Silent(n, x)),
+        1 => (host.clone(), any::<bool>()).prop_map(|(n, x)| Step::Slow(n, x)),
         3 => (0..6u8, 0..6u8).prop_map(|(s, c)| Step::Create(s, c)),
         1 => (0..8u8).prop_map(Step::Grow),
         1 => (0..8u8).prop_map(Step::Delete),
-        8 => (any::<u8>(), node.clone(), any::<u16>(), 0..6u8, prop::bool::weighted(0.1)).prop_map(
+        8 => (any::<u8>(), host.clone(), any::<u16>(), 0..6u8, prop::bool::weighted(0.1)).prop_map(
             |(segment, owner, mask, reason, late)| Step::Grant { segment, owner, mask, reason, late }
         ),
         8 => any::<u8>().prop_map(Step::Activate),
-        1 => (any::<u8>(), node.clone()).prop_map(|(s, n)| Step::Freed(s, n)),
+        1 => (any::<u8>(), host.clone()).prop_map(|(s, n)| Step::Freed(s, n)),
         4 => Just(Step::Plan),
         4 => any::<u8>().prop_map(Step::Replace),
-        1 => node.clone().prop_map(Step::RemoveNode),
-        1 => node.clone().prop_map(Step::RemoveDisk),
-        1 => (0..3u8, node.clone(), any::<u8>()).prop_map(|(x, n, s)| Step::Session(x, n, s)),
-        1 => (node.clone(), any::<bool>()).prop_map(|(n, accept)| Step::Lost(n, accept)),
-        1 => node.clone().prop_map(Step::Spare),
-        2 => (node.clone(), prop::bool::weighted(0.7)).prop_map(|(n, on)| Step::Evacuate(n, on)),
+        1 => host.clone().prop_map(Step::RemoveHost),
+        1 => host.clone().prop_map(Step::RemoveDisk),
+        1 => (0..3u8, host.clone(), any::<u8>()).prop_map(|(x, n, s)| Step::Session(x, n, s)),
+        1 => (host.clone(), any::<bool>()).prop_map(|(n, accept)| Step::Lost(n, accept)),
+        1 => host.clone().prop_map(Step::Spare),
+        2 => (host.clone(), prop::bool::weighted(0.7)).prop_map(|(n, on)| Step::Evacuate(n, on)),
         4 => any::<u8>().prop_map(Step::Resynced),
         6 => (any::<u8>(), any::<u16>()).prop_map(|(s, d)| Step::Balance(s, d)),
-        1 => node.clone().prop_map(Step::Failing),
+        1 => host.clone().prop_map(Step::Failing),
         3 => (0..8u8, 0..7u8).prop_map(|(v, copies)| Step::Copies(v, copies)),
         1 => (any::<u8>(), any::<Option<u8>>()).prop_map(|(s, wrong)| Step::Differ(s, wrong)),
-        1 => (0..8u8, node.clone()).prop_map(|(v, n)| Step::Resolve(v, n)),
-        1 => (node, any::<bool>()).prop_map(|(n, accept)| Step::LostDisk(n, accept)),
+        1 => (0..8u8, host.clone()).prop_map(|(v, n)| Step::Resolve(v, n)),
+        1 => (host, any::<bool>()).prop_map(|(n, accept)| Step::LostDisk(n, accept)),
         1 => (0..8u8).prop_map(Step::Salvage),
     ]
 }
 
-fn new_node(n: u16) -> NewNode {
-    NewNode { name: format!("n{n}"), address: format!("a{n}"), key: KeyHash([n as u8; 32]) }
+fn new_host(n: u16) -> NewHost {
+    NewHost { name: format!("n{n}"), address: format!("a{n}"), key: KeyHash([n as u8; 32]) }
 }
 
 fn fresh() -> ClusterMap {
     let mut map = ClusterMap::default();
-    let first = SingleCommand::Bootstrap { cluster: ClusterId(1), name: "c".into(), first: new_node(1) };
+    let first = SingleCommand::Bootstrap { cluster: ClusterId(1), name: "c".into(), first: new_host(1) };
     apply(&mut map, first).expect("a new map");
     for n in 2..=5 {
-        apply(&mut map, SingleCommand::Node(NodeCommand::Add(new_node(n)))).expect("a node");
+        apply(&mut map, SingleCommand::Host(HostCommand::Add(new_host(n)))).expect("a host");
     }
     for n in 1..=5 {
         for command in [commands(&map, &Step::Start(n, 1)), commands(&map, &Step::Disk(n))].concat() {
-            apply(&mut map, command).expect("a node and a disk");
+            apply(&mut map, command).expect("a host and a disk");
         }
     }
     map
@@ -130,25 +130,25 @@ fn volume(map: &ClusterMap, n: u8) -> VolumeId {
 }
 
 fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
-    // Fall back to incarnation 1 for a removed node, so that late commands about removed nodes are tested
+    // Fall back to incarnation 1 for a removed host, so that late commands about removed hosts are tested
     // too.
-    let run = |n: u16| map.nodes.get(&NodeId(n)).map_or(ProcessIncarnation(1), |n| n.incarnation);
+    let run = |n: u16| map.hosts.get(&HostId(n)).map_or(ProcessIncarnation(1), |n| n.incarnation);
     let disk = |n: u16| DiskId(u128::from(n));
     let generation = |n: u16| map.disks.get(&disk(n)).map_or(DiskIncarnation(0), |d| d.incarnation);
     let one = match *step {
-        Step::Start(n, nonce) => SingleCommand::Node(NodeCommand::Started {
-            node: NodeId(n),
+        Step::Start(n, nonce) => SingleCommand::Host(HostCommand::Started {
+            host: HostId(n),
             boot_nonce: nonce,
             address: format!("a{n}"),
         }),
-        Step::Down(n) => SingleCommand::Node(NodeCommand::Down { node: NodeId(n), incarnation: run(n) }),
-        Step::Up(n) => SingleCommand::Node(NodeCommand::Up { node: NodeId(n), incarnation: run(n) }),
+        Step::Down(n) => SingleCommand::Host(HostCommand::Down { host: HostId(n), incarnation: run(n) }),
+        Step::Up(n) => SingleCommand::Host(HostCommand::Up { host: HostId(n), incarnation: run(n) }),
         Step::Stopping(n) => {
-            SingleCommand::Node(NodeCommand::Stopping { node: NodeId(n), incarnation: run(n) })
+            SingleCommand::Host(HostCommand::Stopping { host: HostId(n), incarnation: run(n) })
         }
         Step::Disk(n) | Step::Spare(n) => SingleCommand::Disk(DiskCommand::Add {
             disk: disk(if matches!(step, Step::Spare(_)) { n + 10 } else { n }),
-            node: NodeId(n),
+            host: HostId(n),
             size: 10 << 30,
             path: "p".into(),
             pool: "default".into(),
@@ -212,7 +212,7 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
             SingleCommand::Segment(SegmentCommand::Grant {
                 segment: info.key,
                 expect: Epoch(info.granted.epoch.0 - u64::from(late)),
-                owner: NodeId(owner),
+                owner: HostId(owner),
                 owner_incarnation: run(owner),
                 set,
                 reason: reasons[usize::from(reason)],
@@ -224,7 +224,7 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
             let target = map.disks.values().nth(usize::from(target) % map.disks.len().max(1));
             let Some((info, d)) = pick(map, n).zip(target) else { return vec![] };
             let from = info.members[usize::from(n) % info.members.len()];
-            let to = ReplicaRef { node: d.node, disk: d.id, incarnation: d.incarnation };
+            let to = ReplicaRef { host: d.host, disk: d.id, incarnation: d.incarnation };
             SingleCommand::Copy(CopyCommand::Balance {
                 segment: info.key,
                 expect: info.granted.epoch,
@@ -240,7 +240,7 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
                 expect: granted.epoch,
                 owner: granted.owner,
                 owner_incarnation: granted.owner_incarnation,
-                set: granted.set.into_iter().filter(|r| r.node != copy.node).chain([copy]).collect(),
+                set: granted.set.into_iter().filter(|r| r.host != copy.host).chain([copy]).collect(),
                 reason: GrantReason::Add,
             })
         }
@@ -250,12 +250,12 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
             let tail = LogPosition::new(epoch, info.active.tail.lsn.next());
             SingleCommand::Segment(SegmentCommand::Activated { segment: info.key, epoch, tail })
         }
-        Step::Freed(n, node) => {
+        Step::Freed(n, host) => {
             let count = map.tombstones.len().max(1);
             let Some(key) = map.tombstones.keys().nth(usize::from(n) % count) else { return vec![] };
             SingleCommand::Copy(CopyCommand::Freed {
                 segment: *key,
-                disk: disk(node),
+                disk: disk(host),
                 map_version: map.version,
             })
         }
@@ -263,13 +263,13 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
         // The planned drops and replacements can all be applied in sequence, because each is for a different
         // segment.
         Step::Replace(away) => {
-            let away = (1..=5u16).filter(|n| away >> n & 1 == 1).map(NodeId).collect();
+            let away = (1..=5u16).filter(|n| away >> n & 1 == 1).map(HostId).collect();
             let plan = plan_replacements(map, &ExpiredOutages::without_grace_period(map, away));
             return plan.drops.into_iter().chain(plan.replacements.into_iter().map(|r| r.command)).collect();
         }
-        Step::RemoveNode(n) => SingleCommand::Node(NodeCommand::Remove { node: NodeId(n) }),
+        Step::RemoveHost(n) => SingleCommand::Host(HostCommand::Remove { host: HostId(n) }),
         Step::RemoveDisk(n) => SingleCommand::Disk(DiskCommand::Remove { disk: disk(n) }),
-        Step::Lost(n, accept_loss) => SingleCommand::Node(NodeCommand::Lost { node: NodeId(n), accept_loss }),
+        Step::Lost(n, accept_loss) => SingleCommand::Host(HostCommand::Lost { host: HostId(n), accept_loss }),
         Step::LostDisk(n, accept_loss) => {
             SingleCommand::Disk(DiskCommand::Lost { disk: disk(n), accept_loss })
         }
@@ -288,11 +288,11 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
             })
         }
         Step::Resolve(v, n) => {
-            SingleCommand::Volume(VolumeCommand::Resolve { volume: volume(map, v), node: NodeId(n) })
+            SingleCommand::Volume(VolumeCommand::Resolve { volume: volume(map, v), host: HostId(n) })
         }
         Step::Salvage(n) => SingleCommand::Volume(VolumeCommand::Salvage { volume: volume(map, n) }),
         Step::Session(nexus, n, session) if session % 4 == 3 => {
-            let (session, was) = (session - 1, GatewayId { node: NodeId(n), incarnation: run(n) });
+            let (session, was) = (session - 1, GatewayId { host: HostId(n), incarnation: run(n) });
             SingleCommand::Session(SessionCommand::Renew {
                 nexus: format!("x{nexus}"),
                 gateway: GatewayId { incarnation: ProcessIncarnation(was.incarnation.0 + 1), ..was },
@@ -303,7 +303,7 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
         }
         Step::Session(nexus, n, session) => SingleCommand::Session(SessionCommand::Register {
             nexus: format!("x{nexus}"),
-            gateway: GatewayId { node: NodeId(n), incarnation: run(n) },
+            gateway: GatewayId { host: HostId(n), incarnation: run(n) },
             session: SessionId(u64::from(session)),
             volume: volume(map, session),
             seen: map.version.saturating_sub(u64::from(session) % 3),
@@ -315,7 +315,7 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
 /// Asserts that no counter decreased and no copy vanished between two consecutive maps.
 fn compare(before: &ClusterMap, after: &ClusterMap) {
     assert!(after.version >= before.version);
-    assert!(after.next_volume >= before.next_volume && after.next_node >= before.next_node);
+    assert!(after.next_volume >= before.next_volume && after.next_host >= before.next_host);
     for (id, old) in before.segments.values().map(|old| (&old.key.segment, old)) {
         let Some(new) = after.segments.get(id) else {
             // A segment that left the map must have a tombstone (invariant I14).
@@ -359,12 +359,12 @@ fn compare(before: &ClusterMap, after: &ClusterMap) {
             None => assert!(!carries(&|copy| copy.disk == *id), "a disk was removed with a copy"),
         }
     }
-    for (id, old) in &before.nodes {
-        match after.nodes.get(id) {
-            Some(new) => assert!(new.incarnation >= old.incarnation, "a node's run fell"),
+    for (id, old) in &before.hosts {
+        match after.hosts.get(id) {
+            Some(new) => assert!(new.incarnation >= old.incarnation, "a host's run fell"),
             None => {
-                assert!(!old.state.is_responsive(), "a node was removed that answers");
-                assert!(!carries(&|copy| copy.node == *id), "a node was removed with a copy");
+                assert!(!old.state.is_responsive(), "a host was removed that answers");
+                assert!(!carries(&|copy| copy.host == *id), "a host was removed with a copy");
             }
         }
     }
@@ -414,8 +414,8 @@ fn check_index(map: &ClusterMap) {
         assert_eq!(unsettled.contains(key), !is_settled || differs, "{info:?}");
         let is_faulty = |copy: &ReplicaRef| !map.reachable(copy) || map.is_evacuating(copy.disk);
         assert!(to_repair.contains(key) || !members.iter().any(is_faulty), "{info:?}");
-        assert!(to_check.contains(key) || map.nodes[&granted.owner].incarnation == granted.owner_incarnation);
-        assert!(members.iter().all(|copy| map.segments.on_node(copy.node).any(|other| other.key == *key)));
+        assert!(to_check.contains(key) || map.hosts[&granted.owner].incarnation == granted.owner_incarnation);
+        assert!(members.iter().all(|copy| map.segments.on_host(copy.host).any(|other| other.key == *key)));
     }
 }
 
@@ -468,7 +468,7 @@ proptest! {
             }
         };
         run(&mut map, &steps);
-        let lost: BTreeSet<NodeId> = (1..=5u16).filter(|n| lost >> n & 1 == 1).map(NodeId).collect();
+        let lost: BTreeSet<HostId> = (1..=5u16).filter(|n| lost >> n & 1 == 1).map(HostId).collect();
         let before = map.clone();
         recover(&mut map, &lost);
         for (id, old) in before.segments.values().map(|old| (&old.key.segment, old)) {
@@ -477,17 +477,17 @@ proptest! {
             prop_assert_eq!(&new.members, &old.members);
             prop_assert!(new.active.set.iter().all(|copy| old.active.set.contains(copy)));
             let cut = new.active.set.len() < old.active.set.len();
-            prop_assert!(!cut || new.active.set.iter().all(|copy| !lost.contains(&copy.node)));
+            prop_assert!(!cut || new.active.set.iter().all(|copy| !lost.contains(&copy.host)));
             prop_assert!(!cut || new.active.set.len() < seal_quorum(old.active.set.len()), "cut without need");
         }
-        for (id, old) in before.nodes.iter().filter(|(_, n)| n.incarnation.0 > 0) {
-            prop_assert!(map.nodes[id].incarnation.0 > old.highest_incarnation);
+        for (id, old) in before.hosts.iter().filter(|(_, n)| n.incarnation.0 > 0) {
+            prop_assert!(map.hosts[id].incarnation.0 > old.highest_incarnation);
         }
         run(&mut map, &later);
     }
 
     #[test]
-    fn two_nodes_that_apply_the_same_commands_have_the_same_map(
+    fn two_hosts_that_apply_the_same_commands_have_the_same_map(
         steps in prop::collection::vec(step(), 1..60)
     ) {
         let (mut a, mut b) = (fresh(), fresh());

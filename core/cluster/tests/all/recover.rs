@@ -1,20 +1,20 @@
 //! Tests for recovering the map after a majority of the control plane is permanently lost. New IDs and epochs
-//! exceed all earlier ones, segments continue with their surviving copies, and lost nodes return empty.
+//! exceed all earlier ones, segments continue with their surviving copies, and lost hosts return empty.
 
 use crate::common::*;
 use holdfast_cluster::*;
 use holdfast_types::*;
 use std::collections::BTreeSet;
 
-fn lost(nodes: impl IntoIterator<Item = u16>) -> BTreeSet<NodeId> {
-    nodes.into_iter().map(NodeId).collect()
+fn lost(hosts: impl IntoIterator<Item = u16>) -> BTreeSet<HostId> {
+    hosts.into_iter().map(HostId).collect()
 }
 
-fn start(map: &mut ClusterMap, node: u16, nonce: u64) -> ProcessIncarnation {
-    let started = Command::Node(NodeCommand::Started {
-        node: NodeId(node),
+fn start(map: &mut ClusterMap, host: u16, nonce: u64) -> ProcessIncarnation {
+    let started = Command::Host(HostCommand::Started {
+        host: HostId(host),
         boot_nonce: nonce,
-        address: format!("n{node}"),
+        address: format!("n{host}"),
     });
     match apply(map, started).expect("it runs") {
         CommandResult::Incarnation(run) => run,
@@ -34,40 +34,40 @@ fn take_over(map: &mut ClusterMap) -> usize {
 }
 
 fn copies(set: &[ReplicaRef]) -> Vec<u16> {
-    set.iter().map(|r| r.node.0).collect()
+    set.iter().map(|r| r.host.0).collect()
 }
 
 #[test]
-fn the_survivor_of_two_nodes_has_all_data_and_continues() {
+fn the_survivor_of_two_hosts_has_all_data_and_continues() {
     let mut map = cluster(2, 2, 3);
     assert_eq!(losses_without(&map, &lost([2])), []);
     let before = map.clone();
     recover(&mut map, &lost([2]));
     assert_eq!(plan_grants(&map, &BTreeSet::new()).grants, [], "nobody runs yet");
     let run = start(&mut map, 1, 77);
-    assert!(run.0 > before.nodes[&NodeId(2)].highest_incarnation + (1 << 31));
+    assert!(run.0 > before.hosts[&HostId(2)].highest_incarnation + (1 << 31));
     assert_eq!(take_over(&mut map), 3);
     for (id, info) in map.segments.values().map(|info| (&info.key.segment, info)) {
         assert_eq!(copies(&info.active.set), [1], "{id}");
         assert!(info.active.epoch.0 > before.segments[id].granted.epoch.0 + (1 << 31), "{id}");
     }
-    // Add a third node. It must receive the replacements for node 2's copies without a grace period, because
-    // node 2 was declared lost.
-    let CommandResult::Node(third) =
-        apply(&mut map, Command::Node(NodeCommand::Add(new_node(3)))).expect("it is admitted")
+    // Add a third host. It must receive the replacements for host 2's copies without a grace period, because
+    // host 2 was declared lost.
+    let CommandResult::Host(third) =
+        apply(&mut map, Command::Host(HostCommand::Add(new_host(3)))).expect("it is admitted")
     else {
-        panic!("no node")
+        panic!("no host")
     };
-    assert!(third.0 > before.next_node, "a host may have joined in what was lost");
+    assert!(third.0 > before.next_host, "a host may have joined in what was lost");
     start(&mut map, third.0, 5);
     add_disk(&mut map, third.0, 0);
     let plan = plan_replacements(&map, &ExpiredOutages::default());
     assert_eq!(plan.replacements.len(), 3, "{plan:?}");
     for r in plan.replacements {
-        assert_eq!((r.from.node, r.to.node, r.reason), (NodeId(2), third, ReplacementReason::Failed));
+        assert_eq!((r.from.host, r.to.host, r.reason), (HostId(2), third, ReplacementReason::Failed));
         assert_eq!(propose(&mut map, r.command), DONE);
     }
-    apply(&mut map, Command::Node(NodeCommand::Remove { node: NodeId(2) })).expect("nothing of it is needed");
+    apply(&mut map, Command::Host(HostCommand::Remove { host: HostId(2) })).expect("nothing of it is needed");
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn possible_data_loss_is_reported_beforehand_and_accepted_by_recovery() {
     // Assume that the surviving copy never received the second START record, at `tail`. After recovery, an
     // activation that reuses this LSN must be accepted.
     recover(&mut map, &lost([]));
-    (1..=3).for_each(|node| _ = start(&mut map, node, 76));
+    (1..=3).for_each(|host| _ = start(&mut map, host, 76));
     let grant = plan_grants(&map, &BTreeSet::new()).grants[0].clone();
     assert_eq!(propose(&mut map, grant), DONE);
     activate(&mut map);
@@ -111,9 +111,9 @@ fn a_set_that_had_shrunk_to_the_survivors_loses_nothing() {
     let grant = SegmentCommand::Grant {
         segment: info(&map, 0).key,
         expect: info(&map, 0).granted.epoch,
-        owner: NodeId(owner),
+        owner: HostId(owner),
         owner_incarnation: ProcessIncarnation(1),
-        set: info(&map, 0).active.set.iter().filter(|r| r.node.0 != others[0]).copied().collect(),
+        set: info(&map, 0).active.set.iter().filter(|r| r.host.0 != others[0]).copied().collect(),
         reason: GrantReason::Drop,
     };
     assert_eq!(segment(&mut map, grant), DONE);
@@ -146,12 +146,12 @@ fn recovery_assumes_that_a_granted_set_may_have_been_activated() {
     let grant = |map: &ClusterMap, set: &[ReplicaRef], reason| SegmentCommand::Grant {
         segment: info(map, 0).key,
         expect: info(map, 0).granted.epoch,
-        owner: NodeId(owner),
+        owner: HostId(owner),
         owner_incarnation: ProcessIncarnation(1),
         set: set.to_vec(),
         reason,
     };
-    let two: Vec<_> = all.iter().filter(|r| r.node.0 != others[0]).copied().collect();
+    let two: Vec<_> = all.iter().filter(|r| r.host.0 != others[0]).copied().collect();
     let drop = grant(&map, &two, GrantReason::Drop);
     assert_eq!(segment(&mut map, drop), DONE);
     activate(&mut map);
@@ -169,17 +169,17 @@ fn recovery_assumes_that_a_granted_set_may_have_been_activated() {
 }
 
 #[test]
-fn a_lost_node_that_reappears_comes_back_empty() {
+fn a_lost_host_that_reappears_comes_back_empty() {
     let mut map = cluster(3, 3, 1);
     let nonce = map.disks[&disk_of(3, 0)].boot_nonce;
     recover(&mut map, &lost([2, 3]));
     start(&mut map, 1, 77);
     take_over(&mut map);
     let beat_of_before =
-        Command::Node(NodeCommand::Up { node: NodeId(3), incarnation: ProcessIncarnation(1) });
+        Command::Host(HostCommand::Up { host: HostId(3), incarnation: ProcessIncarnation(1) });
     apply(&mut map, beat_of_before).expect_err("a run of before is not heard");
     start(&mut map, 3, 78);
-    // The disk of the node that was declared lost must get a new, empty incarnation, even though its nonce
+    // The disk of the host that was declared lost must get a new, empty incarnation, even though its nonce
     // matches the map.
     let opened = Command::Disk(DiskCommand::Opened {
         disk: disk_of(3, 0),
@@ -189,7 +189,7 @@ fn a_lost_node_that_reappears_comes_back_empty() {
     });
     let answer = apply(&mut map, opened).expect("it is opened");
     assert_eq!(answer, CommandResult::DiskIncarnation(DiskIncarnation(2)));
-    let member = info(&map, 0).members.into_iter().find(|m| m.node == NodeId(3)).expect("a member still");
+    let member = info(&map, 0).members.into_iter().find(|m| m.host == HostId(3)).expect("a member still");
     assert_eq!(member.incarnation, DiskIncarnation(2));
     assert_eq!(copies(&info(&map, 0).active.set), [1], "and it counts only when it was resynced");
 }
@@ -223,6 +223,6 @@ fn survivors_keep_their_disks_and_tokens_are_forgotten() {
         // A segment must be active exactly if at least one of its three copies survived. Two survivors form a
         // seal quorum, and recovery makes a single survivor the whole in-sync set.
         assert_eq!(active, left > 0, "{info:?}");
-        assert!(!active || info.active.set.iter().all(|r| r.node.0 <= 2), "{info:?}");
+        assert!(!active || info.active.set.iter().all(|r| r.host.0 <= 2), "{info:?}");
     }
 }

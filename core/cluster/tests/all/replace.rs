@@ -11,7 +11,7 @@ fn owners_drop(map: &mut ClusterMap) {
     let segments: Vec<_> = map.segments.values().cloned().collect();
     for info in segments {
         let set: Vec<_> = info.active.set.iter().filter(|r| map.reachable(r)).copied().collect();
-        let owner_lives = set.iter().any(|r| r.node == info.granted.owner);
+        let owner_lives = set.iter().any(|r| r.host == info.granted.owner);
         let sealed = owner_lives && set.len() >= seal_quorum(info.active.set.len());
         if sealed && set.len() < info.active.set.len() {
             let grant = SegmentCommand::Grant {
@@ -32,25 +32,25 @@ fn none() -> ExpiredOutages {
     ExpiredOutages::default()
 }
 
-fn nodes(nodes: impl IntoIterator<Item = NodeId>) -> ExpiredOutages {
-    ExpiredOutages { nodes: nodes.into_iter().collect(), ..ExpiredOutages::default() }
+fn hosts(hosts: impl IntoIterator<Item = HostId>) -> ExpiredOutages {
+    ExpiredOutages { hosts: hosts.into_iter().collect(), ..ExpiredOutages::default() }
 }
 
-/// Returns a node that holds a copy of segment 0 without owning it, and a node that holds no copy.
+/// Returns a host that holds a copy of segment 0 without owning it, and a host that holds no copy.
 fn follower_and_spare(map: &ClusterMap) -> (u16, u16) {
     let info = info(map, 0);
-    let follower = info.members.iter().find(|m| m.node != info.granted.owner).expect("another copy");
-    let spare = map.nodes.keys().find(|n| info.members.iter().all(|m| m.node != **n)).expect("a spare node");
-    (follower.node.0, spare.0)
+    let follower = info.members.iter().find(|m| m.host != info.granted.owner).expect("another copy");
+    let spare = map.hosts.keys().find(|n| info.members.iter().all(|m| m.host != **n)).expect("a spare host");
+    (follower.host.0, spare.0)
 }
 
 #[test]
-fn a_node_that_stays_away_is_replaced_only_after_the_wait_and_only_out_of_the_set() {
+fn a_host_that_stays_away_is_replaced_only_after_the_wait_and_only_out_of_the_set() {
     let mut map = cluster(4, 3, 1);
     let (lost, spare) = follower_and_spare(&map);
     down(&mut map, lost);
     assert_eq!(plan_replacements(&map, &none()), ReplacementPlan::default(), "it may come back");
-    let away = nodes([NodeId(lost)]);
+    let away = hosts([HostId(lost)]);
     let plan = plan_replacements(&map, &away);
     assert!(plan.drops.is_empty() && plan.replacements.is_empty(), "its owner has not dropped it: {plan:?}");
     owners_drop(&mut map);
@@ -74,7 +74,7 @@ fn a_node_that_stays_away_is_replaced_only_after_the_wait_and_only_out_of_the_se
 }
 
 #[test]
-fn a_failed_disk_is_dropped_and_replaced_at_once_by_its_nodes_other_disk() {
+fn a_failed_disk_is_dropped_and_replaced_at_once_by_its_hosts_other_disk() {
     let mut map = cluster(4, 3, 1);
     let (lost, _) = follower_and_spare(&map);
     add_disk(&mut map, lost, 1);
@@ -100,7 +100,7 @@ fn a_failed_disk_leaves_the_set_although_no_other_one_can_take_its_place() {
     let failed = Command::Disk(DiskCommand::Failed { disk: disk_of(3, 0), incarnation: DiskIncarnation(1) });
     apply(&mut map, failed).expect("it fails");
     let mut plans = 0;
-    while map.segments.values().any(|s| s.active.set.iter().any(|r| r.node == NodeId(3))) {
+    while map.segments.values().any(|s| s.active.set.iter().any(|r| r.host == HostId(3))) {
         owners_take_over(&mut map);
         let plan = plan_replacements(&map, &none());
         assert!(plan.replacements.is_empty() && plan.unplaced.len() == 40, "{plan:?}");
@@ -118,7 +118,7 @@ fn a_failed_disk_leaves_the_set_although_no_other_one_can_take_its_place() {
 fn a_copy_on_an_emptied_disk_leaves_the_set() {
     let mut map = cluster(3, 3, 1);
     let owner = info(&map, 0).granted.owner;
-    let anew = info(&map, 0).members.iter().find(|m| m.node != owner).expect("another copy").node.0;
+    let anew = info(&map, 0).members.iter().find(|m| m.host != owner).expect("another copy").host.0;
     let begin = Command::Disk(DiskCommand::NewIncarnation {
         disk: disk_of(anew, 0),
         expect: DiskIncarnation(1),
@@ -129,14 +129,14 @@ fn a_copy_on_an_emptied_disk_leaves_the_set() {
     assert_eq!((plan.drops.len(), plan.replacements.len()), (1, 0), "{plan:?}");
     assert_eq!(propose(&mut map, plan.drops[0].clone()), DONE);
     activate(&mut map);
-    assert!(info(&map, 0).active.set.iter().all(|r| r.node != NodeId(anew)));
+    assert!(info(&map, 0).active.set.iter().all(|r| r.host != HostId(anew)));
     assert_eq!(plan_replacements(&map, &none()), ReplacementPlan::default());
 }
 
 #[test]
-fn only_disks_are_replaced_while_more_than_a_third_of_the_nodes_is_down() {
+fn only_disks_are_replaced_while_more_than_a_third_of_the_hosts_is_down() {
     let mut map = cluster(5, 3, 8);
-    let away = nodes([NodeId(4), NodeId(5)]);
+    let away = hosts([HostId(4), HostId(5)]);
     down(&mut map, 5);
     owners_drop_and_take_over(&mut map);
     assert!(!plan_replacements(&map, &away).replacements.is_empty(), "one of five");
@@ -144,7 +144,7 @@ fn only_disks_are_replaced_while_more_than_a_third_of_the_nodes_is_down() {
     owners_drop_and_take_over(&mut map);
     let plan = plan_replacements(&map, &away);
     assert_eq!(plan, ReplacementPlan::default(), "two of five: an outage, not a host");
-    // Copies on a failed disk must be replaced even while two of the five nodes are down. Unlike a node
+    // Copies on a failed disk must be replaced even while two of the five hosts are down. Unlike a host
     // outage, a reported disk failure is known to be permanent.
     let failed = Command::Disk(DiskCommand::Failed { disk: disk_of(1, 0), incarnation: DiskIncarnation(1) });
     apply(&mut map, failed).expect("it fails");
@@ -170,7 +170,7 @@ fn owners_take_over(map: &mut ClusterMap) {
 #[test]
 fn only_a_few_copies_are_in_flight_at_a_time() {
     let mut map = cluster(4, 3, 40);
-    let away = nodes([NodeId(4)]);
+    let away = hosts([HostId(4)]);
     down(&mut map, 4);
     owners_drop_and_take_over(&mut map);
     let plan = plan_replacements(&map, &away);
@@ -207,10 +207,10 @@ fn only_a_few_copies_are_in_flight_at_a_time() {
 fn without_a_spare_disk_the_plan_says_where_room_is_missing() {
     let mut map = cluster(3, 3, 1);
     let info = info(&map, 0);
-    let lost = *info.members.iter().find(|m| m.node != info.granted.owner).expect("another copy");
-    down(&mut map, lost.node.0);
+    let lost = *info.members.iter().find(|m| m.host != info.granted.owner).expect("another copy");
+    down(&mut map, lost.host.0);
     owners_drop(&mut map);
-    let plan = plan_replacements(&map, &nodes([lost.node]));
+    let plan = plan_replacements(&map, &hosts([lost.host]));
     let unplaced =
         Unplaced { segment: info.key, copy: lost, pool: "default".into(), reason: ReplacementReason::Away };
     assert_eq!((plan.replacements, plan.unplaced), (vec![], vec![unplaced]));
@@ -220,9 +220,9 @@ fn without_a_spare_disk_the_plan_says_where_room_is_missing() {
 fn invalid_replacements_are_refused_and_outdated_ones_are_stale() {
     let mut map = cluster(5, 3, 1);
     let (lost, spare) = follower_and_spare(&map);
-    let copy = |node: u16| ReplicaRef {
-        node: NodeId(node),
-        disk: disk_of(node, 0),
+    let copy = |host: u16| ReplicaRef {
+        host: HostId(host),
+        disk: disk_of(host, 0),
         incarnation: DiskIncarnation(1),
     };
     let replace = |map: &ClusterMap, from, to| {
@@ -237,11 +237,11 @@ fn invalid_replacements_are_refused_and_outdated_ones_are_stale() {
     let granted = info(&map, 0).granted;
     assert_eq!(propose(&mut map, early), SegmentCommandResult::Stale { granted: granted.epoch });
     let owner = replace(&map, from, copy(granted.owner.0));
-    assert_eq!(propose(&mut map, owner), REFUSED, "that node has a copy");
+    assert_eq!(propose(&mut map, owner), REFUSED, "that host has a copy");
     let older = replace(&map, from, ReplicaRef { incarnation: DiskIncarnation(0), ..to });
     assert_eq!(propose(&mut map, older), REFUSED, "another incarnation of the disk");
     let itself = replace(&map, from, from);
-    assert_eq!(propose(&mut map, itself), REFUSED, "its node is down, and it is the same disk");
+    assert_eq!(propose(&mut map, itself), REFUSED, "its host is down, and it is the same disk");
     let full = Command::Disk(DiskCommand::Free { disk: to.disk, size: 10 << 30, free: 0 });
     apply(&mut map, full).expect("it is full");
     let no_room = replace(&map, from, to);
@@ -260,7 +260,7 @@ fn invalid_replacements_are_refused_and_outdated_ones_are_stale() {
         reason: GrantReason::Add,
     };
     assert_eq!(segment(&mut map, add), DONE);
-    let other = (1..=5).find(|n| s.members.iter().all(|m| m.node.0 != *n) && *n != lost).expect("a fifth");
+    let other = (1..=5).find(|n| s.members.iter().all(|m| m.host.0 != *n) && *n != lost).expect("a fifth");
     let added = replace(&map, to, copy(other));
     assert_eq!(propose(&mut map, added), REFUSED, "it is in the granted S");
 }
@@ -271,12 +271,12 @@ fn the_old_copy_is_freed_when_it_is_back_and_no_copy_is_placed_over_it_before() 
     let (lost, spare) = follower_and_spare(&map);
     down(&mut map, lost);
     owners_drop(&mut map);
-    let first = plan_replacements(&map, &nodes([NodeId(lost)])).replacements[0].clone();
+    let first = plan_replacements(&map, &hosts([HostId(lost)])).replacements[0].clone();
     assert_eq!(propose(&mut map, first.command), DONE);
-    // The lost node returns, and the replacement disk fails before its resync completes. The copy must not
-    // move back to the returned node until the old copy there is freed.
+    // The lost host returns, and the replacement disk fails before its resync completes. The copy must not
+    // move back to the returned host until the old copy there is freed.
     let started =
-        Command::Node(NodeCommand::Started { node: NodeId(lost), boot_nonce: 9, address: "x".into() });
+        Command::Host(HostCommand::Started { host: HostId(lost), boot_nonce: 9, address: "x".into() });
     apply(&mut map, started).expect("it is back");
     let failed =
         Command::Disk(DiskCommand::Failed { disk: disk_of(spare, 0), incarnation: DiskIncarnation(1) });
@@ -316,7 +316,7 @@ fn a_deleted_volume_frees_its_copies_and_those_that_were_replaced() {
     let (lost, _) = follower_and_spare(&map);
     down(&mut map, lost);
     owners_drop(&mut map);
-    let r = plan_replacements(&map, &nodes([NodeId(lost)])).replacements[0].clone();
+    let r = plan_replacements(&map, &hosts([HostId(lost)])).replacements[0].clone();
     assert_eq!(propose(&mut map, r.command), DONE);
     apply(&mut map, Command::Volume(VolumeCommand::Delete { volume: VolumeId(1) })).expect("it is deleted");
     assert_eq!(map.tombstones[&r.segment].copies.len(), 4);
@@ -346,8 +346,8 @@ fn grant_set(map: &mut ClusterMap, index: u32, reason: GrantReason, set: Vec<Rep
     assert_eq!(segment(map, grant), DONE);
 }
 
-fn leave(map: &mut ClusterMap, index: u32, node: u16) {
-    let set = info(map, index).active.set.into_iter().filter(|r| r.node.0 != node).collect();
+fn leave(map: &mut ClusterMap, index: u32, host: u16) {
+    let set = info(map, index).active.set.into_iter().filter(|r| r.host.0 != host).collect();
     grant_set(map, index, GrantReason::Drop, set);
     activate(map);
 }
@@ -377,7 +377,7 @@ fn copies_on_a_silent_disk_are_replaced_after_the_grace_period() {
     let plan = plan_replacements(&map, &late);
     assert_eq!((plan.drops.len(), plan.replacements.len()), (1, 0), "first it leaves S: {plan:?}");
     leave(&mut map, 0, follower);
-    let r = plan_replacements(&map, &late).replacements.pop().expect("there is a spare node");
+    let r = plan_replacements(&map, &late).replacements.pop().expect("there is a spare host");
     assert_eq!((r.from.disk, r.to.disk, r.reason), (from, to, ReplacementReason::Silent));
 }
 
@@ -424,11 +424,11 @@ fn a_copy_that_lacks_room_moves_after_the_wait_to_a_disk_with_room_for_all_of_it
 #[test]
 fn free_space_or_resync_progress_restarts_the_grace_period() {
     let mut map = cluster(3, 3, 2);
-    let node =
+    let host =
         (1..=3).find(|n| (0..2).all(|i| info(&map, i).granted.owner.0 != *n)).expect("it owns nothing");
-    leave(&mut map, 0, node);
-    leave(&mut map, 1, node);
-    let full = disk_of(node, 0);
+    leave(&mut map, 0, host);
+    leave(&mut map, 1, host);
+    let full = disk_of(host, 0);
     let mut patience = OutageTracker::default();
     free(&mut map, full, 0);
     assert!(expired_at(&mut patience, 0, &map).copies.is_empty());
@@ -455,9 +455,9 @@ fn free_space_or_resync_progress_restarts_the_grace_period() {
     );
     free(&mut map, full, 0);
     assert!(expired_at(&mut patience, 31, &map).copies.is_empty());
-    down(&mut map, node);
+    down(&mut map, host);
     expired_at(&mut patience, 35, &map);
-    let up = Command::Node(NodeCommand::Up { node: NodeId(node), incarnation: ProcessIncarnation(1) });
+    let up = Command::Host(HostCommand::Up { host: HostId(host), incarnation: ProcessIncarnation(1) });
     apply(&mut map, up).expect("it is back");
     assert!(expired_at(&mut patience, 41, &map).copies.is_empty(), "it was away in between");
 }
@@ -465,20 +465,20 @@ fn free_space_or_resync_progress_restarts_the_grace_period() {
 #[test]
 fn one_copy_at_a_time_leaves_a_full_disk_and_a_target_is_not_promised_twice() {
     let mut map = cluster(5, 3, 10);
-    let follows = |map: &ClusterMap, index: u32, node: u16| {
+    let follows = |map: &ClusterMap, index: u32, host: u16| {
         let info = info(map, index);
-        info.granted.owner.0 != node && info.members.iter().any(|m| m.node.0 == node)
+        info.granted.owner.0 != host && info.members.iter().any(|m| m.host.0 == host)
     };
-    let on = |map: &ClusterMap, node| (0..10).filter(|i| follows(map, *i, node)).collect::<Vec<u32>>();
-    let node = (1..=5).max_by_key(|n| on(&map, *n).len()).expect("there are five");
-    let on_it = on(&map, node);
+    let on = |map: &ClusterMap, host| (0..10).filter(|i| follows(map, *i, host)).collect::<Vec<u32>>();
+    let host = (1..=5).max_by_key(|n| on(&map, *n).len()).expect("there are five");
+    let on_it = on(&map, host);
     assert!(on_it.len() > 2, "{on_it:?}");
-    on_it.iter().for_each(|i| leave(&mut map, *i, node));
-    let full = disk_of(node, 0);
+    on_it.iter().for_each(|i| leave(&mut map, *i, host));
+    let full = disk_of(host, 0);
     free(&mut map, full, 0);
     // Give every other disk space for exactly one copy.
     (0..10).for_each(|index| set_size(&mut map, index, 1 << 30));
-    (1..=5).filter(|n| *n != node).for_each(|n| free(&mut map, disk_of(n, 0), 2 << 30));
+    (1..=5).filter(|n| *n != host).for_each(|n| free(&mut map, disk_of(n, 0), 2 << 30));
     let all = ExpiredOutages::without_grace_period(&map, BTreeSet::new());
     assert_eq!(all.copies.len(), on_it.len());
     let mut taken = BTreeSet::new();

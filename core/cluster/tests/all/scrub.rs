@@ -18,13 +18,13 @@ fn every_segment_is_due_once_a_period_at_its_owner_and_the_work_is_spread() {
     let mut busiest = 0;
     while from < start + 2 * WEEK {
         let to = (from + step).min(start + 2 * WEEK);
-        for node in map.nodes.keys() {
-            let due = due_for_scrub(&map, *node, UnixSeconds(from), UnixSeconds(to), WEEK);
+        for host in map.hosts.keys() {
+            let due = due_for_scrub(&map, *host, UnixSeconds(from), UnixSeconds(to), WEEK);
             assert!(due.is_sorted());
             busiest = busiest.max(if step >= 3600 { due.len() } else { 0 });
             for (at, segment) in due {
                 assert!(at > UnixSeconds(from) && at <= UnixSeconds(to));
-                assert_eq!(map.segments[&segment.segment].granted.owner, *node);
+                assert_eq!(map.segments[&segment.segment].granted.owner, *host);
                 seen.entry(segment).or_default().push(at.0);
             }
         }
@@ -41,8 +41,8 @@ fn every_segment_is_due_once_a_period_at_its_owner_and_the_work_is_spread() {
 fn nothing_is_due_without_a_period_or_an_owner() {
     let mut map = cluster(3, 3, 4);
     let all = |map: &ClusterMap, every| -> usize {
-        let due = |n: &NodeId| due_for_scrub(map, *n, UnixSeconds(0), UnixSeconds(every), every).len();
-        map.nodes.keys().map(due).sum()
+        let due = |n: &HostId| due_for_scrub(map, *n, UnixSeconds(0), UnixSeconds(every), every).len();
+        map.hosts.keys().map(due).sum()
     };
     assert_eq!((all(&map, 0), all(&map, 1), all(&map, 60)), (0, 4, 4));
     // Segments are not due while their takeover awaits activation.

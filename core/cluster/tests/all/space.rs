@@ -78,7 +78,7 @@ fn a_refusal_has_the_figures_of_the_disk_that_lacks_most_and_changes_nothing() {
         .expect_err("it does not fit");
     assert_eq!(
         refused.to_string(),
-        "too little space: the job needs up to 300 MiB, but disk /dev/sd0 of node 2 has 512 MiB free and keeps \
+        "too little space: the job needs up to 300 MiB, but disk /dev/sd0 of host 2 has 512 MiB free and keeps \
          422.40 MiB for other writes"
     );
     assert_eq!(map, before);
@@ -177,12 +177,12 @@ fn with_lost_copy() -> (ClusterMap, DiskId) {
     let mut map = cluster(3, 3, 1);
     set_size(&mut map, 0, 3 * GIB);
     let lost = *info(&map, 0).members.last().expect("a copy");
-    add_disk(&mut map, lost.node.0, 1);
+    add_disk(&mut map, lost.host.0, 1);
     must(&mut map, Command::Disk(DiskCommand::Failed { disk: lost.disk, incarnation: lost.incarnation }));
     let drop = plan(&map).drops.remove(0);
     assert_eq!(propose(&mut map, drop), DONE);
     activate(&mut map);
-    (map, disk_of(lost.node.0, 1))
+    (map, disk_of(lost.host.0, 1))
 }
 
 #[test]
@@ -216,9 +216,9 @@ fn a_rebuild_pauses_on_a_disk_that_becomes_nearly_full_and_then_leaves_it() {
     let mut joining = map.clone();
     assert_eq!(add(&mut joining, &info(&map, 0), rebuild.to), DONE);
     assert!(!joining.is_paused_copy(rebuild.segment.segment, spare), "the activation needs it");
-    add_disk(&mut map, rebuild.to.node.0, 2);
+    add_disk(&mut map, rebuild.to.host.0, 2);
     let again = plan(&map).replacements.remove(0);
-    assert_eq!((again.from.disk, again.to.disk), (spare, disk_of(rebuild.to.node.0, 2)));
+    assert_eq!((again.from.disk, again.to.disk), (spare, disk_of(rebuild.to.host.0, 2)));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use crate::protection::{DAY, DEMO, HOUR, names, start, take};
 use holdfast_cluster::*;
 use holdfast_director::Leader;
 use holdfast_director::schedules::{due_backup_job, due_snapshots};
-use holdfast_types::{NodeId, SnapshotKind, Time};
+use holdfast_types::{HostId, SnapshotKind, Time};
 use std::collections::BTreeSet;
 
 /// Monday, 2026-12-21, 00:00 UTC.
@@ -47,7 +47,7 @@ fn history(every_seconds: u64, retention: Retention, error: Error) -> Vec<BTreeS
         let days = seconds.checked_sub(FAULT).map_or(0, error);
         let clock = (MONDAY + seconds).saturating_add_signed(days * DAY as i64);
         decide(&mut leader, &mut map, at(seconds), clock);
-        if (1..=3).any(|node| !due_snapshots(&map, NodeId(node), UnixSeconds(clock)).is_empty()) {
+        if (1..=3).any(|host| !due_snapshots(&map, HostId(host), UnixSeconds(clock)).is_empty()) {
             take(&mut map, &seconds.to_string(), SnapshotKind::Scheduled, clock);
         }
         names(&map).iter().map(|name| name.parse().expect("a number")).collect()
@@ -109,11 +109,11 @@ fn the_uptime_counts_neither_idle_time_nor_time_without_a_quorum() {
 
 #[test]
 fn a_new_leader_continues_the_step_and_late_steps_do_not_add_up() {
-    let (mut map, mut nodes) = (with_bin_entry(MONDAY), [Leader::new(TERMS), Leader::new(TERMS)]);
+    let (mut map, mut hosts) = (with_bin_entry(MONDAY), [Leader::new(TERMS), Leader::new(TERMS)]);
     for round in 0..20_000 {
         let now = Time(round * 1_700_000_000);
-        decide(&mut nodes[round as usize / 100 % 2], &mut map, now, MONDAY);
-        nodes.iter_mut().for_each(|node| node.observe_map(now, &map));
+        decide(&mut hosts[round as usize / 100 % 2], &mut map, now, MONDAY);
+        hosts.iter_mut().for_each(|host| host.observe_map(now, &map));
         let lag = (now.0 / 1_000_000_000).checked_sub(map.uptime.0);
         assert!(lag.is_some_and(|lag| lag <= 602), "{lag:?} in round {round}");
     }
@@ -137,7 +137,7 @@ fn attempts_that_are_dated_in_the_future_delay_no_job() {
     let state = BackupState { attempt: attempt(Some("failed")), ..BackupState::default() };
     map.backups.insert((DEMO, "nas".into()), state.into());
     for _ in 0..3 {
-        let job = (1..=3).find_map(|node| due_backup_job(&map, NodeId(node), UnixSeconds(MONDAY)));
+        let job = (1..=3).find_map(|host| due_backup_job(&map, HostId(host), UnixSeconds(MONDAY)));
         let job = job.expect("a backup, a verification and a pruning are due");
         let (task, now) = (NewTask::default().into(), UnixSeconds(MONDAY));
         let is_backup = matches!(job.work, BackupWork::Store { .. });

@@ -4,7 +4,7 @@ use crate::common::*;
 use crate::protection::{DAY, DEMO, NIGHTLY, add_nightly, names, start, take};
 use holdfast_cluster::*;
 use holdfast_director::schedules::{due_backup_job, due_descriptions};
-use holdfast_types::{NodeId, SnapshotKind, VolumeId};
+use holdfast_types::{HostId, SnapshotKind, VolumeId};
 
 const NOW: UnixSeconds = UnixSeconds(100 * DAY);
 
@@ -54,8 +54,8 @@ fn damage(map: &mut ClusterMap, differing: Option<&str>) {
 }
 
 fn begin(map: &mut ClusterMap, work: BackupWork) -> Result<TaskId, CommandError> {
-    let (node, job) = (NodeId(1), BackupJob { target: "nas".into(), work });
-    let task = NewTask { node, run: map.nodes[&node].incarnation, ..NewTask::default() }.into();
+    let (host, job) = (HostId(1), BackupJob { target: "nas".into(), work });
+    let task = NewTask { host, run: map.hosts[&host].incarnation, ..NewTask::default() }.into();
     apply(map, Command::Backup(BackupCommand::Begin { job, task, now: NOW })).map(|_| TaskId(map.last_task))
 }
 
@@ -64,7 +64,7 @@ fn check(map: &mut ClusterMap, result: CheckResult) {
 }
 
 fn prunes(map: &ClusterMap) -> bool {
-    due_backup_job(map, NodeId(1), NOW).is_some_and(|job| job.work == BackupWork::Prune)
+    due_backup_job(map, HostId(1), NOW).is_some_and(|job| job.work == BackupWork::Prune)
 }
 
 fn expired(map: &ClusterMap) -> Vec<&'static str> {
@@ -179,7 +179,7 @@ fn a_repository_cannot_be_added_under_a_second_name() {
 }
 
 fn checks(map: &ClusterMap, now: u64) -> bool {
-    due_backup_job(map, NodeId(1), UnixSeconds(now))
+    due_backup_job(map, HostId(1), UnixSeconds(now))
         .is_some_and(|job| job.work == BackupWork::Verify { backup: None })
 }
 
@@ -240,7 +240,7 @@ fn a_description_is_stored_soon_after_a_change_or_a_failure_and_looked_for_daily
             &mut map,
             BackupCommand::Site(SiteCommand::Described { target: "nas".into(), digest: 1, attempt }),
         );
-        due_descriptions(&map, NodeId(1), UnixSeconds(NOW.0 + seconds), |_| digest) == ["nas"]
+        due_descriptions(&map, HostId(1), UnixSeconds(NOW.0 + seconds), |_| digest) == ["nas"]
     };
     assert!(!is_due(None, 60, 2) && !is_due(None, DAY - 1, 1));
     assert!(is_due(None, 300, 2) && is_due(Some("away"), 300, 1) && is_due(None, DAY, 1));

@@ -8,7 +8,7 @@ use holdfast_types::*;
 const HOUR: u64 = 3600;
 const DAY: u64 = 24 * HOUR;
 
-/// A leader and its map: three nodes with three copies of six segments.
+/// A leader and its map: three hosts with three copies of six segments.
 struct Rig {
     map: ClusterMap,
     leader: Leader,
@@ -17,14 +17,14 @@ struct Rig {
 impl Rig {
     fn new(terms: LeaderTimeouts) -> Self {
         let mut map = cluster(3, 3, 6);
-        (1..=3).for_each(|node| set_used(&mut map, disk_of(node, 0), 6 << 30));
+        (1..=3).for_each(|host| set_used(&mut map, disk_of(host, 0), 6 << 30));
         Self { map, leader: Leader::new(terms) }
     }
 
-    /// Returns a rig that does not balance, with an empty second disk on each of `nodes`.
-    fn with_spares(nodes: &[u16]) -> Self {
+    /// Returns a rig that does not balance, with an empty second disk on each of `hosts`.
+    fn with_spares(hosts: &[u16]) -> Self {
         let mut rig = Self::new(LeaderTimeouts { balance_pause: None, ..TERMS });
-        nodes.iter().for_each(|node| add_disk(&mut rig.map, *node, 1));
+        hosts.iter().for_each(|host| add_disk(&mut rig.map, *host, 1));
         rig
     }
 
@@ -42,13 +42,13 @@ impl Rig {
         self.map.evacuating().collect()
     }
 
-    fn slow(&mut self, node: u16, slow: bool) {
-        let (disk, incarnation) = (disk_of(node, 0), DiskIncarnation(1));
+    fn slow(&mut self, host: u16, slow: bool) {
+        let (disk, incarnation) = (disk_of(host, 0), DiskIncarnation(1));
         must_apply(&mut self.map, Command::Disk(DiskCommand::Slow { disk, incarnation, slow }));
     }
 
-    fn damage(&mut self, node: u16, extents: std::ops::Range<usize>, now: u64) {
-        let (disk, now) = (disk_of(node, 0), UnixSeconds(now));
+    fn damage(&mut self, host: u16, extents: std::ops::Range<usize>, now: u64) {
+        let (disk, now) = (disk_of(host, 0), UnixSeconds(now));
         let segment = SegmentId { volume: VolumeId(1), index: 0 };
         for extent in extents.map(|n| ExtentIndex(n as u32)) {
             must_apply(
@@ -97,7 +97,7 @@ fn a_disk_is_evacuated_only_after_it_was_slow_without_a_break() {
 #[test]
 fn nothing_is_evacuated_if_most_disks_are_slow_or_the_feature_is_off() {
     let mut rig = Rig::with_spares(&[1]);
-    (1..=3).for_each(|node| rig.slow(node, true));
+    (1..=3).for_each(|host| rig.slow(host, true));
     assert_eq!([0, DAY].map(|seconds| rig.evacuating(seconds)), [[], []]);
     let mut rig = Rig::with_spares(&[1]);
     rig.leader = Leader::new(LeaderTimeouts { evacuate_after: None, ..TERMS });
@@ -123,12 +123,12 @@ fn a_failing_disk_waits_for_a_target_with_room_and_for_all_hosts() {
     let mut rig = Rig::with_spares(&[2]);
     (0..6).for_each(|index| set_size(&mut rig.map, index, 960 << 20));
     rig.damage(1, 0..FAILING_EXTENTS, 0);
-    assert_eq!(rig.evacuating(0), [], "node 2 has a copy of each segment");
+    assert_eq!(rig.evacuating(0), [], "host 2 has a copy of each segment");
     add_disk(&mut rig.map, 1, 1);
     set_used(&mut rig.map, disk_of(1, 1), 4 << 30);
     assert_eq!(rig.evacuating(100), [], "the target would be full");
     set_used(&mut rig.map, disk_of(1, 1), 3 << 30);
-    let maintenance = |on| Command::Node(NodeCommand::SetMaintenance { node: NodeId(3), on, now: CLOCK });
+    let maintenance = |on| Command::Host(HostCommand::SetMaintenance { host: HostId(3), on, now: CLOCK });
     must_apply(&mut rig.map, maintenance(true));
     assert_eq!(rig.evacuating(200), []);
     must_apply(&mut rig.map, maintenance(false));
@@ -138,7 +138,7 @@ fn a_failing_disk_waits_for_a_target_with_room_and_for_all_hosts() {
 #[test]
 fn the_next_failing_disk_waits_until_the_first_is_removed() {
     let mut rig = Rig::with_spares(&[1, 2]);
-    (1..=2).for_each(|node| rig.damage(node, 0..FAILING_EXTENTS, 0));
+    (1..=2).for_each(|host| rig.damage(host, 0..FAILING_EXTENTS, 0));
     for round in 0..5 {
         assert_eq!(rig.evacuating(100 * round), [disk_of(1, 0)]);
         finish_moves(&mut rig.map);

@@ -10,10 +10,10 @@ use holdfast_director::outage::volumes_blocked_without;
 use holdfast_liveness::Liveness;
 use holdfast_types::*;
 
-fn start(map: &mut ClusterMap, vm: u64, node: u16) {
+fn start(map: &mut ClusterMap, vm: u64, host: u16) {
     must_apply(
         map,
-        Command::Vm(VmCommand::Start { vm: VmId(vm), expect: None, node: NodeId(node), now: CLOCK }),
+        Command::Vm(VmCommand::Start { vm: VmId(vm), expect: None, host: HostId(host), now: CLOCK }),
     );
 }
 
@@ -22,7 +22,7 @@ fn failover_simulation_finds_unplaceable_vms_and_respects_priority() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a", "b", "c", "d", "e", "f"], 400);
     (1..=6).for_each(|vm| start(&mut map, vm, (vm as u16 - 1) / 2 + 1));
-    let goes = predict_failover(&map, &[1, 2, 3].map(NodeId), NodeId(1), CLOCK);
+    let goes = predict_failover(&map, &[1, 2, 3].map(HostId), HostId(1), CLOCK);
     assert_eq!(goes.len(), 2);
     assert!(
         goes.iter().all(|l| l.to.as_ref().is_err_and(|why| why.contains("no host has 532 MiB"))),
@@ -37,8 +37,8 @@ fn failover_simulation_finds_unplaceable_vms_and_respects_priority() {
     );
     must_apply(&mut map, Command::Vm(VmCommand::Ended { vm: VmId(6), process, ended: ended.into() }));
     map.vms.get_mut(&VmId(2)).unwrap().make_mut().settings_mut().priority = 1;
-    let goes = predict_failover(&map, &[1, 2, 3].map(NodeId), NodeId(1), CLOCK);
-    assert_eq!((goes[0].name.as_str(), goes[0].to.clone()), ("b", Ok(NodeId(3))));
+    let goes = predict_failover(&map, &[1, 2, 3].map(HostId), HostId(1), CLOCK);
+    assert_eq!((goes[0].name.as_str(), goes[0].to.clone()), ("b", Ok(HostId(3))));
     assert!(goes[1].to.is_err());
 }
 
@@ -46,7 +46,7 @@ fn failover_simulation_finds_unplaceable_vms_and_respects_priority() {
 fn a_new_vm_leaves_room_for_the_loss_of_a_host() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a", "b", "c", "d"], 400);
-    [1, 2, 3, 2].into_iter().zip(1..).for_each(|(node, vm)| start(&mut map, vm, node));
+    [1, 2, 3, 2].into_iter().zip(1..).for_each(|(host, vm)| start(&mut map, vm, host));
     let new = |memory_mib| {
         let disk = NewDisk {
             name: "new".into(),
@@ -59,7 +59,7 @@ fn a_new_vm_leaves_room_for_the_loss_of_a_host() {
         NewVm { name: "new".into(), uuid: 1000, spec, disks: vec![disk.into()], ..NewVm::default() }
     };
     assert!(has_failover_capacity_for(&map, &new(100), CLOCK));
-    assert!(!has_failover_capacity_for(&map, &new(450), CLOCK), "the two of node 2 would not find a place");
+    assert!(!has_failover_capacity_for(&map, &new(450), CLOCK), "the two of host 2 would not find a place");
     let mut without_ha = new(450);
     without_ha.spec.make_mut().settings.make_mut().high_availability = false;
     assert!(has_failover_capacity_for(&map, &without_ha, CLOCK));
@@ -84,12 +84,12 @@ fn a_disarmed_cluster_starts_no_vm_of_a_dead_host() {
     let mut map = cluster(3, 3, 3);
     vms_with_copies(&mut map, &["a"], 400, 3);
     start(&mut map, 1, 1);
-    let incarnation = map.nodes[&NodeId(1)].incarnation;
-    must_apply(&mut map, Command::Node(NodeCommand::Down { node: NodeId(1), incarnation }));
+    let incarnation = map.hosts[&HostId(1)].incarnation;
+    must_apply(&mut map, Command::Host(HostCommand::Down { host: HostId(1), incarnation }));
     must_apply(&mut map, Command::Vm(VmCommand::DisarmHa { until: UnixSeconds(2000) }));
     let mut leader = Leader::new(TERMS);
     let mut seen = all_alive(&map);
-    seen.get_mut(&NodeId(1)).unwrap().liveness = Liveness::Dead;
+    seen.get_mut(&HostId(1)).unwrap().liveness = Liveness::Dead;
     leader.observe_map(at(0), &map);
     assert!(leader.decide(at(60), UnixSeconds(1999), &map, &seen).starts.is_empty());
     assert_eq!(leader.decide(at(60), UnixSeconds(2000), &map, &seen).starts.len(), 1);
@@ -100,19 +100,19 @@ fn an_isolated_host_assumes_failover_unless_it_holds_the_vms_disks() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a"], 400);
     let alone = |map: &ClusterMap, hears: &[u16]| {
-        let node = map.segments.values().next().unwrap().members[0].node;
-        may_run_elsewhere(map, node, &contact(3, hears.iter().copied()), &map.vms[&VmId(1)])
+        let host = map.segments.values().next().unwrap().members[0].host;
+        may_run_elsewhere(map, host, &contact(3, hears.iter().copied()), &map.vms[&VmId(1)])
     };
     assert!(!alone(&map, &[]), "its disk has one copy, which is here");
     let members = map.segments.values().next().unwrap().members.clone();
-    let elsewhere = (1..=3).map(NodeId).find(|n| *n != members[0].node).unwrap();
+    let elsewhere = (1..=3).map(HostId).find(|n| *n != members[0].host).unwrap();
     let vm = map.vms[&VmId(1)].clone();
     assert!(may_run_elsewhere(&map, elsewhere, &contact(3, []), &vm));
     assert!(
         !may_run_elsewhere(
             &map,
             elsewhere,
-            &contact(3, (1..=3).filter(|other| *other != members[0].node.0)),
+            &contact(3, (1..=3).filter(|other| *other != members[0].host.0)),
             &vm
         ),
         "it hears a majority"
@@ -124,9 +124,9 @@ fn an_isolated_host_assumes_failover_unless_it_holds_the_vms_disks() {
     );
 }
 
-fn down(map: &mut ClusterMap, node: NodeId) {
-    let incarnation = map.nodes[&node].incarnation;
-    must_apply(map, Command::Node(NodeCommand::Down { node, incarnation }));
+fn down(map: &mut ClusterMap, host: HostId) {
+    let incarnation = map.hosts[&host].incarnation;
+    must_apply(map, Command::Host(HostCommand::Down { host, incarnation }));
 }
 
 #[test]
@@ -134,19 +134,19 @@ fn no_restart_is_promised_if_the_failure_would_leave_no_majority() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a"], 100);
     start(&mut map, 1, 2);
-    let voters = [1, 2, 3].map(NodeId);
+    let voters = [1, 2, 3].map(HostId);
     assert!(unprotected_vms(&map, &voters, CLOCK).is_empty());
-    down(&mut map, NodeId(1));
-    assert!(vms_without_capacity(&map, CLOCK).next().is_none(), "node 3 has the memory");
-    let goes = predict_failover(&map, &voters, NodeId(2), CLOCK);
+    down(&mut map, HostId(1));
+    assert!(vms_without_capacity(&map, CLOCK).next().is_none(), "host 3 has the memory");
+    let goes = predict_failover(&map, &voters, HostId(2), CLOCK);
     assert!(goes[0].to.as_ref().is_err_and(|why| why.contains("no majority")), "{goes:?}");
     assert_eq!(unprotected_vms(&map, &voters, CLOCK).len(), 1);
-    assert!(unprotected_vms(&map, &[NodeId(3)], CLOCK).is_empty(), "only voters count");
+    assert!(unprotected_vms(&map, &[HostId(3)], CLOCK).is_empty(), "only voters count");
 }
 
 #[test]
 fn a_stop_blocks_only_volumes_that_would_keep_too_few_copies() {
-    // Each case lists the copies, how many others are down, and whether stopping one more node blocks I/O.
+    // Each case lists the copies, how many others are down, and whether stopping one more host blocks I/O.
     for (copies, absent, blocks) in
         [(1, 0, true), (2, 0, false), (2, 1, true), (3, 0, false), (3, 1, true), (5, 1, false), (5, 2, true)]
     {
@@ -158,11 +158,11 @@ fn a_stop_blocks_only_volumes_that_would_keep_too_few_copies() {
         );
         let volume = map.volume_named("v").unwrap().id;
         let members = map.segments_of(volume).next().unwrap().members.clone();
-        members[1..=absent].iter().for_each(|copy| down(&mut map, copy.node));
-        let is_blocked = |node| volumes_blocked_without(&map, node).contains(&volume);
-        assert_eq!(is_blocked(members[0].node), blocks, "{copies} copies, {absent} down");
-        let mut uninvolved = map.nodes.keys().filter(|node| members.iter().all(|copy| copy.node != **node));
-        assert!(!uninvolved.any(|node| is_blocked(*node)));
+        members[1..=absent].iter().for_each(|copy| down(&mut map, copy.host));
+        let is_blocked = |host| volumes_blocked_without(&map, host).contains(&volume);
+        assert_eq!(is_blocked(members[0].host), blocks, "{copies} copies, {absent} down");
+        let mut uninvolved = map.hosts.keys().filter(|host| members.iter().all(|copy| copy.host != **host));
+        assert!(!uninvolved.any(|host| is_blocked(*host)));
     }
 }
 
@@ -184,12 +184,12 @@ fn vms_that_are_still_being_created_use_up_failover_capacity() {
 }
 
 #[test]
-fn the_safety_of_a_partition_depends_on_its_voters_and_not_its_nodes() {
+fn the_safety_of_a_partition_depends_on_its_voters_and_not_its_hosts() {
     let mut map = cluster(9, 3, 1);
     vms(&mut map, &["a"], 400);
     map.vms.get_mut(&VmId(1)).unwrap().make_mut().spec.make_mut().disks.clear();
-    assert!(may_run_elsewhere(&map, NodeId(9), &contact(7, 5..=8), &map.vms[&VmId(1)]));
-    assert!(!may_run_elsewhere(&map, NodeId(1), &contact(7, 2..=4), &map.vms[&VmId(1)]));
+    assert!(may_run_elsewhere(&map, HostId(9), &contact(7, 5..=8), &map.vms[&VmId(1)]));
+    assert!(!may_run_elsewhere(&map, HostId(1), &contact(7, 2..=4), &map.vms[&VmId(1)]));
 }
 
 #[test]
@@ -197,12 +197,12 @@ fn a_host_that_returns_from_a_partition_with_a_stuck_thread_keeps_its_vm_until_t
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a"], 400);
     // The host has the disk's only copy, so it renews its guest's lease beyond the partition.
-    let node = map.segments.values().next().unwrap().members[0].node;
-    start(&mut map, 1, node.0);
-    down(&mut map, node);
+    let host = map.segments.values().next().unwrap().members[0].host;
+    start(&mut map, 1, host.0);
+    down(&mut map, host);
     let mut scheduler = holdfast_director::vms::VmScheduler::default();
     scheduler.observe_map(at(0), &map);
-    map.nodes.get_mut(&node).unwrap().service.fault = Some(NodeFault::DataThreadStuck);
+    map.hosts.get_mut(&host).unwrap().service.fault = Some(HostFault::DataThreadStuck);
     scheduler.observe_map(at(100), &map);
     assert_eq!([109, 110].map(|second| scheduler.plan(at(second), CLOCK, &map).len()), [0, 1]);
 }

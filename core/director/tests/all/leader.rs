@@ -1,11 +1,11 @@
-//! Tests for the leader's decisions, given a map and observations of the nodes.
+//! Tests for the leader's decisions, given a map and observations of the hosts.
 
-use crate::common::{CLOCK, TERMS, all_alive, apply_decision, at, cluster, new_node};
+use crate::common::{CLOCK, TERMS, all_alive, apply_decision, at, cluster, new_host};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, Format, IdempotentRequest, NodeCommand, NodeState, SingleCommand,
+    ClusterMap, Command, CommandResult, Format, HostCommand, HostState, IdempotentRequest, SingleCommand,
     apply,
 };
-use holdfast_director::{Decision, DecisionOutcome, Leader, NodeObservation};
+use holdfast_director::{Decision, DecisionOutcome, HostObservation, Leader};
 use holdfast_liveness::Liveness;
 use holdfast_types::*;
 
@@ -18,34 +18,34 @@ fn nothing_is_proposed_while_all_is_well() {
 }
 
 #[test]
-fn a_dead_node_loses_its_segments_in_one_batch_and_is_up_only_in_its_next_run() {
+fn a_dead_host_loses_its_segments_in_one_batch_and_is_up_only_in_its_next_run() {
     let mut map = cluster(3, 3, 3);
     let mut seen = all_alive(&map);
-    let owned = map.segments.values().filter(|s| s.granted.owner == NodeId(2)).count();
-    seen.get_mut(&NodeId(2)).expect("it was seen").liveness = Liveness::Dead;
+    let owned = map.segments.values().filter(|s| s.granted.owner == HostId(2)).count();
+    seen.get_mut(&HostId(2)).expect("it was seen").liveness = Liveness::Dead;
     let mut leader = Leader::new(TERMS);
     let decision = leader.decide(at(1), CLOCK, &map, &seen);
-    assert_eq!((decision.down.as_slice(), decision.up.as_slice()), (&[NodeId(2)][..], &[][..]));
+    assert_eq!((decision.down.as_slice(), decision.up.as_slice()), (&[HostId(2)][..], &[][..]));
     assert_eq!(
         apply_decision(&mut map, &decision),
         DecisionOutcome { grants: owned, ..DecisionOutcome::default() }
     );
-    assert!(owned > 0 && map.segments.values().all(|s| s.granted.owner != NodeId(2)));
-    // Heartbeats from an earlier daemon incarnation must not mark the node as up.
-    let node = seen.get_mut(&NodeId(2)).expect("it was seen");
-    *node = NodeObservation { liveness: Liveness::Alive, run: ProcessIncarnation(0), ..*node };
+    assert!(owned > 0 && map.segments.values().all(|s| s.granted.owner != HostId(2)));
+    // Heartbeats from an earlier daemon incarnation must not mark the host as up.
+    let host = seen.get_mut(&HostId(2)).expect("it was seen");
+    *host = HostObservation { liveness: Liveness::Alive, run: ProcessIncarnation(0), ..*host };
     assert_eq!(leader.decide(at(2), CLOCK, &map, &seen).commands, []);
-    seen.get_mut(&NodeId(2)).expect("it was seen").run = map.nodes[&NodeId(2)].incarnation;
+    seen.get_mut(&HostId(2)).expect("it was seen").run = map.hosts[&HostId(2)].incarnation;
     let decision = leader.decide(at(3), CLOCK, &map, &seen);
     apply_decision(&mut map, &decision);
-    assert_eq!(map.nodes[&NodeId(2)].state, NodeState::Up);
+    assert_eq!(map.hosts[&HostId(2)].state, HostState::Up);
 }
 
 #[test]
 fn an_unactivated_grant_times_out_and_the_next_owner_gets_a_full_timeout() {
     let mut map = cluster(3, 3, 3);
     let mut seen = all_alive(&map);
-    seen.get_mut(&NodeId(2)).expect("it was seen").liveness = Liveness::Dead;
+    seen.get_mut(&HostId(2)).expect("it was seen").liveness = Liveness::Dead;
     let mut leader = Leader::new(TERMS);
     let decision = leader.decide(at(0), CLOCK, &map, &seen);
     apply_decision(&mut map, &decision);
@@ -62,26 +62,26 @@ fn a_newer_format_is_proposed_once_every_running_daemon_supports_it() {
     let later = Format(Format::KNOWN.0 + 1);
     let all_upgraded = |map: &ClusterMap| {
         let mut seen = all_alive(map);
-        seen.values_mut().for_each(|node| node.max_format = later);
+        seen.values_mut().for_each(|host| host.max_format = later);
         seen
     };
     let mut map = cluster(3, 3, 3);
     let mut leader = Leader::new(TERMS);
     let mut seen = all_upgraded(&map);
-    seen.get_mut(&NodeId(3)).expect("it was seen").max_format = Format::KNOWN;
-    assert_eq!(leader.decide(at(1), CLOCK, &map, &seen).commands, [], "node 3 has an earlier build");
-    seen.remove(&NodeId(3));
-    assert_eq!(leader.decide(at(2), CLOCK, &map, &seen).commands, [], "nobody knows which build node 3 has");
+    seen.get_mut(&HostId(3)).expect("it was seen").max_format = Format::KNOWN;
+    assert_eq!(leader.decide(at(1), CLOCK, &map, &seen).commands, [], "host 3 has an earlier build");
+    seen.remove(&HostId(3));
+    assert_eq!(leader.decide(at(2), CLOCK, &map, &seen).commands, [], "nobody knows which build host 3 has");
     seen = all_upgraded(&map);
-    seen.get_mut(&NodeId(3)).expect("it was seen").run = ProcessIncarnation(9);
+    seen.get_mut(&HostId(3)).expect("it was seen").run = ProcessIncarnation(9);
     assert_eq!(
         leader.decide(at(3), CLOCK, &map, &seen).commands,
         [],
         "it may have another build in this run"
     );
-    apply(&mut map, Command::Node(NodeCommand::Add(new_node(4)))).expect("a node");
-    assert_eq!(leader.decide(at(4), CLOCK, &map, &all_upgraded(&map)).commands, [], "node 4 never ran");
-    apply(&mut map, Command::Node(NodeCommand::Remove { node: NodeId(4) })).expect("it never ran");
+    apply(&mut map, Command::Host(HostCommand::Add(new_host(4)))).expect("a host");
+    assert_eq!(leader.decide(at(4), CLOCK, &map, &all_upgraded(&map)).commands, [], "host 4 never ran");
+    apply(&mut map, Command::Host(HostCommand::Remove { host: HostId(4) })).expect("it never ran");
     let decision = leader.decide(at(5), CLOCK, &map, &all_upgraded(&map));
     assert_eq!(decision.commands, [SingleCommand::RaiseFormat { to: later }]);
     let raised = DecisionOutcome { raised: Some(later), ..DecisionOutcome::default() };
@@ -98,13 +98,13 @@ fn an_unapplied_batch_has_an_empty_outcome() {
 
 #[test]
 fn an_idempotent_request_is_abandoned_when_its_daemon_restarts() {
-    let (mut map, node) = (cluster(3, 3, 1), NodeId(2));
+    let (mut map, host) = (cluster(3, 3, 1), HostId(2));
     let request =
-        IdempotentRequest { daemon: Some((node, map.nodes[&node].incarnation)), ..Default::default() };
+        IdempotentRequest { daemon: Some((host, map.hosts[&host].incarnation)), ..Default::default() };
     assert_eq!(request.abandoned_by(&map), None);
-    apply(&mut map, Command::Node(NodeCommand::Started { node, boot_nonce: 99, address: "n2".into() }))
+    apply(&mut map, Command::Host(HostCommand::Started { host, boot_nonce: 99, address: "n2".into() }))
         .expect("it restarts");
-    assert_eq!(request.abandoned_by(&map), Some(node));
+    assert_eq!(request.abandoned_by(&map), Some(host));
     assert_eq!(
         IdempotentRequest { response: Some((200, Vec::new())), ..request }.abandoned_by(&map),
         None,

@@ -2,18 +2,18 @@
 
 use crate::common::*;
 use crate::protection::start;
-use holdfast_cluster::{Command, NodeCommand};
+use holdfast_cluster::{Command, HostCommand};
 use holdfast_director::MajorityClock;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 
 #[test]
 fn the_first_heartbeat_of_a_late_host_does_not_end_its_grace() {
-    let (mut map, mut clock, node) = (start(), MajorityClock::default(), NodeId(3));
-    let incarnation = map.nodes[&node].incarnation;
-    must_apply(&mut map, Command::Node(NodeCommand::Down { node, incarnation }));
-    clock.note_heartbeat(node, &map);
-    assert!(clock.awaited_since(node).is_some());
-    must_apply(&mut map, Command::Node(NodeCommand::Up { node, incarnation }));
-    clock.note_heartbeat(node, &map);
-    assert_eq!(clock.awaited_since(node), None);
+    let (mut map, mut clock, host) = (start(), MajorityClock::default(), HostId(3));
+    let incarnation = map.hosts[&host].incarnation;
+    must_apply(&mut map, Command::Host(HostCommand::Down { host, incarnation }));
+    clock.note_heartbeat(host, &map);
+    assert!(clock.awaited_since(host).is_some());
+    must_apply(&mut map, Command::Host(HostCommand::Up { host, incarnation }));
+    clock.note_heartbeat(host, &map);
+    assert_eq!(clock.awaited_since(host), None);
 }

@@ -8,53 +8,53 @@ use holdfast_director::migration::{Obstacle, evacuation};
 use holdfast_liveness::Liveness;
 use holdfast_types::*;
 
-/// Returns a three-node cluster with all the named VMs running on node 1.
-fn on_node_1(names: &[&str], memory_mib: u32) -> ClusterMap {
+/// Returns a three-host cluster with all the named VMs running on host 1.
+fn on_host_1(names: &[&str], memory_mib: u32) -> ClusterMap {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, names, memory_mib);
     for vm in map.vms.keys().copied().collect::<Vec<_>>() {
-        must_apply(&mut map, Command::Vm(VmCommand::Start { vm, expect: None, node: NodeId(1), now: CLOCK }));
+        must_apply(&mut map, Command::Vm(VmCommand::Start { vm, expect: None, host: HostId(1), now: CLOCK }));
     }
     map
 }
 
-fn facts(map: &mut ClusterMap, node: u16, change: impl FnOnce(&mut HostCapabilities)) {
-    let mut facts = map.host(NodeId(node)).expect("the host has reported").clone();
+fn facts(map: &mut ClusterMap, host: u16, change: impl FnOnce(&mut HostCapabilities)) {
+    let mut facts = map.capabilities(HostId(host)).expect("the host has reported").clone();
     change(facts.make_mut());
-    must_apply(map, Command::Node(NodeCommand::SetCapabilities { node: NodeId(node), facts }));
+    must_apply(map, Command::Host(HostCommand::SetCapabilities { host: HostId(host), facts }));
 }
 
-fn obstacle(map: &ClusterMap, node: u16) -> Option<Obstacle> {
-    HostIndex::new(map).can_take(&map.vms[&VmId(1)], NodeId(node)).err()
+fn obstacle(map: &ClusterMap, host: u16) -> Option<Obstacle> {
+    HostIndex::new(map).can_take(&map.vms[&VmId(1)], HostId(host)).err()
 }
 
 #[test]
 fn only_a_host_with_the_hardware_that_a_guest_sees_can_take_it() {
-    let mut map = on_node_1(&["a"], 400);
+    let mut map = on_host_1(&["a"], 400);
     assert_eq!((obstacle(&map, 1), obstacle(&map, 2)), (Some(Obstacle::SameHost), None));
     facts(&mut map, 2, |host| host.qemu = "7.1.0".into());
     assert_eq!(obstacle(&map, 2).unwrap().to_string(), "it has QEMU 7.1.0, but the VM was started with 7.2");
     facts(&mut map, 2, |host| host.qemu = "10.0.2".into());
     assert_eq!(obstacle(&map, 2), None, "a later QEMU has it, too");
     facts(&mut map, 2, |host| host.cpu.flags = ["avx".into()].into());
-    assert_eq!(HostIndex::new(&map).migration_target(&map.vms[&VmId(1)]), Ok(NodeId(3)));
+    assert_eq!(HostIndex::new(&map).migration_target(&map.vms[&VmId(1)]), Ok(HostId(3)));
     facts(&mut map, 3, |host| host.memory_mib = 400);
     assert_eq!(
         HostIndex::new(&map).migration_target(&map.vms[&VmId(1)]).unwrap_err(),
-        "node 2: it would add the CPU flags avx to a guest with `--cpu host`; node 3: it has 200 MiB of memory free, but the VM needs 532"
+        "host 2: it would add the CPU flags avx to a guest with `--cpu host`; host 3: it has 200 MiB of memory free, but the VM needs 532"
     );
 }
 
 #[test]
 fn evacuation_migrates_two_vms_at_a_time_and_predicts_unplaceable_vms() {
-    let mut map = on_node_1(&["a", "b", "c", "d", "e"], 400);
-    let plan = evacuation(&map, NodeId(1));
+    let mut map = on_host_1(&["a", "b", "c", "d", "e"], 400);
+    let plan = evacuation(&map, HostId(1));
     let stays: Vec<&str> = plan.iter().filter(|l| l.to.is_err()).map(|l| l.name.as_str()).collect();
     assert_eq!(stays, ["e"], "two fit each of the others");
     assert!(map.in_maintenance().next().is_none(), "it was only asked");
     must_apply(
         &mut map,
-        Command::Node(NodeCommand::SetMaintenance { node: NodeId(1), on: true, now: CLOCK }),
+        Command::Host(HostCommand::SetMaintenance { host: HostId(1), on: true, now: CLOCK }),
     );
     let mut leader = Leader::new(TERMS);
     let seen = all_alive(&map);
@@ -76,15 +76,15 @@ fn evacuation_migrates_two_vms_at_a_time_and_predicts_unplaceable_vms() {
         }
     }
     assert_eq!(moved, 4);
-    assert_eq!(map.vms.values().filter(|vm| vm.run.unwrap().node == NodeId(1)).count(), 1);
+    assert_eq!(map.vms.values().filter(|vm| vm.run.unwrap().host == HostId(1)).count(), 1);
 }
 
 #[test]
 fn a_failed_migration_is_retried_after_a_delay() {
-    let mut map = on_node_1(&["a"], 400);
+    let mut map = on_host_1(&["a"], 400);
     must_apply(
         &mut map,
-        Command::Node(NodeCommand::SetMaintenance { node: NodeId(1), on: true, now: CLOCK }),
+        Command::Host(HostCommand::SetMaintenance { host: HostId(1), on: true, now: CLOCK }),
     );
     let mut leader = Leader::new(TERMS);
     let seen = all_alive(&map);
@@ -109,17 +109,17 @@ fn a_failed_migration_is_retried_after_a_delay() {
 /// the disk has a write quorum on its side.
 #[test]
 fn a_migration_source_beyond_a_partition_is_not_taken_for_exited() {
-    let (mut map, vm) = (on_node_1(&["a"], 400), VmId(1));
+    let (mut map, vm) = (on_host_1(&["a"], 400), VmId(1));
     let source = map.vms[&vm].run.unwrap().process;
-    let begin = holdfast_director::migration::command(&map, &map.vms[&vm], NodeId(2), CLOCK).unwrap();
+    let begin = holdfast_director::migration::command(&map, &map.vms[&vm], HostId(2), CLOCK).unwrap();
     must_apply(&mut map, begin);
     let process = map.vms[&vm].migration.unwrap().process;
     must_apply(&mut map, Command::Vm(VmCommand::Switch { vm, process }));
     let (mut leader, mut seen) = (Leader::new(TERMS), all_alive(&map));
-    for node in [NodeId(1), NodeId(2)] {
-        let incarnation = map.nodes[&node].incarnation;
-        must_apply(&mut map, Command::Node(NodeCommand::Down { node, incarnation }));
-        seen.get_mut(&node).unwrap().liveness = Liveness::Dead;
+    for host in [HostId(1), HostId(2)] {
+        let incarnation = map.hosts[&host].incarnation;
+        must_apply(&mut map, Command::Host(HostCommand::Down { host, incarnation }));
+        seen.get_mut(&host).unwrap().liveness = Liveness::Dead;
     }
     leader.observe_map(at(0), &map);
     let decision = leader.decide(at(10), CLOCK, &map, &seen);
@@ -131,24 +131,24 @@ fn a_migration_source_beyond_a_partition_is_not_taken_for_exited() {
 /// VM must resume in its source process instead of being restarted.
 #[test]
 fn a_vm_continues_on_the_source_if_the_migration_target_is_lost() {
-    let mut map = on_node_1(&["a"], 400);
-    let task = NewTask { node: NodeId(1), run: map.nodes[&NodeId(1)].incarnation, ..NewTask::default() };
+    let mut map = on_host_1(&["a"], 400);
+    let task = NewTask { host: HostId(1), run: map.hosts[&HostId(1)].incarnation, ..NewTask::default() };
     let source = map.vms[&VmId(1)].run.unwrap();
     let command = Command::Vm(VmCommand::Migrate {
         vm: VmId(1),
         expect: source.process,
-        node: NodeId(2),
+        host: HostId(2),
         task: task.into(),
         now: CLOCK,
     });
     must_apply(&mut map, command);
     let process = map.vms[&VmId(1)].migration.unwrap().process;
     must_apply(&mut map, Command::Vm(VmCommand::Switch { vm: VmId(1), process }));
-    let incarnation = map.nodes[&NodeId(2)].incarnation;
-    must_apply(&mut map, Command::Node(NodeCommand::Down { node: NodeId(2), incarnation }));
+    let incarnation = map.hosts[&HostId(2)].incarnation;
+    must_apply(&mut map, Command::Host(HostCommand::Down { host: HostId(2), incarnation }));
     let mut leader = Leader::new(TERMS);
     let mut seen = all_alive(&map);
-    seen.get_mut(&NodeId(2)).unwrap().liveness = Liveness::Dead;
+    seen.get_mut(&HostId(2)).unwrap().liveness = Liveness::Dead;
     leader.observe_map(at(0), &map);
     assert!(leader.decide(at(9), CLOCK, &map, &seen).starts.is_empty());
     let decision = leader.decide(at(10), CLOCK, &map, &seen);
@@ -160,10 +160,10 @@ fn a_vm_continues_on_the_source_if_the_migration_target_is_lost() {
 
 #[test]
 fn a_failure_that_a_wrong_clock_dated_next_year_delays_no_evacuation() {
-    let mut map = on_node_1(&["a"], 400);
+    let mut map = on_host_1(&["a"], 400);
     must_apply(
         &mut map,
-        Command::Node(NodeCommand::SetMaintenance { node: NodeId(1), on: true, now: CLOCK }),
+        Command::Host(HostCommand::SetMaintenance { host: HostId(1), on: true, now: CLOCK }),
     );
     for (failed, planned) in [(CLOCK.0 - 59, 0), (CLOCK.0 - 60, 1), (CLOCK.0 + 365 * 86_400, 1)] {
         map.vms.values_mut().for_each(|vm| vm.make_mut().migration_failed = Some(UnixSeconds(failed)));
@@ -174,10 +174,10 @@ fn a_failure_that_a_wrong_clock_dated_next_year_delays_no_evacuation() {
 #[test]
 fn a_host_with_a_broken_network_is_the_last_choice_but_stays_a_choice() {
     use holdfast_alarm::{AlarmChange, Code, ObjectType, Problem, Subject};
-    let mut map = on_node_1(&["a"], 400);
+    let mut map = on_host_1(&["a"], 400);
     let lan = Network { id: 7, name: "lan".into(), bridge: "br0".into(), ..Network::default() };
     map.networks.insert("lan".into(), lan.into());
-    (1..=3).for_each(|node| facts(&mut map, node, |host| host.networks = vec![7]));
+    (1..=3).for_each(|host_id| facts(&mut map, host_id, |host| host.networks = vec![7]));
     let spec = map.vms.get_mut(&VmId(1)).unwrap().make_mut().spec.make_mut();
     spec.interfaces.push(Interface { network: "lan".into(), ..Interface::default() }.into());
     let choices = |alarms: &[(Code, Subject)]| {
@@ -187,10 +187,10 @@ fn a_host_with_a_broken_network_is_the_last_choice_but_stays_a_choice() {
             AlarmChange::Evaluated { raised: raised.collect(), changed: vec![], ended: vec![], now: CLOCK };
         must_apply(&mut map, Command::Alarm(change.into()));
         let start = HostIndex::new(&map).place(&map.vms[&VmId(1)], CLOCK).unwrap();
-        (start.0, evacuation(&map, NodeId(1))[0].to.clone().map_or(0, |node| node.0))
+        (start.0, evacuation(&map, HostId(1))[0].to.clone().map_or(0, |host_id| host_id.0))
     };
-    let cut = |node, name| (Code::NetworkUnreachable, Subject::link(NodeId(node), name));
-    let lossy = |node| (Code::PacketsLost, Subject::new(ObjectType::Node, node));
+    let cut = |host_id, name| (Code::NetworkUnreachable, Subject::link(HostId(host_id), name));
+    let lossy = |host_id| (Code::PacketsLost, Subject::new(ObjectType::Host, host_id));
     for (good, bad) in [(2, 3), (3, 2)] {
         assert_eq!(choices(&[cut(1, "lan"), cut(bad, "br0"), cut(good, "dmz")]), (good, good));
         assert_eq!(choices(&[lossy(1), lossy(bad)]), (good, good));

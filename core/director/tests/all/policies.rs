@@ -5,7 +5,7 @@ use crate::protection::{DAY, DEMO, HOUR, start};
 use holdfast_cluster::*;
 use holdfast_director::backup_losses::describe;
 use holdfast_director::schedules::due_backup_job;
-use holdfast_types::{NodeId, VmId};
+use holdfast_types::{HostId, VmId};
 
 fn right(date: u64) -> Moment {
     Moment { date: UnixSeconds(date), uptime: Uptime(date) }
@@ -52,10 +52,10 @@ fn new_vms_are_covered_and_each_target_has_its_own_slots() {
     add_policy(&mut map, "first", "hung", DAY, 1);
     add_policy(&mut map, "second", "nas", DAY, 1);
     vms(&mut map, &["excepted", "b", "c", "d", "e", "f", "g", "h", "i", "j"], 128);
-    for node in (1..=3).map(NodeId) {
-        while let Some(job) = due_backup_job(&map, node, now) {
+    for host in (1..=3).map(HostId) {
+        while let Some(job) = due_backup_job(&map, host, now) {
             assert_ne!(job.work, BackupWork::Store { subject: Subject::Vm(VmId(1)), is_scheduled: true });
-            let task = NewTask { node, run: map.nodes[&node].incarnation, ..NewTask::default() }.into();
+            let task = NewTask { host, run: map.hosts[&host].incarnation, ..NewTask::default() }.into();
             must_apply(&mut map, Command::Backup(BackupCommand::Begin { job, task, now }));
         }
     }

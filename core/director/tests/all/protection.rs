@@ -4,7 +4,7 @@ use crate::common::*;
 use holdfast_cluster::*;
 use holdfast_director::Leader;
 use holdfast_director::schedules::due_backup_job;
-use holdfast_types::{NodeId, SnapshotId, SnapshotKind, SnapshotNumber, SnapshotUsage, VolumeId};
+use holdfast_types::{HostId, SnapshotId, SnapshotKind, SnapshotNumber, SnapshotUsage, VolumeId};
 
 pub const HOUR: u64 = 3600;
 pub const DAY: u64 = 24 * HOUR;
@@ -42,7 +42,7 @@ fn decide(leader: &mut Leader, map: &mut ClusterMap, seconds: u64) {
 }
 
 #[test]
-fn a_snapshot_whose_node_has_died_is_aborted_and_releases_the_writers() {
+fn a_snapshot_whose_host_has_died_is_aborted_and_releases_the_writers() {
     let (mut map, mut leader) = (start(), Leader::new(TERMS));
     let id = begin(&mut map, "half", SnapshotKind::Manual, 0)[0];
     let generation = map.snapshot(id).expect("it is pending").generation;
@@ -150,7 +150,7 @@ fn a_lasting_shortage_costs_only_older_scheduled_snapshots_that_hold_space() {
 }
 
 #[test]
-fn a_node_that_leads_again_waits_again() {
+fn a_host_that_leads_again_waits_again() {
     let mut cluster = Filling::new(Some(60));
     cluster.measure();
     cluster.left_after(10, 0);
@@ -237,17 +237,17 @@ fn in_two_weeks_backups_and_prunings_run_daily_and_verifications_weekly() {
     };
     must_apply(&mut map, Command::Backup(add_nightly(schedule)));
     let (mut attempts, mut prunings, mut verifications) = (Vec::new(), 0, 0);
-    for (seconds, node) in
-        (BEGIN..BEGIN + 14 * DAY).step_by(300).flat_map(|s| (1..=3).map(move |n| (s, NodeId(n))))
+    for (seconds, host) in
+        (BEGIN..BEGIN + 14 * DAY).step_by(300).flat_map(|s| (1..=3).map(move |n| (s, HostId(n))))
     {
         let now = UnixSeconds(seconds);
-        let Some(job) = due_backup_job(&map, node, now) else { continue };
-        let task = NewTask { node, run: map.nodes[&node].incarnation, ..NewTask::default() };
+        let Some(job) = due_backup_job(&map, host, now) else { continue };
+        let task = NewTask { host, run: map.hosts[&host].incarnation, ..NewTask::default() };
         must_apply(
             &mut map,
             Command::Backup(BackupCommand::Begin { job: job.clone(), task: task.into(), now }),
         );
-        assert_ne!(due_backup_job(&map, node, now).as_ref(), Some(&job), "a running job is not due");
+        assert_ne!(due_backup_job(&map, host, now).as_ref(), Some(&job), "a running job is not due");
         let mut error = None;
         match job.work {
             BackupWork::Store { .. } if attempts.is_empty() => error = Some("the share is full".into()),

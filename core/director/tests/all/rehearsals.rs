@@ -97,16 +97,16 @@ fn the_copy_has_no_network_no_policy_and_no_claim_to_its_memory() {
 fn a_rehearsal_gives_way_to_a_failover_and_ends_with_its_host() {
     for (vm, words) in [(2, "failed host"), (3, "stopped while running")] {
         let (mut map, _) = booting();
-        let lost = map.vms[&VmId(vm)].run.expect("it runs").node;
+        let lost = map.vms[&VmId(vm)].run.expect("it runs").host;
         let (mut leader, mut seen) = (Leader::new(TERMS), all_alive(&map));
         seen.remove(&lost);
-        map.nodes
+        map.hosts
             .entry(lost)
-            .and_modify(|node| (node.state, node.is_confirmed_off) = (NodeState::Down, true));
+            .and_modify(|host| (host.state, host.is_confirmed_off) = (HostState::Down, true));
         let decision = leader.decide(at(0), CLOCK, &map, &seen);
         apply_decision(&mut map, &decision);
         assert_postponed(&map, words);
-        assert!(map.vms.values().all(|vm| vm.run.is_some_and(|run| run.node != lost)));
+        assert!(map.vms.values().all(|vm| vm.run.is_some_and(|run| run.host != lost)));
     }
 }
 

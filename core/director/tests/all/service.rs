@@ -1,30 +1,30 @@
-//! Tests the verdicts on nodes that answer but do not serve.
+//! Tests the verdicts on hosts that answer but do not serve.
 
 use crate::common::{CLOCK, TERMS, all_alive, apply_decision, at, cluster, must_apply, vms};
-use holdfast_cluster::{ClusterMap, Command, NodeCommand, NodeFault, NodeState, ServicePhase, VolumeCommand};
-use holdfast_director::{Leader, NodeObservation, Probes, ServiceMonitor};
-use holdfast_types::{NodeId, VolumeId};
+use holdfast_cluster::{ClusterMap, Command, HostCommand, HostFault, HostState, ServicePhase, VolumeCommand};
+use holdfast_director::{HostObservation, Leader, Probes, ServiceMonitor};
+use holdfast_types::{HostId, VolumeId};
 
-const NODE: NodeId = NodeId(2);
+const HOST: HostId = HostId(2);
 
-/// Lets a leader decide at each of these seconds, with changed observations. Returns the state and fault of `NODE`.
+/// Lets a leader decide at each of these seconds, with changed observations. Returns the state and fault of `HOST`.
 fn judged(
     map: &mut ClusterMap,
     seconds: &[u64],
-    change: impl Fn(NodeId, u64, &mut NodeObservation),
-) -> (NodeState, Option<NodeFault>) {
+    change: impl Fn(HostId, u64, &mut HostObservation),
+) -> (HostState, Option<HostFault>) {
     let mut leader = Leader::new(TERMS);
     for second in seconds {
         let mut seen = all_alive(map);
-        seen.iter_mut().for_each(|(node, it)| change(*node, *second, it));
+        seen.iter_mut().for_each(|(host, it)| change(*host, *second, it));
         let decision = leader.decide(at(*second), CLOCK, map, &seen);
         apply_decision(map, &decision);
     }
-    (map.nodes[&NODE].state, map.nodes[&NODE].service.fault)
+    (map.hosts[&HOST].state, map.hosts[&HOST].service.fault)
 }
 
-fn restart(map: &mut ClusterMap, node: NodeId, boot_nonce: u64) {
-    must_apply(map, Command::Node(NodeCommand::Started { node, boot_nonce, address: "a".into() }));
+fn restart(map: &mut ClusterMap, host: HostId, boot_nonce: u64) {
+    must_apply(map, Command::Host(HostCommand::Started { host, boot_nonce, address: "a".into() }));
 }
 
 #[test]
@@ -42,62 +42,62 @@ fn a_slow_thread_is_not_stuck_and_a_single_answer_does_not_free_a_stuck_one() {
 }
 
 #[test]
-fn a_stuck_control_thread_fails_its_node_only_while_most_others_serve() {
-    let (mut map, fault) = (cluster(3, 3, 3), Some(NodeFault::ControlThreadStuck));
+fn a_stuck_control_thread_fails_its_host_only_while_most_others_serve() {
+    let (mut map, fault) = (cluster(3, 3, 3), Some(HostFault::ControlThreadStuck));
     assert_eq!(
-        judged(&mut map, &[0], |node, _, it| it.service.fault = fault.filter(|_| node == NODE)),
-        (NodeState::Down, fault)
+        judged(&mut map, &[0], |host, _, it| it.service.fault = fault.filter(|_| host == HOST)),
+        (HostState::Down, fault)
     );
-    assert_eq!(judged(&mut map, &[0], |_, _, it| it.service.fault = fault), (NodeState::Up, fault));
+    assert_eq!(judged(&mut map, &[0], |_, _, it| it.service.fault = fault), (HostState::Up, fault));
 }
 
 #[test]
-fn a_map_that_stands_still_fails_its_node_and_one_that_lags_does_not() {
+fn a_map_that_stands_still_fails_its_host_and_one_that_lags_does_not() {
     let mut map = cluster(3, 3, 3);
     assert_eq!(
         judged(&mut map, &[0, 15, 30], |_, second, it| it.map_version = second / 15),
-        (NodeState::Up, None)
+        (HostState::Up, None)
     );
     // The second leader has no timer yet.
     for seconds in [&[0, 20][..], &[21]] {
         let verdict =
-            judged(&mut map, seconds, |node, _, it| it.map_version = if node == NODE { 1 } else { u64::MAX });
-        assert_eq!(verdict, (NodeState::Down, Some(NodeFault::MapOutdated)));
+            judged(&mut map, seconds, |host, _, it| it.map_version = if host == HOST { 1 } else { u64::MAX });
+        assert_eq!(verdict, (HostState::Down, Some(HostFault::MapOutdated)));
     }
 }
 
 #[test]
-fn a_leader_whose_proposals_fail_blames_no_node_for_an_old_map() {
+fn a_leader_whose_proposals_fail_blames_no_host_for_an_old_map() {
     let (map, mut leader) = (cluster(3, 3, 3), Leader::new(TERMS));
     let mut seen = all_alive(&map);
-    seen.entry(NODE).and_modify(|it| it.map_version = 1);
+    seen.entry(HOST).and_modify(|it| it.map_version = 1);
     for second in [0, 15, 30] {
         leader.observe_failed_proposal();
         assert_eq!(leader.decide(at(second), CLOCK, &map, &seen).down, []);
     }
-    assert_eq!(leader.decide(at(50), CLOCK, &map, &seen).down, [NODE]);
+    assert_eq!(leader.decide(at(50), CLOCK, &map, &seen).down, [HOST]);
 }
 
 #[test]
-fn a_node_in_a_crash_loop_is_up_only_after_it_has_served() {
+fn a_host_in_a_crash_loop_is_up_only_after_it_has_served() {
     let mut map = cluster(3, 3, 3);
-    (10..15).for_each(|nonce| restart(&mut map, NODE, nonce));
+    (10..15).for_each(|nonce| restart(&mut map, HOST, nonce));
     let mut in_phase = |phase| judged(&mut map, &[0], |_, _, it| it.service.phase = phase);
-    assert_eq!(in_phase(ServicePhase::Starting), (NodeState::Down, Some(NodeFault::CrashLoop)));
-    assert_eq!(in_phase(ServicePhase::Serving), (NodeState::Up, None));
-    assert_eq!(map.nodes[&NODE].service.crashes, 5);
+    assert_eq!(in_phase(ServicePhase::Starting), (HostState::Down, Some(HostFault::CrashLoop)));
+    assert_eq!(in_phase(ServicePhase::Serving), (HostState::Up, None));
+    assert_eq!(map.hosts[&HOST].service.crashes, 5);
 }
 
 #[test]
-fn a_node_that_cannot_write_stays_up_and_gets_no_vm() {
-    let (mut map, fault) = (cluster(3, 3, 3), Some(NodeFault::CannotWrite));
+fn a_host_that_cannot_write_stays_up_and_gets_no_vm() {
+    let (mut map, fault) = (cluster(3, 3, 3), Some(HostFault::CannotWrite));
     vms(&mut map, &["a", "b", "c"], 400);
     assert_eq!(
-        judged(&mut map, &[0], |node, _, it| it.service.fault = fault.filter(|_| node == NODE)),
-        (NodeState::Up, fault)
+        judged(&mut map, &[0], |host, _, it| it.service.fault = fault.filter(|_| host == HOST)),
+        (HostState::Up, fault)
     );
-    assert!(map.vms.values().all(|vm| vm.run.is_some_and(|run| run.node != NODE)));
-    assert!(!holdfast_director::outage::has_majority_without(&map, &[1, 2, 3].map(NodeId), NodeId(3)));
+    assert!(map.vms.values().all(|vm| vm.run.is_some_and(|run| run.host != HOST)));
+    assert!(!holdfast_director::outage::has_majority_without(&map, &[1, 2, 3].map(HostId), HostId(3)));
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn an_owner_gets_a_limited_number_of_grants_at_once_after_a_power_cut() {
     let mut map = cluster(3, 3, 1);
     map.disks.values_mut().for_each(|disk| (disk.size, disk.free) = (1 << 43, 1 << 43));
     must_apply(&mut map, Command::Volume(VolumeCommand::Resize { volume: VolumeId(1), size: 4000 << 30 }));
-    (1..=3).for_each(|node| restart(&mut map, NodeId(node), 9));
+    (1..=3).for_each(|host| restart(&mut map, HostId(host), 9));
     judged(&mut map, &[0; 10], |_, _, _| {});
     assert_eq!(map.segments.values().filter(|it| it.granted.owner_incarnation.0 == 2).count(), 3 * 1024);
 }

@@ -8,7 +8,7 @@ use holdfast_liveness::Liveness;
 use holdfast_types::*;
 
 fn starts(outcome: &DecisionOutcome) -> Vec<(&str, u16, Option<u16>)> {
-    outcome.started.iter().map(|s| (s.name.as_str(), s.node.0, s.failed_host.map(|n| n.0))).collect()
+    outcome.started.iter().map(|s| (s.name.as_str(), s.host.0, s.failed_host.map(|n| n.0))).collect()
 }
 
 #[test]
@@ -20,28 +20,28 @@ fn vms_start_where_memory_is_free_and_fail_over_after_the_timeout() {
     let seen = all_alive(&map);
     let decision = leader.decide(at(1), CLOCK, &map, &seen);
     let outcome = apply_decision(&mut map, &decision);
-    let nodes: Vec<u16> = starts(&outcome).iter().map(|(_, node, _)| *node).collect();
-    assert_eq!(nodes.len(), 4);
+    let hosts: Vec<u16> = starts(&outcome).iter().map(|(_, host, _)| *host).collect();
+    assert_eq!(hosts.len(), 4);
     assert!(
-        (1..=3).all(|node| nodes.iter().filter(|n| **n == node).count() <= 2),
-        "two fit a host: {nodes:?}"
+        (1..=3).all(|host| hosts.iter().filter(|n| **n == host).count() <= 2),
+        "two fit a host: {hosts:?}"
     );
-    let home = nodes[0];
-    let down = Command::Node(NodeCommand::Down {
-        node: NodeId(home),
-        incarnation: map.nodes[&NodeId(home)].incarnation,
+    let home = hosts[0];
+    let down = Command::Host(HostCommand::Down {
+        host: HostId(home),
+        incarnation: map.hosts[&HostId(home)].incarnation,
     });
     must_apply(&mut map, down);
     leader.observe_map(at(2), &map);
     let mut seen = seen;
-    seen.get_mut(&NodeId(home)).expect("it was seen").liveness = Liveness::Dead;
+    seen.get_mut(&HostId(home)).expect("it was seen").liveness = Liveness::Dead;
     let early = leader.decide(at(2 + 9), CLOCK, &map, &seen);
     assert_eq!(early.starts, [], "a host may come back");
     let decision = leader.decide(at(2 + 10), CLOCK, &map, &seen);
     let outcome = apply_decision(&mut map, &decision);
     assert!(!outcome.started.is_empty());
     assert!(
-        starts(&outcome).iter().all(|(_, node, gone)| *node != home && *gone == Some(home)),
+        starts(&outcome).iter().all(|(_, host, gone)| *host != home && *gone == Some(home)),
         "{outcome:?}"
     );
 }
@@ -50,17 +50,17 @@ fn vms_start_where_memory_is_free_and_fail_over_after_the_timeout() {
 fn the_vms_of_a_deliberately_stopped_daemon_fail_over_after_60_seconds() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a"], 400);
-    let node = NodeId(2);
-    must_apply(&mut map, Command::Vm(VmCommand::Start { vm: VmId(1), expect: None, node, now: CLOCK }));
+    let host = HostId(2);
+    must_apply(&mut map, Command::Vm(VmCommand::Start { vm: VmId(1), expect: None, host, now: CLOCK }));
     let mut leader = Leader::new(TERMS);
-    let incarnation = map.nodes[&node].incarnation;
-    must_apply(&mut map, Command::Node(NodeCommand::Stopping { node, incarnation }));
+    let incarnation = map.hosts[&host].incarnation;
+    must_apply(&mut map, Command::Host(HostCommand::Stopping { host, incarnation }));
     leader.observe_map(at(0), &map);
     // The time that the daemon takes to hand over its segments does not count.
-    must_apply(&mut map, Command::Node(NodeCommand::Down { node, incarnation }));
+    must_apply(&mut map, Command::Host(HostCommand::Down { host, incarnation }));
     leader.observe_map(at(5), &map);
     let mut seen = all_alive(&map);
-    seen.get_mut(&node).expect("it was seen").liveness = Liveness::Dead;
+    seen.get_mut(&host).expect("it was seen").liveness = Liveness::Dead;
     assert_eq!(leader.decide(Time(at(5 + 60).0 - 1), CLOCK, &map, &seen).starts, []);
     let decision = leader.decide(at(5 + 60), CLOCK, &map, &seen);
     let outcome = apply_decision(&mut map, &decision);
@@ -71,15 +71,15 @@ fn the_vms_of_a_deliberately_stopped_daemon_fail_over_after_60_seconds() {
 fn a_host_that_returns_late_keeps_the_vms_that_no_other_host_has_taken() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a"], 400);
-    let node = NodeId(2);
-    must_apply(&mut map, Command::Vm(VmCommand::Start { vm: VmId(1), expect: None, node, now: CLOCK }));
-    let (run, incarnation) = (map.vms[&VmId(1)].run, map.nodes[&node].incarnation);
-    must_apply(&mut map, Command::Node(NodeCommand::Down { node, incarnation }));
+    let host = HostId(2);
+    must_apply(&mut map, Command::Vm(VmCommand::Start { vm: VmId(1), expect: None, host, now: CLOCK }));
+    let (run, incarnation) = (map.vms[&VmId(1)].run, map.hosts[&host].incarnation);
+    must_apply(&mut map, Command::Host(HostCommand::Down { host, incarnation }));
     let mut leader = Leader::new(TERMS);
     leader.observe_map(at(0), &map);
     let decision = leader.decide(at(100), CLOCK, &map, &all_alive(&map));
     apply_decision(&mut map, &decision);
-    assert_eq!((map.nodes[&node].state, map.vms[&VmId(1)].run), (NodeState::Up, run));
+    assert_eq!((map.hosts[&host].state, map.vms[&VmId(1)].run), (HostState::Up, run));
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn a_vm_that_crashes_at_once_waits_longer_each_time_and_says_so() {
         let now = UnixSeconds(clock);
         must_apply(
             &mut map,
-            Command::Vm(VmCommand::Start { vm: VmId(1), expect: None, node: NodeId(1), now }),
+            Command::Vm(VmCommand::Start { vm: VmId(1), expect: None, host: HostId(1), now }),
         );
         let process = map.vms[&VmId(1)].run.expect("it was started").process;
         let ended = VmExit { ending: VmExitKind::Crashed, at: now, ..VmExit::default() };
@@ -116,7 +116,7 @@ fn starts_and_crashes_that_a_wrong_clock_dated_next_year_delay_no_vm() {
     let mut map = cluster(1, 1, 1);
     vms(&mut map, &["a", "b", "c", "d", "e"], 100);
     let now = UnixSeconds(CLOCK.0 + 365 * 86_400);
-    let start = |vm| Command::Vm(VmCommand::Start { vm: VmId(vm), expect: None, node: NodeId(1), now });
+    let start = |vm| Command::Vm(VmCommand::Start { vm: VmId(vm), expect: None, host: HostId(1), now });
     (1..=4).for_each(|vm| must_apply(&mut map, start(vm)));
     for _ in 0..3 {
         must_apply(&mut map, start(5));
@@ -138,7 +138,7 @@ fn a_vm_that_fits_no_host_is_pending_with_a_reason() {
         HostIndex::new(map).place(&map.vms[&VmId(1)], CLOCK).expect_err("it waits").describe(map)
     };
     assert_eq!(said(&map), "no host has 1340 MiB of memory free for it and its QEMU");
-    for node in 1..=3 {
+    for host in 1..=3 {
         let facts = HostCapabilities {
             lacks: "QEMU is not installed".into(),
             memory_mib: 4000,
@@ -146,7 +146,7 @@ fn a_vm_that_fits_no_host_is_pending_with_a_reason() {
         };
         must_apply(
             &mut map,
-            Command::Node(NodeCommand::SetCapabilities { node: NodeId(node), facts: facts.into() }),
+            Command::Host(HostCommand::SetCapabilities { host: HostId(host), facts: facts.into() }),
         );
     }
     assert_eq!(said(&map), "no host can run virtual machines: QEMU is not installed");
@@ -170,10 +170,10 @@ fn a_vm_starts_only_where_its_network_is_and_says_why_it_waits() {
             ..HostCapabilities::default()
         }
     };
-    let mut tell = |node, facts: HostCapabilities| {
+    let mut tell = |host, facts: HostCapabilities| {
         must_apply(
             &mut map,
-            Command::Node(NodeCommand::SetCapabilities { node: NodeId(node), facts: facts.into() }),
+            Command::Host(HostCommand::SetCapabilities { host: HostId(host), facts: facts.into() }),
         );
         HostIndex::new(&map).place(&vm, CLOCK).map_err(|waits| waits.describe(&map))
     };
@@ -181,7 +181,7 @@ fn a_vm_starts_only_where_its_network_is_and_says_why_it_waits() {
         tell(1, facts(&[], "eth0 has an address", 9000)),
         Err("no host has network lan: on n1 eth0 has an address".into())
     );
-    assert_eq!(tell(2, facts(&[lan], "", 2600)), Ok(NodeId(2)), "although others have more room");
+    assert_eq!(tell(2, facts(&[lan], "", 2600)), Ok(HostId(2)), "although others have more room");
     assert_eq!(
         tell(2, facts(&[lan], "", 100)),
         Err("no host with its networks has 532 MiB of memory free for it and its QEMU".into())
@@ -200,8 +200,8 @@ fn a_task_ends_when_its_daemon_restarts() {
     };
     let task = NewTask {
         description: "make image i".into(),
-        node: NodeId(2),
-        run: map.nodes[&NodeId(2)].incarnation,
+        host: HostId(2),
+        run: map.hosts[&HostId(2)].incarnation,
         ..NewTask::default()
     };
     must_apply(
@@ -215,7 +215,7 @@ fn a_task_ends_when_its_daemon_restarts() {
     assert_eq!(leader.decide(at(1), CLOCK, &map, &seen).commands, []);
     must_apply(
         &mut map,
-        Command::Node(NodeCommand::Started { node: NodeId(2), boot_nonce: 99, address: "10.0.0.2".into() }),
+        Command::Host(HostCommand::Started { host: HostId(2), boot_nonce: 99, address: "10.0.0.2".into() }),
     );
     let seen = all_alive(&map);
     let decision = leader.decide(at(2), CLOCK, &map, &seen);
@@ -225,20 +225,20 @@ fn a_task_ends_when_its_daemon_restarts() {
             && map
                 .tasks
                 .values()
-                .all(|task| task.error.as_ref().is_some_and(|error| error.contains("node 2"))),
+                .all(|task| task.error.as_ref().is_some_and(|error| error.contains("host 2"))),
         "{:?}",
         map.tasks
     );
 }
 
-fn change_host(map: &mut ClusterMap, node: u16, change: impl FnOnce(&mut HostCapabilities)) {
-    let mut facts = map.host(NodeId(node)).expect("the host has reported").clone();
+fn change_host(map: &mut ClusterMap, host: u16, change: impl FnOnce(&mut HostCapabilities)) {
+    let mut facts = map.capabilities(HostId(host)).expect("the host has reported").clone();
     change(facts.make_mut());
-    must_apply(map, Command::Node(NodeCommand::SetCapabilities { node: NodeId(node), facts }));
+    must_apply(map, Command::Host(HostCommand::SetCapabilities { host: HostId(host), facts }));
 }
 
 fn place(map: &ClusterMap) -> Result<u16, String> {
-    HostIndex::new(map).place(&map.vms[&VmId(1)], CLOCK).map(|node| node.0).map_err(|why| why.describe(map))
+    HostIndex::new(map).place(&map.vms[&VmId(1)], CLOCK).map(|host| host.0).map_err(|why| why.describe(map))
 }
 
 #[test]
@@ -260,7 +260,7 @@ fn a_host_without_kvm_starts_no_vm_if_another_has_it() {
     assert_eq!(place(&map), Err("no host with KVM has 532 MiB of memory free for it and its QEMU".into()));
     must_apply(
         &mut map,
-        Command::Node(NodeCommand::SetMaintenance { node: NodeId(2), on: true, now: CLOCK }),
+        Command::Host(HostCommand::SetMaintenance { host: HostId(2), on: true, now: CLOCK }),
     );
     assert_eq!(place(&map), Err("no host with KVM can take it, and n1 would have to emulate it".into()));
     change_host(&mut map, 2, |host| host.kvm = false);
@@ -276,7 +276,7 @@ fn only_a_windows_guest_keeps_its_hardware_until_it_is_upgraded() {
         must_apply(map, Command::Vm(VmCommand::Change { vm: VmId(1), change: change.into() }));
         place(map)?;
         let expect = map.vms[&VmId(1)].run.map(|run| run.process);
-        must_apply(map, Command::Vm(VmCommand::Start { vm: VmId(1), expect, node: NodeId(1), now: CLOCK }));
+        must_apply(map, Command::Vm(VmCommand::Start { vm: VmId(1), expect, host: HostId(1), now: CLOCK }));
         Ok::<_, String>(map.vms[&VmId(1)].hardware.clone().expect("the VM has started"))
     };
     let none = VmChange::default;
@@ -304,16 +304,16 @@ fn a_vm_that_is_cut_off_with_its_disk_gets_a_successor_only_after_its_lease() {
     vms_with_copies(&mut map, &["a"], 400, 3);
     must_apply(
         &mut map,
-        Command::Vm(VmCommand::Start { vm: VmId(1), expect: None, node: NodeId(1), now: CLOCK }),
+        Command::Vm(VmCommand::Start { vm: VmId(1), expect: None, host: HostId(1), now: CLOCK }),
     );
     let (mut scheduler, incarnation) =
-        (holdfast_director::vms::VmScheduler::default(), map.nodes[&NodeId(1)].incarnation);
-    for node in [1, 2].map(NodeId) {
-        must_apply(&mut map, Command::Node(NodeCommand::Down { node, incarnation }));
+        (holdfast_director::vms::VmScheduler::default(), map.hosts[&HostId(1)].incarnation);
+    for host in [1, 2].map(HostId) {
+        must_apply(&mut map, Command::Host(HostCommand::Down { host, incarnation }));
     }
     scheduler.observe_map(at(0), &map);
     assert_eq!(scheduler.plan(at(60), CLOCK, &map), []);
-    must_apply(&mut map, Command::Node(NodeCommand::Up { node: NodeId(2), incarnation }));
+    must_apply(&mut map, Command::Host(HostCommand::Up { host: HostId(2), incarnation }));
     scheduler.observe_map(at(60), &map);
     assert_eq!([69, 70].map(|second| scheduler.plan(at(second), CLOCK, &map).len()), [0, 1]);
 }

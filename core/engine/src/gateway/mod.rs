@@ -27,7 +27,7 @@ use flush::Flushes;
 use holdfast_replication::{SegmentOp, SegmentReply, SegmentRequest, SegmentResult};
 use holdfast_store::HintedMap;
 use holdfast_types::{
-    BlockError, BlockRange, BlockRequest, BlockResult, Duration, Epoch, GatewayId, Generation, NodeId,
+    BlockError, BlockRange, BlockRequest, BlockResult, Duration, Epoch, GatewayId, Generation, HostId,
     ProcessIncarnation, RequestId, SECTOR_BYTES, SegmentId, SegmentKey, SessionId, Time, VolumeId,
 };
 use traffic::{Io, VolumeTraffic};
@@ -48,14 +48,14 @@ const WRITE_SEQ_WINDOW: u64 = 512;
 /// `WRITE_SEQ_WINDOW`. They need no such window, because owners deduplicate only writes.
 const READ_SEQ_BASE: u64 = 1 << 63;
 
-/// The session of the node's own requests. No connection has this number.
+/// The session of the host's own requests. No connection has this number.
 pub const OWN_SESSION: SessionId = SessionId(u64::MAX);
 
 /// The destination of a segment's requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// The node that owns the segment, or is about to.
-    pub owner: NodeId,
+    /// The host that owns the segment, or is about to.
+    pub owner: HostId,
     pub epoch: Epoch,
 }
 
@@ -64,8 +64,8 @@ pub struct Route {
 pub enum GatewayOutput {
     /// Sends a request to the segment's owner.
     Send {
-        /// The owner's node.
-        to: NodeId,
+        /// The owner's host.
+        to: HostId,
         request: SegmentRequest,
     },
     /// Requests a new incarnation from the control plane, because the current one is fenced.
@@ -89,9 +89,9 @@ pub enum GatewayOutput {
 pub struct Gateway {
     id: GatewayId,
     started: bool,
-    links: BTreeSet<NodeId>,
+    links: BTreeSet<HostId>,
     /// The time of the last or the planned resend to each peer that has reconnected.
-    reconnect_resends: BTreeMap<NodeId, Time>,
+    reconnect_resends: BTreeMap<HostId, Time>,
     requests: BTreeMap<u64, Request>,
     next_request: u64,
     /// A queue for every segment of the cluster. Loops visit only those in `busy`.
@@ -218,11 +218,11 @@ impl Queue {
 
 impl Gateway {
     /// Creates a gateway that sends nothing until the control plane has assigned it an incarnation.
-    pub fn new(node: NodeId) -> Self {
+    pub fn new(host: HostId) -> Self {
         Self {
-            id: GatewayId { node, incarnation: ProcessIncarnation(0) },
+            id: GatewayId { host, incarnation: ProcessIncarnation(0) },
             started: false,
-            links: BTreeSet::from([node]),
+            links: BTreeSet::from([host]),
             reconnect_resends: BTreeMap::new(),
             requests: BTreeMap::new(),
             next_request: 1,
@@ -325,7 +325,7 @@ impl Gateway {
         }
     }
 
-    /// Sends a [`SegmentOp::Rewrite`] for the node itself. It completes as `tag` of [`OWN_SESSION`].
+    /// Sends a [`SegmentOp::Rewrite`] for the host itself. It completes as `tag` of [`OWN_SESSION`].
     pub fn rewrite(
         &mut self,
         now: Time,
@@ -351,7 +351,7 @@ impl Gateway {
 
     /// Handles a request that the initiator has abandoned.
     ///
-    /// Once the request completes, the initiator may continue through another node. A write must therefore
+    /// Once the request completes, the initiator may continue through another host. A write must therefore
     /// have finished by then, or never take effect (replication.md H13). A write that was already sent is
     /// retried until an owner reports its outcome, because it could otherwise arrive at any later time. An
     /// unsent write is never sent.
@@ -473,38 +473,38 @@ impl Gateway {
     }
 
     /// Handles a link that came up or went down. Parts that were sent over a lost link are resent.
-    pub fn link(&mut self, now: Time, node: NodeId, up: bool, out: &mut Vec<GatewayOutput>) {
+    pub fn link(&mut self, now: Time, host: HostId, up: bool, out: &mut Vec<GatewayOutput>) {
         if up {
-            self.links.insert(node);
+            self.links.insert(host);
         } else {
-            self.links.remove(&node);
+            self.links.remove(&host);
         }
-        self.resend_to(now, node, now, out);
+        self.resend_to(now, host, now, out);
     }
 
-    /// Handles a new incoming connection from `node`. Replies on the old connection may be lost, so all parts
-    /// sent to that node are resent when possible.
-    pub fn peer_up(&mut self, now: Time, node: NodeId, out: &mut Vec<GatewayOutput>) {
-        let at = match self.reconnect_resends.get(&node) {
+    /// Handles a new incoming connection from `host`. Replies on the old connection may be lost, so all parts
+    /// sent to that host are resent when possible.
+    pub fn peer_up(&mut self, now: Time, host: HostId, out: &mut Vec<GatewayOutput>) {
+        let at = match self.reconnect_resends.get(&host) {
             Some(planned) if *planned > now => *planned,
             Some(last) => now.max(*last + RECONNECT_PAUSE),
             None => now,
         };
-        self.reconnect_resends.insert(node, at);
-        self.resend_to(now, node, at, out);
+        self.reconnect_resends.insert(host, at);
+        self.resend_to(now, host, at, out);
     }
 
-    /// Sends the parts that went to `node` again, at the time `at`.
-    fn resend_to(&mut self, now: Time, node: NodeId, at: Time, out: &mut Vec<GatewayOutput>) {
+    /// Sends the parts that went to `host` again, at the time `at`.
+    fn resend_to(&mut self, now: Time, host: HostId, at: Time, out: &mut Vec<GatewayOutput>) {
         for key in &self.busy {
             let Some(queue) = self.queues.get_mut(key) else { continue };
-            let lost = |p: &Part| p.sent.is_some_and(|(route, _)| route.owner == node);
+            let lost = |p: &Part| p.sent.is_some_and(|(route, _)| route.owner == host);
             for (id, part) in queue.parts.iter_mut().filter(|(_, p)| lost(p)) {
                 part.not_before = part.not_before.max(at);
                 queue.unsent.insert(*id);
             }
         }
-        if self.links.contains(&node) {
+        if self.links.contains(&host) {
             self.send_all(now, out);
         }
     }

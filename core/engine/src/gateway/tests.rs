@@ -12,16 +12,16 @@ fn key(index: u32) -> SegmentKey {
     SegmentKey { segment: SegmentId { volume: VOLUME, index }, incarnation: SegmentIncarnation(0) }
 }
 
-fn route(node: u16, epoch: u64) -> Route {
-    Route { owner: NodeId(node), epoch: Epoch(epoch) }
+fn route(host: u16, epoch: u64) -> Route {
+    Route { owner: HostId(host), epoch: Epoch(epoch) }
 }
 
 fn started() -> Gateway {
-    let mut gateway = Gateway::new(NodeId(1));
+    let mut gateway = Gateway::new(HostId(1));
     let mut out = Vec::new();
     gateway.renew(ProcessIncarnation(7));
-    gateway.link(Time(0), NodeId(2), true, &mut out);
-    gateway.link(Time(0), NodeId(3), true, &mut out);
+    gateway.link(Time(0), HostId(2), true, &mut out);
+    gateway.link(Time(0), HostId(3), true, &mut out);
     assert!(out.is_empty());
     gateway
 }
@@ -99,9 +99,9 @@ fn requests_are_resent_when_a_lost_link_returns() {
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     write(&mut gateway, 1);
     let mut out = Vec::new();
-    gateway.link(Time(1), NodeId(2), false, &mut out);
+    gateway.link(Time(1), HostId(2), false, &mut out);
     assert!(out.is_empty());
-    gateway.link(Time(2), NodeId(2), true, &mut out);
+    gateway.link(Time(2), HostId(2), true, &mut out);
     assert_eq!(sent(&out), [(2, 1, 1)]);
 }
 
@@ -111,21 +111,21 @@ fn requests_are_resent_when_the_owner_reconnects() {
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     write(&mut gateway, 1);
     let mut out = Vec::new();
-    gateway.peer_up(Time(1), NodeId(3), &mut out);
+    gateway.peer_up(Time(1), HostId(3), &mut out);
     assert!(out.is_empty());
-    gateway.peer_up(Time(1), NodeId(2), &mut out);
+    gateway.peer_up(Time(1), HostId(2), &mut out);
     assert_eq!(sent(&out), [(2, 1, 1)]);
     // While the owner is unreachable, the resend waits for the link.
-    gateway.link(Time(2), NodeId(2), false, &mut Vec::new());
+    gateway.link(Time(2), HostId(2), false, &mut Vec::new());
     out.clear();
     let later = Time(3) + RECONNECT_PAUSE;
-    gateway.peer_up(later, NodeId(2), &mut out);
+    gateway.peer_up(later, HostId(2), &mut out);
     assert!(out.is_empty());
-    gateway.link(later, NodeId(2), true, &mut out);
+    gateway.link(later, HostId(2), true, &mut out);
     assert_eq!(sent(&out), [(2, 1, 1)]);
     // The owner's other shards cause one more resend together.
     out.clear();
-    (0..7).for_each(|_| gateway.peer_up(later, NodeId(2), &mut out));
+    (0..7).for_each(|_| gateway.peer_up(later, HostId(2), &mut out));
     assert_eq!(gateway.next_timer(), Some(later + RECONNECT_PAUSE));
     gateway.timer(later + RECONNECT_PAUSE, &mut out);
     assert_eq!(sent(&out), [(2, 1, 1)]);
@@ -317,7 +317,7 @@ fn an_abandoned_write_is_retried_until_its_outcome_is_known() {
     gateway.abandon(Time(1), SESSION, 1, &mut out);
     assert!(matches!(out[..], [GatewayOutput::Complete { tag: 2, .. }]), "no flush waits for it: {out:?}");
     out.clear();
-    gateway.peer_up(Time(1), NodeId(2), &mut out);
+    gateway.peer_up(Time(1), HostId(2), &mut out);
     assert_eq!(
         sent(&out),
         [(2, 1, 1)],
@@ -337,13 +337,13 @@ fn an_abandoned_unsent_write_is_never_sent() {
         let mut gateway = started();
         if routed {
             gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
-            gateway.link(Time(0), NodeId(2), false, &mut Vec::new());
+            gateway.link(Time(0), HostId(2), false, &mut Vec::new());
         }
         write(&mut gateway, 1);
         let mut out = Vec::new();
         gateway.abandon(Time(1), SESSION, 1, &mut out);
         gateway.route(Time(2), key(0), route(3, 2), &mut out);
-        let [GatewayOutput::Send { to: NodeId(3), request }] = &out[..] else { panic!("{out:?}") };
+        let [GatewayOutput::Send { to: HostId(3), request }] = &out[..] else { panic!("{out:?}") };
         assert_eq!(
             (request.id.seq, &request.op),
             (READ_SEQ_BASE + 1, &SegmentOp::Read { offset: 0, len: 512 })
@@ -411,7 +411,7 @@ fn a_migration_target_can_read_and_its_writes_wait() {
     gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
     admit(&mut gateway, None);
     let read = BlockRequest::Read { offset: 0, len: 512 };
-    assert!(submit(&mut gateway, 1, read).is_empty(), "this node does not know of the move yet");
+    assert!(submit(&mut gateway, 1, read).is_empty(), "this host does not know of the move yet");
     assert_eq!(generations(&admit(&mut gateway, Some(0))), [0], "as a bystander reads");
     assert!(write(&mut gateway, 2).is_empty());
     assert!(admit(&mut gateway, Some(0)).is_empty());
@@ -460,7 +460,7 @@ fn traffic_is_counted_when_a_request_succeeds() {
     assert_eq!(gateway.traffic().count(), 0, "nothing was answered yet");
     let reply = |seq, result| {
         let id =
-            RequestId { gateway: GatewayId { node: NodeId(1), incarnation: ProcessIncarnation(7) }, seq };
+            RequestId { gateway: GatewayId { host: HostId(1), incarnation: ProcessIncarnation(7) }, seq };
         SegmentReply { id, segment: key(0), epoch: Epoch(1), result }
     };
     let ms = |ms: u64| Duration::from_millis(ms);

@@ -1,4 +1,4 @@
-//! Monotonic per-volume counters of the initiator I/O through this node. Failed requests are not counted.
+//! Monotonic per-volume counters of the initiator I/O through this host. Failed requests are not counted.
 
 use alloc::collections::BTreeMap;
 use holdfast_types::{BlockRequest, Duration, Time, VolumeId};

@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 use clients::{Client, SessionRequest};
 use holdfast_replication::Message;
 use holdfast_types::{
-    BlockError, Duration, GatewayId, NodeId, RequestId, SegmentInfo, SnapshotAnswer, SnapshotNumber,
+    BlockError, Duration, GatewayId, HostId, RequestId, SegmentInfo, SnapshotAnswer, SnapshotNumber,
     SnapshotOp, Time,
 };
 use task::Task;
@@ -27,14 +27,14 @@ const USAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause after every copy has refused, or while none is reachable.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 
-/// The reads in progress on this node.
+/// The reads in progress on this host.
 #[derive(Default)]
 pub(crate) struct Reader {
     /// Jobs by the number of their current request.
     jobs: BTreeMap<u64, Job>,
     requests: BTreeMap<u64, SessionRequest>,
     /// The requesters of the operations that local stores are executing.
-    serving: BTreeMap<u64, (NodeId, RequestId)>,
+    serving: BTreeMap<u64, (HostId, RequestId)>,
     /// Number of reads of snapshots that local copies have executed.
     pub(crate) reads_served: u64,
     last_number: u64,
@@ -47,10 +47,10 @@ pub(crate) struct Reader {
 struct Job {
     client: Client,
     task: Task,
-    /// The nodes that were asked since the last pause.
-    asked: BTreeSet<NodeId>,
-    /// The nodes whose copy reported damage.
-    damaged: BTreeSet<NodeId>,
+    /// The hosts that were asked since the last pause.
+    asked: BTreeSet<HostId>,
+    /// The hosts whose copy reported damage.
+    damaged: BTreeSet<HostId>,
     retry_at: Time,
 }
 
@@ -69,7 +69,7 @@ impl Engine {
     /// Returns the ID of a request. It names the daemon incarnation, so that a reply to an earlier one is ignored.
     fn read_id(&self, seq: u64) -> RequestId {
         let incarnation = self.incarnation.unwrap_or_default();
-        RequestId { gateway: GatewayId { node: self.config.node, incarnation }, seq }
+        RequestId { gateway: GatewayId { host: self.config.host, incarnation }, seq }
     }
 
     /// Sends a task's next request.
@@ -91,17 +91,17 @@ impl Engine {
         let Some(info) = info else { return self.finish_task(now, job.client, Err(BlockError::Gone), out) };
         if let (Client::Owner { copy, .. }, true) = (job.client, is_live(&op)) {
             self.reader.jobs.insert(number, job);
-            return self.serve_from(now, (self.config.node, id), copy, op, out);
+            return self.serve_from(now, (self.config.host, id), copy, op, out);
         }
-        if info.active.set.iter().all(|copy| job.damaged.contains(&copy.node)) {
+        if info.active.set.iter().all(|copy| job.damaged.contains(&copy.host)) {
             return self.finish_task(now, job.client, Err(BlockError::Unreadable), out);
         }
         job.retry_at = now + RETRY_AFTER;
         match self.choose_copy(info, &job) {
-            Some(node) => {
-                job.asked.insert(node);
+            Some(host) => {
+                job.asked.insert(host);
                 job.retry_at = now + if op == SnapshotOp::Usage { USAGE_TIMEOUT } else { READ_TIMEOUT };
-                self.send(node, Message::SnapshotRequest { id, segment: info.key, op }, out);
+                self.send(host, Message::SnapshotRequest { id, segment: info.key, op }, out);
             }
             None => job.asked.clear(),
         }
@@ -109,23 +109,23 @@ impl Engine {
         self.reader.jobs.insert(number, job);
     }
 
-    fn choose_copy(&mut self, info: &SegmentInfo, job: &Job) -> Option<NodeId> {
-        let reachable = info.active.set.iter().filter(|copy| self.map.reachable(copy)).map(|copy| copy.node);
-        let is_left = |node: &NodeId| {
-            self.links.contains(node) && !job.asked.contains(node) && !job.damaged.contains(node)
+    fn choose_copy(&mut self, info: &SegmentInfo, job: &Job) -> Option<HostId> {
+        let reachable = info.active.set.iter().filter(|copy| self.map.reachable(copy)).map(|copy| copy.host);
+        let is_left = |host: &HostId| {
+            self.links.contains(host) && !job.asked.contains(host) && !job.damaged.contains(host)
         };
-        let nodes: Vec<NodeId> = reachable.filter(is_left).collect();
-        if nodes.contains(&self.config.node) && !self.has_slow_disk(info, self.config.node) {
-            return Some(self.config.node);
+        let hosts: Vec<HostId> = reachable.filter(is_left).collect();
+        if hosts.contains(&self.config.host) && !self.has_slow_disk(info, self.config.host) {
+            return Some(self.config.host);
         }
         self.reader.turn = self.reader.turn.wrapping_add(1);
-        nodes.get(self.reader.turn % nodes.len().max(1)).copied()
+        hosts.get(self.reader.turn % hosts.len().max(1)).copied()
     }
 
     pub(crate) fn snapshot_answered(
         &mut self,
         now: Time,
-        from: NodeId,
+        from: HostId,
         id: RequestId,
         answer: SnapshotAnswer,
         out: &mut Outputs,

@@ -1,10 +1,10 @@
-//! Answers the readers of all nodes from the local copies.
+//! Answers the readers of all hosts from the local copies.
 
 use crate::Engine;
 use crate::io::{EngineEvent, Output, Outputs};
 use holdfast_replication::{Message, ReplicationEvent};
 use holdfast_types::{
-    DiskId, NodeId, OrderSource, OrderToken, RequestId, SegmentKey, SnapshotAnswer, SnapshotNumber,
+    DiskId, HostId, OrderSource, OrderToken, RequestId, SegmentKey, SnapshotAnswer, SnapshotNumber,
     SnapshotOp, StoreOrder, StoreOutcome, StoreRefusal, Time,
 };
 
@@ -15,7 +15,7 @@ impl Engine {
     pub(crate) fn serve_snapshot(
         &mut self,
         now: Time,
-        from: (NodeId, RequestId),
+        from: (HostId, RequestId),
         segment: SegmentKey,
         op: SnapshotOp,
         out: &mut Outputs,
@@ -39,7 +39,7 @@ impl Engine {
     pub(super) fn serve_from(
         &mut self,
         now: Time,
-        from: (NodeId, RequestId),
+        from: (HostId, RequestId),
         copy: (SegmentKey, DiskId),
         op: SnapshotOp,
         out: &mut Outputs,

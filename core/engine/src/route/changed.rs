@@ -1,14 +1,14 @@
 //! Computes the difference between two cluster maps.
 //!
 //! A cluster has tens of thousands of segments. When a host fails or returns, the control plane changes a few
-//! hundred of them at a time. The engine therefore reconciles only the changed segments, unless a node or a
+//! hundred of them at a time. The engine therefore reconciles only the changed segments, unless a host or a
 //! local disk has changed too.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::iter;
-use holdfast_cluster::{ClusterMap, Disk, Node};
-use holdfast_types::{NodeId, SegmentInfo, SegmentKey};
+use holdfast_cluster::{ClusterMap, Disk, Host};
+use holdfast_types::{HostId, SegmentInfo, SegmentKey};
 
 /// The parts of a cluster map that the engine must reconcile.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ impl MapDiff {
     }
 
     /// Returns the changes from `before` to `map`.
-    pub(crate) fn since(before: &ClusterMap, map: &ClusterMap, node: NodeId) -> Self {
+    pub(crate) fn since(before: &ClusterMap, map: &ClusterMap, host: HostId) -> Self {
         let mut changed = MapDiff::default();
         let mut old = before.segments.unshared_with(&map.segments).peekable();
         for info in map.segments.unshared_with(&before.segments) {
@@ -48,29 +48,29 @@ impl MapDiff {
             while old.next_if(|(o, _)| *o < key).is_some() {}
             let was = old.next_if(|(o, _)| *o == key).map(|(_, was)| was);
             let is_new = was.is_none_or(|was| was.since != tombstone.since);
-            if is_new && tombstone.copies.iter().any(|copy| copy.node == node) {
+            if is_new && tombstone.copies.iter().any(|copy| copy.host == host) {
                 changed.freed.push(*key);
             }
         }
         // A member whose copy has been freed starts again empty.
         for (key, was) in &before.tombstones {
-            if was.copies.iter().any(|copy| copy.node == node && !map.has_tombstone(*key, copy)) {
+            if was.copies.iter().any(|copy| copy.host == host && !map.has_tombstone(*key, copy)) {
                 changed.infos.extend(map.segments.get(&key.segment).cloned());
             }
         }
         let snapshots =
             map.lineages.iter().filter(|(volume, lineage)| before.lineages.get(volume) != Some(lineage));
-        let is_local = |info: &&Arc<SegmentInfo>| info.members.iter().any(|member| member.node == node);
+        let is_local = |info: &&Arc<SegmentInfo>| info.members.iter().any(|member| member.host == host);
         changed
             .infos
             .extend(snapshots.flat_map(|(volume, _)| map.segments_of(*volume)).filter(is_local).cloned());
-        // Reconcile all segments if any node or local disk has changed. These determine which local copies
+        // Reconcile all segments if any host or local disk has changed. These determine which local copies
         // may be used and where requests may go.
         let of_disk = |d: &Disk| (d.id, d.incarnation, d.boot_nonce, d.state);
-        let disks = |map: &ClusterMap| map.disks_of(node).map(of_disk).collect::<Vec<_>>();
-        // A node's name and its host's reports do not concern the engine.
-        let of_node = |n: &Node| (n.id, n.incarnation, n.highest_incarnation, n.state, n.service, n.outages);
-        match before.nodes.values().map(of_node).eq(map.nodes.values().map(of_node))
+        let disks = |map: &ClusterMap| map.disks_of(host).map(of_disk).collect::<Vec<_>>();
+        // A host's name and its host's reports do not concern the engine.
+        let of_host = |n: &Host| (n.id, n.incarnation, n.highest_incarnation, n.state, n.service, n.outages);
+        match before.hosts.values().map(of_host).eq(map.hosts.values().map(of_host))
             && disks(before) == disks(map)
         {
             true => changed,
@@ -83,13 +83,13 @@ impl MapDiff {
 mod tests {
     use super::*;
     use alloc::vec;
-    use holdfast_cluster::{DiskState, NodeState, Tombstone};
+    use holdfast_cluster::{DiskState, HostState, Tombstone};
     use holdfast_types::{
         DiskId, DiskIncarnation, Epoch, KeyHash, ProcessIncarnation, ReplicaRef, SegmentId,
         SegmentIncarnation, VolumeId,
     };
 
-    const ME: NodeId = NodeId(1);
+    const ME: HostId = HostId(1);
 
     fn key(index: u32, incarnation: u32) -> SegmentKey {
         let segment = SegmentId { volume: VolumeId(1), index };
@@ -103,10 +103,10 @@ mod tests {
         map.segments.insert(info);
     }
 
-    fn disk(node: NodeId, free: u64) -> Disk {
+    fn disk(host: HostId, free: u64) -> Disk {
         Disk {
-            id: DiskId(u128::from(node.0)),
-            node,
+            id: DiskId(u128::from(host.0)),
+            host,
             incarnation: DiskIncarnation(1),
             state: DiskState::Ok,
             size: 100,
@@ -124,8 +124,8 @@ mod tests {
     fn map() -> ClusterMap {
         let mut map = ClusterMap::default();
         (0..5).for_each(|index| put(&mut map, index, 1, 1));
-        for node in [ME, NodeId(2)] {
-            map.disks.insert(DiskId(u128::from(node.0)), disk(node, 50));
+        for host in [ME, HostId(2)] {
+            map.disks.insert(DiskId(u128::from(host.0)), disk(host, 50));
         }
         map
     }
@@ -149,13 +149,13 @@ mod tests {
         let stays = |info: &&Arc<SegmentInfo>| ![0, 4].contains(&info.key.segment.index);
         after.segments = after.segments.values().filter(stays).cloned().collect();
         let copy =
-            |node| ReplicaRef { node, disk: DiskId(u128::from(node.0)), incarnation: DiskIncarnation(1) };
-        let of = |nodes: &[NodeId]| Tombstone { copies: nodes.iter().copied().map(copy).collect(), since: 1 };
-        after.tombstones.insert(key(0, 1), of(&[ME, NodeId(2)]));
-        after.tombstones.insert(key(4, 1), of(&[NodeId(2)]));
+            |host| ReplicaRef { host, disk: DiskId(u128::from(host.0)), incarnation: DiskIncarnation(1) };
+        let of = |hosts: &[HostId]| Tombstone { copies: hosts.iter().copied().map(copy).collect(), since: 1 };
+        after.tombstones.insert(key(0, 1), of(&[ME, HostId(2)]));
+        after.tombstones.insert(key(4, 1), of(&[HostId(2)]));
         let gone = vec![key(0, 1), key(3, 1), key(4, 1)];
         assert_eq!(changed(&before, &after), (vec![1, 3, 7], gone, vec![key(0, 1)]));
-        // A known tombstone is not listed again, even when other nodes free their copies.
+        // A known tombstone is not listed again, even when other hosts free their copies.
         let mut later = after.clone();
         later.tombstones.insert(key(0, 1), of(&[ME]));
         assert_eq!(changed(&after, &later), (vec![], vec![], vec![]));
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn all_segments_are_checked_when_a_node_or_a_local_disk_changes() {
+    fn all_segments_are_checked_when_a_host_or_a_local_disk_changes() {
         let before = map();
         let everything = |change: &dyn Fn(&mut ClusterMap)| {
             let mut after = before.clone();
@@ -174,17 +174,17 @@ mod tests {
             assert_eq!(changed.infos.len(), if changed.is_everything { 5 } else { 0 });
             changed.is_everything
         };
-        let set = |of: NodeId, change: &dyn Fn(&mut Disk)| {
-            everything(&|map| map.disks.values_mut().filter(|d| d.node == of).for_each(change))
+        let set = |of: HostId, change: &dyn Fn(&mut Disk)| {
+            everything(&|map| map.disks.values_mut().filter(|d| d.host == of).for_each(change))
         };
         assert!(set(ME, &|d| d.state = DiskState::Failed) && set(ME, &|d| d.boot_nonce = 2));
-        assert!(!set(ME, &|d| d.free = 49) && !set(NodeId(2), &|d| d.state = DiskState::Failed));
-        let node = Node {
-            id: NodeId(3),
+        assert!(!set(ME, &|d| d.free = 49) && !set(HostId(2), &|d| d.state = DiskState::Failed));
+        let host = Host {
+            id: HostId(3),
             name: "n".into(),
             address: "127.0.0.3".into(),
             incarnation: ProcessIncarnation(1),
-            state: NodeState::Up,
+            state: HostState::Up,
             boot_nonce: 1,
             highest_incarnation: 1,
             service: Default::default(),
@@ -200,6 +200,6 @@ mod tests {
             guard: None,
             witness: Default::default(),
         };
-        assert!(everything(&|map| drop(map.nodes.insert(node.id, node.clone()))));
+        assert!(everything(&|map| drop(map.hosts.insert(host.id, host.clone()))));
     }
 }

@@ -1,4 +1,4 @@
-//! Calls the owners and replicas on this node, and executes their outputs.
+//! Calls the owners and replicas on this host, and executes their outputs.
 
 use crate::Engine;
 use crate::Work;
@@ -8,15 +8,15 @@ use crate::timers::TimerKey;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::RangeBounds;
-use holdfast_cluster::NodeState;
+use holdfast_cluster::HostState;
 use holdfast_replication::{Message, Owner, OwnerOutput, RecordTimes, Replica, ReplicaOutput, WriteTimes};
 use holdfast_store::HintedMap;
 use holdfast_types::{
-    BlockError, BlockRange, DiskId, Duration, Epoch, GatewayId, GrantReason, NodeId, OrderSource, OrderToken,
+    BlockError, BlockRange, DiskId, Duration, Epoch, GatewayId, GrantReason, HostId, OrderSource, OrderToken,
     SegmentCommandResult, SegmentId, SegmentKey, SessionId, StoreOrder, StoreOutcome, Time, VolumeId,
 };
 
-/// The owners and replicas that run on this node.
+/// The owners and replicas that run on this host.
 #[derive(Default)]
 pub struct Copies {
     pub(crate) owners: HintedMap<SegmentKey, OwnedSegment>,
@@ -38,12 +38,12 @@ pub struct Copies {
     pub(crate) first_unused_number: u64,
 }
 
-/// Latency counters of this node's owners and replicas since the process started.
+/// Latency counters of this host's owners and replicas since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct CopyTimes {
-    /// Latency breakdown of the writes that this node sequenced as owner.
+    /// Latency breakdown of the writes that this host sequenced as owner.
     pub writes: WriteTimes,
-    /// Time that records from any owner took to become durable on this node.
+    /// Time that records from any owner took to become durable on this host.
     pub records: RecordTimes,
 }
 
@@ -66,7 +66,7 @@ impl Copies {
         ended
     }
 
-    /// Removes and returns a segment's owner, and updates the node-wide totals.
+    /// Removes and returns a segment's owner, and updates the host-wide totals.
     pub(crate) fn end_owner(&mut self, segment: SegmentKey) -> Option<OwnedSegment> {
         let owned = self.owners.remove(&segment)?;
         self.retained_bytes -= owned.owner.retained_bytes();
@@ -84,7 +84,7 @@ impl Copies {
     }
 }
 
-/// A segment that this node owns.
+/// A segment that this host owns.
 pub(crate) struct OwnedSegment {
     pub(crate) owner: Owner,
     pub(crate) epoch: Epoch,
@@ -99,7 +99,7 @@ pub(crate) struct OwnedSegment {
 }
 
 impl Engine {
-    /// Calls a segment's owner, if it is on this node, and executes its outputs.
+    /// Calls a segment's owner, if it is on this host, and executes its outputs.
     pub(crate) fn with_owner(
         &mut self,
         now: Time,
@@ -152,12 +152,12 @@ impl Engine {
                 self.proposals.insert(proposal, (segment, owned.epoch, number));
                 out.push(Output::Propose { number: proposal, command });
             }
-            OwnerOutput::RequestTakeover { nodes } => {
+            OwnerOutput::RequestTakeover { hosts } => {
                 let Some(info) = self.map.segments.get(&segment.segment) else { return };
-                let may = self.owner_candidates(info).filter(|n| nodes.contains(n));
+                let may = self.owner_candidates(info).filter(|n| hosts.contains(n));
                 let to = may.min_by_key(|n| self.has_slow_disk(info, *n));
-                let Some(node) = to.and_then(|n| self.map.nodes.get(&n)) else { return };
-                let (id, incarnation) = (node.id, node.incarnation);
+                let Some(host) = to.and_then(|n| self.map.hosts.get(&n)) else { return };
+                let (id, incarnation) = (host.id, host.incarnation);
                 self.with_owner(now, segment, out, |owner, o| {
                     owner.propose_takeover(now, id, incarnation, o)
                 });
@@ -182,7 +182,7 @@ impl Engine {
         }
     }
 
-    /// Calls a replica, if it is on this node, and executes its outputs.
+    /// Calls a replica, if it is on this host, and executes its outputs.
     pub(crate) fn with_replica(
         &mut self,
         now: Time,
@@ -256,9 +256,9 @@ impl Engine {
         }
     }
 
-    /// Returns true if this node has notified the control plane that it is stopping.
+    /// Returns true if this host has notified the control plane that it is stopping.
     fn is_stopping(&self) -> bool {
-        self.map.nodes.get(&self.config.node).is_some_and(|n| n.state == NodeState::Stopped)
+        self.map.hosts.get(&self.config.host).is_some_and(|n| n.state == HostState::Stopped)
     }
 
     /// Calls the gateway and executes its outputs.
@@ -271,8 +271,8 @@ impl Engine {
         call(&mut self.gateway, &mut actions);
         for action in actions.drain(..) {
             match action {
-                // Do not renew the fenced gateway of a node that is stopping. Its remaining I/O continues
-                // through another node.
+                // Do not renew the fenced gateway of a host that is stopping. Its remaining I/O continues
+                // through another host.
                 GatewayOutput::Renew if self.is_stopping() => {}
                 GatewayOutput::Renew => {
                     out.push(Output::RenewGateway { ended: self.gateway.id().0.incarnation })
@@ -308,7 +308,7 @@ impl Engine {
         }
     }
 
-    /// Appends a session fence to a segment's log, if this node owns the segment.
+    /// Appends a session fence to a segment's log, if this host owns the segment.
     pub(crate) fn fence_session(
         &mut self,
         now: Time,
@@ -324,7 +324,7 @@ impl Engine {
         self.with_owner(now, segment, out, |owner, o| owner.fence(now, whose.0, Some(whose.1), number, o));
     }
 
-    /// Compares all copies of a segment, if this node owns it.
+    /// Compares all copies of a segment, if this host owns it.
     pub(crate) fn check(
         &mut self,
         now: Time,
@@ -340,17 +340,17 @@ impl Engine {
         self.with_owner(now, segment, out, |owner, o| owner.start_check(now, pace, o));
     }
 
-    /// Proposes a new owner for every segment that this node owns. The candidates are live nodes with an
-    /// in-sync copy. Prefers nodes whose disk is not slow, and then the node that owns the fewest segments.
+    /// Proposes a new owner for every segment that this host owns. The candidates are live hosts with an
+    /// in-sync copy. Prefers hosts whose disk is not slow, and then the host that owns the fewest segments.
     pub(crate) fn hand_over(&mut self, now: Time, out: &mut Outputs) {
         let owned: Vec<SegmentKey> = self.copies.owners.keys().copied().collect();
-        let mut load = self.map.owned_by_node();
+        let mut load = self.map.owned_by_host();
         for segment in owned {
             let Some(info) = self.map.segments.get(&segment.segment) else { continue };
-            let key = |n: &NodeId| (self.has_slow_disk(info, *n), load.get(n).copied().unwrap_or(0), *n);
+            let key = |n: &HostId| (self.has_slow_disk(info, *n), load.get(n).copied().unwrap_or(0), *n);
             let to = self.owner_candidates(info).min_by_key(key);
             let Some(to) = to else { continue };
-            let Some(incarnation) = self.map.nodes.get(&to).map(|n| n.incarnation) else { continue };
+            let Some(incarnation) = self.map.hosts.get(&to).map(|n| n.incarnation) else { continue };
             *load.entry(to).or_default() += 1;
             self.with_owner(now, segment, out, |owner, o| {
                 owner.propose_owner(now, to, incarnation, GrantReason::Handover, o);

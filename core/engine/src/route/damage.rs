@@ -32,7 +32,7 @@ impl Engine {
 
     /// Marks the local copy as complete if an operator has salvaged the segment from it.
     pub(super) fn accept_loss(&mut self, now: Time, info: &SegmentInfo, out: &mut Outputs) {
-        let Some(copy) = info.active.set.iter().find(|copy| copy.node == self.config.node) else { return };
+        let Some(copy) = info.active.set.iter().find(|copy| copy.host == self.config.host) else { return };
         if self.map.has_condition(info.key.segment, copy.disk, CopyCondition::LossAccepted) {
             self.with_store(now, copy.disk, out, |store, _| store.accept_missing_versions(info.key));
             self.with_replica(now, (info.key, copy.disk), out, |replica, o| replica.accept_loss(o));

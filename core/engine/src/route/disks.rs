@@ -1,4 +1,4 @@
-//! The stores of this node's disks. A store is opened when its disk is attached. Its copies are used only
+//! The stores of this host's disks. A store is opened when its disk is attached. Its copies are used only
 //! after the control plane has accepted the nonce of that opening. This detects a disk that was rolled back
 //! to an older state (replication.md H20).
 
@@ -65,7 +65,7 @@ impl Engine {
         let mut orders = self.buffers.store.take();
         let store = match open {
             DiskOpen::Existing { boot_nonce } => {
-                let expect = DiskExpected { cluster: self.map.cluster, node: self.config.node, disk };
+                let expect = DiskExpected { cluster: self.map.cluster, host: self.config.host, disk };
                 Store::open(now, size, expect, boot_nonce, config, &mut orders)
             }
             DiskOpen::Format(identity) => {
@@ -83,10 +83,10 @@ impl Engine {
 
     /// Counts the disks of all shards.
     fn present_disks(&self, map: &ClusterMap) -> usize {
-        map.disks_of(self.config.node).filter(|disk| is_present(disk)).count()
+        map.disks_of(self.config.host).filter(|disk| is_present(disk)).count()
     }
 
-    /// Gives each disk an equal share of the node's page cache.
+    /// Gives each disk an equal share of the host's page cache.
     fn divide_cache(&mut self, now: Time) {
         let share = self.config.store.page_cache_bytes
             / self.present_disks(&self.map).max(self.disks.slots.len()).max(1);
@@ -99,7 +99,7 @@ impl Engine {
     /// Closes the disks that were in the map `before` and are not in the current one. Absence alone is not
     /// enough, because a new disk may be attached before the map that lists it arrives.
     pub(crate) fn close_removed_disks(&mut self, now: Time, before: &ClusterMap, out: &mut Outputs) {
-        for disk in before.disks_of(self.config.node).map(|d| d.id) {
+        for disk in before.disks_of(self.config.host).map(|d| d.id) {
             if !self.map.disks.contains_key(&disk) && self.disks.slots.remove(&disk).is_some() {
                 self.timers.set(TimerKey::Store(disk), None);
                 out.push(Output::CloseDisk(disk));

@@ -1,11 +1,11 @@
-//! Handles initiators that connect before this node knows its exports.
+//! Handles initiators that connect before this host knows its exports.
 //!
 //! Initiators can connect while the daemon is starting, because systemd keeps the listening socket open. The
 //! daemon then has at best a stale cluster map, and could wrongly reply "no such volume". An early connection
 //! therefore waits without a response until the control plane has registered this daemon incarnation. The map
 //! then includes all earlier acknowledged changes, and the session opens as if it had just connected.
 //!
-//! A node that has never been admitted to its cluster cannot expect a registration, so it rejects logins with
+//! A host that has never been admitted to its cluster cannot expect a registration, so it rejects logins with
 //! that reason.
 
 use crate::Engine;
@@ -15,12 +15,12 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use holdfast_types::{CloseReason, ConnectionId, Time};
 
-/// Maximum number of connections that wait for the node to become ready. Beyond it, the oldest is closed,
+/// Maximum number of connections that wait for the host to become ready. Beyond it, the oldest is closed,
 /// because its client is the most likely to have given up. Waiting sockets are not read, so an actual
 /// disconnect goes unnoticed.
 const MAX_EARLY_CONNECTIONS: usize = 256;
 
-/// Connections that wait for the node to become ready, in arrival order.
+/// Connections that wait for the host to become ready, in arrival order.
 #[derive(Default)]
 pub struct EarlyConnections {
     waiting: BTreeMap<ConnectionId, Waiting>,
@@ -46,12 +46,12 @@ impl EarlyConnections {
 }
 
 impl Engine {
-    /// Returns true if the node knows enough to respond to a login.
+    /// Returns true if the host knows enough to respond to a login.
     fn can_answer(&self) -> bool {
         self.incarnation.is_some() || self.exports.not_joined
     }
 
-    /// Opens a session for a new connection, or queues the connection if the node is not ready.
+    /// Opens a session for a new connection, or queues the connection if the host is not ready.
     pub(crate) fn session_opened(
         &mut self,
         now: Time,
@@ -71,7 +71,7 @@ impl Engine {
         }
     }
 
-    /// Records that this node has never been admitted to its cluster, so that logins are rejected with that
+    /// Records that this host has never been admitted to its cluster, so that logins are rejected with that
     /// reason.
     pub(crate) fn not_joined(&mut self, now: Time, out: &mut Outputs) {
         if self.map.version == 0 && self.incarnation.is_none() {
@@ -103,7 +103,7 @@ pub(crate) mod tests {
     use holdfast_cluster::{ClusterMap, UnixSeconds, Volume};
     use holdfast_replication::{OwnerConfig, ReplicaConfig};
     use holdfast_store::StoreConfig;
-    use holdfast_types::{NodeId, ProcessIncarnation, VolumeId};
+    use holdfast_types::{HostId, ProcessIncarnation, VolumeId};
 
     pub(crate) const CLIENT: ConnectionId = ConnectionId(1);
     /// The client's side of an NBD handshake: its flags, then NBD_OPT_GO for the export "demo".
@@ -112,7 +112,7 @@ pub(crate) mod tests {
 
     pub(crate) fn engine() -> Engine {
         let config = EngineConfig {
-            node: NodeId(1),
+            host: HostId(1),
             shards: 1,
             owner: OwnerConfig::default(),
             replica: ReplicaConfig::default(),
@@ -187,8 +187,8 @@ pub(crate) mod tests {
         let mut engine = engine();
         assert_eq!(feed(&mut engine, login(), CLIENT), (vec![], false));
         assert!(!engine.wants_input(CLIENT), "no more is read from it");
-        // The client must keep waiting when the node loads its stored map, which may lack a volume that was
-        // created while the node was down.
+        // The client must keep waiting when the host loads its stored map, which may lack a volume that was
+        // created while the host was down.
         assert_eq!(feed(&mut engine, vec![map(&[])], CLIENT), (vec![], false));
         let inputs = vec![map(&["demo"]), Input::Started(ProcessIncarnation(2))];
         let (bytes, closed) = feed(&mut engine, inputs, CLIENT);
@@ -206,7 +206,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_node_that_never_joined_says_so_and_serves_once_it_has() {
+    fn a_host_that_never_joined_says_so_and_serves_once_it_has() {
         let mut engine = engine();
         feed(&mut engine, login(), CLIENT);
         let (bytes, _) = feed(&mut engine, vec![Input::NotJoined], CLIENT);

@@ -1,9 +1,9 @@
 //! Moves ownership to the source of the I/O.
 //!
-//! If nearly all requests for a segment come from another node that holds a copy, that node becomes the
+//! If nearly all requests for a segment come from another host that holds a copy, that host becomes the
 //! owner. Its reads are then local, and its writes save a round trip.
 //!
-//! Requests are counted per node in one-second windows. A move is proposed when the same node dominates two
+//! Requests are counted per host in one-second windows. A move is proposed when the same host dominates two
 //! consecutive windows. A cooldown follows, so that clients that share a volume do not make ownership bounce.
 
 use crate::Engine;
@@ -11,21 +11,21 @@ use crate::io::Outputs;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use holdfast_store::HintedMap;
-use holdfast_types::{Duration, GrantReason, NodeId, SegmentKey, Time};
+use holdfast_types::{Duration, GrantReason, HostId, SegmentKey, Time};
 
 const WINDOW: Duration = Duration::from_secs(1);
 /// Minimum number of requests that a segment must receive in a `WINDOW` for that window to count towards an
 /// ownership move.
 const MIN_REQUESTS: u64 = 16;
-/// The share of a segment's requests, in percent, that must come from one node for ownership to move there.
+/// The share of a segment's requests, in percent, that must come from one host for ownership to move there.
 const SHARE_PERCENT: u64 = 90;
-/// Number of consecutive windows in which the same node must reach `SHARE_PERCENT` before ownership moves
+/// Number of consecutive windows in which the same host must reach `SHARE_PERCENT` before ownership moves
 /// there.
 const WINDOWS_TO_MOVE: u32 = 2;
 /// Minimum time between two proposals to move a segment's ownership.
 const COOLDOWN: Duration = Duration::from_secs(10);
 
-/// Request counts by source node for each segment that this node owns.
+/// Request counts by source host for each segment that this host owns.
 #[derive(Debug, Default)]
 pub struct IoSourceTracker {
     segments: HintedMap<SegmentKey, Counts>,
@@ -36,21 +36,21 @@ pub struct IoSourceTracker {
 
 #[derive(Debug, Default)]
 struct Counts {
-    by_node: BTreeMap<NodeId, u64>,
-    candidate: Option<(NodeId, u32)>,
+    by_host: BTreeMap<HostId, u64>,
+    candidate: Option<(HostId, u32)>,
     cooldown_until: Time,
 }
 
 impl IoSourceTracker {
-    /// Counts a request for `segment` from the node `from`.
-    pub fn note(&mut self, now: Time, segment: SegmentKey, from: NodeId) {
+    /// Counts a request for `segment` from the host `from`.
+    pub fn note(&mut self, now: Time, segment: SegmentKey, from: HostId) {
         let counts = self.segments.get_or_default(segment);
-        self.active.extend(counts.by_node.is_empty().then_some(segment));
-        *counts.by_node.entry(from).or_insert(0) += 1;
+        self.active.extend(counts.by_host.is_empty().then_some(segment));
+        *counts.by_host.entry(from).or_insert(0) += 1;
         self.window_ends.get_or_insert(now + WINDOW);
     }
 
-    /// Drops the counts of a segment that this node no longer owns.
+    /// Drops the counts of a segment that this host no longer owns.
     pub fn forget(&mut self, segment: SegmentKey) {
         self.segments.remove(&segment);
     }
@@ -60,30 +60,30 @@ impl IoSourceTracker {
         self.window_ends
     }
 
-    /// Ends the current window and returns the segments that should move, with their target nodes.
-    pub fn end_window(&mut self, now: Time) -> Vec<(SegmentKey, NodeId)> {
+    /// Ends the current window and returns the segments that should move, with their target hosts.
+    pub fn end_window(&mut self, now: Time) -> Vec<(SegmentKey, HostId)> {
         let mut moves = Vec::new();
         let mut busy = false;
         self.active.sort_unstable();
         self.active.dedup();
         for segment in core::mem::take(&mut self.active) {
             let Some(counts) = self.segments.get_mut(&segment) else { continue };
-            let total: u64 = counts.by_node.values().sum();
-            let most = counts.by_node.iter().max_by_key(|(_, n)| **n).map(|(node, n)| (*node, *n));
-            counts.by_node.clear();
+            let total: u64 = counts.by_host.values().sum();
+            let most = counts.by_host.iter().max_by_key(|(_, n)| **n).map(|(host, n)| (*host, *n));
+            counts.by_host.clear();
             busy |= total > 0;
             let clear = most.filter(|(_, n)| total >= MIN_REQUESTS && n * 100 >= total * SHARE_PERCENT);
-            counts.candidate = clear.map(|(node, _)| match counts.candidate {
-                Some((same, windows)) if same == node => (node, windows + 1),
-                _ => (node, 1),
+            counts.candidate = clear.map(|(host, _)| match counts.candidate {
+                Some((same, windows)) if same == host => (host, windows + 1),
+                _ => (host, 1),
             });
             self.active.extend(counts.candidate.map(|_| segment));
-            if let Some((node, windows)) = counts.candidate
+            if let Some((host, windows)) = counts.candidate
                 && windows >= WINDOWS_TO_MOVE
                 && now >= counts.cooldown_until
             {
                 counts.cooldown_until = now + COOLDOWN;
-                moves.push((segment, node));
+                moves.push((segment, host));
             }
         }
         self.window_ends = busy.then_some(now + WINDOW);
@@ -93,14 +93,14 @@ impl IoSourceTracker {
 
 impl Engine {
     pub(crate) fn follow_timer(&mut self, now: Time, out: &mut Outputs) {
-        for (segment, node) in self.follow.end_window(now) {
+        for (segment, host) in self.follow.end_window(now) {
             let Some(info) = self.map.segments.get(&segment.segment) else { continue };
-            if !self.owner_candidates(info).any(|n| n == node) || self.has_slow_disk(info, node) {
+            if !self.owner_candidates(info).any(|n| n == host) || self.has_slow_disk(info, host) {
                 continue;
             }
-            let Some(incarnation) = self.map.nodes.get(&node).map(|n| n.incarnation) else { continue };
+            let Some(incarnation) = self.map.hosts.get(&host).map(|n| n.incarnation) else { continue };
             self.with_owner(now, segment, out, |owner, o| {
-                owner.propose_owner(now, node, incarnation, GrantReason::FollowIo, o);
+                owner.propose_owner(now, host, incarnation, GrantReason::FollowIo, o);
             });
         }
         self.leave_slow_disks(now, out);
@@ -111,18 +111,18 @@ impl Engine {
 mod tests {
     use super::*;
 
-    fn window(follow: &mut IoSourceTracker, at: u64, counts: &[(u16, u64)]) -> Vec<NodeId> {
-        for (node, n) in counts {
-            (0..*n).for_each(|_| follow.note(Time(at), SegmentKey::default(), NodeId(*node)));
+    fn window(follow: &mut IoSourceTracker, at: u64, counts: &[(u16, u64)]) -> Vec<HostId> {
+        for (host, n) in counts {
+            (0..*n).for_each(|_| follow.note(Time(at), SegmentKey::default(), HostId(*host)));
         }
-        follow.end_window(Time(at)).into_iter().map(|(_, node)| node).collect()
+        follow.end_window(Time(at)).into_iter().map(|(_, host)| host).collect()
     }
 
     #[test]
     fn ownership_moves_once_after_two_windows_with_a_dominant_gateway() {
         let mut follow = IoSourceTracker::default();
         assert!(window(&mut follow, 1, &[(2, 100)]).is_empty());
-        assert_eq!(window(&mut follow, 2, &[(2, 100), (3, 5)]), [NodeId(2)]);
+        assert_eq!(window(&mut follow, 2, &[(2, 100), (3, 5)]), [HostId(2)]);
         assert!(window(&mut follow, 3, &[(2, 100)]).is_empty());
     }
 

@@ -1,4 +1,4 @@
-//! Applies updates from the control plane: this node's copies and owned segments, request routes, and dead
+//! Applies updates from the control plane: this host's copies and owned segments, request routes, and dead
 //! gateways.
 
 use crate::Engine;
@@ -10,10 +10,10 @@ use crate::timers::TimerKey;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use holdfast_cluster::{ClusterMap, NodeState};
+use holdfast_cluster::{ClusterMap, HostState};
 use holdfast_replication::{Owner, Replica};
 use holdfast_types::{
-    DiskId, GatewayId, NodeId, ProcessIncarnation, ReplicaRef, SegmentInfo, SegmentKey, SnapshotId,
+    DiskId, GatewayId, HostId, ProcessIncarnation, ReplicaRef, SegmentInfo, SegmentKey, SnapshotId,
     SnapshotNumber, Time,
 };
 
@@ -57,7 +57,7 @@ impl Engine {
         if before.writers != self.map.writers {
             self.writers_changed(now, out);
         }
-        let changed = MapDiff::since(&before, &self.map, self.config.node);
+        let changed = MapDiff::since(&before, &self.map, self.config.host);
         self.reconcile(now, &changed, out);
         self.close_removed_disks(now, &before, out);
     }
@@ -94,8 +94,8 @@ impl Engine {
     }
 
     fn refresh_copies(&mut self, now: Time, changed: &MapDiff, out: &mut Outputs) {
-        let node = self.config.node;
-        let mine = |r: &&ReplicaRef| r.node == node;
+        let host = self.config.host;
+        let mine = |r: &&ReplicaRef| r.host == host;
         let members = changed.infos.iter().flat_map(|s| s.members.iter().filter(mine).map(|r| (s.key, *r)));
         let is_usable = |(key, r): &(SegmentKey, ReplicaRef)| {
             self.disk_in_use(r.disk) == Some(r.incarnation)
@@ -148,12 +148,12 @@ impl Engine {
     /// Frees the local copies that have a tombstone. Absence from the map never frees a copy (replication.md
     /// H19).
     ///
-    /// The control plane is notified once the removal is durable. If the node crashes before that, the
+    /// The control plane is notified once the removal is durable. If the host crashes before that, the
     /// tombstone remains and the copy is freed after the restart.
     fn free_deleted(&mut self, now: Time, map: &ClusterMap, changed: &MapDiff, out: &mut Outputs) {
-        let node = self.config.node;
+        let host = self.config.host;
         for (key, tombstone) in changed.freed.iter().filter_map(|key| Some((key, map.tombstones.get(key)?))) {
-            for copy in tombstone.copies.iter().filter(|c| c.node == node) {
+            for copy in tombstone.copies.iter().filter(|c| c.host == host) {
                 if self.disk_in_use(copy.disk) != Some(copy.incarnation) {
                     continue;
                 }
@@ -164,7 +164,7 @@ impl Engine {
 
     fn refresh_owner(&mut self, now: Time, info: &SegmentInfo, out: &mut Outputs) {
         let grant = &info.granted;
-        let mine = grant.owner == self.config.node && Some(grant.owner_incarnation) == self.incarnation;
+        let mine = grant.owner == self.config.host && Some(grant.owner_incarnation) == self.incarnation;
         if let Some(owned) = self.copies.owners.get(&info.key) {
             let current = mine && owned.epoch == grant.epoch;
             self.with_owner(now, info.key, out, |owner, o| owner.info_changed(now, info, o));
@@ -176,7 +176,7 @@ impl Engine {
         if !mine {
             return;
         }
-        let own = grant.set.iter().find(|r| r.node == self.config.node);
+        let own = grant.set.iter().find(|r| r.host == self.config.host);
         let Some(own) = own.filter(|r| self.copies.replicas.contains_key(&(info.key, r.disk))) else {
             // Do not start the owner yet, because the local copy's disk is not open. `refresh` runs again
             // when it is.
@@ -184,7 +184,7 @@ impl Engine {
         };
         let mut orders = Vec::new();
         let config = self.config.owner.clone();
-        let mut owner = Owner::new(now, self.config.node, info, &self.links, config, &mut orders);
+        let mut owner = Owner::new(now, self.config.host, info, &self.links, config, &mut orders);
         owner.disk_silent(self.disks.slots.get(&own.disk).is_some_and(|slot| slot.store.is_silent()));
         // A flattened clone marks its discards while older snapshots exist, because `Changed` compares the marks.
         let oldest = SnapshotId { volume: info.key.segment.volume, number: SnapshotNumber::NONE };
@@ -242,17 +242,17 @@ impl Engine {
         }
     }
 
-    /// Returns the other nodes that could own the segment. They must be up and connected, and hold a
+    /// Returns the other hosts that could own the segment. They must be up and connected, and hold a
     /// reachable in-sync copy.
-    pub(crate) fn owner_candidates<'a>(&'a self, info: &'a SegmentInfo) -> impl Iterator<Item = NodeId> + 'a {
-        let up = |n: &NodeId| self.map.nodes.get(n).is_some_and(|n| n.state == NodeState::Up);
-        let is_other = move |n: &NodeId| *n != self.config.node && up(n) && self.links.contains(n);
-        info.granted.set.iter().filter(|r| self.map.reachable(r)).map(|r| r.node).filter(is_other)
+    pub(crate) fn owner_candidates<'a>(&'a self, info: &'a SegmentInfo) -> impl Iterator<Item = HostId> + 'a {
+        let up = |n: &HostId| self.map.hosts.get(n).is_some_and(|n| n.state == HostState::Up);
+        let is_other = move |n: &HostId| *n != self.config.host && up(n) && self.links.contains(n);
+        info.granted.set.iter().filter(|r| self.map.reachable(r)).map(|r| r.host).filter(is_other)
     }
 }
 
-/// Returns true if a gateway incarnation is no longer valid, because its node was declared down or has a
+/// Returns true if a gateway incarnation is no longer valid, because its host was declared down or has a
 /// later incarnation.
 pub(crate) fn gateway_is_dead(map: &ClusterMap, gateway: GatewayId) -> bool {
-    map.nodes.get(&gateway.node).is_none_or(|node| gateway.incarnation.0 < node.highest_incarnation)
+    map.hosts.get(&gateway.host).is_none_or(|host| gateway.incarnation.0 < host.highest_incarnation)
 }

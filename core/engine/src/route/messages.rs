@@ -7,7 +7,7 @@ use crate::{Engine, Work};
 use alloc::string::ToString;
 use bytes::Bytes;
 use holdfast_replication::{Body, Envelope, Message, SegmentReply, SegmentRequest, SegmentResult, wire};
-use holdfast_types::{Epoch, NodeId, Time};
+use holdfast_types::{Epoch, HostId, Time};
 
 impl Engine {
     /// Decodes and delivers a frame from an authenticated peer.
@@ -29,7 +29,7 @@ impl Engine {
                 }
             }
             Err(error) => {
-                out.push(Output::Event(EngineEvent::BadFrame { from: from.node, error: error.to_string() }));
+                out.push(Output::Event(EngineEvent::BadFrame { from: from.host, error: error.to_string() }));
             }
         }
     }
@@ -43,22 +43,22 @@ impl Engine {
         message: Message,
         out: &mut Outputs,
     ) {
-        let latest = self.latest_connections.entry((from.node, from.shard, from.lane)).or_default();
+        let latest = self.latest_connections.entry((from.host, from.shard, from.lane)).or_default();
         if from.number >= *latest {
             *latest = from.number;
-            self.deliver(now, from.node, message, out);
+            self.deliver(now, from.host, message, out);
         }
     }
 
     /// Tells the gateways of all shards that replies of a peer may be lost.
-    pub(crate) fn peer_up(&mut self, now: Time, node: NodeId, out: &mut Outputs) {
-        self.tell_other_shards(&Content::PeerUp(node), out);
-        self.with_gateway(out, |gateway, o| gateway.peer_up(now, node, o));
+    pub(crate) fn peer_up(&mut self, now: Time, host: HostId, out: &mut Outputs) {
+        self.tell_other_shards(&Content::PeerUp(host), out);
+        self.with_gateway(out, |gateway, o| gateway.peer_up(now, host, o));
     }
 
-    /// Sends a message to a node. Messages to the local node bypass encoding and the network.
-    pub(crate) fn send(&mut self, to: NodeId, message: Message, out: &mut Outputs) {
-        if to == self.config.node {
+    /// Sends a message to a host. Messages to the local host bypass encoding and the network.
+    pub(crate) fn send(&mut self, to: HostId, message: Message, out: &mut Outputs) {
+        if to == self.config.host {
             let message = self.forward(message, Content::Own, out);
             return self.work.extend(message.map(Work::Message));
         }
@@ -71,7 +71,7 @@ impl Engine {
     }
 
     /// Dispatches a message to the owner, replica or gateway that it addresses.
-    pub(crate) fn deliver(&mut self, now: Time, from: NodeId, message: Message, out: &mut Outputs) {
+    pub(crate) fn deliver(&mut self, now: Time, from: HostId, message: Message, out: &mut Outputs) {
         if is_client_io(&message) {
             self.note_client_activity(now, out);
         }
@@ -86,14 +86,14 @@ impl Engine {
                 self.with_owner(now, envelope.segment, out, |owner, o| owner.receive(now, from, envelope, o));
             }
             Message::Replication(envelope) => {
-                // If this node does not have the copy yet, the message is dropped and the owner retries.
+                // If this host does not have the copy yet, the message is dropped and the owner retries.
                 let copy = (envelope.segment, envelope.replica.disk);
                 self.with_replica(now, copy, out, |replica, o| replica.receive(now, from, envelope, o));
             }
         }
     }
 
-    fn deliver_request(&mut self, now: Time, from: NodeId, request: SegmentRequest, out: &mut Outputs) {
+    fn deliver_request(&mut self, now: Time, from: HostId, request: SegmentRequest, out: &mut Outputs) {
         if !self.copies.owners.contains_key(&request.segment) {
             let (id, segment) = (request.id, request.segment);
             let reply = SegmentReply { id, segment, epoch: Epoch(0), result: SegmentResult::NotOwner };
@@ -112,17 +112,17 @@ impl Engine {
     }
 
     /// Notifies the owners and the gateway that the link to a peer came up or went down.
-    pub(crate) fn link_changed(&mut self, now: Time, node: NodeId, up: bool, out: &mut Outputs) {
+    pub(crate) fn link_changed(&mut self, now: Time, host: HostId, up: bool, out: &mut Outputs) {
         if up {
-            self.links.insert(node);
+            self.links.insert(host);
         } else {
-            self.links.remove(&node);
+            self.links.remove(&host);
         }
         let owned: alloc::vec::Vec<_> = self.copies.owners.keys().copied().collect();
         for segment in owned {
-            self.with_owner(now, segment, out, |owner, o| owner.link(now, node, up, o));
+            self.with_owner(now, segment, out, |owner, o| owner.link(now, host, up, o));
         }
-        self.with_gateway(out, |gateway, o| gateway.link(now, node, up, o));
+        self.with_gateway(out, |gateway, o| gateway.link(now, host, up, o));
     }
 }
 

@@ -1,6 +1,6 @@
 //! Moves ownership away from slow disks.
 //!
-//! An owner reads from and writes to its local copy, so a slow local disk delays every request. Any node with
+//! An owner reads from and writes to its local copy, so a slow local disk delays every request. Any host with
 //! an up-to-date copy on a faster disk can serve instead. The slow copy stays in the in-sync set S, so
 //! acknowledged data is on as many disks as before.
 
@@ -8,14 +8,14 @@ use crate::Engine;
 use crate::io::Outputs;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use holdfast_types::{DiskId, GrantReason, NodeId, SegmentInfo, SegmentKey, Time};
+use holdfast_types::{DiskId, GrantReason, HostId, SegmentInfo, SegmentKey, Time};
 
 impl Engine {
     /// Proposes a new owner for each owned segment whose local copy is on a slow disk. Called for each new
     /// map and once per second during I/O, because another copy may have caught up since.
     pub(crate) fn leave_slow_disks(&mut self, now: Time, out: &mut Outputs) {
         let slow: BTreeSet<DiskId> =
-            self.map.disks_of(self.config.node).map(|d| d.id).filter(|d| self.map.is_slow(*d)).collect();
+            self.map.disks_of(self.config.host).map(|d| d.id).filter(|d| self.map.is_slow(*d)).collect();
         if slow.is_empty() {
             return;
         }
@@ -24,16 +24,16 @@ impl Engine {
         if owned.is_empty() {
             return;
         }
-        let mut load = self.map.owned_by_node();
+        let mut load = self.map.owned_by_host();
         for segment in owned {
             let Some(info) = self.map.segments.get(&segment.segment) else { continue };
             let Some(owned) = self.copies.owners.get(&segment) else { continue };
-            let follow = owned.owner.caught_up_nodes();
+            let follow = owned.owner.caught_up_hosts();
             let may =
                 self.owner_candidates(info).filter(|n| follow.contains(n) && !self.has_slow_disk(info, *n));
             let to = may.min_by_key(|n| (load.get(n).copied().unwrap_or(0), *n));
-            let Some(node) = to.and_then(|n| self.map.nodes.get(&n)) else { continue };
-            let (to, incarnation) = (node.id, node.incarnation);
+            let Some(host) = to.and_then(|n| self.map.hosts.get(&n)) else { continue };
+            let (to, incarnation) = (host.id, host.incarnation);
             *load.entry(to).or_default() += 1;
             self.with_owner(now, segment, out, |owner, o| {
                 owner.propose_owner(now, to, incarnation, GrantReason::SlowDisk, o);
@@ -41,8 +41,8 @@ impl Engine {
         }
     }
 
-    /// Returns true if the node's in-sync copy is on a slow disk.
-    pub(crate) fn has_slow_disk(&self, info: &SegmentInfo, node: NodeId) -> bool {
-        info.granted.set.iter().any(|r| r.node == node && self.map.is_slow(r.disk))
+    /// Returns true if the host's in-sync copy is on a slow disk.
+    pub(crate) fn has_slow_disk(&self, info: &SegmentInfo, host: HostId) -> bool {
+        info.granted.set.iter().any(|r| r.host == host && self.map.is_slow(r.disk))
     }
 }

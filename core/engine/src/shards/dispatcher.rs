@@ -1,13 +1,13 @@
-//! Makes the shards of a node look like one engine to the control plane.
+//! Makes the shards of a host look like one engine to the control plane.
 
 use super::{Layout, ShardId};
 use crate::Input;
 use alloc::sync::Arc;
 use alloc::{vec, vec::Vec};
 use holdfast_cluster::ClusterMap;
-use holdfast_types::{DiskId, NodeId, ProcessIncarnation};
+use holdfast_types::{DiskId, HostId, ProcessIncarnation};
 
-/// The owner of a node's [`Layout`]. Each shard must get its inputs in the order in which they were dispatched.
+/// The owner of a host's [`Layout`]. Each shard must get its inputs in the order in which they were dispatched.
 #[derive(Debug)]
 pub struct Dispatcher {
     layout: Arc<Layout>,
@@ -17,9 +17,9 @@ pub struct Dispatcher {
 }
 
 impl Dispatcher {
-    pub fn new(node: NodeId, shards: u8) -> Self {
+    pub fn new(host: HostId, shards: u8) -> Self {
         Self {
-            layout: Arc::new(Layout::new(node, shards)),
+            layout: Arc::new(Layout::new(host, shards)),
             map: Arc::default(),
             renewed: ProcessIncarnation(0),
         }

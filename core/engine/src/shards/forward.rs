@@ -1,4 +1,4 @@
-//! Passes messages and news to the other shards of the node.
+//! Passes messages and news to the other shards of the host.
 
 use super::{Layout, ShardId};
 use crate::Engine;
@@ -6,13 +6,13 @@ use crate::io::{Output, Outputs, PeerConnection};
 use alloc::sync::Arc;
 use holdfast_cluster::ClusterMap;
 use holdfast_replication::Message;
-use holdfast_types::{Duration, NodeId, Time};
+use holdfast_types::{Duration, HostId, Time};
 
 /// Interval at which the shards tell each other about client I/O. It is half of the time for which resyncs and checks
 /// give way after a request.
 const ACTIVITY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// A message between two shards of a node.
+/// A message between two shards of a host.
 #[derive(Debug)]
 pub struct ShardMessage(pub(crate) Content);
 
@@ -26,7 +26,7 @@ pub(crate) enum Content {
         message: Message,
         bytes: usize,
     },
-    PeerUp(NodeId),
+    PeerUp(HostId),
     ClientsAreActive,
 }
 
@@ -103,9 +103,9 @@ impl Engine {
     /// Handles a message from another shard. It is never forwarded again, because the maps of two shards may disagree.
     pub(crate) fn shard_message(&mut self, now: Time, message: ShardMessage, out: &mut Outputs) {
         match message.0 {
-            Content::Own(message) => self.deliver(now, self.config.node, message, out),
+            Content::Own(message) => self.deliver(now, self.config.host, message, out),
             Content::Received { from, message, .. } => self.deliver_in_order(now, from, message, out),
-            Content::PeerUp(node) => self.with_gateway(out, |gateway, o| gateway.peer_up(now, node, o)),
+            Content::PeerUp(host) => self.with_gateway(out, |gateway, o| gateway.peer_up(now, host, o)),
             Content::ClientsAreActive => {
                 self.copies.last_client_activity = Some(now);
                 self.copies.next_activity_notice = now + ACTIVITY_INTERVAL;

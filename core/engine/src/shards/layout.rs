@@ -1,4 +1,4 @@
-//! The assignment of a node's disks and of the cluster's volumes to shards.
+//! The assignment of a host's disks and of the cluster's volumes to shards.
 //!
 //! An assignment never changes. Two shards must not serve one disk, because it holds leases. They must not be the
 //! gateway of one volume, because they would give different writes the same sequence number.
@@ -8,12 +8,12 @@ use crate::route::disks::is_present;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{vec, vec::Vec};
 use holdfast_cluster::ClusterMap;
-use holdfast_types::{DiskId, NodeId, SegmentId, SnapshotId, VolumeId};
+use holdfast_types::{DiskId, HostId, SegmentId, SnapshotId, VolumeId};
 
 /// The shard of each disk and volume, as far as they are known.
 #[derive(Clone, Debug)]
 pub struct Layout {
-    node: NodeId,
+    host: HostId,
     shards: u8,
     /// Rises with each change.
     version: u64,
@@ -22,8 +22,8 @@ pub struct Layout {
 }
 
 impl Layout {
-    pub(crate) fn new(node: NodeId, shards: u8) -> Self {
-        Self { node, shards, version: 0, disks: BTreeMap::new(), volumes: BTreeMap::new() }
+    pub(crate) fn new(host: HostId, shards: u8) -> Self {
+        Self { host, shards, version: 0, disks: BTreeMap::new(), volumes: BTreeMap::new() }
     }
 
     pub(crate) fn is_newer_than(&self, other: &Layout) -> bool {
@@ -34,7 +34,7 @@ impl Layout {
         ShardId::all(self.shards)
     }
 
-    /// Returns the shard that has everything, if the node has only one.
+    /// Returns the shard that has everything, if the host has only one.
     pub(crate) fn only_shard(&self) -> Option<ShardId> {
         (self.shards == 1).then_some(ShardId(0))
     }
@@ -49,23 +49,23 @@ impl Layout {
         self.only_shard().or_else(|| self.volumes.get(&volume).copied())
     }
 
-    /// Returns the shard on which this node owns a segment, or would own it.
+    /// Returns the shard on which this host owns a segment, or would own it.
     pub(crate) fn of_owner(&self, map: &ClusterMap, segment: SegmentId) -> Option<ShardId> {
         let info = map.segments.get(&segment)?;
-        let copy = info.granted.set.iter().chain(&info.members).find(|copy| copy.node == self.node)?;
+        let copy = info.granted.set.iter().chain(&info.members).find(|copy| copy.host == self.host)?;
         self.of_disk(copy.disk)
     }
 
     /// Returns the shard that can read a segment's snapshots.
     pub(crate) fn of_complete_copy(&self, map: &ClusterMap, segment: SegmentId) -> Option<ShardId> {
-        let copy = map.segments.get(&segment)?.active.set.iter().find(|copy| copy.node == self.node)?;
+        let copy = map.segments.get(&segment)?.active.set.iter().find(|copy| copy.host == self.host)?;
         self.of_disk(copy.disk)
     }
 
     /// Returns true if all local disks and all volumes of `map` have a shard.
     pub(super) fn covers(&self, map: &ClusterMap) -> bool {
         self.only_shard().is_some()
-            || map.disks_of(self.node).all(|disk| self.disks.contains_key(&disk.id))
+            || map.disks_of(self.host).all(|disk| self.disks.contains_key(&disk.id))
                 && map.volumes.keys().all(|volume| self.volumes.contains_key(volume))
     }
 
@@ -93,7 +93,7 @@ impl Layout {
 
     /// Assigns the new disks and volumes of `map`, and forgets deleted volumes.
     pub(super) fn extend(&mut self, map: &ClusterMap) {
-        for disk in map.disks_of(self.node) {
+        for disk in map.disks_of(self.host) {
             self.assign_disk(map, disk.id);
         }
         self.volumes.retain(|volume, _| {

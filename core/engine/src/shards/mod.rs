@@ -1,4 +1,4 @@
-//! Several engines on one node (docs/decisions/0091). Each is a *shard*.
+//! Several engines on one host (docs/decisions/0091). Each is a *shard*.
 //!
 //! A shard runs the stores, replicas and owners of its disks, and the sessions and the gateway of its volumes. The
 //! [`Dispatcher`] assigns both for the life of the process. Any shard may receive a frame or a login, and passes it on
@@ -13,15 +13,15 @@ pub(crate) use forward::Content;
 pub use forward::ShardMessage;
 pub use layout::Layout;
 
-/// Maximum number of shards of a node.
+/// Maximum number of shards of a host.
 pub const MAX_SHARDS: u8 = 16;
 
-/// The index of a shard on its node, from 0.
+/// The index of a shard on its host, from 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ShardId(pub u8);
 
 impl ShardId {
-    /// Returns the shards of a node that has `count` of them.
+    /// Returns the shards of a host that has `count` of them.
     pub fn all(count: u8) -> impl Iterator<Item = ShardId> + Clone {
         (0..count).map(ShardId)
     }
@@ -30,7 +30,7 @@ impl ShardId {
         usize::from(self.0)
     }
 
-    /// Turns a counter of this shard into a number that is unique on the node.
+    /// Turns a counter of this shard into a number that is unique on the host.
     pub(crate) fn number(self, counter: u64) -> u64 {
         counter * u64::from(MAX_SHARDS) + u64::from(self.0)
     }

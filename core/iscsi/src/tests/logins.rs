@@ -52,7 +52,7 @@ fn the_login_matrix_matches_its_snapshot() {
 }
 
 #[test]
-fn a_node_that_never_joined_reports_service_unavailable() {
+fn a_host_that_never_joined_reports_service_unavailable() {
     for text in [[INITIATOR, TARGET].concat(), format!("{INITIATOR}SessionType=Discovery\0")] {
         let mut client = Client::connect(Exports { not_joined: true, ..Exports::default() });
         client.login(NORMAL, &text);

@@ -224,7 +224,7 @@ impl Owner {
         self.fetch_more(now, out);
     }
 
-    /// Reports, once, that the local copy is unusable. `stuck.rs` then moves the segment to another node.
+    /// Reports, once, that the local copy is unusable. `stuck.rs` then moves the segment to another host.
     fn report_own_unusable(&mut self, event: ReplicationEvent, out: &mut Vec<OwnerOutput>) {
         if !core::mem::replace(&mut self.activation.own_unusable, true) {
             self.event(event, out);
@@ -383,7 +383,7 @@ impl Owner {
         if let Phase::Fetching(fetch) = &mut self.phase
             && fetch.request.is_some_and(|(_, at)| at <= now)
         {
-            if self.links.contains(&fetch.from.node) {
+            if self.links.contains(&fetch.from.host) {
                 fetch.request = None;
             } else {
                 self.reseal(now, out);

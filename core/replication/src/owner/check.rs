@@ -7,7 +7,7 @@
 //!
 //! The versions that snapshots read are checked last.
 //!
-//! The check pauses after each non-empty extent. While this node has active clients, the pause is a multiple
+//! The check pauses after each non-empty extent. While this host has active clients, the pause is a multiple
 //! of the time that the extent took. The caller can also set a minimum pause, which scrubs use.
 
 use super::repair::FoundBy;

@@ -10,18 +10,18 @@ use crate::event::{DropReason, ReplicationEvent};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use holdfast_types::{
-    Duration, GrantReason, NodeId, ProcessIncarnation, ReplicaRef, SegmentCommand, SegmentCommandResult,
+    Duration, GrantReason, HostId, ProcessIncarnation, ReplicaRef, SegmentCommand, SegmentCommandResult,
     Time, seal_quorum,
 };
 
 /// Delay before a failed proposal is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// Maximum time that reads are paused while a stopping node waits for the control plane to grant its segment
-/// to another node. Longer than `FOLLOW_WAIT`, because the node proposes to hand over all its segments at
+/// Maximum time that reads are paused while a stopping host waits for the control plane to grant its segment
+/// to another host. Longer than `FOLLOW_WAIT`, because the host proposes to hand over all its segments at
 /// once.
 const HAND_OVER_WAIT: Duration = Duration::from_secs(1);
-/// Maximum time that reads are paused for any ownership transfer other than a node stop, typically a move to
-/// the node that issues the I/O. Short, because that move is only an optimisation and must not stall reads if
+/// Maximum time that reads are paused for any ownership transfer other than a host stop, typically a move to
+/// the host that issues the I/O. Short, because that move is only an optimisation and must not stall reads if
 /// the control plane has no majority.
 const FOLLOW_WAIT: Duration = Duration::from_millis(200);
 /// Interval between attempts to drop a lagging copy. The owner keeps the copy while the others alone are too
@@ -79,7 +79,7 @@ impl Owner {
     pub(super) fn propose_grant(
         &mut self,
         now: Time,
-        owner: NodeId,
+        owner: HostId,
         owner_incarnation: ProcessIncarnation,
         set: Vec<ReplicaRef>,
         reason: GrantReason,
@@ -88,11 +88,11 @@ impl Owner {
         if self.proposals.grant_pending() {
             return;
         }
-        // A move to another disk of this node changes the holder of the leases too. Reads do not pause for a move
+        // A move to another disk of this host changes the holder of the leases too. Reads do not pause for a move
         // back to the copy that this epoch displaced: it is a learner until it is freed, but is normally refused.
         let is_new_disk =
-            |r: &ReplicaRef| r.node == self.node && *r != self.own && !self.base.set.contains(r);
-        if owner == self.node && set.iter().any(is_new_disk) {
+            |r: &ReplicaRef| r.host == self.host && *r != self.own && !self.base.set.contains(r);
+        if owner == self.host && set.iter().any(is_new_disk) {
             self.proposals.hand_over_until = Some(now + FOLLOW_WAIT);
             self.release_leases(out);
         }
@@ -133,33 +133,33 @@ impl Owner {
         }
     }
 
-    /// Asks the control plane to make `node` the segment's owner. `node` must hold an in-sync copy.
+    /// Asks the control plane to make `host` the segment's owner. `host` must hold an in-sync copy.
     ///
     /// Writes continue until the control plane agrees. This owner gives up its read leases immediately, so
     /// reads wait for the response or for a short timeout.
     pub fn propose_owner(
         &mut self,
         now: Time,
-        node: NodeId,
+        host: HostId,
         incarnation: ProcessIncarnation,
         reason: GrantReason,
         out: &mut Vec<OwnerOutput>,
     ) {
         let possible = self.active() && !self.proposals.grant_pending();
-        if !possible || !self.set.iter().any(|r| r.node == node) {
+        if !possible || !self.set.iter().any(|r| r.host == host) {
             return;
         }
         // Skip a transfer that only serves performance if the target's copy is full and lagging. The target
         // could not serve reads, and would give up ownership again immediately.
         let lacks_room = |c: &super::Copy| c.full && c.matched < self.commit;
         let is_for_speed = matches!(reason, GrantReason::FollowIo | GrantReason::SlowDisk);
-        if is_for_speed && self.copies.values().any(|c| c.replica.node == node && lacks_room(c)) {
+        if is_for_speed && self.copies.values().any(|c| c.replica.host == host && lacks_room(c)) {
             return;
         }
         let wait = if reason == GrantReason::Handover { HAND_OVER_WAIT } else { FOLLOW_WAIT };
         self.proposals.hand_over_until = Some(now + wait);
         self.release_leases(out);
-        self.propose_grant(now, node, incarnation, self.set.clone(), reason, out);
+        self.propose_grant(now, host, incarnation, self.set.clone(), reason, out);
     }
 
     pub(super) fn proposals_timer(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
@@ -250,7 +250,7 @@ impl Owner {
         // A copy that leaves only because it needs a resync can still be sealed.
         let seals = |(copy, why): &&(ReplicaRef, DropReason)| {
             matches!(why, DropReason::Incomplete | DropReason::TooFarBehind)
-                && self.links.contains(&copy.node)
+                && self.links.contains(&copy.host)
         };
         if self.own_is_lost() || stay.len() + leave.iter().filter(seals).count() < seal_quorum(self.set.len())
         {
@@ -283,8 +283,8 @@ impl Owner {
             let behind = self.log.last().lsn.0.saturating_sub(matched.0);
             self.event(ReplicationEvent::Dropping { replica, behind, why }, out);
         }
-        let (node, incarnation) = (self.node, self.incarnation);
-        self.propose_grant(now, node, incarnation, stay, GrantReason::Drop, out);
+        let (host, incarnation) = (self.host, self.incarnation);
+        self.propose_grant(now, host, incarnation, stay, GrantReason::Drop, out);
     }
 
     pub(super) fn drop_timer_at(&self) -> Option<Time> {

@@ -128,9 +128,9 @@ impl Leases {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_types::NodeId;
+    use holdfast_types::HostId;
     fn copy(n: u16) -> ReplicaRef {
-        ReplicaRef { node: NodeId(n), ..ReplicaRef::default() }
+        ReplicaRef { host: HostId(n), ..ReplicaRef::default() }
     }
 
     #[test]

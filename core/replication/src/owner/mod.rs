@@ -50,7 +50,7 @@ use alloc::vec::Vec;
 pub use check::{CheckDifference, CheckReport, DifferenceKind, Verdict};
 use copy::Copy;
 use holdfast_types::{
-    ActiveConfig, Epoch, Lsn, NodeId, ProcessIncarnation, ReplicaRef, SegmentCommand, SegmentCommandResult,
+    ActiveConfig, Epoch, HostId, Lsn, ProcessIncarnation, ReplicaRef, SegmentCommand, SegmentCommandResult,
     SegmentInfo, SegmentKey, SnapshotNumber, StoreOrder, StoreOutcome, Time, seal_quorum, write_quorum,
 };
 use laggard::Proposals;
@@ -68,9 +68,9 @@ pub use status::{CopyRole, CopyStatus, OwnerStatus, RecordTimes, ResyncStatus, W
 /// An action that an owner requests from the engine.
 #[derive(Clone, Debug, PartialEq)]
 pub enum OwnerOutput {
-    /// Sends a message to a node, which may be the local node.
+    /// Sends a message to a host, which may be the local host.
     Send {
-        to: NodeId,
+        to: HostId,
         message: Envelope,
     },
     /// Submits an operation to the local copy's store.
@@ -79,9 +79,9 @@ pub enum OwnerOutput {
         number: u64,
         order: StoreOrder,
     },
-    /// Sends a reply to the gateway on node `to`.
+    /// Sends a reply to the gateway on host `to`.
     Reply {
-        to: NodeId,
+        to: HostId,
         reply: SegmentReply,
     },
     /// Proposes a command to the control plane.
@@ -90,11 +90,11 @@ pub enum OwnerOutput {
         number: u64,
         command: SegmentCommand,
     },
-    /// This node cannot activate or serve the segment. The engine should choose one of `nodes` and call
+    /// This host cannot activate or serve the segment. The engine should choose one of `hosts` and call
     /// [`Owner::propose_takeover`].
     RequestTakeover {
-        /// Nodes whose copies have replied to the seal or hold all committed records.
-        nodes: Vec<NodeId>,
+        /// Hosts whose copies have replied to the seal or hold all committed records.
+        hosts: Vec<HostId>,
     },
     /// A fence that was requested with [`Owner::fence`] is committed.
     Fenced {
@@ -131,7 +131,7 @@ pub(crate) enum StoreUse {
 #[derive(Debug)]
 pub struct Owner {
     config: OwnerConfig,
-    node: NodeId,
+    host: HostId,
     key: SegmentKey,
     epoch: Epoch,
     incarnation: ProcessIncarnation,
@@ -146,7 +146,7 @@ pub struct Owner {
     disk_is_silent: bool,
     /// True if the segment belongs to a clone.
     has_origin: bool,
-    links: BTreeSet<NodeId>,
+    links: BTreeSet<HostId>,
     copies: BTreeMap<ReplicaRef, Copy>,
     phase: Phase,
     activation: Activation,
@@ -174,32 +174,32 @@ pub struct Owner {
     /// Arrival time of the last gateway request. Used with `write_latency` to throttle resyncs in favour of
     /// clients.
     last_request: Option<Time>,
-    /// Time of the last client request to any segment on this node.
+    /// Time of the last client request to any segment on this host.
     last_client_activity: Option<Time>,
     write_latency: holdfast_types::Duration,
     /// Current limit, in bytes, on the records retained for lagging copies.
     max_retained_bytes: usize,
-    /// Number of resync operations (extent transfers and comparisons) that the other owners on this node have
+    /// Number of resync operations (extent transfers and comparisons) that the other owners on this host have
     /// in flight.
     other_resync_ops: usize,
 }
 
 impl Owner {
-    /// Creates the owner and starts to activate the epoch granted to this node. `links` holds the currently
-    /// reachable nodes, including this node.
+    /// Creates the owner and starts to activate the epoch granted to this host. `links` holds the currently
+    /// reachable hosts, including this host.
     pub fn new(
         now: Time,
-        node: NodeId,
+        host: HostId,
         info: &SegmentInfo,
-        links: &BTreeSet<NodeId>,
+        links: &BTreeSet<HostId>,
         config: OwnerConfig,
         out: &mut Vec<OwnerOutput>,
     ) -> Self {
         let set = info.granted.set.clone();
-        let own = set.iter().find(|r| r.node == node).copied().unwrap_or_default();
-        assert_eq!(own.node, node, "S holds a copy on the owner's node");
+        let own = set.iter().find(|r| r.host == host).copied().unwrap_or_default();
+        assert_eq!(own.host, host, "S holds a copy on the owner's host");
         let mut owner = Self {
-            node,
+            host,
             key: info.key,
             epoch: info.granted.epoch,
             incarnation: info.granted.owner_incarnation,
@@ -238,7 +238,7 @@ impl Owner {
             other_resync_ops: 0,
             config,
         };
-        owner.links.insert(node);
+        owner.links.insert(host);
         owner.set_members(now, info);
         owner.event(ReplicationEvent::Phase { epoch: owner.epoch, phase: "sealing" }, out);
         owner.seal_all(now, out);
@@ -247,9 +247,9 @@ impl Owner {
 
     /// Handles a message from a copy. Ignores messages for another epoch or segment, and messages from
     /// unknown copies.
-    pub fn receive(&mut self, now: Time, from: NodeId, message: Envelope, out: &mut Vec<OwnerOutput>) {
+    pub fn receive(&mut self, now: Time, from: HostId, message: Envelope, out: &mut Vec<OwnerOutput>) {
         let copy = message.replica;
-        let mine = message.segment == self.key && message.epoch == self.epoch && copy.node == from;
+        let mine = message.segment == self.key && message.epoch == self.epoch && copy.host == from;
         if !mine || self.ended() || !self.copies.contains_key(&copy) {
             return;
         }
@@ -290,7 +290,7 @@ impl Owner {
     }
 
     /// Handles a request from a gateway.
-    pub fn request(&mut self, now: Time, from: NodeId, request: SegmentRequest, out: &mut Vec<OwnerOutput>) {
+    pub fn request(&mut self, now: Time, from: HostId, request: SegmentRequest, out: &mut Vec<OwnerOutput>) {
         self.last_request = Some(now);
         self.take_request(now, from, request, out);
     }
@@ -300,12 +300,12 @@ impl Owner {
         self.has_origin = true;
     }
 
-    /// Sets the time of the last client request to any segment on this node.
+    /// Sets the time of the last client request to any segment on this host.
     pub fn note_client_activity(&mut self, at: Option<Time>) {
         self.last_client_activity = at;
     }
 
-    /// Sets how many bytes this owner may retain for lagging copies: the node's limit minus the usage of its
+    /// Sets how many bytes this owner may retain for lagging copies: the host's limit minus the usage of its
     /// other owners.
     pub fn retain_at_most(&mut self, bytes: usize) {
         self.max_retained_bytes = bytes;
@@ -368,17 +368,17 @@ impl Owner {
     }
 
     /// Handles a peer connection that came up or went down.
-    pub fn link(&mut self, now: Time, node: NodeId, up: bool, out: &mut Vec<OwnerOutput>) {
-        if node == self.node || self.ended() {
+    pub fn link(&mut self, now: Time, host: HostId, up: bool, out: &mut Vec<OwnerOutput>) {
+        if host == self.host || self.ended() {
             return;
         }
         if up {
-            self.links.insert(node);
+            self.links.insert(host);
         } else {
-            self.links.remove(&node);
+            self.links.remove(&host);
         }
-        let of_node: Vec<ReplicaRef> = self.copies.keys().filter(|r| r.node == node).copied().collect();
-        for copy in of_node {
+        let of_host: Vec<ReplicaRef> = self.copies.keys().filter(|r| r.host == host).copied().collect();
+        for copy in of_host {
             self.copy_link(now, copy, up, out);
             if !up {
                 self.check_link_down(now, copy, out);
@@ -476,7 +476,7 @@ impl Owner {
         self.copies.retain(|r, _| listed.contains(r));
         self.resyncs.retain(|r, _| listed.contains(r));
         for replica in listed {
-            let (counts, up) = (self.set.contains(&replica), self.links.contains(&replica.node));
+            let (counts, up) = (self.set.contains(&replica), self.links.contains(&replica.host));
             let step = self.config.resend;
             self.copies.entry(replica).or_insert_with(|| Copy::new(now, replica, counts, up, step));
         }
@@ -491,7 +491,7 @@ impl Owner {
 
     fn send(&mut self, copy: ReplicaRef, body: Body, out: &mut Vec<OwnerOutput>) {
         let message = Envelope { segment: self.key, epoch: self.epoch, replica: copy, body };
-        out.push(OwnerOutput::Send { to: copy.node, message });
+        out.push(OwnerOutput::Send { to: copy.host, message });
     }
 
     fn store(&mut self, used: StoreUse, order: StoreOrder, out: &mut Vec<OwnerOutput>) {

@@ -14,7 +14,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use holdfast_types::{
-    BLOCK_BYTES, BlockError, BlockIndex, BlockRange, BlockReply, GatewayId, Lsn, NodeId, ReplicaRef,
+    BLOCK_BYTES, BlockError, BlockIndex, BlockRange, BlockReply, GatewayId, HostId, Lsn, ReplicaRef,
     RequestId, StatusRange, StoreOrder, StoreOutcome, StoreRefusal, Time,
 };
 
@@ -22,9 +22,9 @@ use holdfast_types::{
 #[derive(Clone, Debug)]
 pub(crate) enum Purpose {
     /// A read request for `len` bytes at `offset` of the segment.
-    Data { to: NodeId, id: RequestId, offset: u64, len: u64 },
+    Data { to: HostId, id: RequestId, offset: u64, len: u64 },
     /// An allocation status request.
-    Status { to: NodeId, id: RequestId, offset: u64, len: u64 },
+    Status { to: HostId, id: RequestId, offset: u64, len: u64 },
     /// A partial-block write or a compare that needs the block's current content, or a rewrite that needs that of
     /// the blocks from `block` on.
     Merge { merge: u64, block: BlockIndex },
@@ -45,8 +45,8 @@ pub(crate) struct BlockRead {
 }
 
 impl BlockRead {
-    /// Returns the node and request that wait for this read, or `None` for an internal read.
-    pub(crate) fn requester(&self) -> Option<(NodeId, RequestId)> {
+    /// Returns the host and request that wait for this read, or `None` for an internal read.
+    pub(crate) fn requester(&self) -> Option<(HostId, RequestId)> {
         match self.purpose {
             Purpose::Data { to, id, .. } | Purpose::Status { to, id, .. } => Some((to, id)),
             Purpose::Merge { .. } => None,
@@ -57,7 +57,7 @@ impl BlockRead {
 /// A reply that is held until the copies confirm that no newer owner exists.
 #[derive(Debug)]
 struct HeldReply {
-    to: NodeId,
+    to: HostId,
     id: RequestId,
     result: SegmentResult,
     probe: u64,
@@ -139,8 +139,8 @@ impl Owner {
         self.reads.may_be_retry(id) && self.pending_reads().any(|(_, asked)| asked == id)
     }
 
-    /// Iterates over the node and request ID of every unanswered read that this owner has started.
-    pub(super) fn pending_reads(&self) -> impl Iterator<Item = (NodeId, RequestId)> {
+    /// Iterates over the host and request ID of every unanswered read that this owner has started.
+    pub(super) fn pending_reads(&self) -> impl Iterator<Item = (HostId, RequestId)> {
         let at_the_store = self.store_uses.values().filter_map(|used| match used {
             StoreUse::Read(read) => Some(read),
             _ => None,
@@ -200,7 +200,7 @@ impl Owner {
             }
             StoreOutcome::Refused(StoreRefusal::Failed | StoreRefusal::Incomplete) if self.set.len() > 1 => {
                 // Mark the local copy as lost and keep the read pending instead of failing it. `stuck.rs`
-                // then moves the segment to another node, and the gateway retries the read there.
+                // then moves the segment to another host, and the gateway retries the read there.
                 if let Some(own) = self.copies.get_mut(&self.own) {
                     own.lost = true;
                 }
@@ -244,7 +244,7 @@ impl Owner {
     pub(super) fn prove_miscompare(
         &mut self,
         now: Time,
-        to: NodeId,
+        to: HostId,
         id: RequestId,
         at: u32,
         out: &mut Vec<OwnerOutput>,
@@ -263,7 +263,7 @@ impl Owner {
     fn prove(
         &mut self,
         now: Time,
-        to: NodeId,
+        to: HostId,
         id: RequestId,
         result: SegmentResult,
         probe: u64,

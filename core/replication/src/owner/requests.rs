@@ -11,7 +11,7 @@ use crate::message::{SegmentOp, SegmentReply, SegmentRequest, SegmentResult};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use holdfast_types::{
-    BlockError, BlockReply, Duration, GatewayId, LogPosition, Lsn, NodeId, Record, RecordBody, RequestId,
+    BlockError, BlockReply, Duration, GatewayId, HostId, LogPosition, Lsn, Record, RecordBody, RequestId,
     SECTOR_BYTES, SEGMENT_BYTES, SessionId, Time,
 };
 
@@ -21,7 +21,7 @@ const CLIENT_ACTIVITY_WINDOW: Duration = Duration::from_millis(100);
 /// A queued request, with its reply address and arrival time.
 #[derive(Clone, Debug)]
 pub(crate) struct QueuedRequest {
-    pub(crate) to: NodeId,
+    pub(crate) to: HostId,
     pub(crate) request: SegmentRequest,
     pub(crate) since: Time,
 }
@@ -48,7 +48,7 @@ pub(crate) struct Requests {
     failed: BTreeMap<GatewayId, BTreeMap<u64, BlockError>>,
     bytes: usize,
     /// Requests that get their reply when the record at the given LSN is committed.
-    pending: BTreeMap<Lsn, Vec<(NodeId, RequestId)>>,
+    pending: BTreeMap<Lsn, Vec<(HostId, RequestId)>>,
     /// State of the read-modify-write for the first queued write, while its existing blocks are being read.
     pub(crate) merge: Option<super::write::Merge>,
     /// The time since which requests have been waiting without any commit.
@@ -63,13 +63,13 @@ impl Requests {
             + self.awaiting_space.len()
             + self.pending.values().map(Vec::len).sum::<usize>()
     }
-    pub(crate) fn attach(&mut self, lsn: Lsn, to: NodeId, id: RequestId) {
+    pub(crate) fn attach(&mut self, lsn: Lsn, to: HostId, id: RequestId) {
         let waiting = self.pending.entry(lsn).or_default();
         if !waiting.contains(&(to, id)) {
             waiting.push((to, id));
         }
     }
-    pub(crate) fn take_committed(&mut self, lsn: Lsn) -> Vec<(NodeId, RequestId)> {
+    pub(crate) fn take_committed(&mut self, lsn: Lsn) -> Vec<(HostId, RequestId)> {
         take_up_to(&mut self.pending, lsn)
     }
     pub(crate) fn front(&self) -> Option<&QueuedRequest> {
@@ -173,7 +173,7 @@ impl Fences {
 impl Owner {
     pub(super) fn reply(
         &mut self,
-        to: NodeId,
+        to: HostId,
         id: RequestId,
         result: SegmentResult,
         out: &mut Vec<OwnerOutput>,
@@ -185,7 +185,7 @@ impl Owner {
     pub(super) fn take_request(
         &mut self,
         now: Time,
-        from: NodeId,
+        from: HostId,
         request: SegmentRequest,
         out: &mut Vec<OwnerOutput>,
     ) {
@@ -407,9 +407,9 @@ impl Owner {
     /// Replies `NotOwner` to all pending requests, so that they are retried with the next owner.
     ///
     /// A gateway also resends its requests when it sees the new grant, but that is not enough. It may have
-    /// seen the grant before this node did, and sent the request afterwards.
+    /// seen the grant before this host did, and sent the request afterwards.
     pub(super) fn fail_all_requests(&mut self, out: &mut Vec<OwnerOutput>) {
-        let mut waiting: Vec<(NodeId, RequestId)> = Vec::new();
+        let mut waiting: Vec<(HostId, RequestId)> = Vec::new();
         while let Some(w) = self.requests.pop() {
             waiting.push((w.to, w.request.id));
         }

@@ -80,7 +80,7 @@ pub struct CopyStatus {
     pub role: CopyRole,
     /// The LSN up to which the copy's log is durable and equal to the owner's.
     pub matched: Lsn,
-    /// True if the copy's node is reachable.
+    /// True if the copy's host is reachable.
     pub up: bool,
     /// True if the copy's disk has no space for new data.
     pub full: bool,

@@ -293,7 +293,7 @@ impl Owner {
         c.in_flight = Default::default();
         if !up {
             if !is_own {
-                // Forget the copy's commit LSN. Its node may restart while it is disconnected, and must then
+                // Forget the copy's commit LSN. Its host may restart while it is disconnected, and must then
                 // receive that LSN again.
                 c.committed = Lsn(0);
             }

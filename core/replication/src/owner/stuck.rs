@@ -10,7 +10,7 @@
 //!
 //! An active owner can also be stuck, when the in-sync set S commits without the local copy. The local disk
 //! may lack space for an old record, hang or have failed, or the copy may have lost data. Reads would then
-//! wait forever, so the owner transfers the segment to another node. The next owner drops the copy like any
+//! wait forever, so the owner transfers the segment to another host. The next owner drops the copy like any
 //! other lagging copy.
 //!
 //! A hung disk is detected from the outstanding operations of all its segments together. Segments that
@@ -21,7 +21,7 @@ use super::{Owner, OwnerOutput};
 use crate::event::DropReason;
 use alloc::vec::Vec;
 use holdfast_types::{
-    Duration, GrantReason, NodeId, ProcessIncarnation, ReplicaRef, StoreRefusal, Time, seal_quorum,
+    Duration, GrantReason, HostId, ProcessIncarnation, ReplicaRef, StoreRefusal, Time, seal_quorum,
 };
 
 /// Returns true if a lagging copy cannot catch up from the log. The copy needs trimmed records, has lost
@@ -69,19 +69,19 @@ impl Owner {
                 self.leave_out(now, stay, useful, out);
             }
             Phase::Active => {
-                let nodes = self.caught_up_nodes();
+                let hosts = self.caught_up_hosts();
                 // Request a takeover only if enough other copies are caught up. A hung local disk cannot be
                 // sealed, so in that case the other copies must form a seal quorum by themselves.
                 let need = if self.disk_is_silent { seal_quorum(self.set.len()) } else { 1 };
-                if nodes.len() >= need {
-                    out.push(OwnerOutput::RequestTakeover { nodes });
+                if hosts.len() >= need {
+                    out.push(OwnerOutput::RequestTakeover { hosts });
                 }
             }
             Phase::Leases | Phase::Recording | Phase::Ended => {}
         }
     }
 
-    /// Returns the time when another node should take over because the local copy is stuck, or `None` if the
+    /// Returns the time when another host should take over because the local copy is stuck, or `None` if the
     /// copy keeps up.
     ///
     /// If the copy has lost data or its disk hangs, the takeover is due at the next check. A full disk gets a
@@ -99,12 +99,12 @@ impl Owner {
         Some((own.waiting_since? + limit).max(self.activation.stuck_check_at))
     }
 
-    /// Returns the other reachable nodes whose in-sync copies hold all committed records.
-    pub fn caught_up_nodes(&self) -> Vec<NodeId> {
+    /// Returns the other reachable hosts whose in-sync copies hold all committed records.
+    pub fn caught_up_hosts(&self) -> Vec<HostId> {
         let follows = |r: &&ReplicaRef| {
             **r != self.own && self.copies.get(r).is_some_and(|c| c.up && !c.lost && c.matched >= self.commit)
         };
-        self.set.iter().filter(follows).map(|r| r.node).collect()
+        self.set.iter().filter(follows).map(|r| r.host).collect()
     }
 
     /// Sets whether the local copy's disk has stopped completing its outstanding operations.
@@ -120,11 +120,11 @@ impl Owner {
         (waits && !self.proposals.grant_pending()).then_some(self.activation.stuck_check_at)
     }
 
-    /// Proposes to grant the segment to another node, if this node cannot activate or serve it.
+    /// Proposes to grant the segment to another host, if this host cannot activate or serve it.
     pub fn propose_takeover(
         &mut self,
         now: Time,
-        owner: NodeId,
+        owner: HostId,
         owner_incarnation: ProcessIncarnation,
         out: &mut Vec<OwnerOutput>,
     ) {
@@ -133,7 +133,7 @@ impl Owner {
             return self.propose_owner(now, owner, owner_incarnation, GrantReason::Takeover, out);
         }
         let set = self.grantable_copies();
-        if waits && set.iter().any(|r| r.node == owner) {
+        if waits && set.iter().any(|r| r.host == owner) {
             self.propose_grant(now, owner, owner_incarnation, set, GrantReason::Takeover, out);
         }
     }
@@ -144,13 +144,13 @@ impl Owner {
         self.set.iter().filter(|r| self.base.set.contains(r)).copied().collect()
     }
 
-    /// Requests a takeover by a node whose copy has replied to the seal.
+    /// Requests a takeover by a host whose copy has replied to the seal.
     fn request_takeover(&mut self, out: &mut Vec<OwnerOutput>) {
-        let answered = |r: &ReplicaRef| r.node != self.node && self.activation.has_sealed(*r);
-        let nodes: Vec<NodeId> =
-            self.grantable_copies().into_iter().filter(answered).map(|r| r.node).collect();
-        if !nodes.is_empty() {
-            out.push(OwnerOutput::RequestTakeover { nodes });
+        let answered = |r: &ReplicaRef| r.host != self.host && self.activation.has_sealed(*r);
+        let hosts: Vec<HostId> =
+            self.grantable_copies().into_iter().filter(answered).map(|r| r.host).collect();
+        if !hosts.is_empty() {
+            out.push(OwnerOutput::RequestTakeover { hosts });
         }
     }
 

@@ -231,7 +231,7 @@ impl Replica {
     /// operator may decide this, when no complete copy is left.
     pub fn accept_loss(&mut self, out: &mut Vec<ReplicaOutput>) {
         if core::mem::take(&mut self.lost) {
-            let peer = Peer { node: self.me.node, epoch: self.durable_promise };
+            let peer = Peer { host: self.me.host, epoch: self.durable_promise };
             self.log_order(
                 peer,
                 LogOrderKind::Complete,
@@ -331,7 +331,7 @@ impl Replica {
                     appended = Some(peer);
                 }
                 Ack::Seal { peer, owner_disk, repeats } if self.current(peer) => {
-                    let state = self.seal_state(now, (peer.node, owner_disk), repeats);
+                    let state = self.seal_state(now, (peer.host, owner_disk), repeats);
                     self.send(peer, Body::SealReply(state), out);
                 }
                 Ack::Learn { peer, base } if self.current(peer) => {

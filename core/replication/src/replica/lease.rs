@@ -3,19 +3,19 @@
 //! A seal reply reports the remaining lease time, so that the next owner can wait before it serves
 //! (replication.md H9). A restarted copy does not remember its lease and reports the full duration.
 //!
-//! A lease belongs to the node and the disk of the owner's own copy. One engine serves that disk. It ends its old
+//! A lease belongs to the host and the disk of the owner's own copy. One engine serves that disk. It ends its old
 //! ownership before it starts the next, and a dead process cannot read. An owner therefore never waits for a lease of
-//! its own disk, and changing the in-sync set causes no pause. Another disk of the node may belong to another shard,
+//! its own disk, and changing the in-sync set causes no pause. Another disk of the host may belong to another shard,
 //! which may still read under an older map.
 //!
 //! A holder may release its lease (Gray and Cheriton, "Leases", 1989). Before a handover, the owner stops
 //! reading and sends a release, so the next owner need not wait. A release carries the number of the last
 //! lease request, so that a delayed release cannot end a newer lease.
 
-use holdfast_types::{DiskId, Duration, Epoch, NodeId, Time};
+use holdfast_types::{DiskId, Duration, Epoch, HostId, Time};
 
-/// The node and the disk of an owner's own copy.
-pub(crate) type Holder = (NodeId, DiskId);
+/// The host and the disk of an owner's own copy.
+pub(crate) type Holder = (HostId, DiskId);
 
 #[derive(Debug)]
 pub(crate) struct Lease {
@@ -70,14 +70,14 @@ mod tests {
     const L: Duration = Duration::from_secs(1);
     const A: (Epoch, u64) = (Epoch(4), 1);
 
-    fn on(node: u16) -> Holder {
-        (NodeId(node), DiskId(1))
+    fn on(host: u16) -> Holder {
+        (HostId(host), DiskId(1))
     }
 
     #[test]
-    fn another_disk_of_the_node_waits_for_the_lease_and_cannot_release_it() {
+    fn another_disk_of_the_host_waits_for_the_lease_and_cannot_release_it() {
         let mut lease = Lease::new(Time(0), L, Epoch(0));
-        let neighbour = (NodeId(1), DiskId(2));
+        let neighbour = (HostId(1), DiskId(2));
         assert!(lease.grant(Time(0), on(1), A));
         lease.release(Time(0), neighbour, (Epoch(5), 0));
         assert_eq!(lease.left(Time(0), neighbour), L);

@@ -25,7 +25,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use append::{Ack, LogOrder};
 use holdfast_types::{
-    Epoch, LogPosition, Lsn, NodeId, ReplicaRef, ReplicaState, SegmentKey, StoreOrder, StoreOutcome,
+    Epoch, HostId, LogPosition, Lsn, ReplicaRef, ReplicaState, SegmentKey, StoreOrder, StoreOutcome,
     StoreRefusal, Time,
 };
 use lease::{Holder, Lease};
@@ -35,7 +35,7 @@ use serve::Service;
 #[derive(Clone, Debug, PartialEq)]
 pub enum ReplicaOutput {
     Send {
-        to: NodeId,
+        to: HostId,
         message: Envelope,
     },
     /// Submits an operation to the store of this copy's disk.
@@ -64,10 +64,10 @@ pub struct ReplicaStatus {
     pub halted: bool,
 }
 
-/// The node and epoch of the owner that a reply goes to.
+/// The host and epoch of the owner that a reply goes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Peer {
-    node: NodeId,
+    host: HostId,
     epoch: Epoch,
 }
 
@@ -144,11 +144,11 @@ impl Replica {
     }
 
     /// Handles a message from an owner.
-    pub fn receive(&mut self, now: Time, from: NodeId, message: Envelope, out: &mut Vec<ReplicaOutput>) {
+    pub fn receive(&mut self, now: Time, from: HostId, message: Envelope, out: &mut Vec<ReplicaOutput>) {
         if self.halted || message.segment != self.key || message.replica != self.me {
             return;
         }
-        let peer = Peer { node: from, epoch: message.epoch };
+        let peer = Peer { host: from, epoch: message.epoch };
         if message.epoch < self.promised {
             return self.send(peer, Body::Rejected { sealed: self.promised }, out);
         }
@@ -248,7 +248,7 @@ impl Replica {
 
     fn send(&self, to: Peer, body: Body, out: &mut Vec<ReplicaOutput>) {
         let message = Envelope { segment: self.key, epoch: to.epoch, replica: self.me, body };
-        out.push(ReplicaOutput::Send { to: to.node, message });
+        out.push(ReplicaOutput::Send { to: to.host, message });
     }
 
     fn submit(&mut self, order: StoreOrder, out: &mut Vec<ReplicaOutput>) -> u64 {

@@ -50,11 +50,11 @@ impl Replica {
         }
         let (service, order) = match body {
             Body::Lease { number, owner_disk } => {
-                let granted = self.lease.grant(now, (peer.node, owner_disk), (peer.epoch, number));
+                let granted = self.lease.grant(now, (peer.host, owner_disk), (peer.epoch, number));
                 return self.send(peer, Body::LeaseReply { number, granted }, out);
             }
             Body::Release { number, owner_disk } => {
-                return self.lease.release(now, (peer.node, owner_disk), (peer.epoch, number));
+                return self.lease.release(now, (peer.host, owner_disk), (peer.epoch, number));
             }
             Body::Probe { number } => return self.send(peer, Body::ProbeReply { number }, out),
             Body::Fetch { number, after, max_bytes } => {

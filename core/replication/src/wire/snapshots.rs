@@ -23,7 +23,7 @@ pub(super) fn answer_head(answer: &SnapshotAnswer, payload: &mut Vec<Bytes>) -> 
     head
 }
 
-/// Validates a request that any node may send. Such requests change nothing, and never read the live volume.
+/// Validates a request that any host may send. Such requests change nothing, and never read the live volume.
 pub(super) fn read_of(op: SnapshotOp) -> Result<SnapshotOp, WireError> {
     match &op {
         SnapshotOp::Read { snapshot, range } | SnapshotOp::Status { snapshot, range } => {

@@ -6,7 +6,7 @@ use crate::index::LogIndex;
 use crate::message::SealState;
 use alloc::vec;
 use holdfast_types::{
-    BlockContent, BlockDigest, DedupState, DiskId, DiskIncarnation, Duration, ExtentIndex, NodeId,
+    BlockContent, BlockDigest, DedupState, DiskId, DiskIncarnation, Duration, ExtentIndex, HostId,
     ProcessIncarnation, SegmentId, SegmentIncarnation, StoreRefusal, VolumeId,
 };
 use proptest::prelude::*;
@@ -16,11 +16,11 @@ fn key() -> SegmentKey {
 }
 
 fn replica() -> ReplicaRef {
-    ReplicaRef { node: NodeId(2), disk: DiskId(77), incarnation: DiskIncarnation(1) }
+    ReplicaRef { host: HostId(2), disk: DiskId(77), incarnation: DiskIncarnation(1) }
 }
 
 fn gateway() -> GatewayId {
-    GatewayId { node: NodeId(1), incarnation: ProcessIncarnation(4) }
+    GatewayId { host: HostId(1), incarnation: ProcessIncarnation(4) }
 }
 
 fn round_trip(message: &Message) {

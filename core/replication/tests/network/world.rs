@@ -1,4 +1,4 @@
-//! A seeded simulation of three nodes and one client, with real owners and replicas on in-memory stores.
+//! A seeded simulation of three hosts and one client, with real owners and replicas on in-memory stores.
 //!
 //! The network delays, drops, duplicates and reorders messages, and crashes and takeovers occur at random.
 //! The control plane is a single register. Assertions use the invariant names of replication.md §2.
@@ -9,7 +9,7 @@ use holdfast_replication::*;
 use holdfast_types::*;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-const CLIENT: NodeId = NodeId(9);
+const CLIENT: HostId = HostId(9);
 const BLOCKS: u32 = 6;
 
 pub struct Rng(u64);
@@ -27,15 +27,15 @@ impl Rng {
 }
 
 enum Event {
-    Message { from: NodeId, to: NodeId, message: Message },
-    Store { node: usize, life: u64 },
-    Info { node: usize, info: SegmentInfo },
-    Proposed { node: usize, life: u64, epoch: Epoch, number: u64, result: SegmentCommandResult },
+    Message { from: HostId, to: HostId, message: Message },
+    Store { host: usize, life: u64 },
+    Info { host: usize, info: SegmentInfo },
+    Proposed { host: usize, life: u64, epoch: Epoch, number: u64, result: SegmentCommandResult },
     Restart(usize),
     Tick,
 }
 
-struct Node {
+struct Host {
     up: bool,
     life: u64,
     store: Store,
@@ -56,7 +56,7 @@ pub struct World {
     now: Time,
     events: BTreeMap<(Time, u64), Event>,
     next_event: u64,
-    nodes: Vec<Node>,
+    hosts: Vec<Host>,
     info: SegmentInfo,
     pub faults: bool,
     // The client has at most one request per block in flight, so each read has exactly one correct result.
@@ -76,10 +76,10 @@ pub struct World {
 fn key() -> SegmentKey {
     SegmentKey { segment: SegmentId { volume: VolumeId(1), index: 0 }, incarnation: SegmentIncarnation(0) }
 }
-fn replica(node: usize) -> ReplicaRef {
+fn replica(host: usize) -> ReplicaRef {
     ReplicaRef {
-        node: NodeId(node as u16 + 1),
-        disk: DiskId(node as u128 + 1),
+        host: HostId(host as u16 + 1),
+        disk: DiskId(host as u128 + 1),
         incarnation: DiskIncarnation(1),
     }
 }
@@ -92,13 +92,13 @@ impl World {
         let members: Vec<ReplicaRef> = (0..copies).map(replica).collect();
         let granted = Grant {
             epoch: Epoch(1),
-            owner: NodeId(1),
+            owner: HostId(1),
             owner_incarnation: ProcessIncarnation(0),
             set: members.clone(),
         };
         let active = ActiveConfig { epoch: Epoch(0), set: members.clone(), tail: LogPosition::ZERO };
         let info = SegmentInfo { key: key(), active, granted, members, min_copies: 1 };
-        let node = || Node {
+        let host = || Host {
             up: false,
             life: 0,
             store: Store::default(),
@@ -112,7 +112,7 @@ impl World {
             now: Time(1),
             events: BTreeMap::new(),
             next_event: 0,
-            nodes: (0..copies).map(|_| node()).collect(),
+            hosts: (0..copies).map(|_| host()).collect(),
             info: info.clone(),
             faults: true,
             pending: BTreeMap::new(),
@@ -137,10 +137,10 @@ impl World {
 
     fn start(&mut self, n: usize) {
         let now = self.now;
-        let node = &mut self.nodes[n];
-        (node.up, node.life, node.info) = (true, node.life + 1, self.info.clone());
-        node.replica =
-            Some(Replica::new(now, key(), replica(n), node.store.state(), ReplicaConfig::default()));
+        let host = &mut self.hosts[n];
+        (host.up, host.life, host.info) = (true, host.life + 1, self.info.clone());
+        host.replica =
+            Some(Replica::new(now, key(), replica(n), host.store.state(), ReplicaConfig::default()));
         self.links(n, true);
         let first =
             self.info.granted.epoch == Epoch(1) && self.info.active.epoch == Epoch(0) && self.now == Time(1);
@@ -151,59 +151,59 @@ impl World {
     }
 
     fn links(&mut self, n: usize, up: bool) {
-        let (now, id) = (self.now, NodeId(n as u16 + 1));
-        for other in 0..self.nodes.len() {
-            if other != n && self.nodes[other].up {
+        let (now, id) = (self.now, HostId(n as u16 + 1));
+        for other in 0..self.hosts.len() {
+            if other != n && self.hosts[other].up {
                 self.owner(other, |o, out| o.link(now, id, up, out));
             }
         }
     }
 
     fn crash(&mut self, n: usize) {
-        let node = &mut self.nodes[n];
-        if !node.up {
+        let host = &mut self.hosts[n];
+        if !host.up {
             return;
         }
-        (node.up, node.replica, node.owner) = (false, None, None);
-        node.orders.clear();
+        (host.up, host.replica, host.owner) = (false, None, None);
+        host.orders.clear();
         self.links(n, false);
         let down = Duration::from_millis(50 + self.rng.below(6000));
         self.at(down, Event::Restart(n));
     }
 
-    /// Delivers the control plane's current segment state to node `n` after a random delay.
+    /// Delivers the control plane's current segment state to host `n` after a random delay.
     fn learn(&mut self, n: usize) {
         let info = self.info.clone();
         let after = Duration::from_micros(200 + self.rng.below(5000));
-        self.at(after, Event::Info { node: n, info });
+        self.at(after, Event::Info { host: n, info });
     }
 
     fn take_info(&mut self, n: usize, info: SegmentInfo) {
         let now = self.now;
-        if !self.nodes[n].up || info.granted.epoch < self.nodes[n].info.granted.epoch {
+        if !self.hosts[n].up || info.granted.epoch < self.hosts[n].info.granted.epoch {
             return;
         }
-        let fresh = info.granted.epoch > self.nodes[n].info.granted.epoch || self.nodes[n].owner.is_none();
-        self.nodes[n].info = info.clone();
+        let fresh = info.granted.epoch > self.hosts[n].info.granted.epoch || self.hosts[n].owner.is_none();
+        self.hosts[n].info = info.clone();
         self.owner(n, |o, out| o.info_changed(now, &info, out));
-        let id = NodeId(n as u16 + 1);
-        let mine = info.granted.owner == id && info.granted.owner_incarnation.0 == self.nodes[n].life;
+        let id = HostId(n as u16 + 1);
+        let mine = info.granted.owner == id && info.granted.owner_incarnation.0 == self.hosts[n].life;
         if fresh {
-            self.nodes[n].owner = None;
+            self.hosts[n].owner = None;
         }
-        if mine && self.nodes[n].owner.is_none() {
-            let up = |(i, node): (usize, &Node)| node.up.then_some(NodeId(i as u16 + 1));
-            let links: BTreeSet<NodeId> = self.nodes.iter().enumerate().filter_map(up).collect();
+        if mine && self.hosts[n].owner.is_none() {
+            let up = |(i, host): (usize, &Host)| host.up.then_some(HostId(i as u16 + 1));
+            let links: BTreeSet<HostId> = self.hosts.iter().enumerate().filter_map(up).collect();
             let mut out = Vec::new();
             let owner = Owner::new(now, id, &info, &links, OwnerConfig::default(), &mut out);
-            self.nodes[n].owner = Some(owner);
+            self.hosts[n].owner = Some(owner);
             self.owner_out(n, out);
         }
     }
 
     fn owner(&mut self, n: usize, call: impl FnOnce(&mut Owner, &mut Vec<OwnerOutput>)) {
         let now = self.now;
-        let Some(owner) = &mut self.nodes[n].owner else { return };
+        let Some(owner) = &mut self.hosts[n].owner else { return };
         let mut out = Vec::new();
         call(owner, &mut out);
         owner.pump(now, &mut out);
@@ -211,8 +211,8 @@ impl World {
     }
 
     fn owner_out(&mut self, n: usize, outputs: Vec<OwnerOutput>) {
-        let id = NodeId(n as u16 + 1);
-        let epoch = self.nodes[n].info.granted.epoch;
+        let id = HostId(n as u16 + 1);
+        let epoch = self.hosts[n].info.granted.epoch;
         for output in outputs {
             match output {
                 OwnerOutput::Send { to, message } => self.send(id, to, Message::Replication(message)),
@@ -227,17 +227,17 @@ impl World {
     }
 
     fn replica(&mut self, n: usize, call: impl FnOnce(&mut Replica, &mut Vec<ReplicaOutput>)) {
-        let Some(replica) = &mut self.nodes[n].replica else { return };
+        let Some(replica) = &mut self.hosts[n].replica else { return };
         let mut out = Vec::new();
         call(replica, &mut out);
         for output in out {
             match output {
                 ReplicaOutput::Send { to, message } => {
-                    self.send(NodeId(n as u16 + 1), to, Message::Replication(message));
+                    self.send(HostId(n as u16 + 1), to, Message::Replication(message));
                 }
                 ReplicaOutput::Store { number, order } => self.store(n, (false, number, Epoch(0), order)),
                 ReplicaOutput::Event(ReplicationEvent::Diverged { applied, at, .. }) => {
-                    panic!("I6: node {} applied {applied} and is to cut after {at}", n + 1)
+                    panic!("I6: host {} applied {applied} and is to cut after {at}", n + 1)
                 }
                 ReplicaOutput::Event(_) => {}
             }
@@ -245,12 +245,12 @@ impl World {
     }
 
     fn store(&mut self, n: usize, order: (bool, u64, Epoch, StoreOrder)) {
-        self.nodes[n].orders.push_back(order);
-        let (life, after) = (self.nodes[n].life, Duration::from_micros(100 + self.rng.below(2000)));
-        self.at(after, Event::Store { node: n, life });
+        self.hosts[n].orders.push_back(order);
+        let (life, after) = (self.hosts[n].life, Duration::from_micros(100 + self.rng.below(2000)));
+        self.at(after, Event::Store { host: n, life });
     }
 
-    fn send(&mut self, from: NodeId, to: NodeId, message: Message) {
+    fn send(&mut self, from: HostId, to: HostId, message: Message) {
         let local = from == to;
         if !local && self.faults && self.rng.chance(20) {
             return;
@@ -288,67 +288,67 @@ impl World {
             }
             _ => SegmentCommandResult::Stale { granted },
         };
-        (0..self.nodes.len()).for_each(|n| self.learn(n));
+        (0..self.hosts.len()).for_each(|n| self.learn(n));
         let result = if self.faults && self.rng.chance(100) { SegmentCommandResult::Unknown } else { result };
-        let (life, epoch) = (self.nodes[n].life, self.nodes[n].info.granted.epoch);
+        let (life, epoch) = (self.hosts[n].life, self.hosts[n].info.granted.epoch);
         let after = Duration::from_micros(500 + self.rng.below(5000));
-        self.at(after, Event::Proposed { node: n, life, epoch, number, result });
+        self.at(after, Event::Proposed { host: n, life, epoch, number, result });
     }
 
     /// Simulates the failure detector. Grants a new owner if the current owner is dead, or at random while
     /// faults are enabled.
     fn takeover(&mut self) {
         let owner = usize::from(self.info.granted.owner.0) - 1;
-        let dead = !self.nodes[owner].up || self.nodes[owner].life != self.info.granted.owner_incarnation.0;
+        let dead = !self.hosts[owner].up || self.hosts[owner].life != self.info.granted.owner_incarnation.0;
         // Also replace an owner that does not activate in time, as the real control plane does.
         let late = self.now.since(self.granted_at) > Duration::from_secs(3);
         let stuck = late && self.info.active.epoch != self.info.granted.epoch;
         if !((dead || stuck) && self.rng.chance(30) || self.faults && self.rng.chance(1)) {
             return;
         }
-        let up = |r: &&ReplicaRef| self.nodes[usize::from(r.node.0) - 1].up;
+        let up = |r: &&ReplicaRef| self.hosts[usize::from(r.host.0) - 1].up;
         let reachable: Vec<ReplicaRef> = self.info.active.set.iter().filter(up).copied().collect();
         if reachable.len() < seal_quorum(self.info.active.set.len()) {
             return;
         }
         self.granted_at = self.now;
         let whole = reachable.len() >= write_quorum(self.info.active.set.len());
-        let owner = reachable[self.rng.below(reachable.len() as u64) as usize].node;
+        let owner = reachable[self.rng.below(reachable.len() as u64) as usize].host;
         self.info.granted = Grant {
             epoch: Epoch(self.info.granted.epoch.0 + 1),
             owner,
-            owner_incarnation: ProcessIncarnation(self.nodes[usize::from(owner.0) - 1].life),
+            owner_incarnation: ProcessIncarnation(self.hosts[usize::from(owner.0) - 1].life),
             set: if whole { self.info.active.set.clone() } else { reachable },
         };
-        (0..self.nodes.len()).for_each(|n| self.learn(n));
+        (0..self.hosts.len()).for_each(|n| self.learn(n));
     }
 
-    /// Occasionally makes the owner release its leases and hand the segment over to a random node.
+    /// Occasionally makes the owner release its leases and hand the segment over to a random host.
     fn hand_over(&mut self) {
         if !(self.faults && self.rng.chance(3)) {
             return;
         }
         let now = self.now;
         let (from, to) =
-            (usize::from(self.info.granted.owner.0) - 1, self.rng.below(self.nodes.len() as u64));
-        let run = ProcessIncarnation(self.nodes[to as usize].life);
-        let to = NodeId(to as u16 + 1);
+            (usize::from(self.info.granted.owner.0) - 1, self.rng.below(self.hosts.len() as u64));
+        let run = ProcessIncarnation(self.hosts[to as usize].life);
+        let to = HostId(to as u16 + 1);
         self.owner(from, |o, out| o.propose_owner(now, to, run, GrantReason::Handover, out));
     }
 
     fn stored(&mut self, n: usize) {
         let now = self.now;
-        let Some((own, number, epoch, order)) = self.nodes[n].orders.pop_front() else { return };
+        let Some((own, number, epoch, order)) = self.hosts[n].orders.pop_front() else { return };
         let mut commits = Vec::new();
-        let outcome = self.nodes[n].store.order(order, &mut commits);
+        let outcome = self.hosts[n].store.order(order, &mut commits);
         commits.into_iter().for_each(|record| self.check_commit(record));
         if self.rng.chance(20) {
-            self.nodes[n].store.trim();
+            self.hosts[n].store.trim();
         }
         let Some(outcome) = outcome else { return };
         if !own {
             self.replica(n, |r, out| r.stored(now, number, outcome, out));
-        } else if self.nodes[n].info.granted.epoch == epoch {
+        } else if self.hosts[n].info.granted.epoch == epoch {
             self.owner(n, |o, out| o.stored(now, number, outcome, out));
         }
     }
@@ -369,7 +369,7 @@ impl World {
 
     fn client(&mut self) {
         let now = self.now;
-        let gateway = GatewayId { node: CLIENT, incarnation: ProcessIncarnation(1) };
+        let gateway = GatewayId { host: CLIENT, incarnation: ProcessIncarnation(1) };
         let block = self.rng.below(u64::from(BLOCKS)) as u32;
         if !self.pending.contains_key(&block) && self.faults {
             let seq = self.next_seq;
@@ -430,9 +430,9 @@ impl World {
 
     fn tick(&mut self) {
         let now = self.now;
-        for n in 0..self.nodes.len() {
+        for n in 0..self.hosts.len() {
             let due = |o: &Owner| o.next_timer().is_some_and(|at| at <= now);
-            if self.nodes[n].owner.as_ref().is_some_and(due) {
+            if self.hosts[n].owner.as_ref().is_some_and(due) {
                 self.owner(n, |o, out| o.timer(now, out));
             }
         }
@@ -440,7 +440,7 @@ impl World {
         self.hand_over();
         self.client();
         if self.faults && self.rng.chance(2) {
-            let n = self.rng.below(self.nodes.len() as u64) as usize;
+            let n = self.rng.below(self.hosts.len() as u64) as usize;
             self.crash(n);
         }
         self.at(Duration::from_millis(1), Event::Tick);
@@ -455,12 +455,12 @@ impl World {
             match event {
                 Event::Tick => self.tick(),
                 Event::Restart(n) => self.start(n),
-                Event::Info { node, info } => self.take_info(node, info),
-                Event::Store { node, life } if self.nodes[node].life == life => self.stored(node),
-                Event::Proposed { node, life, epoch, number, result }
-                    if self.nodes[node].life == life && self.nodes[node].info.granted.epoch == epoch =>
+                Event::Info { host, info } => self.take_info(host, info),
+                Event::Store { host, life } if self.hosts[host].life == life => self.stored(host),
+                Event::Proposed { host, life, epoch, number, result }
+                    if self.hosts[host].life == life && self.hosts[host].info.granted.epoch == epoch =>
                 {
-                    self.owner(node, |o, out| o.control(now, number, result, out));
+                    self.owner(host, |o, out| o.control(now, number, result, out));
                 }
                 Event::Message { to: CLIENT, message: Message::Reply(reply), .. } => self.reply(reply),
                 Event::Message { from, to, message } => self.deliver(from, to, message),
@@ -469,9 +469,9 @@ impl World {
         }
     }
 
-    fn deliver(&mut self, from: NodeId, to: NodeId, message: Message) {
+    fn deliver(&mut self, from: HostId, to: HostId, message: Message) {
         let (now, n) = (self.now, usize::from(to.0) - 1);
-        if !self.nodes[n].up {
+        if !self.hosts[n].up {
             return;
         }
         match message {
@@ -488,20 +488,20 @@ impl World {
     pub fn finish(&mut self) {
         self.faults = false;
         self.run(Duration::from_secs(40));
-        let status = |n: &Node| n.owner.as_ref().map(Owner::status);
+        let status = |n: &Host| n.owner.as_ref().map(Owner::status);
         assert!(
             self.pending.is_empty(),
             "no progress after healing: {} wait; {:?}; active {:?}, granted {:?}",
             self.pending.len(),
-            self.nodes.iter().map(status).collect::<Vec<_>>(),
+            self.hosts.iter().map(status).collect::<Vec<_>>(),
             self.info.active,
             self.info.granted
         );
-        let all: Vec<&Node> =
-            self.info.active.set.iter().map(|r| &self.nodes[usize::from(r.node.0) - 1]).collect();
-        for node in &all[1..] {
-            assert!(node.store.blocks == all[0].store.blocks, "I12: copies of S differ");
+        let all: Vec<&Host> =
+            self.info.active.set.iter().map(|r| &self.hosts[usize::from(r.host.0) - 1]).collect();
+        for host in &all[1..] {
+            assert!(host.store.blocks == all[0].store.blocks, "I12: copies of S differ");
         }
-        assert_eq!(all.len(), self.nodes.len(), "a copy did not come back into S");
+        assert_eq!(all.len(), self.hosts.len(), "a copy did not come back into S");
     }
 }

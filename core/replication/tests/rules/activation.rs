@@ -18,7 +18,7 @@ fn a_takeover_asks_a_seal_quorum_of_the_active_set_whatever_the_granted_one_is()
     assert!(script.asks_for_activation(), "two of three are: {}", script.phase());
 }
 
-/// A recovered control plane can name copies that were freed meanwhile, and that their nodes create again empty.
+/// A recovered control plane can name copies that were freed meanwhile, and that their hosts create again empty.
 #[test]
 fn logs_that_end_before_the_last_activation_are_not_continued() {
     let mut setting = Setting::new(&[1, 2, 3], &[1, 2, 3]);
@@ -81,7 +81,7 @@ fn a_seal_of_another_incarnation_of_the_disk_does_not_count() {
         replica,
         body: script.fakes[&2].sealed(),
     };
-    script.call(|o, now, out| o.receive(now, NodeId(2), message, out));
+    script.call(|o, now, out| o.receive(now, HostId(2), message, out));
     assert_eq!(script.phase(), "sealing");
     script.reply_from(2, script.fakes[&2].sealed());
     assert_ne!(script.phase(), "sealing", "the incarnation that S lists counts");
@@ -143,7 +143,7 @@ fn an_owner_whose_activation_came_too_late_serves_nothing() {
     script.advance(milliseconds(5000));
     assert!(!script.answered(1) && script.writes(1).is_empty());
     let mut info = script.info.clone();
-    (info.granted.epoch, info.granted.owner) = (Epoch(10), NodeId(2));
+    (info.granted.epoch, info.granted.owner) = (Epoch(10), HostId(2));
     script.call(|o, now, out| o.info_changed(now, &info, out));
     assert_eq!(script.replies, [(1, holdfast_replication::SegmentResult::NotOwner)]);
 }

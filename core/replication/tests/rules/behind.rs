@@ -28,8 +28,8 @@ fn behind() -> Script {
 }
 
 /// Returns the bytes of data sent to a copy.
-fn sent_bytes(script: &Script, node: u16) -> usize {
-    let records = script.fakes[&node].received.iter().filter_map(|body| match body {
+fn sent_bytes(script: &Script, host: u16) -> usize {
+    let records = script.fakes[&host].received.iter().filter_map(|body| match body {
         Body::Append { records, .. } => Some(records),
         _ => None,
     });
@@ -94,7 +94,7 @@ fn owners_share_the_retention_limit() {
 fn a_lost_link_resets_the_bytes_in_flight() {
     let mut script = behind();
     for up in [false, true] {
-        script.call(|o: &mut Owner, now, out: &mut Vec<OwnerOutput>| o.link(now, NodeId(3), up, out));
+        script.call(|o: &mut Owner, now, out: &mut Vec<OwnerOutput>| o.link(now, HostId(3), up, out));
     }
     script.fakes.get_mut(&3).expect("it is a copy").received.clear();
     script.unmute(3);
@@ -111,7 +111,7 @@ fn with_two_copies_an_unreachable_copy_is_dropped_sooner_than_a_slow_one() {
         script.fakes.get_mut(&2).expect("a copy").silent = true;
         script.request(write(1, 1));
         if !is_reached {
-            script.call(|o: &mut Owner, now, out: &mut Vec<OwnerOutput>| o.link(now, NodeId(2), false, out));
+            script.call(|o: &mut Owner, now, out: &mut Vec<OwnerOutput>| o.link(now, HostId(2), false, out));
         }
         script.advance(milliseconds(stays_ms));
         assert!(script.proposals.is_empty(), "reached: {is_reached}: {:?}", script.proposals);

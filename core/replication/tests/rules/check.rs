@@ -11,8 +11,8 @@ fn start(script: &mut Script, pace: Duration) {
 }
 
 /// Returns the number of the last digest request for `extent` that a copy received, if any.
-fn digest_request(script: &Script, node: u16, extent: u32) -> Option<u64> {
-    script.fakes[&node].received.iter().rev().find_map(|b| match b {
+fn digest_request(script: &Script, host: u16, extent: u32) -> Option<u64> {
+    script.fakes[&host].received.iter().rev().find_map(|b| match b {
         Body::Digest { number, extent: of } if of.0 == extent => Some(*number),
         _ => None,
     })
@@ -25,11 +25,11 @@ fn answer(script: &mut Script, extent: u32, holds: bool) {
     answer_with(script, extent, |_| if holds { vec![digest] } else { Vec::new() });
 }
 
-/// Makes every copy answer the digest request for `extent` with `blocks(node)`, at commit LSN 9.
+/// Makes every copy answer the digest request for `extent` with `blocks(host)`, at commit LSN 9.
 fn answer_with(script: &mut Script, extent: u32, blocks: impl Fn(u16) -> Vec<BlockDigest>) {
-    for node in 1..=3 {
-        let number = digest_request(script, node, extent).expect("every copy is asked");
-        script.reply_from(node, Body::DigestReply { number, at: Lsn(9), blocks: blocks(node) });
+    for host in 1..=3 {
+        let number = digest_request(script, host, extent).expect("every copy is asked");
+        script.reply_from(host, Body::DigestReply { number, at: Lsn(9), blocks: blocks(host) });
     }
 }
 
@@ -56,7 +56,7 @@ fn a_scrub_pauses_only_after_extents_with_data() {
 }
 
 #[test]
-fn a_check_yields_to_clients_of_its_segment_and_of_others_on_its_node() {
+fn a_check_yields_to_clients_of_its_segment_and_of_others_on_its_host() {
     for clients in ["none", "of this segment", "of another one"] {
         let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
         // Let enough time pass that no activity from the activation counts as recent.
@@ -88,14 +88,14 @@ fn unsettled_and_unlisted_blocks_are_counted() {
     // that block as unsettled.
     let moving = BlockDigest { block: BlockIndex(7), lsn: Lsn(10), content: BlockContent::Good(5) };
     while digest_request(&script, 1, 1).is_none() {
-        answer_with(&mut script, 0, |node| if node == 1 { vec![moving] } else { Vec::new() });
+        answer_with(&mut script, 0, |host| if host == 1 { vec![moving] } else { Vec::new() });
         script.advance(milliseconds(20));
     }
     // In four extents, every block differs between all copies.
     for extent in 1..=4 {
         let range = BlockRange::new(ExtentIndex(extent).first_block(), EXTENT_BLOCKS);
-        let digest = |node, block| BlockDigest { block, lsn: Lsn(1), content: BlockContent::Good(node) };
-        answer_with(&mut script, extent, |node| range.blocks().map(|b| digest(node.into(), b)).collect());
+        let digest = |host, block| BlockDigest { block, lsn: Lsn(1), content: BlockContent::Good(host) };
+        answer_with(&mut script, extent, |host| range.blocks().map(|b| digest(host.into(), b)).collect());
         script.advance(milliseconds(200));
     }
     (5..SEGMENT_EXTENTS).for_each(|extent| answer(&mut script, extent, false));
@@ -108,17 +108,17 @@ fn unsettled_and_unlisted_blocks_are_counted() {
 fn a_copy_whose_link_is_lost_is_not_waited_for() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     start(&mut script, Duration::ZERO);
-    for node in [1, 2] {
-        let number = digest_request(&script, node, 0).expect("every copy is asked");
-        script.reply_from(node, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
+    for host in [1, 2] {
+        let number = digest_request(&script, host, 0).expect("every copy is asked");
+        script.reply_from(host, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
     }
     assert_eq!(digest_request(&script, 1, 1), None, "the third copy is waited for");
-    script.call(|o: &mut Owner, now, out: &mut Vec<OwnerOutput>| o.link(now, NodeId(3), false, out));
+    script.call(|o: &mut Owner, now, out: &mut Vec<OwnerOutput>| o.link(now, HostId(3), false, out));
     for extent in 1..SEGMENT_EXTENTS {
         assert_eq!(digest_request(&script, 3, extent), None);
-        for node in [1, 2] {
-            let number = digest_request(&script, node, extent).expect("the others are asked");
-            script.reply_from(node, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
+        for host in [1, 2] {
+            let number = digest_request(&script, host, extent).expect("the others are asked");
+            script.reply_from(host, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
         }
     }
     assert_eq!(script.checks.iter().map(|c| c.skipped.clone()).collect::<Vec<_>>(), [vec![copy(3)]]);
@@ -130,9 +130,9 @@ fn a_copy_whose_link_is_lost_is_not_waited_for() {
 fn a_copy_that_does_not_answer_is_asked_again_and_left_out_in_the_end() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     start(&mut script, Duration::ZERO);
-    for node in [1, 2] {
-        let number = digest_request(&script, node, 0).expect("every copy is asked");
-        script.reply_from(node, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
+    for host in [1, 2] {
+        let number = digest_request(&script, host, 0).expect("every copy is asked");
+        script.reply_from(host, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
     }
     let lost = digest_request(&script, 3, 0).expect("every copy is asked");
     let forget = |script: &mut Script| {
@@ -147,9 +147,9 @@ fn a_copy_that_does_not_answer_is_asked_again_and_left_out_in_the_end() {
     script.reply_from(3, Body::DigestReply { number: lost, at: Lsn(9), blocks: Vec::new() });
     // Copy 3 never replies for the next extent, despite the resends. After 30 seconds, the check must
     // continue without it.
-    for node in [1, 2] {
-        let number = digest_request(&script, node, 1).expect("every copy is asked");
-        script.reply_from(node, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
+    for host in [1, 2] {
+        let number = digest_request(&script, host, 1).expect("every copy is asked");
+        script.reply_from(host, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
     }
     for _ in 0..14 {
         forget(&mut script);
@@ -168,10 +168,10 @@ fn a_check_skips_a_copy_that_is_known_to_lack_data() {
     let mut script = setting.start();
     start(&mut script, Duration::ZERO);
     let digest = BlockDigest { block: BlockIndex(0), lsn: Lsn(1), content: BlockContent::Good(5) };
-    answer_with(&mut script, 0, |node| if node == 2 { Vec::new() } else { vec![digest] });
-    for (extent, node) in (1..SEGMENT_EXTENTS).flat_map(|extent| [(extent, 1), (extent, 3)]) {
-        let number = digest_request(&script, node, extent).expect("the whole copies are asked");
-        script.reply_from(node, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
+    answer_with(&mut script, 0, |host| if host == 2 { Vec::new() } else { vec![digest] });
+    for (extent, host) in (1..SEGMENT_EXTENTS).flat_map(|extent| [(extent, 1), (extent, 3)]) {
+        let number = digest_request(&script, host, extent).expect("the whole copies are asked");
+        script.reply_from(host, Body::DigestReply { number, at: Lsn(9), blocks: Vec::new() });
     }
     assert_eq!(
         Vec::from_iter(script.checks.iter().map(|c| (c.differing, c.skipped.clone()))),
@@ -182,7 +182,7 @@ fn a_check_skips_a_copy_that_is_known_to_lack_data() {
 #[test]
 fn a_copy_is_called_wrong_only_if_the_right_data_is_proved() {
     let (absent, data) = ((0, BlockContent::Absent), |lsn, checksum| (lsn, BlockContent::Good(checksum)));
-    let wrong = |nodes: &[u16]| Verdict::Wrong(nodes.iter().copied().map(copy).collect());
+    let wrong = |hosts: &[u16]| Verdict::Wrong(hosts.iter().copied().map(copy).collect());
     let cases = [
         (vec![[data(5, 1), data(5, 1), data(5, 1)]], Verdict::Equal),
         (vec![[data(5, 1), data(4, 2), data(5, 1)]], wrong(&[2])),
@@ -195,8 +195,8 @@ fn a_copy_is_called_wrong_only_if_the_right_data_is_proved() {
     for (blocks, verdict) in cases {
         let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
         start(&mut script, Duration::ZERO);
-        answer_with(&mut script, 0, |node| {
-            let own = blocks.iter().map(|copies| copies[usize::from(node) - 1]);
+        answer_with(&mut script, 0, |host| {
+            let own = blocks.iter().map(|copies| copies[usize::from(host) - 1]);
             let digest = |(n, (lsn, content))| BlockDigest { block: BlockIndex(n), lsn: Lsn(lsn), content };
             (0..).zip(own).map(digest).collect()
         });
@@ -214,8 +214,8 @@ fn a_damaged_version_is_not_called_unreadable_while_other_copies_are_out_of_reac
     script.request(request);
     start(&mut script, Duration::ZERO);
     (0..SEGMENT_EXTENTS).for_each(|extent| answer(&mut script, extent, false));
-    for node in [2, 3] {
-        script.call(|o: &mut Owner, now, out: &mut Vec<OwnerOutput>| o.link(now, NodeId(node), false, out));
+    for host in [2, 3] {
+        script.call(|o: &mut Owner, now, out: &mut Vec<OwnerOutput>| o.link(now, HostId(host), false, out));
     }
     let version =
         Version { block: BlockIndex(7), first: SnapshotNumber(1), last: SnapshotNumber(1), checksum: 1 };

@@ -6,9 +6,9 @@ use holdfast_checksum::block_checksum;
 use holdfast_replication::{Body, Envelope, Replica, ReplicaConfig, ReplicaOutput, ReplicationEvent};
 use holdfast_types::*;
 
-const OLD: NodeId = NodeId(1);
-const NEW: NodeId = NodeId(3);
-/// The disk of both owners. They differ by their nodes.
+const OLD: HostId = HostId(1);
+const NEW: HostId = HostId(3);
+/// The disk of both owners. They differ by their hosts.
 const DISK: DiskId = DiskId(1);
 
 struct Copy {
@@ -27,12 +27,12 @@ impl Copy {
         copy.now += milliseconds(2000);
         copy
     }
-    fn send(&mut self, from: NodeId, message: Envelope) -> Vec<ReplicaOutput> {
+    fn send(&mut self, from: HostId, message: Envelope) -> Vec<ReplicaOutput> {
         let mut out = Vec::new();
         self.replica.receive(self.now, from, message, &mut out);
         out
     }
-    fn deliver(&mut self, from: NodeId, epoch: u64, body: Body) -> Vec<ReplicaOutput> {
+    fn deliver(&mut self, from: HostId, epoch: u64, body: Body) -> Vec<ReplicaOutput> {
         self.send(from, Envelope { segment: key(), epoch: Epoch(epoch), replica: copy(2), body })
     }
     fn stored(&mut self, number: u64, outcome: StoreOutcome) -> Vec<ReplicaOutput> {
@@ -42,7 +42,7 @@ impl Copy {
     }
     fn append(
         &mut self,
-        from: NodeId,
+        from: HostId,
         epoch: u64,
         prev: LogPosition,
         records: &[LogPosition],

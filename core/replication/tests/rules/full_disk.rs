@@ -9,8 +9,8 @@ const FULL: Body = Body::Refused { reason: StoreRefusal::Full };
 /// Number of refusals that shrink an append to a single record.
 const UNTIL_SINGLE: usize = 4;
 
-fn learns(script: &Script, node: u16) -> bool {
-    script.fakes[&node].received.iter().any(|b| matches!(b, Body::Learn { .. }))
+fn learns(script: &Script, host: u16) -> bool {
+    script.fakes[&host].received.iter().any(|b| matches!(b, Body::Learn { .. }))
 }
 
 /// If a learner has no space for even a single record, the owner switches to copying extents. The segment's
@@ -63,12 +63,12 @@ fn an_owner_without_space_for_committed_records_requests_a_takeover() {
     assert_eq!(script.takeover_candidates, [], "room may come at any moment");
     script.reply_from(1, FULL);
     script.advance(milliseconds(700));
-    assert_eq!(script.takeover_candidates, [NodeId(2), NodeId(3)]);
-    script.call(|o, now, out| o.propose_takeover(now, NodeId(3), ProcessIncarnation(1), out));
+    assert_eq!(script.takeover_candidates, [HostId(2), HostId(3)]);
+    script.call(|o, now, out| o.propose_takeover(now, HostId(3), ProcessIncarnation(1), out));
     let Some((_, SegmentCommand::Grant { owner, set, reason, .. })) = script.proposals.last() else {
         panic!("{:?}", script.proposals);
     };
-    assert_eq!((*owner, *reason, set.len()), (NodeId(3), GrantReason::Takeover, 3), "S stays as it is");
+    assert_eq!((*owner, *reason, set.len()), (HostId(3), GrantReason::Takeover, 3), "S stays as it is");
 }
 
 /// An owner whose local disk hangs requests a takeover after 10 seconds, the timeout for dropping any in-sync
@@ -81,10 +81,10 @@ fn an_owner_whose_own_disk_hangs_while_it_serves_hands_the_segment_over() {
     script.advance(milliseconds(9_000));
     assert_eq!(script.takeover_candidates, []);
     script.advance(milliseconds(2_000));
-    assert_eq!(script.takeover_candidates, [NodeId(2), NodeId(3)]);
+    assert_eq!(script.takeover_candidates, [HostId(2), HostId(3)]);
 }
 
-/// Ownership must not move to a node whose copy is full and lagging, because that node would have to give it
+/// Ownership must not move to a host whose copy is full and lagging, because that host would have to give it
 /// up again immediately.
 #[test]
 fn ownership_does_not_follow_the_io_to_a_full_copy() {
@@ -92,9 +92,9 @@ fn ownership_does_not_follow_the_io_to_a_full_copy() {
     script.fakes.get_mut(&3).expect("it is there").silent = true;
     script.request(write(1, 7));
     script.reply_from(3, FULL);
-    let follow = |script: &mut Script, node: u16| {
+    let follow = |script: &mut Script, host: u16| {
         script.call(|o, now, out| {
-            o.propose_owner(now, NodeId(node), ProcessIncarnation(1), GrantReason::FollowIo, out);
+            o.propose_owner(now, HostId(host), ProcessIncarnation(1), GrantReason::FollowIo, out);
         });
         script.proposals.len()
     };
@@ -130,16 +130,16 @@ fn a_check_finds_no_difference_between_blocks_that_hold_nothing() {
         script.call(|o, now, out| o.start_check(now, Duration::ZERO, out));
         for extent in 0..SEGMENT_EXTENTS {
             let first = ExtentIndex(extent).first_block();
-            for node in 1..=3 {
-                let told = script.fakes[&node].received.iter().rev();
+            for host in 1..=3 {
+                let told = script.fakes[&host].received.iter().rev();
                 let number = told.clone().find_map(|b| match b {
                     Body::Digest { number, extent: of } if of.0 == extent => Some(*number),
                     _ => None,
                 });
-                let digest = BlockDigest { block: first, lsn: Lsn(u64::from(node) - 1), content };
-                let blocks = if extent == 0 && node > 1 { vec![digest] } else { Vec::new() };
+                let digest = BlockDigest { block: first, lsn: Lsn(u64::from(host) - 1), content };
+                let blocks = if extent == 0 && host > 1 { vec![digest] } else { Vec::new() };
                 let number = number.expect("every copy is asked");
-                script.reply_from(node, Body::DigestReply { number, at: Lsn(9), blocks });
+                script.reply_from(host, Body::DigestReply { number, at: Lsn(9), blocks });
             }
         }
         assert_eq!(script.checks.iter().map(|c| c.differing).collect::<Vec<_>>(), [differing]);

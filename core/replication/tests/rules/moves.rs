@@ -1,4 +1,4 @@
-//! Tests a move of ownership between two disks of a node, with real owners and real replicas (replication.md H9).
+//! Tests a move of ownership between two disks of a host, with real owners and real replicas (replication.md H9).
 //! The old owner never learns of the move, like an owner on a shard whose map is late.
 
 use crate::script::{GATEWAY, block, copy, key, milliseconds, read, write};
@@ -7,8 +7,8 @@ use holdfast_replication::*;
 use holdfast_types::*;
 use std::collections::BTreeMap;
 
-const NODE: NodeId = NodeId(1);
-const NEW_DISK: ReplicaRef = ReplicaRef { node: NODE, disk: DiskId(11), incarnation: DiskIncarnation(1) };
+const HOST: HostId = HostId(1);
+const NEW_DISK: ReplicaRef = ReplicaRef { host: HOST, disk: DiskId(11), incarnation: DiskIncarnation(1) };
 const OLD: Epoch = Epoch(1);
 const NEW: Epoch = Epoch(2);
 
@@ -34,7 +34,7 @@ impl Segment {
         };
         let active = ActiveConfig { epoch: Epoch(0), set: set.clone(), tail: LogPosition::ZERO };
         let granted =
-            Grant { epoch: OLD, owner: NODE, owner_incarnation: ProcessIncarnation(1), set: set.clone() };
+            Grant { epoch: OLD, owner: HOST, owner_incarnation: ProcessIncarnation(1), set: set.clone() };
         let mut segment = Self {
             now,
             info: SegmentInfo { key: key(), active, granted, members: set.clone(), min_copies: 1 },
@@ -52,10 +52,10 @@ impl Segment {
 
     fn grant(&mut self, epoch: Epoch, set: Vec<ReplicaRef>) {
         (self.info.granted.epoch, self.info.granted.set) = (epoch, set);
-        let (links, mut first) = (self.copies.keys().map(|copy| copy.node).collect(), Vec::new());
+        let (links, mut first) = (self.copies.keys().map(|copy| copy.host).collect(), Vec::new());
         self.owners.insert(
             epoch,
-            Owner::new(self.now, NODE, &self.info, &links, OwnerConfig::default(), &mut first),
+            Owner::new(self.now, HOST, &self.info, &links, OwnerConfig::default(), &mut first),
         );
         self.call(epoch, |_, _, out| out.extend(first));
     }
@@ -81,7 +81,7 @@ impl Segment {
 
     fn ask(&mut self, epoch: Epoch, request: SegmentRequest) -> Option<SegmentResult> {
         let seq = request.id.seq;
-        self.call(epoch, |owner, now, out| owner.request(now, GATEWAY.node, request, out));
+        self.call(epoch, |owner, now, out| owner.request(now, GATEWAY.host, request, out));
         self.replies.remove(&seq)
     }
 
@@ -134,7 +134,7 @@ impl Segment {
 /// Returns a replica's replies to a message.
 fn deliver(now: Time, replica: &mut Replica, store: &mut Store, message: Envelope) -> Vec<Envelope> {
     let (mut out, mut replies) = (Vec::new(), Vec::new());
-    replica.receive(now, NODE, message, &mut out);
+    replica.receive(now, HOST, message, &mut out);
     while !out.is_empty() {
         match out.remove(0) {
             ReplicaOutput::Send { message, .. } => replies.push(message),

@@ -54,8 +54,8 @@ fn a_lease_that_is_granted_late_counts_from_when_it_was_asked_for() {
     };
     script.now += milliseconds(995);
     script.request(read(2));
-    for node in [1, 2, 3] {
-        script.reply_from(node, Body::LeaseReply { number, granted: true });
+    for host in [1, 2, 3] {
+        script.reply_from(host, Body::LeaseReply { number, granted: true });
     }
     script.store_reads(7);
     script.store_reads(7);

@@ -13,7 +13,7 @@ fn digest(extent: ExtentIndex, sum: u32) -> Vec<BlockDigest> {
     vec![BlockDigest { block, lsn: Lsn(1), content: BlockContent::Good(sum) }]
 }
 
-/// Returns a script with a learner on node 3 that has reset its log. The listing of its missing extents is
+/// Returns a script with a learner on host 3 that has reset its log. The listing of its missing extents is
 /// pending.
 fn learning(incomplete_since: Option<Lsn>) -> Script {
     let mut setting = Setting::new(&[1, 2], &[1, 2]);
@@ -163,7 +163,7 @@ fn a_copy_whose_answers_are_late_gets_more_time_each_time() {
     assert!(matches!(script.fakes[&3].received.last(), Some(Body::Finish { .. })), "it ends");
 }
 
-/// Submits a write that the copy on node 2 acknowledges after `latency`.
+/// Submits a write that the copy on host 2 acknowledges after `latency`.
 fn slow_write(script: &mut Script, seq: u64, latency: Duration) {
     script.request(write(seq, 7));
     script.advance(latency);
@@ -243,13 +243,13 @@ fn a_recreated_learner_restarts_its_resync() {
     learns(&mut script, Lsn(0));
 }
 
-/// Sets the number of resync operations that the other owners on this node have in flight.
+/// Sets the number of resync operations that the other owners on this host have in flight.
 fn set_other_resync_ops(script: &mut Script, under_way: usize) {
     script.call(|o: &mut Owner, _, _: &mut Vec<OwnerOutput>| o.note_other_resync_ops(under_way));
 }
 
 #[test]
-fn resyncs_share_a_node_limit_and_do_not_time_out_while_throttled() {
+fn resyncs_share_a_host_limit_and_do_not_time_out_while_throttled() {
     for (clients, most) in [(true, 4), (false, 16)] {
         let mut script = learning(None);
         set_other_resync_ops(&mut script, most);
@@ -287,7 +287,7 @@ fn comparisons_yield_to_clients_as_images_do() {
 #[test]
 fn an_owner_that_lost_a_page_completes_no_resync_and_drops_no_copy() {
     let mut script = listed(Some(Lsn(0)));
-    script.call(|o, now, out| o.link(now, NodeId(2), false, out));
+    script.call(|o, now, out| o.link(now, HostId(2), false, out));
     script.reply_from(1, Body::Refused { reason: StoreRefusal::Incomplete });
     assert_eq!(compare(&mut script, &[]), EXTENTS);
     script.advance(milliseconds(30_000));
@@ -295,7 +295,7 @@ fn an_owner_that_lost_a_page_completes_no_resync_and_drops_no_copy() {
     assert_eq!(script.proposals, []);
 }
 
-/// Returns a script with a learner on node 3 that has caught up from the log, and has not sent any digest.
+/// Returns a script with a learner on host 3 that has caught up from the log, and has not sent any digest.
 fn comparing_after_catch_up() -> Script {
     let mut setting = Setting::new(&[1, 2], &[1, 2]);
     setting.members.push(3);

@@ -20,8 +20,8 @@ fn written(script: &Script) -> Vec<(u32, u32, u8)> {
 #[test]
 fn a_rewrite_reads_after_earlier_writes_and_holds_back_later_ones() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
-    for node in [2, 3] {
-        script.fakes.get_mut(&node).expect("a copy").silent = true;
+    for host in [2, 3] {
+        script.fakes.get_mut(&host).expect("a copy").silent = true;
     }
     script.request(write(1, 7));
     script.request(rewrite(2, 1));

@@ -1,4 +1,4 @@
-//! A test harness with a real owner on node 1 and scripted copies. By default a copy behaves like an empty,
+//! A test harness with a real owner on host 1 and scripted copies. By default a copy behaves like an empty,
 //! healthy replica. Messages are recorded even if the copy is silent.
 
 use bytes::Bytes;
@@ -7,15 +7,15 @@ use holdfast_replication::*;
 use holdfast_types::*;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The gateway that sends all test requests. Its node holds no copy.
-pub const GATEWAY: GatewayId = GatewayId { node: NodeId(9), incarnation: ProcessIncarnation(1) };
+/// The gateway that sends all test requests. Its host holds no copy.
+pub const GATEWAY: GatewayId = GatewayId { host: HostId(9), incarnation: ProcessIncarnation(1) };
 pub const SESSION: SessionId = SessionId(5);
 
 pub fn key() -> SegmentKey {
     SegmentKey { segment: SegmentId { volume: VolumeId(1), index: 0 }, incarnation: SegmentIncarnation(0) }
 }
-pub fn copy(node: u16) -> ReplicaRef {
-    ReplicaRef { node: NodeId(node), disk: DiskId(node.into()), incarnation: DiskIncarnation(1) }
+pub fn copy(host: u16) -> ReplicaRef {
+    ReplicaRef { host: HostId(host), disk: DiskId(host.into()), incarnation: DiskIncarnation(1) }
 }
 pub fn at(epoch: u64, lsn: u64) -> LogPosition {
     LogPosition::new(Epoch(epoch), Lsn(lsn))
@@ -91,14 +91,14 @@ pub struct Script {
     pub orders: Vec<(u64, StoreOrder)>,
     /// Numbers of the committed fences.
     pub fenced: Vec<u64>,
-    /// The candidate nodes of the owner's last takeover request.
-    pub takeover_candidates: Vec<NodeId>,
+    /// The candidate hosts of the owner's last takeover request.
+    pub takeover_candidates: Vec<HostId>,
     /// Reports of finished checks.
     pub checks: Vec<CheckReport>,
     pub events: Vec<ReplicationEvent>,
 }
 
-/// The initial configuration of a [`Script`]. The active and granted sets are given as node IDs.
+/// The initial configuration of a [`Script`]. The active and granted sets are given as host IDs.
 pub struct Setting {
     /// The position of the last activation.
     pub tail: LogPosition,
@@ -120,20 +120,20 @@ impl Setting {
     }
     /// Gives every member a record of the previous epoch, so that a learner can catch up from the log.
     pub fn share_first_record(&mut self) {
-        for node in self.members.clone() {
-            self.fake(node).index = log(&[(8, 1)]);
-            self.fake(node).records = [(Lsn(1), empty_record(at(8, 1)))].into();
+        for host in self.members.clone() {
+            self.fake(host).index = log(&[(8, 1)]);
+            self.fake(host).records = [(Lsn(1), empty_record(at(8, 1)))].into();
         }
     }
-    pub fn fake(&mut self, node: u16) -> &mut Fake {
-        self.fakes.entry(node).or_default()
+    pub fn fake(&mut self, host: u16) -> &mut Fake {
+        self.fakes.entry(host).or_default()
     }
-    /// Starts the owner, with epoch 8 active and epoch 9 granted to node 1.
+    /// Starts the owner, with epoch 8 active and epoch 9 granted to host 1.
     pub fn start(self) -> Script {
-        let refs = |nodes: &[u16]| nodes.iter().map(|n| copy(*n)).collect::<Vec<_>>();
+        let refs = |hosts: &[u16]| hosts.iter().map(|n| copy(*n)).collect::<Vec<_>>();
         let granted = Grant {
             epoch: Epoch(9),
-            owner: NodeId(1),
+            owner: HostId(1),
             owner_incarnation: ProcessIncarnation(1),
             set: refs(&self.granted),
         };
@@ -141,8 +141,8 @@ impl Setting {
         let (members, min_copies) = (refs(&self.members), self.min_copies);
         let info = SegmentInfo { key: key(), active, granted, members, min_copies };
         let (now, mut out) = (Time(1_000_000_000), Vec::new());
-        let links: BTreeSet<NodeId> = self.fakes.keys().map(|n| NodeId(*n)).collect();
-        let owner = Owner::new(now, NodeId(1), &info, &links, self.config, &mut out);
+        let links: BTreeSet<HostId> = self.fakes.keys().map(|n| HostId(*n)).collect();
+        let owner = Owner::new(now, HostId(1), &info, &links, self.config, &mut out);
         let (replies, proposals, orders, fenced, events) = Default::default();
         let (passed_on, checks) = Default::default();
         let mut script = Script {
@@ -189,7 +189,7 @@ impl Script {
                 OwnerOutput::Store { number, order } => self.orders.push((number, order)),
                 OwnerOutput::Fenced { number } => self.fenced.push(number),
                 OwnerOutput::Event(event) => self.events.push(event),
-                OwnerOutput::RequestTakeover { nodes } => self.takeover_candidates = nodes,
+                OwnerOutput::RequestTakeover { hosts } => self.takeover_candidates = hosts,
                 OwnerOutput::CheckDone(report) => self.checks.push(report),
                 OwnerOutput::CheckProgress { .. } => {}
             }
@@ -200,7 +200,7 @@ impl Script {
     }
 
     /// Delivers a message to a copy and returns its reply, if any.
-    fn deliver(&mut self, to: NodeId, message: Envelope) -> Option<(u16, Body)> {
+    fn deliver(&mut self, to: HostId, message: Envelope) -> Option<(u16, Body)> {
         let fake = self.fakes.get_mut(&to.0)?;
         fake.received.push(message.body.clone());
         // Grant every space reservation, even on a silent copy. These tests cover the steps of a write that
@@ -246,12 +246,12 @@ impl Script {
     /// Delivers a message from a copy to the owner, in the owner's epoch.
     pub fn reply_from(&mut self, from: u16, body: Body) {
         let message = Envelope { segment: key(), epoch: Epoch(self.epoch), replica: copy(from), body };
-        self.call(|o, now, out| o.receive(now, NodeId(from), message, out));
+        self.call(|o, now, out| o.receive(now, HostId(from), message, out));
     }
 
     /// Makes a silent copy responsive again, and waits long enough for the owner's resends.
-    pub fn unmute(&mut self, node: u16) {
-        self.fakes.get_mut(&node).expect("a copy of the script").silent = false;
+    pub fn unmute(&mut self, host: u16) {
+        self.fakes.get_mut(&host).expect("a copy of the script").silent = false;
         self.advance(milliseconds(1500));
     }
 
@@ -286,7 +286,7 @@ impl Script {
     }
 
     pub fn request(&mut self, request: SegmentRequest) {
-        self.call(|o, now, out| o.request(now, GATEWAY.node, request, out));
+        self.call(|o, now, out| o.request(now, GATEWAY.host, request, out));
     }
 
     /// Completes the oldest pending operation on the local store.
@@ -301,13 +301,13 @@ impl Script {
     }
 
     /// Returns all records that a copy has received.
-    pub fn records(&self, node: u16) -> Vec<&Record> {
-        self.fakes[&node].records.values().collect()
+    pub fn records(&self, host: u16) -> Vec<&Record> {
+        self.fakes[&host].records.values().collect()
     }
 
     /// Returns the sequence numbers of the writes that a copy has received.
-    pub fn writes(&self, node: u16) -> Vec<u64> {
-        self.records(node).iter().filter_map(|r| r.request.map(|tag| tag.seq)).collect()
+    pub fn writes(&self, host: u16) -> Vec<u64> {
+        self.records(host).iter().filter_map(|r| r.request.map(|tag| tag.seq)).collect()
     }
 
     pub fn done(&self, seq: u64) -> bool {

@@ -61,13 +61,13 @@ fn a_segment_is_fenced_even_if_the_newer_process_never_uses_it() {
 #[test]
 fn a_read_waits_until_the_fence_before_it_is_committed() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
-    for node in [2, 3] {
-        script.fakes.get_mut(&node).expect("a copy").silent = true;
+    for host in [2, 3] {
+        script.fakes.get_mut(&host).expect("a copy").silent = true;
     }
     script.request(by(NEW, read(1)));
     script.request(by(OLD, write(2, 8)));
     assert!(script.orders.is_empty() && script.replies.is_empty(), "{:?}", script.replies);
-    [2, 3].into_iter().for_each(|node| script.unmute(node));
+    [2, 3].into_iter().for_each(|host| script.unmute(host));
     assert_eq!(script.orders.len(), 1, "now it is read");
     assert_eq!(script.replies, [superseded(2)]);
     assert_eq!(script.writes(2), []);

@@ -83,8 +83,8 @@ fn a_repeated_compare_and_write_that_had_succeeded_is_not_compared_again() {
 #[test]
 fn a_compare_waits_for_the_write_before_it() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
-    for node in [2, 3] {
-        script.fakes.get_mut(&node).expect("a copy").silent = true;
+    for host in [2, 3] {
+        script.fakes.get_mut(&host).expect("a copy").silent = true;
     }
     script.request(write(1, 7));
     script.request(compare_and_write(2, 7, 8));
@@ -244,11 +244,11 @@ fn a_repair_source_learns_the_commit_point_before_it_is_read() {
 fn a_damaged_block_waits_for_a_copy_that_is_out_of_reach() {
     let mut script = Setting::new(&[1, 2], &[1, 2]).active();
     script.request(read(1));
-    script.call(|o, now, out| o.link(now, NodeId(2), false, out));
+    script.call(|o, now, out| o.link(now, HostId(2), false, out));
     script.store(StoreOutcome::BadBlocks { blocks: vec![BlockIndex(0)] });
     script.advance(milliseconds(100));
     assert!(!script.answered(1), "{:?}", script.replies);
-    script.call(|o, now, out| o.link(now, NodeId(2), true, out));
+    script.call(|o, now, out| o.link(now, HostId(2), true, out));
     script.advance(milliseconds(100));
     let is_asked = script.fakes[&2].received.iter().any(|b| matches!(b, Body::Read { .. }));
     assert!(is_asked, "{:?}", script.fakes[&2].received);
@@ -339,7 +339,7 @@ fn a_write_does_not_overtake_an_overlapping_write_that_waits_for_space() {
     script.request(write(1, 0, 1));
     script.call(|o, now, out| {
         for request in [write(2, last_of(1), 2), write(3, last_of(1), 1), write(4, 0, 1)] {
-            o.request(now, GATEWAY.node, request, out);
+            o.request(now, GATEWAY.host, request, out);
         }
     });
     assert_eq!(script.writes(1), [1, 4, 2, 3]);
@@ -348,7 +348,7 @@ fn a_write_does_not_overtake_an_overlapping_write_that_waits_for_space() {
 #[test]
 fn a_copy_that_lost_a_page_is_dropped_although_another_is_unreachable() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
-    script.call(|o, now, out| o.link(now, NodeId(3), false, out));
+    script.call(|o, now, out| o.link(now, HostId(3), false, out));
     script.now += milliseconds(60_000);
     script.reply_from(2, Body::Refused { reason: StoreRefusal::Incomplete });
     assert!(matches!(&script.proposals[..], [(_, SegmentCommand::Grant { set, .. })] if *set == [copy(1)]));

@@ -1,6 +1,6 @@
 //! Detection of slow devices. A slow device returns no errors and is never silent, but it delays every
 //! request. Latency is therefore averaged over one-second periods. A device that was slow in half of the last
-//! ten periods is reported as slow, and later as recovered. Other nodes should own its segments in the
+//! ten periods is reported as slow, and later as recovered. Other hosts should own its segments in the
 //! meantime.
 //!
 //! Two times are measured, both independent of the queue depth:

@@ -1,6 +1,6 @@
 //! Detection of hung devices. A hung device returns no errors: its requests stall for seconds or forever, and
 //! so do their callers. A disk that completes none of its outstanding requests for a while is reported as
-//! *silent*, and later as responding again. Other nodes should serve its segments in the meantime. Reads and
+//! *silent*, and later as responding again. Other hosts should serve its segments in the meantime. Reads and
 //! writes are tracked separately, because reads may still complete while a flush hangs.
 
 use crate::api::{StoreEvent, StoreOutput};

@@ -13,9 +13,9 @@ use crate::journal::BatchPosition;
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{
-    BLOCK_BYTES, BlockIndex, BlockRange, Boundary, DedupState, Epoch, GatewayId, LOST_BLOCK, LogPosition,
-    Lsn, MAX_RECORD_BYTES, NodeId, ProcessIncarnation, Record, RecordBody, RequestTag, SegmentKey, SessionId,
-    SnapshotNumber, WriteData,
+    BLOCK_BYTES, BlockIndex, BlockRange, Boundary, DedupState, Epoch, GatewayId, HostId, LOST_BLOCK,
+    LogPosition, Lsn, MAX_RECORD_BYTES, ProcessIncarnation, Record, RecordBody, RequestTag, SegmentKey,
+    SessionId, SnapshotNumber, WriteData,
 };
 use serde::{Deserialize, Serialize};
 
@@ -181,12 +181,12 @@ fn encode_record(out: &mut Vec<u8>, record: &Record, data_block: u32, direct: Op
 }
 
 fn put_gateway(out: &mut Vec<u8>, gateway: GatewayId) {
-    out.u16(gateway.node.0);
+    out.u16(gateway.host.0);
     out.u64(gateway.incarnation.0);
 }
 
 fn gateway(r: &mut Reader<'_>) -> Option<GatewayId> {
-    Some(GatewayId { node: NodeId(r.u16()?), incarnation: ProcessIncarnation(r.u64()?) })
+    Some(GatewayId { host: HostId(r.u16()?), incarnation: ProcessIncarnation(r.u64()?) })
 }
 
 fn decode_entry(r: &mut Reader<'_>) -> Option<(SegmentKey, Entry)> {
@@ -496,7 +496,7 @@ mod tests {
     }
 
     fn records() -> Vec<Record> {
-        let gateway = GatewayId { node: NodeId(4), incarnation: ProcessIncarnation(5) };
+        let gateway = GatewayId { host: HostId(4), incarnation: ProcessIncarnation(5) };
         let tag = RequestTag { gateway, session: SessionId(6), seq: 7, low: 8 };
         let data = Bytes::from(vec![9; BLOCK_BYTES]);
         let checksums = block_checksums(&data, BLOCK_BYTES).into();

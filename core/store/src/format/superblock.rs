@@ -10,7 +10,7 @@ use crate::api::DiskIdentity;
 use crate::journal::BatchPosition;
 use crate::layout::{GROWTHS_MAX, Layout, Region};
 use alloc::vec::Vec;
-use holdfast_types::{BLOCK_BYTES, ClusterId, DiskId, DiskIncarnation, NodeId};
+use holdfast_types::{BLOCK_BYTES, ClusterId, DiskId, DiskIncarnation, HostId};
 
 const MAGIC: &[u8; 8] = b"HOLDFAST";
 /// The disk offsets of the two superblocks. They lie apart, so that they share no page of flash memory.
@@ -50,7 +50,7 @@ impl Superblock {
         b.bytes(MAGIC);
         b.u32(0);
         b.u16(VERSION);
-        b.u16(self.identity.node.0);
+        b.u16(self.identity.host.0);
         b.u64(self.generation);
         b.u128(self.identity.cluster.0);
         b.u128(self.identity.disk.0);
@@ -112,7 +112,7 @@ impl Superblock {
     }
 
     fn fields(r: &mut Reader<'_>) -> Option<Self> {
-        let node = NodeId(r.u16()?);
+        let host = HostId(r.u16()?);
         let generation = r.u64()?;
         let cluster = ClusterId(r.u128()?);
         let disk = DiskId(r.u128()?);
@@ -133,7 +133,7 @@ impl Superblock {
         }
         Some(Self {
             generation,
-            identity: DiskIdentity { cluster, node, disk, incarnation, boot_nonce },
+            identity: DiskIdentity { cluster, host, disk, incarnation, boot_nonce },
             format_nonce,
             layout: Layout { size, journal, metadata, extents, grown },
             page_limit,
@@ -158,7 +158,7 @@ mod tests {
             generation: 7,
             identity: DiskIdentity {
                 cluster: ClusterId(0x0102_0304),
-                node: NodeId(3),
+                host: HostId(3),
                 disk: DiskId(0x0a0b_0c0d),
                 incarnation: DiskIncarnation(2),
                 boot_nonce: 0x1111,

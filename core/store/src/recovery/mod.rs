@@ -237,12 +237,12 @@ impl Recovery {
                 None => OpenError::NotHoldfast { damaged: error != SuperblockError::Blank },
             },
         })?;
-        let (found, DiskExpected { cluster, node, disk }) = (superblock.identity, expect);
+        let (found, DiskExpected { cluster, host, disk }) = (superblock.identity, expect);
         if found.cluster != cluster {
             return Err(OpenError::OtherCluster { expected: cluster, found: found.cluster });
         }
-        if found.node != node {
-            return Err(OpenError::OtherNode { expected: node, found: found.node });
+        if found.host != host {
+            return Err(OpenError::OtherHost { expected: host, found: found.host });
         }
         if found.disk != disk {
             return Err(OpenError::OtherDisk { expected: disk, found: found.disk });

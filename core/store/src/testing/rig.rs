@@ -4,7 +4,7 @@ use super::{Cut, SimDisk};
 use crate::{DiskExpected, DiskIdentity, OpenError, OpenReport, Store, StoreConfig, StoreEvent, StoreOutput};
 use alloc::{collections::BTreeMap, vec::Vec};
 use holdfast_types::{
-    ClusterId, DiskId, DiskIncarnation, Duration, NodeId, OrderSource, OrderToken, SegmentKey, StoreOrder,
+    ClusterId, DiskId, DiskIncarnation, Duration, HostId, OrderSource, OrderToken, SegmentKey, StoreOrder,
     StoreOutcome, Time,
 };
 
@@ -34,7 +34,7 @@ pub struct Rig {
 pub fn identity(boot_nonce: u64) -> DiskIdentity {
     DiskIdentity {
         cluster: ClusterId(7),
-        node: NodeId(1),
+        host: HostId(1),
         disk: RIG_DISK,
         incarnation: DiskIncarnation(1),
         boot_nonce,
@@ -172,7 +172,7 @@ impl Rig {
         let mut out = Vec::new();
         self.outcomes.clear();
         self.opened = None;
-        let expect = DiskExpected { cluster: ClusterId(7), node: NodeId(1), disk: RIG_DISK };
+        let expect = DiskExpected { cluster: ClusterId(7), host: HostId(1), disk: RIG_DISK };
         self.store = Store::open(self.now, size, expect, nonce, config, &mut out);
         self.take(out);
     }

@@ -4,7 +4,7 @@
 //!
 //! The copy therefore becomes *incomplete*, like a copy that fell too far behind
 //! (replication.md §1, "resync"). The store refuses owner reads of the copy, and the in-sync set S continues
-//! without it. An owner on another node compares the whole copy and sends the missing data. The damage
+//! without it. An owner on another host compares the whole copy and sends the missing data. The damage
 //! affects one copy, not the whole disk.
 //!
 //! The incomplete state is made durable before any page is written. Overwriting the damaged page would

@@ -328,13 +328,13 @@ fn uncommitted_data_beyond_the_ring_is_refused_for_now() {
 #[test]
 fn a_disk_that_is_not_ours_is_refused_by_name() {
     let mut rig = rig();
-    let open_disk = |rig: &mut holdfast_store::testing::Rig, cluster: u128, node: u16, disk: DiskId| {
+    let open_disk = |rig: &mut holdfast_store::testing::Rig, cluster: u128, host: u16, disk: DiskId| {
         let mut out = Vec::new();
         let config = rig.config;
         rig.store = Store::open(
             rig.now,
             rig.disk.size(),
-            DiskExpected { cluster: ClusterId(cluster), node: NodeId(node), disk },
+            DiskExpected { cluster: ClusterId(cluster), host: HostId(host), disk },
             5,
             config,
             &mut out,
@@ -343,14 +343,14 @@ fn a_disk_that_is_not_ours_is_refused_by_name() {
         rig.settle();
         rig.opened.take().expect("it came to an end")
     };
-    let open = |rig: &mut holdfast_store::testing::Rig, cluster: u128, node: u16| {
-        open_disk(rig, cluster, node, RIG_DISK)
+    let open = |rig: &mut holdfast_store::testing::Rig, cluster: u128, host: u16| {
+        open_disk(rig, cluster, host, RIG_DISK)
     };
     let other = OpenError::OtherDisk { expected: DiskId(99), found: RIG_DISK };
     assert_eq!(open_disk(&mut rig, 7, 1, DiskId(99)), Err(other), "devices changed their names");
     let other = OpenError::OtherCluster { expected: ClusterId(8), found: ClusterId(7) };
     assert_eq!(open(&mut rig, 8, 1), Err(other));
-    assert_eq!(open(&mut rig, 7, 2), Err(OpenError::OtherNode { expected: NodeId(2), found: NodeId(1) }));
+    assert_eq!(open(&mut rig, 7, 2), Err(OpenError::OtherHost { expected: HostId(2), found: HostId(1) }));
     rig.disk.flip_bit(300, 1);
     assert!(open(&mut rig, 7, 1).is_ok(), "one superblock is enough");
     rig.disk.flip_bit(300, 1);
@@ -412,7 +412,7 @@ fn a_shorter_device_is_refused_with_the_numbers() {
 #[test]
 fn dedup_state_survives_the_trim_of_its_records() {
     let mut rig = rig();
-    let gateway = GatewayId { node: NodeId(1), incarnation: ProcessIncarnation(4) };
+    let gateway = GatewayId { host: HostId(1), incarnation: ProcessIncarnation(4) };
     for lsn in 1..=60 {
         let mut r = write(1, lsn, 0, 32);
         r.request =
@@ -438,7 +438,7 @@ fn dedup_state_survives_the_trim_of_its_records() {
 fn only_the_last_incarnation_of_a_gateway_is_remembered() {
     let mut rig = rig();
     for lsn in 1..=90 {
-        let gateway = GatewayId { node: NodeId(1), incarnation: ProcessIncarnation(lsn) };
+        let gateway = GatewayId { host: HostId(1), incarnation: ProcessIncarnation(lsn) };
         let mut r = write(1, lsn, 0, 32);
         r.request = Some(RequestTag { gateway, session: SessionId(1), seq: 1, low: 1 });
         put(&mut rig, r);
@@ -556,7 +556,7 @@ fn a_disk_of_another_format_version_is_refused_and_left_unchanged() {
 
 #[test]
 fn a_device_that_hangs_while_it_is_opened_is_silent_until_it_answers() {
-    let expect = DiskExpected { cluster: ClusterId(1), node: NodeId(1), disk: DiskId(1) };
+    let expect = DiskExpected { cluster: ClusterId(1), host: HostId(1), disk: DiskId(1) };
     let mut out = Vec::new();
     let mut store = Store::open(Time(0), 1 << 30, expect, 7, StoreConfig::default(), &mut out);
     store.pump(Time(0), &mut out);

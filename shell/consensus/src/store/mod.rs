@@ -1,4 +1,4 @@
-//! The control plane's durable state: vote, log and snapshot. Each node has one redb database, mirrored in
+//! The control plane's durable state: vote, log and snapshot. Each host has one redb database, mirrored in
 //! two files and written by one thread.
 //!
 //! The unpurged log, which snapshots keep short, is also held in memory. Reads therefore never wait for the
@@ -16,7 +16,7 @@ pub(crate) use pair::{Pair, open, put_both_aside};
 pub(crate) use rewrite::{Rewritten, rewrite};
 pub(crate) use writer::{Loaded, StoredSnapshot, Writer};
 
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::path::PathBuf;
 use thiserror::Error;
 
@@ -40,7 +40,7 @@ pub enum StoreError {
     InUse { path: PathBuf },
     /// The database's content is damaged.
     #[error(
-        "control plane database {path} is damaged ({what}); if the cluster has other nodes, the daemon sets \
+        "control plane database {path} is damaged ({what}); if the cluster has other hosts, the daemon sets \
          it aside at startup and waits to be readmitted"
     )]
     Corrupt {
@@ -60,14 +60,14 @@ pub enum StoreError {
         /// The version that this build supports.
         known: u32,
     },
-    /// The database belongs to another node.
-    #[error("control plane database {path} belongs to node {found}, not to node {expected}")]
-    OtherNode {
+    /// The database belongs to another host.
+    #[error("control plane database {path} belongs to host {found}, not to host {expected}")]
+    OtherHost {
         path: PathBuf,
-        /// The node recorded in the database.
-        found: NodeId,
-        /// The node that tried to open the database.
-        expected: NodeId,
+        /// The host recorded in the database.
+        found: HostId,
+        /// The host that tried to open the database.
+        expected: HostId,
     },
 }
 

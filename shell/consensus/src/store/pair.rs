@@ -1,7 +1,7 @@
 //! Mirrors the control plane's database in `control.redb` and `control.copy.redb`.
 //!
 //! Each transaction is flushed to both files before it is acknowledged. If one file is unreadable, the other
-//! has the complete Raft state, so the node recovers without help from its peers.
+//! has the complete Raft state, so the host recovers without help from its peers.
 //!
 //! Transactions are numbered, and if both files are readable, the higher number wins. The numbers differ
 //! after a crash between the two flushes, or after an older file was restored.
@@ -9,7 +9,7 @@
 use super::rewrite::{is_bad_sector, put_aside, replace};
 use super::writer::{Loaded, LoadedFile, read_file};
 use super::{DatabaseDamage, StoreError};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use redb::Database;
 use std::fs::File;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -46,13 +46,13 @@ enum FileState {
     Unreadable(StoreError),
 }
 
-/// Opens or creates the node's database in `dir`, and reads all of it.
-pub(crate) fn open(dir: &Path, node: NodeId) -> Result<Opened, StoreError> {
+/// Opens or creates the host's database in `dir`, and reads all of it.
+pub(crate) fn open(dir: &Path, host: HostId) -> Result<Opened, StoreError> {
     let (main, copy) = (dir.join(FILE), dir.join(COPY));
     std::fs::create_dir_all(dir).map_err(|source| StoreError::Io { path: dir.into(), source })?;
     let mut mended = None;
     // Choose the file to recreate (`to`) and its source (`from`).
-    let (from, to) = match for_both(&main, &copy, |path| inspect_file(path, node))? {
+    let (from, to) = match for_both(&main, &copy, |path| inspect_file(path, host))? {
         (FileState::Good(a), FileState::Good(b)) if a.number == b.number => return Ok(opened(*a, *b, None)),
         (FileState::Good(a), FileState::Good(b)) if a.number < b.number => (&copy, &main),
         (FileState::Good(_), FileState::Damaged(what)) => {
@@ -77,7 +77,7 @@ pub(crate) fn open(dir: &Path, node: NodeId) -> Result<Opened, StoreError> {
         (FileState::Good(_), _) => (&main, &copy),
         (FileState::Nothing, FileState::Good(_)) => (&copy, &main),
         (FileState::Nothing, FileState::Nothing) => {
-            drop(read_file(&main, node)?);
+            drop(read_file(&main, host)?);
             (&main, &copy)
         }
         (FileState::Damaged(what), _) => return Err(StoreError::Corrupt { path: main, what }),
@@ -90,7 +90,7 @@ pub(crate) fn open(dir: &Path, node: NodeId) -> Result<Opened, StoreError> {
     // A new file survives a power cut only after its directory is flushed.
     let flushed = File::open(dir).and_then(|d| d.sync_all());
     flushed.map_err(|source| StoreError::Io { path: dir.into(), source })?;
-    let (main, copy) = for_both(&main, &copy, |path| read_file(path, node))?;
+    let (main, copy) = for_both(&main, &copy, |path| read_file(path, host))?;
     Ok(opened(main, copy, mended))
 }
 
@@ -112,14 +112,14 @@ pub(super) fn for_both<F: Sync, T: Send, E: Send>(
 ///
 /// Cached pages may never have reached the disk, even if later flushes succeed. Both files are therefore
 /// rewritten from their readable content and replaced atomically.
-pub(crate) fn reopen_after_failure(dir: &Path, node: NodeId) -> Result<Pair, StoreError> {
-    if let Some(DatabaseDamage { what, kept }) = open(dir, node)?.repaired {
+pub(crate) fn reopen_after_failure(dir: &Path, host: HostId) -> Result<Pair, StoreError> {
+    if let Some(DatabaseDamage { what, kept }) = open(dir, host)?.repaired {
         tracing::warn!(what, kept = %kept.display(), "restored a control plane database file from its mirror");
     }
     let (main, copy) = (dir.join(FILE), dir.join(COPY));
     replace(&main, &main)?;
     replace(&copy, &copy)?;
-    open(dir, node).map(|opened| opened.pair)
+    open(dir, host).map(|opened| opened.pair)
 }
 
 fn opened(main: LoadedFile, copy: LoadedFile, mended: Option<DatabaseDamage>) -> Opened {
@@ -134,18 +134,18 @@ pub(crate) fn put_both_aside(dir: &Path) -> Result<PathBuf, StoreError> {
     Ok(kept.into_iter().next().unwrap_or_else(|| dir.join(FILE)))
 }
 
-fn inspect_file(path: &Path, node: NodeId) -> Result<FileState, StoreError> {
+fn inspect_file(path: &Path, host: HostId) -> Result<FileState, StoreError> {
     if path.metadata().map_or(true, |m| m.len() == 0) {
         return Ok(FileState::Nothing);
     }
     // Treat a panic as a damaged file, because redb panics on some kinds of damage.
-    match catch_unwind(AssertUnwindSafe(|| read_file(path, node))) {
+    match catch_unwind(AssertUnwindSafe(|| read_file(path, host))) {
         Ok(Ok(read)) => Ok(FileState::Good(Box::new(read))),
         Ok(Err(StoreError::Corrupt { what, .. })) => Ok(FileState::Damaged(what)),
         Ok(Err(StoreError::Io { path, source })) if is_bad_sector(&source) => {
             Ok(FileState::Unreadable(StoreError::Io { path, source }))
         }
-        // Do not repair a file that belongs to another node, has an unknown version, or is in use.
+        // Do not repair a file that belongs to another host, has an unknown version, or is in use.
         Ok(Err(error)) => Err(error),
         Err(_) => Ok(FileState::Damaged("the database library panicked".into())),
     }

@@ -1,4 +1,4 @@
-//! Replaces the content of a stopped node's database in one transaction. A backup is made first, so that an
+//! Replaces the content of a stopped host's database in one transaction. A backup is made first, so that an
 //! operator's mistake can be undone.
 
 use super::StoreError;
@@ -8,7 +8,7 @@ use super::writer::{
 };
 use crate::raft_types::LogId;
 use crate::{codec, recover::GroupGeneration};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use redb::Database;
 use std::fs::{self, File};
 use std::io;
@@ -32,7 +32,7 @@ pub(crate) enum Rewritten {
 }
 
 /// Replaces the database's content with `state`. Returns the path of the backup.
-pub(crate) fn rewrite(dir: &Path, pair: Pair, node: NodeId, state: Rewritten) -> Result<PathBuf, StoreError> {
+pub(crate) fn rewrite(dir: &Path, pair: Pair, host: HostId, state: Rewritten) -> Result<PathBuf, StoreError> {
     drop(pair);
     let path = &dir.join(FILE);
     let generation = match &state {
@@ -47,7 +47,7 @@ pub(crate) fn rewrite(dir: &Path, pair: Pair, node: NodeId, state: Rewritten) ->
     write(&database, rows).map_err(|e| e.at(path))?;
     drop(database);
     // Reopen the database to verify the result and to update the mirror file.
-    open(dir, node).map(|_| kept)
+    open(dir, host).map(|_| kept)
 }
 
 /// Moves an unusable file aside with an atomic rename. Returns its new path.

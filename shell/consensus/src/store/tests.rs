@@ -17,7 +17,7 @@ struct Builder;
 impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
     async fn build(&self) -> Result<(TempDir, LogStore, StateMachine), StorageError> {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let (writer, loaded, _) = Writer::open(dir.path(), NodeId(1)).expect("a new database opens");
+        let (writer, loaded, _) = Writer::open(dir.path(), HostId(1)).expect("a new database opens");
         let (machine, _) = StateMachine::new(writer.clone(), None).expect("an empty machine");
         Ok((dir, LogStore::new(writer, loaded), machine))
     }
@@ -31,7 +31,7 @@ fn the_store_passes_the_librarys_own_suite() {
 #[tokio::test]
 async fn an_append_holds_many_small_entries_but_only_one_large_one() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let (writer, mut loaded, _) = Writer::open(dir.path(), NodeId(1)).expect("a new database opens");
+    let (writer, mut loaded, _) = Writer::open(dir.path(), HostId(1)).expect("a new database opens");
     for (index, bytes) in (1..).zip([10, 10, 200_000, 200_000, 300_000]) {
         let payload = EntryPayload::Normal(Command::Pool(PoolCommand::Create { name: "p".repeat(bytes) }));
         loaded.log.insert(index, Entry { log_id: log_id(index), payload });
@@ -42,10 +42,10 @@ async fn an_append_holds_many_small_entries_but_only_one_large_one() {
     }
 }
 
-fn writer(dir: &TempDir, node: u16) -> Result<(Writer, Loaded, Option<DatabaseDamage>), StoreError> {
+fn writer(dir: &TempDir, host: u16) -> Result<(Writer, Loaded, Option<DatabaseDamage>), StoreError> {
     // Retry until the thread of the previous writer has closed the database.
     for _ in 0..500 {
-        match Writer::open(dir.path(), NodeId(node)) {
+        match Writer::open(dir.path(), HostId(host)) {
             Err(StoreError::InUse { .. }) => std::thread::sleep(std::time::Duration::from_millis(10)),
             other => return other,
         }
@@ -54,8 +54,8 @@ fn writer(dir: &TempDir, node: u16) -> Result<(Writer, Loaded, Option<DatabaseDa
 }
 
 /// Opens the database. Returns the stored vote and any repaired damage.
-fn open(dir: &TempDir, node: u16) -> Result<(Option<Vote>, Option<DatabaseDamage>), StoreError> {
-    writer(dir, node).map(|(_, loaded, mended)| (loaded.vote, mended))
+fn open(dir: &TempDir, host: u16) -> Result<(Option<Vote>, Option<DatabaseDamage>), StoreError> {
+    writer(dir, host).map(|(_, loaded, mended)| (loaded.vote, mended))
 }
 
 fn put(dir: &TempDir, key: &str, value: &[u8]) {
@@ -77,14 +77,14 @@ fn put_in(dir: &TempDir, file: &str, key: &str, value: &[u8]) {
 }
 
 #[test]
-fn a_database_of_another_node_is_refused_by_name() {
+fn a_database_of_another_host_is_refused_by_name() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     open(&dir, 1).expect("a new database opens");
     open(&dir, 1).expect("it opens again");
-    let error = open(&dir, 2).expect_err("another node");
-    let (found, expected) = (NodeId(1), NodeId(2));
+    let error = open(&dir, 2).expect_err("another host");
+    let (found, expected) = (HostId(1), HostId(2));
     assert!(
-        matches!(&error, StoreError::OtherNode { found: f, expected: e, .. } if *f == found && *e == expected),
+        matches!(&error, StoreError::OtherHost { found: f, expected: e, .. } if *f == found && *e == expected),
         "{error}"
     );
 }
@@ -92,8 +92,8 @@ fn a_database_of_another_node_is_refused_by_name() {
 #[test]
 fn a_database_in_use_is_refused_by_name() {
     let dir = tempfile::tempdir().expect("a temporary directory");
-    let (_held, ..) = Writer::open(dir.path(), NodeId(1)).expect("a new database opens");
-    let error = Writer::open(dir.path(), NodeId(1)).err().expect("it is in use");
+    let (_held, ..) = Writer::open(dir.path(), HostId(1)).expect("a new database opens");
+    let error = Writer::open(dir.path(), HostId(1)).err().expect("it is in use");
     assert!(matches!(error, StoreError::InUse { .. }), "{error}");
 }
 

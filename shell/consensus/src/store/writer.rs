@@ -4,8 +4,8 @@
 //! openraft treats an entry as stored once a later entry's callback has run.
 //!
 //! A full file system or a failing disk does not terminate the daemon. The failed job and all later jobs wait
-//! until a retry succeeds. Meanwhile the node looks slow to its peers. If it is the leader, it sends no Raft
-//! heartbeats, and another node is elected.
+//! until a retry succeeds. Meanwhile the host looks slow to its peers. If it is the leader, it sends no Raft
+//! heartbeats, and another host is elected.
 //!
 //! After a failed write or flush, the kernel may have marked unwritten pages as clean. Both files are
 //! therefore rewritten before the retry.
@@ -16,7 +16,7 @@ use super::{DatabaseDamage, StoreError};
 use crate::raft_types::{Entry, LogId, SnapshotMeta, TypeConfig, Vote};
 use crate::{codec, recover::GroupGeneration};
 use holdfast_cluster::Format;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use openraft::storage::LogFlushed;
 use redb::{Database, Durability, ReadableTable, Table, TableDefinition};
 use serde::{Deserialize, Serialize};
@@ -70,7 +70,7 @@ pub(crate) struct Loaded {
     pub(crate) purged: Option<LogId>,
     pub(crate) log: BTreeMap<u64, Entry>,
     pub(crate) snapshot: Option<StoredSnapshot>,
-    /// The generation of this node's Raft group. `None` means that the node joins the first group that
+    /// The generation of this host's Raft group. `None` means that the host joins the first group that
     /// contacts it.
     pub(crate) generation: Option<GroupGeneration>,
 }
@@ -118,11 +118,11 @@ pub(crate) struct Writer {
 }
 
 impl Writer {
-    /// Opens or creates the node's database in `dir` and starts the writer thread. Also returns any repaired
+    /// Opens or creates the host's database in `dir` and starts the writer thread. Also returns any repaired
     /// damage.
     pub(crate) fn open(
         dir: &Path,
-        node: NodeId,
+        host: HostId,
     ) -> Result<(Writer, Loaded, Option<DatabaseDamage>), StoreError> {
         let path = dir.to_owned();
         let (jobs, queue) = sync_channel(QUEUE);
@@ -131,10 +131,10 @@ impl Writer {
         let progress = WriteMonitor::default();
         let thread_progress = progress.clone();
         let thread = std::thread::Builder::new().name("control-db".into());
-        let spawned = thread.spawn(move || match open(&thread_dir, node) {
+        let spawned = thread.spawn(move || match open(&thread_dir, host) {
             Ok(opened) => {
                 if ready.send(Ok((opened.loaded, opened.repaired))).is_ok() {
-                    let database = Files { dir: thread_dir, node, pair: Some(opened.pair) };
+                    let database = Files { dir: thread_dir, host, pair: Some(opened.pair) };
                     run(database, &queue, &thread_progress);
                 }
             }
@@ -207,7 +207,7 @@ impl Writer {
         self.wait(WriteOp::Put(GENERATION, bytes)).await
     }
 
-    /// Stores the commit position without forcing a flush. If the position is lost, a restarted node merely
+    /// Stores the commit position without forcing a flush. If the position is lost, a restarted host merely
     /// waits for a leader before it applies its log.
     pub(crate) fn put_committed(&self, bytes: Vec<u8>) -> io::Result<()> {
         let job = Job { change: WriteOp::Put(COMMITTED, bytes), done: JobCallback::Nobody };
@@ -273,7 +273,7 @@ fn finish(done: JobCallback, result: io::Result<()>) {
 /// The database files, and the information needed to reopen them.
 struct Files {
     dir: PathBuf,
-    node: NodeId,
+    host: HostId,
     /// The open files. `None` after a failure, until they are reopened.
     pair: Option<Pair>,
 }
@@ -336,12 +336,12 @@ fn write(
 }
 
 fn try_write(files: &mut Files, jobs: &[Job]) -> Result<(), StoreError> {
-    let (dir, node, pair) = (&files.dir, files.node, files.pair.take());
+    let (dir, host, pair) = (&files.dir, files.host, files.pair.take());
     // Treat a panic as a failed write, because redb panics on some kinds of damage. Move `pair` into the
     // closure, so that a panic closes the files during unwinding. If they were closed later, redb would write
     // on close and block on the interrupted transaction.
     let written = catch_unwind(AssertUnwindSafe(move || {
-        let mut pair = pair.map_or_else(|| reopen_after_failure(dir, node), Ok)?;
+        let mut pair = pair.map_or_else(|| reopen_after_failure(dir, host), Ok)?;
         commit_to_both(&mut pair, jobs).map_err(|failure| failure.at(dir))?;
         Ok(pair)
     }));
@@ -449,10 +449,10 @@ pub(super) struct LoadedFile {
 }
 
 /// Opens or creates one database file, and reads all of it.
-pub(super) fn read_file(path: &Path, node: NodeId) -> Result<LoadedFile, StoreError> {
+pub(super) fn read_file(path: &Path, host: HostId) -> Result<LoadedFile, StoreError> {
     let database =
         Database::builder().create_with_file_format_v3(true).create(path).map_err(|e| open_error(path, e))?;
-    check_identity(&database, path, node)?;
+    check_identity(&database, path, host)?;
     let (number, loaded) = read_all(&database).map_err(|e| match e {
         ReadError::Database(e) => Failure(e).at(path),
         ReadError::Codec { what, source } => match source {
@@ -483,11 +483,11 @@ pub(super) fn open_error(path: &Path, error: redb::DatabaseError) -> StoreError 
 }
 
 /// Verifies the database's identity record, or writes it for a new database. The record has a fixed format:
-/// the layout version (4 bytes) and the node ID (2 bytes).
-fn check_identity(database: &Database, path: &Path, node: NodeId) -> Result<(), StoreError> {
+/// the layout version (4 bytes) and the host ID (2 bytes).
+fn check_identity(database: &Database, path: &Path, host: HostId) -> Result<(), StoreError> {
     let bad = |what: String| StoreError::Corrupt { path: path.into(), what };
     let Some(found) = read_identity(database).map_err(|e| e.at(path))? else {
-        return write_identity(database, node).map_err(|e| e.at(path));
+        return write_identity(database, host).map_err(|e| e.at(path));
     };
     let Some((version, rest)) = found.split_first_chunk::<4>() else {
         return Err(bad("its identity is too short".into()));
@@ -496,10 +496,10 @@ fn check_identity(database: &Database, path: &Path, node: NodeId) -> Result<(), 
     if version != LAYOUT_VERSION {
         return Err(StoreError::UnknownVersion { path: path.into(), found: version, known: LAYOUT_VERSION });
     }
-    let owner = rest.first_chunk::<2>().map(|b| NodeId(u16::from_le_bytes(*b)));
+    let owner = rest.first_chunk::<2>().map(|b| HostId(u16::from_le_bytes(*b)));
     match owner {
-        Some(owner) if owner == node => Ok(()),
-        Some(found) => Err(StoreError::OtherNode { path: path.into(), found, expected: node }),
+        Some(owner) if owner == host => Ok(()),
+        Some(found) => Err(StoreError::OtherHost { path: path.into(), found, expected: host }),
         None => Err(bad("its identity is too short".into())),
     }
 }
@@ -513,11 +513,11 @@ fn read_identity(database: &Database) -> Result<Option<Vec<u8>>, Failure> {
     }
 }
 
-fn write_identity(database: &Database, node: NodeId) -> Result<(), Failure> {
+fn write_identity(database: &Database, host: HostId) -> Result<(), Failure> {
     let transaction = database.begin_write()?;
     transaction.open_table(LOG)?;
     let mut identity = LAYOUT_VERSION.to_le_bytes().to_vec();
-    identity.extend(node.0.to_le_bytes());
+    identity.extend(host.0.to_le_bytes());
     transaction.open_table(META)?.insert(IDENTITY, identity.as_slice())?;
     transaction.commit()?;
     Ok(())

@@ -1,9 +1,9 @@
-//! Tests for the director. A killed owner's segments fail over in time, and a returning node is marked as up.
+//! Tests for the director. A killed owner's segments fail over in time, and a returning host is marked as up.
 //! A restarted daemon takes over the segments of its previous incarnation.
 
 use crate::common::{Cluster, timings};
 use holdfast_cluster::{
-    AccessCommand, Command, CommandResult, Format, NodeState, PoolCommand, TokenHash, UnixSeconds,
+    AccessCommand, Command, CommandResult, Format, HostState, PoolCommand, TokenHash, UnixSeconds,
     VolumeCommand,
 };
 use holdfast_consensus::StoppedControl;
@@ -24,7 +24,7 @@ fn volume(cluster: &Cluster, copies: u8) {
 
 /// Activates all grants, as the owners would.
 fn activate_all(cluster: &Cluster) {
-    let at = *cluster.nodes.keys().next().expect("a node");
+    let at = *cluster.hosts.keys().next().expect("a host");
     for info in cluster.map(at.0).segments.values() {
         let tail = LogPosition::new(info.granted.epoch, info.active.tail.lsn.next());
         let command = SegmentCommand::Activated { segment: info.key, epoch: info.granted.epoch, tail };
@@ -35,7 +35,7 @@ fn activate_all(cluster: &Cluster) {
 fn running(count: u16) -> Cluster {
     let mut cluster = Cluster::new(count, timings());
     for n in 1..=count {
-        drop(cluster.run_node(n, 100 + u64::from(n)));
+        drop(cluster.run_host(n, 100 + u64::from(n)));
     }
     cluster
 }
@@ -46,19 +46,19 @@ fn a_killed_follower_is_down_and_its_segments_have_other_owners() {
     volume(&cluster, 3);
     let leader = cluster.leader();
     let victim = if leader == 1 { 2 } else { 1 };
-    let owned = cluster.map(leader).segments.values().filter(|s| s.granted.owner == NodeId(victim)).count();
-    assert_eq!(owned, 2, "[timeout] owners are spread, unless a node was late");
+    let owned = cluster.map(leader).segments.values().filter(|s| s.granted.owner == HostId(victim)).count();
+    assert_eq!(owned, 2, "[timeout] owners are spread, unless a host was late");
     cluster.kill(victim);
     let started = Instant::now();
     cluster.wait("other owners", |c| {
         let map = c.map(leader);
-        let gone = map.segments.values().all(|s| s.granted.owner != NodeId(victim));
-        (gone && map.nodes[&NodeId(victim)].state == NodeState::Down).then_some(())
+        let gone = map.segments.values().all(|s| s.granted.owner != HostId(victim));
+        (gone && map.hosts[&HostId(victim)].state == HostState::Down).then_some(())
     });
     println!("a killed owner's segments were granted anew after {:?}", started.elapsed());
     let map = cluster.map(leader);
     let moved: Vec<_> = map.segments.values().filter(|s| s.granted.epoch == Epoch(2)).collect();
-    assert_eq!(moved.len(), owned, "[timeout] nothing else is granted anew, unless a node was late");
+    assert_eq!(moved.len(), owned, "[timeout] nothing else is granted anew, unless a host was late");
     assert!(
         moved.iter().all(|s| s.granted.set.len() == 3),
         "[timeout] the dead copy stays in S: two of three are there"
@@ -72,9 +72,9 @@ fn a_killed_leader_is_replaced_as_leader_and_as_owner() {
     let leader = cluster.leader();
     cluster.kill(leader);
     let started = Instant::now();
-    let other = cluster.nodes.keys().next().expect("two are left").0;
+    let other = cluster.hosts.keys().next().expect("two are left").0;
     cluster.wait("other owners", |c| {
-        c.map(other).segments.values().all(|s| s.granted.owner != NodeId(leader)).then_some(())
+        c.map(other).segments.values().all(|s| s.granted.owner != HostId(leader)).then_some(())
     });
     println!("a killed leader's segments were granted anew after {:?}", started.elapsed());
 }
@@ -90,7 +90,7 @@ fn a_two_copy_segment_drops_the_dead_copy() {
         c.map(leader)
             .segments
             .values()
-            .all(|s| s.granted.set.iter().all(|r| r.node != NodeId(victim)))
+            .all(|s| s.granted.set.iter().all(|r| r.host != HostId(victim)))
             .then_some(())
     });
     let map = cluster.map(leader);
@@ -98,7 +98,7 @@ fn a_two_copy_segment_drops_the_dead_copy() {
 }
 
 #[test]
-fn a_new_run_of_a_node_is_granted_what_its_old_run_owned() {
+fn a_new_run_of_a_host_is_granted_what_its_old_run_owned() {
     let mut cluster = running(3);
     volume(&cluster, 3);
     let leader = cluster.leader();
@@ -106,59 +106,59 @@ fn a_new_run_of_a_node_is_granted_what_its_old_run_owned() {
     let owned = |c: &Cluster, run: u64| {
         let map = c.map(leader);
         let of = |s: &&std::sync::Arc<SegmentInfo>| {
-            s.granted.owner == NodeId(victim) && s.granted.owner_incarnation == ProcessIncarnation(run)
+            s.granted.owner == HostId(victim) && s.granted.owner_incarnation == ProcessIncarnation(run)
         };
         map.segments.values().filter(of).count()
     };
     let before = owned(&cluster, 1);
-    assert_eq!(before, 2, "[timeout] owners are spread, unless a node was late");
+    assert_eq!(before, 2, "[timeout] owners are spread, unless a host was late");
     cluster.kill(victim);
     cluster.start(victim);
-    // Register a new incarnation before the node is declared dead. This alone must cause new grants for the
+    // Register a new incarnation before the host is declared dead. This alone must cause new grants for the
     // segments that the old incarnation owned.
-    drop(cluster.run_node(victim, 999));
+    drop(cluster.run_host(victim, 999));
     cluster.wait("grants to the new run, or to others", |c| (owned(c, 1) == 0).then_some(()));
-    cluster.wait("the node is up", |c| {
-        (c.map(leader).nodes[&NodeId(victim)].state == NodeState::Up).then_some(())
+    cluster.wait("the host is up", |c| {
+        (c.map(leader).hosts[&HostId(victim)].state == HostState::Up).then_some(())
     });
 }
 
 #[test]
-fn the_next_run_of_a_dead_node_is_not_taken_for_the_dead_one() {
+fn the_next_run_of_a_dead_host_is_not_taken_for_the_dead_one() {
     let mut cluster = running(3);
     let leader = cluster.leader();
     let victim = if leader == 1 { 2 } else { 1 };
     cluster.kill(victim);
-    cluster.wait("down", |c| (c.map(leader).nodes[&NodeId(victim)].state == NodeState::Down).then_some(()));
+    cluster.wait("down", |c| (c.map(leader).hosts[&HostId(victim)].state == HostState::Down).then_some(()));
     cluster.start(victim);
-    drop(cluster.run_node(victim, 999));
-    // Wait until the leader accepts a heartbeat from the restarted node. Its director has then processed the
+    drop(cluster.run_host(victim, 999));
+    // Wait until the leader accepts a heartbeat from the restarted host. Its director has then processed the
     // map with the new incarnation.
     cluster.wait_beat(leader, victim);
     let token =
         Command::Access(AccessCommand::CreateJoinToken { hash: TokenHash([1; 32]), expires: UnixSeconds(1) });
     cluster.propose(leader, token).expect("what the director proposed is decided");
-    let node = cluster.map(leader).nodes[&NodeId(victim)].clone();
-    assert_eq!(node.state, NodeState::Up, "[timeout] its heartbeats were late");
+    let host = cluster.map(leader).hosts[&HostId(victim)].clone();
+    assert_eq!(host.state, HostState::Up, "[timeout] its heartbeats were late");
     // Check that the new incarnation was never declared dead. Declaring it dead raises `highest_incarnation`
     // and forces its sessions to register again.
     assert_eq!(
-        node.incarnation.0, node.highest_incarnation,
+        host.incarnation.0, host.highest_incarnation,
         "[timeout] this run was taken for dead meanwhile"
     );
 }
 
 #[test]
-fn a_node_that_was_cut_off_is_up_again_when_it_is_heard() {
+fn a_host_that_was_cut_off_is_up_again_when_it_is_heard() {
     let cluster = running(3);
     let leader = cluster.leader();
     let victim = if leader == 1 { 2 } else { 1 };
-    let state = |c: &Cluster| c.map(leader).nodes[&NodeId(victim)].state;
+    let state = |c: &Cluster| c.map(leader).hosts[&HostId(victim)].state;
     (1..=3).filter(|n| *n != victim).for_each(|n| cluster.cut(victim, n));
-    cluster.wait("down", |c| (state(c) == NodeState::Down).then_some(()));
+    cluster.wait("down", |c| (state(c) == HostState::Down).then_some(()));
     cluster.heal();
-    let anyone = |c: &Cluster| c.map(c.leader()).nodes[&NodeId(victim)].state;
-    cluster.wait("up", |c| (anyone(c) == NodeState::Up).then_some(()));
+    let anyone = |c: &Cluster| c.map(c.leader()).hosts[&HostId(victim)].state;
+    cluster.wait("up", |c| (anyone(c) == HostState::Up).then_some(()));
 }
 
 #[test]
@@ -176,16 +176,16 @@ fn the_format_is_raised_when_the_last_host_is_upgraded() {
     let token =
         Command::Access(AccessCommand::CreateJoinToken { hash: TokenHash([1; 32]), expires: UnixSeconds(1) });
     cluster.propose(1, token).expect("it is decided");
-    assert_eq!(cluster.map(1).format, Format::KNOWN, "node 3 could not read it");
+    assert_eq!(cluster.map(1).format, Format::KNOWN, "host 3 could not read it");
     cluster.kill(3);
     cluster.start(3);
     drop(cluster.run_build(3, 999, later));
     cluster
-        .wait("the later format, on every node", |c| (1..=3).all(|n| c.map(n).format == later).then_some(()));
+        .wait("the later format, on every host", |c| (1..=3).all(|n| c.map(n).format == later).then_some(()));
     // This build only claimed to know the format, so it must refuse the databases from now on.
     (1..=3).for_each(|n| cluster.kill(n));
     for n in 1..=3 {
-        let error = StoppedControl::open(&cluster.node_dir(n), NodeId(n)).err().expect("it is refused");
+        let error = StoppedControl::open(&cluster.host_dir(n), HostId(n)).err().expect("it is refused");
         assert!(error.to_string().contains(&format!("has format version {later}")), "{error}");
     }
 }
@@ -196,10 +196,10 @@ fn a_deaf_follower_does_not_stand_for_election() {
     let leader = cluster.leader();
     let deaf = leader % 3 + 1;
     cluster.wait("equal logs", |c| (c.map(deaf) == c.map(leader)).then_some(()));
-    let term = || cluster.nodes[&NodeId(deaf)].control.metrics().term;
+    let term = || cluster.hosts[&HostId(deaf)].control.metrics().term;
     let before = term();
     cluster.deafen(deaf);
-    // Wait for fifty heartbeats, which span several election timeouts. The deaf node's term must not rise
+    // Wait for fifty heartbeats, which span several election timeouts. The deaf host's term must not rise
     // meanwhile.
     (0..50).for_each(|_| cluster.wait_beat(leader, deaf % 3 + 1));
     assert_eq!(term(), before, "[timeout] there was an election");
@@ -212,7 +212,7 @@ fn a_follower_that_was_cut_off_from_the_leader_does_not_depose_it() {
     let cluster = running(3);
     let leader = cluster.leader();
     let (cut_off, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
-    let term = |n| cluster.nodes[&NodeId(n)].control.metrics().term;
+    let term = |n| cluster.hosts[&HostId(n)].control.metrics().term;
     let before = term(leader);
     cluster.cut(leader, cut_off);
     // Fifty heartbeats span several election timeouts.
@@ -223,22 +223,22 @@ fn a_follower_that_was_cut_off_from_the_leader_does_not_depose_it() {
     assert_eq!([term(leader), term(cut_off)], [before; 2], "[timeout] there was an election");
 }
 
-/// The last running node is deaf, but must still be elected when a second node returns. The returning node
+/// The last running host is deaf, but must still be elected when a second host returns. The returning host
 /// sends no heartbeats until there is a leader, and its log is too short to win.
 #[test]
-fn the_last_node_alive_is_elected_when_a_node_with_a_shorter_log_returns() {
+fn the_last_host_alive_is_elected_when_a_host_with_a_shorter_log_returns() {
     let mut cluster = running(3);
     let leader = cluster.leader();
     let (behind, survivor) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     cluster.kill(behind);
-    cluster.wait("down", |c| (c.map(survivor).nodes[&NodeId(behind)].state == NodeState::Down).then_some(()));
+    cluster.wait("down", |c| (c.map(survivor).hosts[&HostId(behind)].state == HostState::Down).then_some(()));
     cluster.kill(leader);
     cluster.start(behind);
     assert_eq!(cluster.leader(), survivor);
 }
 
 /// A restarted former leader that receives no incoming connections must still find the new leader and commit
-/// a proposal. This situation arises when a node has a new address that it has not announced yet.
+/// a proposal. This situation arises when a host has a new address that it has not announced yet.
 #[test]
 fn a_restarted_leader_that_nobody_can_reach_finds_its_successor() {
     let mut cluster = Cluster::new(3, timings());
@@ -249,7 +249,7 @@ fn a_restarted_leader_that_nobody_can_reach_finds_its_successor() {
         .expect("a majority");
     cluster.deafen(former);
     cluster.start(former);
-    assert!(!cluster.nodes[&NodeId(former)].control.is_leader());
+    assert!(!cluster.hosts[&HostId(former)].control.is_leader());
     cluster
         .propose(former, Command::Pool(PoolCommand::Create { name: "after".into() }))
         .expect("the leader is found");

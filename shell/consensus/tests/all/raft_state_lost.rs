@@ -1,4 +1,4 @@
-//! Tests for a node whose database is missing or damaged. The group treats the node as down until it is
+//! Tests for a host whose database is missing or damaged. The group treats the host as down until it is
 //! readmitted.
 
 use crate::common::{Cluster, timings};
@@ -11,17 +11,17 @@ fn make_pool(cluster: &Cluster, n: u16, name: &str) -> Result<CommandResult, Pro
     cluster.propose(n, Command::Pool(PoolCommand::Create { name: name.into() }))
 }
 
-/// Waits until the leader knows that node `n` lost its Raft state, then readmits it.
+/// Waits until the leader knows that host `n` lost its Raft state, then readmits it.
 fn readmit(cluster: &Cluster, leader: u16, n: u16) {
-    let node = &cluster.nodes[&NodeId(leader)];
-    let heard = node.control.peers_with_lost_state();
-    cluster.wait("that it has forgotten", |_| heard.borrow().contains(&NodeId(n)).then_some(()));
-    node.runtime.block_on(node.control.add_voter(NodeId(n), format!("10.0.0.{n}"))).expect("it is let in");
-    assert!(!heard.borrow().contains(&NodeId(n)));
+    let host = &cluster.hosts[&HostId(leader)];
+    let heard = host.control.peers_with_lost_state();
+    cluster.wait("that it has forgotten", |_| heard.borrow().contains(&HostId(n)).then_some(()));
+    host.runtime.block_on(host.control.add_voter(HostId(n), format!("10.0.0.{n}"))).expect("it is let in");
+    assert!(!heard.borrow().contains(&HostId(n)));
 }
 
 #[test]
-fn a_node_that_lost_its_state_is_readmitted_as_a_voter() {
+fn a_host_that_lost_its_state_is_readmitted_as_a_voter() {
     let mut cluster = Cluster::new(3, timings());
     type Damage = fn(&PathBuf) -> std::io::Result<()>;
     let damages: [(&str, bool, Damage); 3] = [
@@ -36,27 +36,27 @@ fn a_node_that_lost_its_state_is_readmitted_as_a_voter() {
         cluster.kill(lost);
         cluster.database(lost).iter().for_each(|file| damage(file).expect(what));
         cluster.start(lost);
-        let control = &cluster.nodes[&NodeId(lost)].control;
+        let control = &cluster.hosts[&HostId(lost)].control;
         assert!(control.has_lost_state(), "{what}");
         assert_eq!(control.damage().is_some(), is_damage, "{what}");
         assert!(control.damage().is_none_or(|d| d.kept.exists()), "{what}");
         readmit(&cluster, leader, lost);
-        assert!(!cluster.nodes[&NodeId(lost)].control.has_lost_state(), "{what}");
+        assert!(!cluster.hosts[&HostId(lost)].control.has_lost_state(), "{what}");
         cluster.wait("the map", |c| c.map(lost).pools.contains_key(&format!("before-{what}")).then_some(()));
-        // Kill the third node, so that the next proposal succeeds only if the readmitted node counts towards
+        // Kill the third host, so that the next proposal succeeds only if the readmitted host counts towards
         // the majority.
         cluster.kill(other);
         make_pool(&cluster, leader, &format!("after-{what}")).expect("a majority");
         cluster.start(other);
-        assert!(!cluster.nodes[&NodeId(other)].control.has_lost_state(), "that one has its database");
+        assert!(!cluster.hosts[&HostId(other)].control.has_lost_state(), "that one has its database");
         cluster.wait("the other one is back", |c| (c.map(other) == c.map(leader)).then_some(()));
     }
 }
 
-/// A node that lost its Raft state must not vote when the leader dies. It may have acknowledged entries that
+/// A host that lost its Raft state must not vote when the leader dies. It may have acknowledged entries that
 /// only the dead leader still has, and a new leader elected with its vote would lack them.
 #[test]
-fn a_node_that_lost_its_state_cannot_help_elect_a_leader() {
+fn a_host_that_lost_its_state_cannot_help_elect_a_leader() {
     let mut cluster = Cluster::new(3, timings());
     let leader = cluster.leader();
     let (lost, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
@@ -68,10 +68,10 @@ fn a_node_that_lost_its_state_cannot_help_elect_a_leader() {
     cluster.heal();
     cluster.database(lost).iter().for_each(|file| std::fs::remove_file(file).expect("it can be removed"));
     cluster.start(lost);
-    let heard = cluster.nodes[&NodeId(other)].control.peers_with_lost_state();
-    cluster.wait("it was asked for its vote", |_| heard.borrow().contains(&NodeId(lost)).then_some(()));
+    let heard = cluster.hosts[&HostId(other)].control.peers_with_lost_state();
+    cluster.wait("it was asked for its vote", |_| heard.borrow().contains(&HostId(lost)).then_some(()));
     assert_eq!(make_pool(&cluster, other, "more"), Err(ProposeError::Unavailable));
-    assert!(cluster.nodes[&NodeId(lost)].control.has_lost_state());
+    assert!(cluster.hosts[&HostId(lost)].control.has_lost_state());
     // Restarting the old leader restores a majority with intact state, which can readmit `lost`.
     cluster.start(leader);
     let leads = cluster.leader();

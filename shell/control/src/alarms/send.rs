@@ -20,8 +20,8 @@ const SEND_TIMEOUT_SECONDS: &str = "20";
 pub async fn check_installed(program: &str) -> Result<(), ApiError> {
     let output = holdfast_bridges::program::unlimited_output(Command::new(program).arg("--version")).await;
     output.map(drop).map_err(|e| {
-        let message = format!("alarm notifications need {program}, which this node cannot run: {e}");
-        let hint = format!("run `apt-get install {program}` on every node: any node may send notifications");
+        let message = format!("alarm notifications need {program}, which this host cannot run: {e}");
+        let hint = format!("run `apt-get install {program}` on every host: any host may send notifications");
         ApiError::new(ErrorKind::Refused, message).hint(hint)
     })
 }
@@ -31,7 +31,7 @@ pub async fn send(shared: &Shared, to: &DeliveryMethod, message: &Message) -> Re
     let map = shared.map();
     let registry = map.alarms.clone().unwrap_or_default();
     let console = &console_url(map.console_certificate.as_deref(), shared.config.api_address());
-    let from = text::Sender { cluster: &map.name, node: shared.node.0, console, registry: &registry };
+    let from = text::Sender { cluster: &map.name, host: shared.host.0, console, registry: &registry };
     let mut config = Curl::default();
     config.set("connect-timeout", "10").set("max-time", SEND_TIMEOUT_SECONDS);
     let letter = match to {
@@ -85,7 +85,7 @@ pub async fn send(shared: &Shared, to: &DeliveryMethod, message: &Message) -> Re
 
 async fn run(config: &Curl) -> Result<(), String> {
     let child = config.spawn(Stdio::null()).await;
-    let child = child.map_err(|e| format!("cannot run curl: {e}; install it on every node"))?;
+    let child = child.map_err(|e| format!("cannot run curl: {e}; install it on every host"))?;
     let output = child.wait_with_output().await.map_err(|e| e.to_string())?;
     let said = String::from_utf8_lossy(&output.stderr);
     let last =
@@ -102,10 +102,10 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_missing_program_is_refused_with_advice_for_every_node() {
+    async fn a_missing_program_is_refused_with_advice_for_every_host() {
         check_installed("true").await.unwrap();
         let error = check_installed("no-such-curl").await.unwrap_err();
         assert!(error.message.contains("need no-such-curl"), "{error}");
-        assert!(format!("{error:?}").contains("on every node"), "{error:?}");
+        assert!(format!("{error:?}").contains("on every host"), "{error:?}");
     }
 }

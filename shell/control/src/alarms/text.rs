@@ -5,11 +5,11 @@ use holdfast_alarm::{Alarm, AlarmRegistry, Message, MessageKind, Severity};
 use holdfast_api::why::format_utc;
 use serde_json::json;
 
-/// The node that sends a message.
+/// The host that sends a message.
 pub(super) struct Sender<'a> {
     /// The cluster's name.
     pub(super) cluster: &'a str,
-    pub(super) node: u16,
+    pub(super) host: u16,
     /// The console's URL, used for the documentation links in messages.
     pub(super) console: &'a str,
     /// The alarm registry in the cluster map.
@@ -17,7 +17,7 @@ pub(super) struct Sender<'a> {
 }
 
 impl Sender<'_> {
-    /// Returns false for an alarm that this node raised on its own, without quorum. The cluster does not know
+    /// Returns false for an alarm that this host raised on its own, without quorum. The cluster does not know
     /// that alarm, and may assign its ID to a different one.
     fn is_recorded(&self, alarm: &Alarm) -> bool {
         let recorded = self.registry.alarms.get(&alarm.id);
@@ -67,7 +67,7 @@ pub(super) fn plain(from: &Sender<'_>, message: &Message) -> String {
         }
         text += &format!("  details       {}/docs/problems/{}\n", from.console, entry.word);
         if message.kind == MessageKind::Notice {
-            text += "  note          This node sends this as a witness, whatever the leader does. No mute applies.\n";
+            text += "  note          This host sends this as a witness, whatever the leader does. No mute applies.\n";
         } else if from.is_recorded(alarm) {
             text += &format!("  acknowledge   holdfast alarm ack {}\n", alarm.id);
         } else {
@@ -79,14 +79,14 @@ pub(super) fn plain(from: &Sender<'_>, message: &Message) -> String {
         text += "\nResulting alarms (not notified separately):\n";
         message.effects.iter().for_each(|alarm| text += &format!("  {}\n", alarm.summary));
     }
-    text + &format!("\nCluster {}, sent by node {}.\n", from.cluster, from.node)
+    text + &format!("\nCluster {}, sent by host {}.\n", from.cluster, from.host)
 }
 
 /// Formats the message as an e-mail (RFC 5322).
 pub(super) fn email(from: &Sender<'_>, message: &Message, sender: &str, to: &[String]) -> String {
     let now = time::OffsetDateTime::now_utc();
     let date = now.format(&time::format_description::well_known::Rfc2822).unwrap_or_default();
-    let id = format!("{:x}.{}@{}", now.unix_timestamp_nanos(), from.node, from.cluster);
+    let id = format!("{:x}.{}@{}", now.unix_timestamp_nanos(), from.host, from.cluster);
     // Group all e-mails about the same alarm into one thread.
     let thread = message
         .alarms
@@ -118,7 +118,7 @@ pub(super) fn json(from: &Sender<'_>, message: &Message) -> String {
     json!({
         "kind": kind,
         "cluster": from.cluster,
-        "node": from.node,
+        "host": from.host,
         "text": plain(from, message),
         "alarms": all(&message.alarms),
         "effects": all(&message.effects),
@@ -173,7 +173,7 @@ mod tests {
             id,
             code,
             severity: code.entry().severity,
-            subject: Subject::new(ObjectType::Node, 2),
+            subject: Subject::new(ObjectType::Host, 2),
             summary: summary.into(),
             advice: code.entry().advice.into(),
             since: UnixSeconds(1_767_323_045),
@@ -188,7 +188,7 @@ mod tests {
         };
         Message {
             kind: about,
-            alarms: vec![alarm(4, Code::NodeDown, "node 2 (b\u{f6}ta) does not answer")],
+            alarms: vec![alarm(4, Code::HostDown, "host 2 (b\u{f6}ta) does not answer")],
             effects: vec![alarm(5, Code::CopiesMissing, "3 segments have fewer copies than they should")],
         }
     }
@@ -204,7 +204,7 @@ mod tests {
         let (console, message) = ("https://192.0.2.1:7402", message(MessageKind::Raised));
         let same_id = Alarm { code: Code::DiskFull, ..message.alarms[0].clone() };
         for registry in [AlarmRegistry::default(), registry_with(same_id)] {
-            let text = plain(&Sender { cluster: "lab", node: 1, console, registry: &registry }, &message);
+            let text = plain(&Sender { cluster: "lab", host: 1, console, registry: &registry }, &message);
             assert!(text.contains("was not recorded") && !text.contains("alarm ack"), "{text}");
         }
     }
@@ -213,7 +213,7 @@ mod tests {
     fn a_notification_states_the_problem_its_impact_and_the_advice() {
         let console = "https://192.0.2.1:7402";
         let registry = registry_with(message(MessageKind::Raised).alarms.remove(0));
-        let from = Sender { cluster: "lab", node: 1, console, registry: &registry };
+        let from = Sender { cluster: "lab", host: 1, console, registry: &registry };
         let mut text = email(
             &from,
             &message(MessageKind::Raised),
@@ -230,7 +230,7 @@ mod tests {
         insta::assert_snapshot!(plain(&from, &Message { effects: vec![], ..message(MessageKind::Ended) }));
         let alerts: serde_json::Value =
             serde_json::from_str(&alertmanager(&from, &message(MessageKind::Ended))).unwrap();
-        assert_eq!(alerts[0]["labels"]["object"], "node 2");
+        assert_eq!(alerts[0]["labels"]["object"], "host 2");
         assert_eq!(alerts[0]["endsAt"], "2026-01-02T04:04:05Z");
     }
 }

@@ -61,7 +61,7 @@ impl Repository<'_> {
         timeout(REQUEST_TIMEOUT, work).await.map_err(|_| {
             let what =
                 format!("backup target {} did not answer within {} s", self.name, REQUEST_TIMEOUT.as_secs());
-            ApiError::new(ErrorKind::Unknown, what).hint("check that this node's host reaches it")
+            ApiError::new(ErrorKind::Unknown, what).hint("check that this host reaches it")
         })?
     }
 
@@ -83,7 +83,7 @@ fn subject_type_of(owner: &str) -> SubjectType {
     if owner.starts_with(VM_OWNER) { SubjectType::Vm } else { SubjectType::Volume }
 }
 
-/// Returns the command that starts `job` as a task of this node.
+/// Returns the command that starts `job` as a task of this host.
 pub fn begin_command(
     shared: &Shared,
     caller: Option<&crate::access::Caller>,
@@ -103,7 +103,7 @@ pub fn begin_command(
         BackupWork::Verify { backup: None } => format!("check the backups in target {}", job.target),
         _ => format!("verify a backup in target {}", job.target),
     };
-    let task = local_task(shared.node, caller, &map, what).into();
+    let task = local_task(shared.host, caller, &map, what).into();
     BackupCommand::Begin { job, task, now: unix_seconds() }
 }
 

@@ -1,8 +1,8 @@
-//! Keeps the pictures of the screens of rehearsals, on the node that took them. A guest decides their size, so each
+//! Keeps the pictures of the screens of rehearsals, on the host that took them. A guest decides their size, so each
 //! picture and their sum have a limit.
 
 use crate::Shared;
-use crate::node_requests::{NodeAnswer, NodeRequest};
+use crate::host_requests::{HostAnswer, HostRequest};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use holdfast_api::rehearsals::RehearsalScreen;
 use holdfast_api::{ApiError, ErrorKind};
@@ -38,7 +38,7 @@ pub(crate) async fn read_here(shared: &Shared, task: TaskId) -> Option<Rehearsal
     Some(RehearsalScreen { base64: STANDARD.encode(png) })
 }
 
-/// Gets the picture of a rehearsal from the node that has it.
+/// Gets the picture of a rehearsal from the host that has it.
 pub async fn fetch(
     shared: &Shared,
     map: &ClusterMap,
@@ -46,19 +46,19 @@ pub async fn fetch(
 ) -> Result<RehearsalScreen, ApiError> {
     let error =
         |kind, what: String| ApiError::new(kind, what).hint("`holdfast backup rehearse VM` takes a new one");
-    let Some((task, node)) = of.and_then(|it| Some((it.task, it.picture_on?))) else {
+    let Some((task, host_id)) = of.and_then(|it| Some((it.task, it.picture_on?))) else {
         return Err(error(ErrorKind::NotFound, "there is no picture from a rehearsal of this backup".into()));
     };
-    let read = |_, answer| if let NodeAnswer::RehearsalScreen(screen) = answer { Some(screen) } else { None };
-    let asked = shared.peers.ask_nodes(
+    let read = |_, answer| if let HostAnswer::RehearsalScreen(screen) = answer { Some(screen) } else { None };
+    let asked = shared.peers.ask_hosts(
         map,
-        [node].into(),
+        [host_id].into(),
         FETCH_TIMEOUT,
-        |_| NodeRequest::RehearsalScreen { task },
+        |_| HostRequest::RehearsalScreen { task },
         read,
     );
-    let host = map.host_name(node);
-    let answer = asked.await.answered.remove(&node);
+    let host = map.host_name(host_id);
+    let answer = asked.await.answered.remove(&host_id);
     answer
         .ok_or_else(|| error(ErrorKind::Refused, format!("the picture is on {host}, which does not answer")))?
         .ok_or_else(|| error(ErrorKind::NotFound, format!("{host} no longer has the picture")))
@@ -87,7 +87,7 @@ fn sweep_folder(folder: &Path, is_wanted: impl Fn(u64) -> bool, mut room: u64) {
     }
 }
 
-/// Sweeps until the node stops, so that the screen of a deleted VM does not stay.
+/// Sweeps until the host stops, so that the screen of a deleted VM does not stay.
 pub async fn sweep_regularly(shared: Arc<Shared>) -> anyhow::Result<()> {
     loop {
         tokio::time::sleep(SWEEP_INTERVAL).await;

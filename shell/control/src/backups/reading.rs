@@ -28,8 +28,8 @@ impl Repository<'_> {
             Protocol::Files => &FILE_CLIENTS,
         };
         let turn = clients.try_acquire().map_err(|_| {
-            ApiError::new(ErrorKind::Conflict, "too many backups are open on this node")
-                .hint("close one, or use another node")
+            ApiError::new(ErrorKind::Conflict, "too many backups are open on this host")
+                .hint("close one, or use another host")
         })?;
         // The target comes from the map, which any member can change.
         self.target.host_files().try_for_each(|path| self.services.config.paths.check_ssh_file(path))?;
@@ -38,7 +38,7 @@ impl Repository<'_> {
                 ErrorKind::Refused,
                 format!("cannot open backup {backup:.8} in target {}: {e}", self.name),
             )
-            .hint("check that this node's host reaches the target")
+            .hint("check that this host reaches the target")
         };
         let job = RepositoryJob::Serve { target: self.target.clone(), backup: backup.into(), protocol };
         let (child, mut socket, mut reports) = self.start_server(&job).await.map_err(failed)?;

@@ -2,7 +2,7 @@
 //! (docs/decisions/0114). The map deletes the copy when the task ends, so nothing here cleans up.
 
 use super::{Description, Repository, pictures};
-use crate::node_requests::{NodeAnswer, NodeRequest};
+use crate::host_requests::{HostAnswer, HostRequest};
 use crate::services::Services;
 use crate::unix_seconds;
 use crate::vms::blueprint::{DiskSource, Identity, new_uuid};
@@ -23,7 +23,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Timeout for a question to QEMU or to another node.
+/// Timeout for a question to QEMU or to another host.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time for which the guest may be starting or paused, or its QEMU silent.
 const MAX_STANDSTILL: Duration = Duration::from_secs(600);
@@ -98,7 +98,7 @@ impl Repository<'_> {
         };
         let picture = async {
             let png = timeout(ANSWER_TIMEOUT, process?.screen()).await.ok()?.ok()?;
-            pictures::save(services, task, png).await.then_some(services.node)
+            pictures::save(services, task, png).await.then_some(services.host)
         };
         let (picture_on, ended) = (picture.await, services.map().moment(unix_seconds()));
         let result = Rehearsal {
@@ -182,7 +182,7 @@ pub(crate) async fn agent_answers(services: &Services, process: ProcessId) -> bo
 
 async fn ask_original(services: &Services, vm: VmId) -> bool {
     let Some(run) = services.map().vms.get(&vm).and_then(|vm| vm.run) else { return false };
-    let request = NodeRequest::PingAgent { process: run.process };
-    let answer = timeout(ANSWER_TIMEOUT, services.peers.call_node(run.node, &request)).await;
-    matches!(answer, Ok(Ok(NodeAnswer::Reached(true))))
+    let request = HostRequest::PingAgent { process: run.process };
+    let answer = timeout(ANSWER_TIMEOUT, services.peers.call_host(run.host, &request)).await;
+    matches!(answer, Ok(Ok(HostAnswer::Reached(true))))
 }

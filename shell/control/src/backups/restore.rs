@@ -31,7 +31,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// Records the progress that a worker has reported.
 pub(crate) async fn advance(services: &Services, task: Option<TaskId>, point: RestorePoint) {
     let Some(task) = task else { return };
-    let command = BackupCommand::Restoring(RestoreCommand::Advance { task, node: services.node, point });
+    let command = BackupCommand::Restoring(RestoreCommand::Advance { task, host: services.host, point });
     // After a failure, an interruption only repeats more work.
     let _ = services.control.propose(Command::Backup(command)).await;
 }
@@ -139,7 +139,7 @@ impl Repository<'_> {
         task: TaskId,
     ) -> Result<(Arc<ClusterMap>, RestoreState), ApiError> {
         let map = self.services.wait_for_newest_map().await;
-        let is_here = map.tasks.get(&task).is_some_and(|task| task.node == self.services.node);
+        let is_here = map.tasks.get(&task).is_some_and(|task| task.host == self.services.host);
         let state = map.restore_state(task).filter(|_| is_here).ok_or_else(deleted)?.clone();
         Ok((map, state))
     }

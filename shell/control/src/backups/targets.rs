@@ -1,7 +1,7 @@
 //! Opens, measures and prunes backup targets (docs/decisions/0086).
 
 use super::Repository;
-use crate::node_requests::{NodeAnswer, NodeRequest};
+use crate::host_requests::{HostAnswer, HostRequest};
 use crate::services::Services;
 use holdfast_api::backups::PruneReport;
 use holdfast_api::{ApiError, ErrorKind};
@@ -16,7 +16,7 @@ pub(crate) async fn open_here(services: &Arc<Services>, name: &str) -> Result<()
     Repository::find(services, &map, name)?.check_opens().await
 }
 
-/// Lets all other nodes open a target. Returns those that failed, by name, each with the reason.
+/// Lets all other hosts open a target. Returns those that failed, by name, each with the reason.
 pub async fn open_elsewhere(
     services: &Arc<Services>,
     name: &str,
@@ -24,16 +24,16 @@ pub async fn open_elsewhere(
 ) -> BTreeMap<String, String> {
     let map = services.newest_map().await;
     let others =
-        map.nodes.keys().copied().filter(|id| *id != services.node && !map.is_former_member(*id)).collect();
-    let request = |_| NodeRequest::OpenBackupTarget { name: name.into() };
+        map.hosts.keys().copied().filter(|id| *id != services.host && !map.is_former_member(*id)).collect();
+    let request = |_| HostRequest::OpenBackupTarget { name: name.into() };
     let read =
-        |_, answer| if let NodeAnswer::BackupTargetOpened(result) = answer { Some(result) } else { None };
-    let answers = services.peers.ask_nodes(&map, others, within, request, read).await;
+        |_, answer| if let HostAnswer::BackupTargetOpened(result) = answer { Some(result) } else { None };
+    let answers = services.peers.ask_hosts(&map, others, within, request, read).await;
     let failed =
         answers.answered.into_iter().filter_map(|(id, result)| Some((id, result.err()?.to_string())));
     let silent =
-        answers.silent.into_iter().map(|id| (id, "the node or the target did not answer".to_owned()));
-    failed.chain(silent).filter_map(|(id, reason)| Some((map.nodes.get(&id)?.name.clone(), reason))).collect()
+        answers.silent.into_iter().map(|id| (id, "the host or the target did not answer".to_owned()));
+    failed.chain(silent).filter_map(|(id, reason)| Some((map.hosts.get(&id)?.name.clone(), reason))).collect()
 }
 
 impl Repository<'_> {

@@ -6,7 +6,7 @@ use holdfast_data::MAX_BUSY_POLL;
 use holdfast_engine::shards::MAX_SHARDS;
 use holdfast_net::hello::DATA_PORT_OFFSET;
 use holdfast_replication::ReadCheck;
-use holdfast_types::{Duration, NodeId};
+use holdfast_types::{Duration, HostId};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -19,14 +19,14 @@ const MAX_CACHE_PER_CENT: u64 = holdfast_director::HOST_RESERVE_PER_CENT / 2;
 
 /// Description of every configuration key, printed by `holdfast config explain`.
 pub const EXPLANATION: &str = "\
-# holdfast.toml is in each node's data directory. Restart the daemon after you change it.
-# The node's name is not set here; `holdfast node rename` changes it.
+# holdfast.toml is in each host's data directory. Restart the daemon after you change it.
+# The host's name is not set here; `holdfast host rename` changes it.
 
-# IP address at which the other nodes reach this node. Required. To change it, stop the node, edit
-# this line and start the node. It notifies the other nodes.
+# IP address at which the other hosts reach this host. Required. To change it, stop the host, edit
+# this line and start the host. It notifies the other hosts.
 address = \"192.0.2.1\"
 
-# How a segment's owner makes sure that a read is not stale. Use the same value on every node.
+# How a segment's owner makes sure that a read is not stale. Use the same value on every host.
 #   lease:  rely on a time-limited lease, which adds no latency.
 #   quorum: ask a write quorum of the copies, which adds a round trip to each burst of reads.
 #           Use this if a host's clock can stop, for example because the host is itself a VM.
@@ -45,13 +45,13 @@ busy_poll_us = 100
 metadata_cache_percent = 2
 
 [ports]           # 1 to 65535, all different. These are the defaults.
-node = 7400       # between nodes (mutual TLS); the next port, 7401, carries their I/O
+host = 7400       # between hosts (mutual TLS); the next port, 7401, carries their I/O
 api = 7402        # API over TLS; requires a token
 metrics = 7403    # metrics, on this host only
 iscsi = 3260      # iSCSI
 nbd = 10809       # NBD
 
-# Addresses on which initiators connect. The default serves this host only: 127.0.0.1, or the node's
+# Addresses on which initiators connect. The default serves this host only: 127.0.0.1, or the host's
 # address if that is a loopback address. Name one of this host's addresses, or 0.0.0.0 for all of them,
 # to serve other hosts as well. Then restart the daemon; holdfast.socket needs no change.
 [listen]
@@ -66,17 +66,17 @@ metrics_users = []    # the metrics page, for example [\"prometheus\"]
 
 # Folders of this host that the cluster may use. A command on this host itself may name any path.
 [paths]
-# Folders in which the console and --node may name images, disk files and backup folders, like
+# Folders in which the console and --connect may name images, disk files and backup folders, like
 # [\"/srv/images\"]. Every admin, and root on every other host, can read all files below them.
 allowed = []
 ssh = \"/etc/holdfast\"   # the only folder from which SFTP backup targets take keys and known hosts
 
-# New addresses of other nodes, by node ID. Needed only if most nodes change their addresses at once.
+# New addresses of other hosts, by host ID. Needed only if most hosts change their addresses at once.
 [moved]
 # 2 = \"198.51.100.2\"
 ";
 
-/// A file that tries to set the node's name.
+/// A file that tries to set the host's name.
 #[derive(Deserialize)]
 struct Named {
     name: Spanned<String>,
@@ -111,7 +111,7 @@ struct FilePaths {
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct FilePorts {
-    node: Option<Spanned<i64>>,
+    host: Option<Spanned<i64>>,
     api: Option<Spanned<i64>>,
     metrics: Option<Spanned<i64>>,
     iscsi: Option<Spanned<i64>>,
@@ -136,7 +136,7 @@ type LineError = (usize, String);
 /// Parses and validates the text of `holdfast.toml`.
 pub(super) fn parse(text: &str) -> Result<Config, LineError> {
     if let Ok(Named { name }) = toml::from_str(text) {
-        let reason = "the node's name cannot be set here; delete this line, and use `holdfast node rename`";
+        let reason = "the host's name cannot be set here; delete this line, and use `holdfast host rename`";
         return Err((line_of(text, name.span().start), reason.into()));
     }
     let file: FileConfig = toml::from_str(text).map_err(|e| {
@@ -187,9 +187,9 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
         Some(value) => ip(key, value),
         None => Ok(local_address(address)),
     };
-    let moved = |(node, address): (&String, &Spanned<String>)| {
-        let wrong = |_| at(address.span(), format!("moved: {node:?} is not a node ID, like 2"));
-        Ok((NodeId(node.parse().map_err(wrong)?), ip(&format!("moved.{node}"), address)?))
+    let moved = |(host_id, address): (&String, &Spanned<String>)| {
+        let wrong = |_| at(address.span(), format!("moved: {host_id:?} is not a host ID, like 2"));
+        Ok((HostId(host_id.parse().map_err(wrong)?), ip(&format!("moved.{host_id}"), address)?))
     };
     Ok(Config {
         address,
@@ -211,7 +211,7 @@ pub(super) fn parse(text: &str) -> Result<Config, LineError> {
 fn ports(text: &str, file: &FilePorts) -> Result<Ports, LineError> {
     let mut ports = Ports::default();
     let keys = [
-        ("ports.node", &file.node, &mut ports.node),
+        ("ports.host", &file.host, &mut ports.host),
         ("ports.api", &file.api, &mut ports.api),
         ("ports.metrics", &file.metrics, &mut ports.metrics),
         ("ports.iscsi", &file.iscsi, &mut ports.iscsi),
@@ -232,11 +232,11 @@ fn ports(text: &str, file: &FilePorts) -> Result<Ports, LineError> {
             return Err((line, format!("{key} is {port}, and so is {other}: the ports must differ")));
         }
         taken.push((*slot, key, line));
-        if key == "ports.node" {
+        if key == "ports.host" {
             let next = slot.checked_add(DATA_PORT_OFFSET);
             let none =
                 || (line.unwrap_or(1), format!("{key} {slot} is too high: the next port is used, too"));
-            taken.push((next.ok_or_else(none)?, "the port after ports.node", line));
+            taken.push((next.ok_or_else(none)?, "the port after ports.host", line));
         }
     }
     Ok(ports)
@@ -276,7 +276,7 @@ pub fn render(config: &Config) -> String {
     }
     let (ours, default) = (config.ports, Ports::default());
     let ports = [
-        ("node", ours.node, default.node),
+        ("host", ours.host, default.host),
         ("api", ours.api, default.api),
         ("metrics", ours.metrics, default.metrics),
         ("iscsi", ours.iscsi, default.iscsi),

@@ -70,9 +70,9 @@ fn every_mistake_is_named_with_its_line_and_what_is_allowed() {
         format!("{head}busy_poll_us = -1\n"),
         format!("{head}metadata_cache_percent = 6\n"),
         format!("{head}colour = \"red\"\n"),
-        format!("{head}[ports]\nnode = 70000\n"),
-        format!("{head}[ports]\nnode = 7402\n"),
-        format!("{head}[ports]\nnode = 65535\n"),
+        format!("{head}[ports]\nhost = 70000\n"),
+        format!("{head}[ports]\nhost = 7402\n"),
+        format!("{head}[ports]\nhost = 65535\n"),
         format!("{head}[ports]\nnbd = 7401\n"),
         format!("{head}[ports]\nssh = 22\n"),
         format!("{head}[listen]\nnbd = 7\n"),
@@ -116,7 +116,7 @@ fn bootstrap_reads_back_and_is_gone_once_done() {
     let bootstrap = Bootstrap {
         cluster: ClusterId(77),
         cluster_name: "c".into(),
-        node: NodeId(2),
+        host: HostId(2),
         disks: vec![LocalDisk::new("/d".into(), DiskId(3))],
         pool: DEFAULT_POOL.into(),
         start: BootstrapMode::Join,
@@ -134,7 +134,7 @@ fn members_round_trip_and_a_malformed_key_is_refused() {
     let dir = DataDir::new(folder.path());
     assert_eq!(dir.load_members().unwrap(), None);
     let member = Member { address: "10.0.0.1:7400".into(), key: KeyHash([0xab; 32]), next_key: None };
-    let members = Roster { version: 3, next_node: 2, members: [(NodeId(1), member)].into() };
+    let members = Roster { version: 3, next_host: 2, members: [(HostId(1), member)].into() };
     dir.save_members(&members).unwrap();
     assert_eq!(dir.load_members().unwrap(), Some(members));
     let text = atomic::read_checked(&dir.members_file()).unwrap().content;
@@ -158,7 +158,7 @@ fn a_second_daemon_on_the_same_folder_is_refused_until_the_first_ends() {
 
 #[test]
 fn names_are_short_lower_case_words() {
-    for good in ["a", "node-1", "0", &"x".repeat(MAX_NAME)] {
+    for good in ["a", "host-1", "0", &"x".repeat(MAX_NAME)] {
         assert!(is_valid_name(good), "{good}");
     }
     for bad in ["", "-a", "a-", "A", "a.b", "ä", "a b", &"x".repeat(MAX_NAME + 1)] {

@@ -117,11 +117,11 @@ fn an_unreadable_file_is_skipped_and_its_numbers_are_not_reused() {
 #[test]
 fn the_history_of_a_vm_names_its_hosts_and_outlasts_a_flood_of_sessions() {
     use holdfast_events::{Clue, ConnectionEvent, Hosts, VmEvent};
-    use holdfast_types::NodeId;
+    use holdfast_types::HostId;
     let folder = tempfile::tempdir().unwrap();
     let log = EventLog::open(folder.path(), 3).unwrap();
-    let name_of = |node| Some(format!("kvm{node}"));
-    let record = |event: holdfast_events::Event| log.append(event.describe(&Hosts::new(NodeId(3), &name_of)));
+    let name_of = |host| Some(format!("kvm{host}"));
+    let record = |event: holdfast_events::Event| log.append(event.describe(&Hosts::new(HostId(3), &name_of)));
     record(VmEvent::Paused.of("web"));
     record(VmEvent::Paused.of("db"));
     flush(&log);
@@ -129,7 +129,7 @@ fn the_history_of_a_vm_names_its_hosts_and_outlasts_a_flood_of_sessions() {
         let volume = Some("web".into());
         record(ConnectionEvent::Login { protocol: "NBD", session, initiator: None, volume }.into());
     }
-    record(VmEvent::Started { node: NodeId(1), failed_host: Some(NodeId(3)) }.of("web"));
+    record(VmEvent::Started { host: HostId(1), failed_host: Some(HostId(3)) }.of("web"));
 
     let query = LogQuery { since: None, last: Some(12), about: Some("vm:web".into()) };
     assert_eq!(

@@ -8,7 +8,7 @@ pub(crate) mod witness;
 use crate::services::Services;
 use crate::{Shared, unix_seconds};
 use holdfast_alarm::{GuardFinding, GuardSummary};
-use holdfast_cluster::{Command, NodeCommand};
+use holdfast_cluster::{Command, HostCommand};
 use holdfast_events::AlarmEvent;
 use holdfast_guard_core::{Entry, GuardRequest, RaisedLink, SharedApprovals};
 use serde::de::DeserializeOwned;
@@ -34,7 +34,7 @@ impl LocalGuard {
     }
 }
 
-/// Follows the guard until the node stops.
+/// Follows the guard until the host stops.
 pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
     // Separate loops, because each may wait: for a quorum, for a disk, or for a notification target.
     tokio::join!(
@@ -53,7 +53,7 @@ async fn follow(shared: &Shared, latest: &watch::Sender<Option<GuardSummary>>) {
     let mut answered = Instant::now();
     loop {
         sleep(POLL_INTERVAL).await;
-        let in_map = || shared.map().guard(shared.node).map(|summary| GuardSummary::clone(summary));
+        let in_map = || shared.map().guard(shared.host).map(|summary| GuardSummary::clone(summary));
         let known = latest.borrow().clone().or_else(in_map);
         if let Some(summary) =
             ask(shared, GuardRequest::Exchange(approvals(shared))).await.map(GuardSummary::bounded)
@@ -70,17 +70,17 @@ async fn follow(shared: &Shared, latest: &watch::Sender<Option<GuardSummary>>) {
 
 fn approvals(shared: &Shared) -> SharedApprovals {
     let map = shared.map();
-    let guards = map.guards().map(|(node, summary)| (*node, map.is_responsive(*node), &**summary));
-    SharedApprovals::collect(unix_seconds(), shared.node, &Vec::from_iter(guards))
+    let guards = map.guards().map(|(host, summary)| (*host, map.is_responsive(*host), &**summary));
+    SharedApprovals::collect(unix_seconds(), shared.host, &Vec::from_iter(guards))
 }
 
 async fn publish(shared: &Shared, mut latest: watch::Receiver<Option<GuardSummary>>) {
     while latest.changed().await.is_ok() {
         let Some(summary) = latest.borrow_and_update().clone() else { continue };
-        if shared.map().guard(shared.node).is_none_or(|stored| **stored != summary) {
+        if shared.map().guard(shared.host).is_none_or(|stored| **stored != summary) {
             // The next poll repeats a proposal that fails.
             let command =
-                Command::Node(NodeCommand::ReportGuard { node: shared.node, summary: summary.into() });
+                Command::Host(HostCommand::ReportGuard { host: shared.host, summary: summary.into() });
             if let Err(error) = shared.control.propose(command).await {
                 tracing::debug!(%error, "cannot store the guard's summary; will retry");
             }

@@ -2,13 +2,13 @@
 //! intruder may be on the leader.
 
 use super::witness::{TICK_INTERVAL, running_witnesses};
-use crate::node_requests::{NodeAnswer, NodeRequest};
+use crate::host_requests::{HostAnswer, HostRequest};
 use crate::services::Services;
 use crate::{Shared, alarms, unix_seconds};
 use holdfast_alarm::NotificationTarget;
 use holdfast_events::AlarmEvent;
 use holdfast_guard_core::{Notice, WITNESSES, approving_host, overrulings};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,7 +47,7 @@ pub(super) async fn deliver(services: &Arc<Services>) {
             let map = services.map();
             let witnesses = running_witnesses(&map, host);
             let delivery = deliveries.entry(identity(&notice)).or_insert_with(|| {
-                let delay = if witnesses.first() == Some(&services.node) {
+                let delay = if witnesses.first() == Some(&services.host) {
                     Duration::ZERO
                 } else {
                     FIRST_WITNESS_TIME
@@ -74,39 +74,39 @@ pub(super) async fn deliver(services: &Arc<Services>) {
 
 /// Returns true if a notice is about acceptances under an approval that has its own notice. The word of `host` does not
 /// count, because its root may be the intruder.
-async fn is_approved(services: &Arc<Services>, host: NodeId, notice: &Notice) -> bool {
+async fn is_approved(services: &Arc<Services>, host: HostId, notice: &Notice) -> bool {
     let Some(key) = &notice.approval else { return false };
     let map = services.map();
-    let guards = map.guards().map(|(node, summary)| (*node, &**summary));
+    let guards = map.guards().map(|(host_id, summary)| (*host_id, &**summary));
     let Some(origin) = approving_host(unix_seconds(), key, host, guards) else { return false };
     let mut witnesses = BTreeSet::from_iter(running_witnesses(&map, origin));
-    // An approval of this node may have no other witness that is up.
-    if origin != services.node || witnesses.len() > 1 {
+    // An approval of this host may have no other witness that is up.
+    if origin != services.host || witnesses.len() > 1 {
         witnesses.remove(&host);
     }
-    let request = |_| NodeRequest::HasWitnessed { host: origin, approval: key.clone() };
-    let read = |_, answer| matches!(answer, NodeAnswer::HasWitnessed(true)).then_some(());
-    !services.peers.ask_nodes(&map, witnesses, ASK_TIMEOUT, request, read).await.answered.is_empty()
+    let request = |_| HostRequest::HasWitnessed { host: origin, approval: key.clone() };
+    let read = |_, answer| matches!(answer, HostAnswer::HasWitnessed(true)).then_some(());
+    !services.peers.ask_hosts(&map, witnesses, ASK_TIMEOUT, request, read).await.answered.is_empty()
 }
 
 /// Returns true if one of the other witnesses has delivered a notice.
-async fn has_delivered(shared: &Arc<Shared>, witnesses: Vec<NodeId>, host: NodeId, notice: &Notice) -> bool {
-    let others = witnesses.into_iter().filter(|node| *node != shared.node).collect();
-    let request = |_| NodeRequest::HasDelivered { host, keys: notice.keys.clone() };
-    let read = |_, answer| matches!(answer, NodeAnswer::HasDelivered(true)).then_some(());
-    !shared.peers.ask_nodes(&shared.map(), others, ASK_TIMEOUT, request, read).await.answered.is_empty()
+async fn has_delivered(shared: &Arc<Shared>, witnesses: Vec<HostId>, host: HostId, notice: &Notice) -> bool {
+    let others = witnesses.into_iter().filter(|host_id| *host_id != shared.host).collect();
+    let request = |_| HostRequest::HasDelivered { host, keys: notice.keys.clone() };
+    let read = |_, answer| matches!(answer, HostAnswer::HasDelivered(true)).then_some(());
+    !shared.peers.ask_hosts(&shared.map(), others, ASK_TIMEOUT, request, read).await.answered.is_empty()
 }
 
-/// Tells the targets when somebody removes or mutes them. Two nodes do so, because one of them may be the intruder's.
+/// Tells the targets when somebody removes or mutes them. Two hosts do so, because one of them may be the intruder's.
 pub(super) async fn announce_overrulings(shared: &Arc<Shared>) {
-    // A starting node replays changes that were announced long ago.
+    // A starting host replays changes that were announced long ago.
     let mut before = shared.wait_for_newest_map().await.alarms.clone().unwrap_or_default();
     let mut maps = shared.control.map();
     while maps.changed().await.is_ok() {
         let map = maps.borrow_and_update().clone();
         let after = map.alarms.clone().unwrap_or_default();
-        let running = map.nodes.values().filter(|node| node.state.is_responsive());
-        if running.take(WITNESSES).any(|node| node.id == shared.node) {
+        let running = map.hosts.values().filter(|host| host.state.is_responsive());
+        if running.take(WITNESSES).any(|host| host.id == shared.host) {
             for (problem, targets) in overrulings(&before, &after) {
                 let shared = shared.clone();
                 tokio::spawn(async move {

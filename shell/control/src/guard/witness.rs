@@ -1,18 +1,18 @@
-//! Fetches the journals of the hosts that this node witnesses, keeps them, and reports what is wrong with them.
+//! Fetches the journals of the hosts that this host witnesses, keeps them, and reports what is wrong with them.
 //! `core/guard` decides (docs/decisions/0070).
 
-use crate::node_requests::{NodeAnswer, NodeRequest};
+use crate::host_requests::{HostAnswer, HostRequest};
 use crate::services::Services;
 use crate::{unix_seconds, view};
 use holdfast_alarm::WitnessReport;
-use holdfast_cluster::{ClusterMap, Command, NodeCommand};
+use holdfast_cluster::{ClusterMap, Command, HostCommand};
 use holdfast_consensus::blocking;
 use holdfast_data::boot_time;
 use holdfast_guard_core::{
     Entry, Fingerprint, JournalReply, Notice, PAGE_ENTRIES, WITNESSES, Witness, WitnessMemory, witnesses_of,
 };
 use holdfast_journal::JournalCopy;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -35,20 +35,20 @@ struct Witnessed {
     write_error: Option<String>,
 }
 
-/// The hosts that this node witnesses.
+/// The hosts that this host witnesses.
 #[derive(Default)]
 pub struct Witnesses {
-    hosts: Mutex<BTreeMap<NodeId, Witnessed>>,
+    hosts: Mutex<BTreeMap<HostId, Witnessed>>,
     /// False until the stored findings are loaded. An empty report would end their alarms.
     is_loaded: AtomicBool,
 }
 
 impl Witnesses {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Witnessed>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<HostId, Witnessed>> {
         self.hosts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn undelivered(&self) -> Vec<(NodeId, Notice)> {
+    pub(super) fn undelivered(&self) -> Vec<(HostId, Notice)> {
         let hosts = self.lock();
         hosts
             .iter()
@@ -56,27 +56,27 @@ impl Witnesses {
             .collect()
     }
 
-    pub(super) fn delivered(&self, host: NodeId, notice: &Notice) {
+    pub(super) fn delivered(&self, host: HostId, notice: &Notice) {
         self.lock().entry(host).and_modify(|it| it.witness.delivered(notice));
     }
 
-    pub(crate) fn has_delivered(&self, host: NodeId, keys: &[Fingerprint]) -> bool {
+    pub(crate) fn has_delivered(&self, host: HostId, keys: &[Fingerprint]) -> bool {
         self.lock().get(&host).is_some_and(|it| it.witness.has_delivered(keys))
     }
 
-    pub(crate) fn has_witnessed(&self, host: NodeId, approval: &Fingerprint) -> bool {
+    pub(crate) fn has_witnessed(&self, host: HostId, approval: &Fingerprint) -> bool {
         self.lock().get(&host).is_some_and(|it| it.witness.has_witnessed(approval))
     }
 }
 
-fn members(map: &ClusterMap) -> Vec<(NodeId, bool)> {
-    map.nodes.values().map(|node| (node.id, node.state.is_responsive())).collect()
+fn members(map: &ClusterMap) -> Vec<(HostId, bool)> {
+    map.hosts.values().map(|host| (host.id, host.state.is_responsive())).collect()
 }
 
-/// Returns the nodes that witness a host and are up.
-pub(crate) fn running_witnesses(map: &ClusterMap, host: NodeId) -> Vec<NodeId> {
-    let nodes = members(map);
-    witnesses_of(host, &nodes).into_iter().filter(|node| nodes.contains(&(*node, true))).collect()
+/// Returns the hosts that witness a host and are up.
+pub(crate) fn running_witnesses(map: &ClusterMap, host: HostId) -> Vec<HostId> {
+    let hosts = members(map);
+    witnesses_of(host, &hosts).into_iter().filter(|host_id| hosts.contains(&(*host_id, true))).collect()
 }
 
 pub(super) async fn fetch(services: &Arc<Services>) {
@@ -86,16 +86,16 @@ pub(super) async fn fetch(services: &Arc<Services>) {
         ticks.tick().await;
         let map = view::observed_map(services);
         let wanted = choose_hosts(services, &map).await;
-        let request = |host| NodeRequest::Journal { from: wanted.get(&host).copied().unwrap_or(0) };
-        let read = |_, answer| if let NodeAnswer::Journal(page) = answer { Some(page) } else { None };
+        let request = |host| HostRequest::Journal { from: wanted.get(&host).copied().unwrap_or(0) };
+        let read = |_, answer| if let HostAnswer::Journal(page) = answer { Some(page) } else { None };
         let hosts = wanted.keys().copied().collect();
-        let mut pages = services.peers.ask_nodes(&map, hosts, FETCH_TIMEOUT, request, read).await.answered;
+        let mut pages = services.peers.ask_hosts(&map, hosts, FETCH_TIMEOUT, request, read).await.answered;
         let has_majority = !view::Connectivity::now(services).lost_majority();
         for (host, it) in services.witnesses.lock().iter_mut() {
             let is_up = has_majority && map.is_responsive(*host);
             let reply = match pages.remove(host) {
                 Some(Some(page)) => JournalReply::Page(page),
-                None if !is_up => JournalReply::NodeAway,
+                None if !is_up => JournalReply::HostAway,
                 _ => JournalReply::Silent,
             };
             map.alarms.iter().for_each(|registry| it.witness.follow_alarms(registry));
@@ -110,14 +110,14 @@ pub(super) async fn fetch(services: &Arc<Services>) {
 }
 
 /// Follows the changes of the cluster's members. Returns each host with the first entry to ask for.
-async fn choose_hosts(services: &Services, map: &ClusterMap) -> BTreeMap<NodeId, u64> {
-    let nodes = members(map);
-    let rank = |host| witnesses_of(host, &nodes).iter().position(|node| *node == services.node);
-    let hosts = BTreeMap::from_iter(nodes.iter().filter_map(|(host, _)| Some((*host, rank(*host)?))));
+async fn choose_hosts(services: &Services, map: &ClusterMap) -> BTreeMap<HostId, u64> {
+    let members = members(map);
+    let rank = |host| witnesses_of(host, &members).iter().position(|host_id| *host_id == services.host);
+    let hosts = BTreeMap::from_iter(members.iter().filter_map(|(host, _)| Some((*host, rank(*host)?))));
     services.witnesses.lock().retain(|host, it| {
         hosts.contains_key(host)
             || !it.unsaved.is_empty()
-            || it.witness.is_busy() && map.nodes.contains_key(host)
+            || it.witness.is_busy() && map.hosts.contains_key(host)
     });
     for (host, rank) in hosts {
         if !services.witnesses.lock().contains_key(&host) {
@@ -144,7 +144,7 @@ pub(super) async fn store(services: &Services) {
         sleep(TICK_INTERVAL).await;
         let map = services.map();
         let work = Vec::from_iter(services.witnesses.lock().iter().filter_map(|(host, it)| {
-            let name = map.nodes.get(host).map(|node| &node.name).or(it.saved_name.as_ref());
+            let name = map.hosts.get(host).map(|member| &member.name).or(it.saved_name.as_ref());
             let is_renamed = it.saved_name.is_some() && it.saved_name.as_ref() != name;
             let is_due = is_renamed || !it.unsaved.is_empty() || *it.witness.memory() != it.saved;
             is_due.then(|| {
@@ -162,7 +162,7 @@ pub(super) async fn store(services: &Services) {
                 }
                 Err(error) => {
                     it.write_error =
-                        Some(format!("node {} cannot store this host's journal: {error}", services.node))
+                        Some(format!("host {} cannot store this host's journal: {error}", services.host))
                 }
             });
         }
@@ -179,10 +179,10 @@ pub(super) async fn publish(services: &Services) {
             .lock()
             .values()
             .for_each(|it| it.witness.report(&mut report, it.write_error.as_deref()));
-        if is_loaded && services.map().nodes.get(&services.node).is_some_and(|node| *node.witness != report) {
+        if is_loaded && services.map().hosts.get(&services.host).is_some_and(|host| *host.witness != report) {
             // The next tick repeats a proposal that fails.
             let command =
-                Command::Node(NodeCommand::ReportWitness { node: services.node, report: report.into() });
+                Command::Host(HostCommand::ReportWitness { host: services.host, report: report.into() });
             if let Err(error) = services.control.propose(command).await {
                 tracing::debug!(%error, "cannot store the report of a witness; will retry");
             }

@@ -1,7 +1,7 @@
 //! Sends heartbeats over dedicated connections, so that bulk data cannot delay them.
 //!
-//! Each node connects to every other node and sends its own heartbeats on that connection. At the director's
-//! request, it also sends them through a relay node.
+//! Each host connects to every other host and sends its own heartbeats on that connection. At the director's
+//! request, it also sends them through a relay host.
 
 use crate::events::Events;
 use crate::refusals::ConnectFailureLog;
@@ -9,10 +9,10 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_consensus::{HeartbeatEvent, HeartbeatNetwork, HeartbeatStatus};
 use holdfast_net::{
-    ConnectError, Delivery, Dialled, FrameReader, FrameWriter, Identity, NodeStream, Purpose, connect,
+    ConnectError, Delivery, Dialled, FrameReader, FrameWriter, HostStream, Identity, Purpose, connect,
     dial_relayed,
 };
-use holdfast_types::{NodeId, Packets, PeerPath, ProcessIncarnation};
+use holdfast_types::{HostId, Packets, PeerPath, ProcessIncarnation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -26,25 +26,25 @@ const FACT_QUEUE_LEN: usize = 1024;
 const SEND_QUEUE_LEN: usize = 2;
 /// Time without an outgoing heartbeat after which a connection is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time for which a node's reported status stays valid after its last heartbeat.
+/// Time for which a host's reported status stays valid after its last heartbeat.
 const STATUS_TTL: Duration = Duration::from_nanos(holdfast_agent::HEARTBEAT_TIMEOUT.0);
 
-/// The heartbeat connections of this node, and the latest status received from each peer.
+/// The heartbeat connections of this host, and the latest status received from each peer.
 pub struct Heartbeats {
     identity: Identity,
     unreachable: Arc<ConnectFailureLog>,
-    peers: Mutex<BTreeMap<(NodeId, PeerPath), Peer>>,
+    peers: Mutex<BTreeMap<(HostId, PeerPath), Peer>>,
     facts: mpsc::Sender<HeartbeatEvent>,
     received: tokio::sync::Mutex<mpsc::Receiver<HeartbeatEvent>>,
-    /// Arrival time of each node's last heartbeat.
-    last_received: Mutex<BTreeMap<NodeId, Instant>>,
-    /// The status that each node last reported, including this node.
-    statuses: Mutex<BTreeMap<NodeId, HeartbeatStatus>>,
+    /// Arrival time of each host's last heartbeat.
+    last_received: Mutex<BTreeMap<HostId, Instant>>,
+    /// The status that each host last reported, including this host.
+    statuses: Mutex<BTreeMap<HostId, HeartbeatStatus>>,
     packets: Arc<Mutex<PacketTotals>>,
 }
 
-/// Numbers of packets `(sent, lost)` on the direct path to each node since the daemon started.
-pub type PacketTotals = BTreeMap<NodeId, (u64, u64)>;
+/// Numbers of packets `(sent, lost)` on the direct path to each host since the daemon started.
+pub type PacketTotals = BTreeMap<HostId, (u64, u64)>;
 
 /// A peer's address and its queue of outgoing heartbeats.
 type Peer = (SocketAddr, mpsc::Sender<Bytes>);
@@ -64,30 +64,30 @@ impl Heartbeats {
         })
     }
 
-    /// Returns the arrival time of each node's last heartbeat. Omits nodes that have sent none since the
+    /// Returns the arrival time of each host's last heartbeat. Omits hosts that have sent none since the
     /// daemon started.
-    pub fn last_received(&self) -> BTreeMap<NodeId, Instant> {
+    pub fn last_received(&self) -> BTreeMap<HostId, Instant> {
         self.last_received.lock().unwrap_or_else(|e| e.into_inner()).clone()
     }
 
-    /// Returns the reported status of this node and of all nodes with a recent heartbeat.
-    pub fn statuses(&self) -> BTreeMap<NodeId, HeartbeatStatus> {
-        let (heard, now, me) = (self.last_received(), Instant::now(), self.identity.node());
+    /// Returns the reported status of this host and of all hosts with a recent heartbeat.
+    pub fn statuses(&self) -> BTreeMap<HostId, HeartbeatStatus> {
+        let (heard, now, me) = (self.last_received(), Instant::now(), self.identity.host());
         let is_current =
-            |node: &NodeId| *node == me || heard.get(node).is_some_and(|at| now - *at < STATUS_TTL);
+            |host: &HostId| *host == me || heard.get(host).is_some_and(|at| now - *at < STATUS_TTL);
         let said = self.statuses.lock().unwrap_or_else(|e| e.into_inner());
-        said.iter().filter(|(node, _)| is_current(node)).map(|(node, said)| (*node, said.clone())).collect()
+        said.iter().filter(|(host, _)| is_current(host)).map(|(host, said)| (*host, said.clone())).collect()
     }
 
-    /// Returns the pairs of nodes whose direct path is reported as broken, with the lower ID first.
-    pub fn broken_paths(&self) -> BTreeSet<(NodeId, NodeId)> {
+    /// Returns the pairs of hosts whose direct path is reported as broken, with the lower ID first.
+    pub fn broken_paths(&self) -> BTreeSet<(HostId, HostId)> {
         let said = self.statuses();
         let pairs = said.iter().flat_map(|(from, said)| said.broken.iter().map(|to| (*from, *to)));
         pairs.map(|(a, b)| (a.min(b), a.max(b))).collect()
     }
 
     /// Returns the paths with reported packet loss as `(from, to, recent packet counts)`.
-    pub fn lossy_paths(&self) -> Vec<(NodeId, NodeId, Packets)> {
+    pub fn lossy_paths(&self) -> Vec<(HostId, HostId, Packets)> {
         let said = self.statuses();
         let lossy = said.iter().flat_map(|(from, said)| said.lossy.iter().map(move |l| (*from, l)));
         lossy.map(|(from, (to, packets))| (from, *to, *packets)).collect()
@@ -99,7 +99,7 @@ impl Heartbeats {
     }
 
     /// Receives heartbeats on an incoming connection until it closes.
-    pub async fn serve(self: Arc<Self>, from: NodeId, path: PeerPath, stream: NodeStream) {
+    pub async fn serve(self: Arc<Self>, from: HostId, path: PeerPath, stream: HostStream) {
         let mut reader = FrameReader::new(stream);
         while let Ok(Some(frame)) = reader.read().await {
             self.last_received.lock().unwrap_or_else(|e| e.into_inner()).insert(from, Instant::now());
@@ -110,7 +110,7 @@ impl Heartbeats {
 }
 
 impl HeartbeatNetwork for Heartbeats {
-    fn send(&self, to: NodeId, address: &str, path: PeerPath, beat: Bytes) {
+    fn send(&self, to: HostId, address: &str, path: PeerPath, beat: Bytes) {
         let Ok(address) = address.parse::<SocketAddr>() else { return };
         let mut peers = self.peers.lock().unwrap_or_else(|e| e.into_inner());
         let alive = peers.get(&(to, path)).is_some_and(|(a, beats)| *a == address && !beats.is_closed());
@@ -136,25 +136,25 @@ impl HeartbeatNetwork for Heartbeats {
         }
     }
 
-    fn keep_paths(&self, nodes: &BTreeSet<NodeId>) {
-        let me = self.identity.node();
-        self.identity.paths().retain(nodes);
-        self.packets.lock().unwrap_or_else(|e| e.into_inner()).retain(|node, _| nodes.contains(node));
+    fn keep_paths(&self, hosts: &BTreeSet<HostId>) {
+        let me = self.identity.host();
+        self.identity.paths().retain(hosts);
+        self.packets.lock().unwrap_or_else(|e| e.into_inner()).retain(|host, _| hosts.contains(host));
         self.statuses
             .lock()
             .unwrap_or_else(|e| e.into_inner())
-            .retain(|node, _| *node == me || nodes.contains(node));
+            .retain(|host, _| *host == me || hosts.contains(host));
     }
 
-    fn use_path(&self, to: NodeId, path: Option<PeerPath>) {
+    fn use_path(&self, to: HostId, path: Option<PeerPath>) {
         self.identity.paths().set(to, path);
     }
 
-    fn broken(&self) -> Vec<NodeId> {
+    fn broken(&self) -> Vec<HostId> {
         self.identity.paths().relayed()
     }
 
-    fn record_status(&self, from: NodeId, said: HeartbeatStatus) {
+    fn record_status(&self, from: HostId, said: HeartbeatStatus) {
         self.statuses.lock().unwrap_or_else(|e| e.into_inner()).insert(from, said);
     }
 
@@ -169,9 +169,9 @@ impl HeartbeatNetwork for Heartbeats {
     }
 }
 
-/// Reporter for the packet counts and failures of the heartbeat connection to node `to`.
+/// Reporter for the packet counts and failures of the heartbeat connection to host `to`.
 struct ConnectionReporter {
-    to: NodeId,
+    to: HostId,
     facts: mpsc::Sender<HeartbeatEvent>,
     packets: Arc<Mutex<PacketTotals>>,
     unreachable: Arc<ConnectFailureLog>,
@@ -198,19 +198,19 @@ async fn send_direct(
 ) {
     match connect(&identity, tell.to, address, Purpose::Heartbeat, ProcessIncarnation(0)).await {
         Ok(stream) => send_beats(stream, &mut beats, Some(&tell)).await,
-        Err(ConnectError::Refused { node, .. }) => {
-            drop(tell.facts.try_send(HeartbeatEvent::Refused { node }))
+        Err(ConnectError::Refused { host, .. }) => {
+            drop(tell.facts.try_send(HeartbeatEvent::Refused { host }))
         }
         Err(error) => {
             tell.unreachable.report(tell.to, &error);
-            tracing::debug!(node = tell.to.0, %error, "no heartbeat connection");
+            tracing::debug!(host = tell.to.0, %error, "no heartbeat connection");
         }
     }
     tell.sent(Packets::default(), false);
 }
 
-/// Sends heartbeats through a relay node. Returns when the relayed connection is idle or lost.
-async fn send_relayed(identity: Identity, to: NodeId, address: SocketAddr, mut beats: mpsc::Receiver<Bytes>) {
+/// Sends heartbeats through a relay host. Returns when the relayed connection is idle or lost.
+async fn send_relayed(identity: Identity, to: HostId, address: SocketAddr, mut beats: mpsc::Receiver<Bytes>) {
     match dial_relayed(&identity, to, address, Purpose::Heartbeat).await {
         Ok(Dialled { stream, route }) => {
             let paths = identity.paths();
@@ -219,12 +219,12 @@ async fn send_relayed(identity: Identity, to: NodeId, address: SocketAddr, mut b
                 () = paths.relay_lost(route) => {}
             }
         }
-        Err(error) => tracing::debug!(node = to.0, %error, "no relayed heartbeat connection"),
+        Err(error) => tracing::debug!(host = to.0, %error, "no relayed heartbeat connection"),
     }
 }
 
 async fn send_beats(
-    stream: NodeStream,
+    stream: HostStream,
     beats: &mut mpsc::Receiver<Bytes>,
     tell: Option<&ConnectionReporter>,
 ) {

@@ -1,6 +1,6 @@
 //! The liveness thread. It runs heartbeats, failure detection, Raft, and the connections that they need.
 //!
-//! Other nodes declare this node dead when this thread is silent for one second. Therefore **nothing runs here
+//! Other hosts declare this host dead when this thread is silent for one second. Therefore **nothing runs here
 //! that waits for a file or another thread, or that takes longer with more volumes or VMs**
 //! (docs/decisions/0053). Such work goes to the control thread, or to a blocking task.
 //!
@@ -15,7 +15,7 @@ use bytes::Bytes;
 use heartbeat::Heartbeats;
 use holdfast_consensus::{Control, ControlConfig, Director};
 use holdfast_net::{Accepted, Identity, Listener, Purpose, Refusals};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use rpc::RpcClient;
 use std::io;
 use std::net::SocketAddr;
@@ -57,10 +57,10 @@ impl Drop for LivenessThread {
     }
 }
 
-/// Work from another node that the control thread must do.
+/// Work from another host that the control thread must do.
 pub enum PeerWork {
-    /// An encoded `NodeRequest`.
-    Request { from: NodeId, request: Bytes, reply: oneshot::Sender<Bytes> },
+    /// An encoded `HostRequest`.
+    Request { from: HostId, request: Bytes, reply: oneshot::Sender<Bytes> },
     /// A connection that carries a VM's console, screen or memory.
     Stream(Box<Accepted>),
 }
@@ -70,7 +70,7 @@ pub enum PeerWork {
 pub struct Liveness(Handle);
 
 impl Liveness {
-    /// Listens for other nodes. Their handshakes run on the liveness thread.
+    /// Listens for other hosts. Their handshakes run on the liveness thread.
     pub async fn listen(
         &self,
         address: SocketAddr,
@@ -85,7 +85,7 @@ impl Liveness {
         RpcClient::new(identity, self.0.clone())
     }
 
-    /// Starts this node's member of the Raft group.
+    /// Starts this host's member of the Raft group.
     pub async fn start_raft(&self, config: ControlConfig, rpc: RpcClient) -> anyhow::Result<Control> {
         Ok(self.0.spawn(Control::start(config, Arc::new(rpc))).await??)
     }
@@ -102,7 +102,7 @@ impl Liveness {
         Ok(self.0.spawn(director.run()).await?)
     }
 
-    /// Serves the connections of other nodes, and passes everything but heartbeats and Raft to `work`. Returns
+    /// Serves the connections of other hosts, and passes everything but heartbeats and Raft to `work`. Returns
     /// only if the task panics.
     pub async fn serve_peers(
         self,
@@ -125,10 +125,10 @@ async fn accept(
         let accepted = listener.accept().await;
         match accepted.purpose {
             Purpose::Heartbeat => {
-                tokio::spawn(heartbeats.clone().serve(accepted.node, accepted.path, accepted.stream));
+                tokio::spawn(heartbeats.clone().serve(accepted.host, accepted.path, accepted.stream));
             }
             Purpose::Control => {
-                tokio::spawn(rpc::serve(accepted.node, accepted.stream, control.clone(), work.clone()));
+                tokio::spawn(rpc::serve(accepted.host, accepted.stream, control.clone(), work.clone()));
             }
             // If the control thread is too far behind, close the connection. Its user sees an error.
             Purpose::Console | Purpose::Screen | Purpose::Memory | Purpose::Throughput => {

@@ -39,7 +39,7 @@ pub(super) async fn run(mut probed: Probed, reports: watch::Sender<ServiceReport
         if reports.send_replace(report).fault != report.fault
             && let Some(fault) = report.fault
         {
-            tracing::error!("this node has a fault: {fault}");
+            tracing::error!("this host has a fault: {fault}");
         }
     }
 }

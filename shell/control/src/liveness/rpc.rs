@@ -1,8 +1,8 @@
-//! RPC between nodes, over one control connection per peer. It carries consensus messages, forwarded
-//! proposals and `NodeRequest`s.
+//! RPC between hosts, over one control connection per peer. It carries consensus messages, forwarded
+//! proposals and `HostRequest`s.
 //!
 //! A frame's header holds the request ID and, in a request, the kind. The payload is the request or the
-//! reply. An empty reply means that the node has too many `NodeRequest`s in progress.
+//! reply. An empty reply means that the host has too many `HostRequest`s in progress.
 
 use super::PeerWork;
 use bytes::Bytes;
@@ -10,10 +10,10 @@ use futures::future::{BoxFuture, Either, TryFutureExt, select};
 use holdfast_consensus::{Control, Transport, TransportError, TransportFault};
 use holdfast_net::connect::Rejection;
 use holdfast_net::{
-    ConnectError, Dialled, FrameReader, FrameWriter, Identity, MovedNodes, NodeStream, Purpose, Route,
+    ConnectError, Dialled, FrameReader, FrameWriter, HostStream, Identity, MovedHosts, Purpose, Route,
     connect, dial, outdated,
 };
-use holdfast_types::{NodeId, ProcessIncarnation};
+use holdfast_types::{HostId, ProcessIncarnation};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -24,11 +24,11 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 
 /// Timeout for a consensus request. The consensus library has shorter timeouts of its own.
 const CONSENSUS_TIMEOUT: Duration = Duration::from_secs(10);
-/// Timeout for a `NodeRequest`. It is long because a segment check reads every copy in full.
-const NODE_TIMEOUT: Duration = Duration::from_secs(600);
+/// Timeout for a `HostRequest`. It is long because a segment check reads every copy in full.
+const HOST_TIMEOUT: Duration = Duration::from_secs(600);
 /// Maximum number of concurrently served requests of each kind per peer.
 const MAX_IN_FLIGHT: usize = 256;
-/// Time for which a node's known address is tried alone, before the address to which it may have moved.
+/// Time for which a host's known address is tried alone, before the address to which it may have moved.
 const KNOWN_ADDRESS_HEAD_START: Duration = Duration::from_millis(50);
 
 /// The service to which a request is addressed.
@@ -36,23 +36,23 @@ const KNOWN_ADDRESS_HEAD_START: Duration = Duration::from_millis(50);
 pub enum RpcKind {
     /// A request for the consensus adapter.
     Consensus,
-    /// A `NodeRequest`.
-    Node,
+    /// A `HostRequest`.
+    Host,
 }
 
 impl RpcKind {
     const fn code(self) -> u8 {
         match self {
             RpcKind::Consensus => 1,
-            RpcKind::Node => 2,
+            RpcKind::Host => 2,
         }
     }
     fn from_code(code: u8) -> Option<Self> {
-        [RpcKind::Consensus, RpcKind::Node].into_iter().find(|k| k.code() == code)
+        [RpcKind::Consensus, RpcKind::Host].into_iter().find(|k| k.code() == code)
     }
 }
 
-/// Client for requests to other nodes. Cheap to clone.
+/// Client for requests to other hosts. Cheap to clone.
 #[derive(Clone)]
 pub struct RpcClient(Arc<Inner>);
 
@@ -60,8 +60,8 @@ struct Inner {
     identity: Identity,
     /// The runtime on which the connections run.
     runtime: Handle,
-    peers: Mutex<BTreeMap<NodeId, Peer>>,
-    moved: OnceLock<MovedNodes>,
+    peers: Mutex<BTreeMap<HostId, Peer>>,
+    moved: OnceLock<MovedHosts>,
 }
 
 struct Peer {
@@ -84,20 +84,20 @@ impl RpcClient {
         Self(Arc::new(Inner { identity, runtime, peers: Mutex::default(), moved: OnceLock::new() }))
     }
 
-    /// Sets further addresses at which nodes are looked for. Only the first call has an effect.
-    pub fn look_for(&self, moved: MovedNodes) {
+    /// Sets further addresses at which hosts are looked for. Only the first call has an effect.
+    pub fn look_for(&self, moved: MovedHosts) {
         self.0.moved.get_or_init(|| moved);
     }
 
-    /// Sends a request to a node and waits for the reply.
+    /// Sends a request to a host and waits for the reply.
     pub async fn request(
         &self,
-        to: NodeId,
+        to: HostId,
         address: &str,
         kind: RpcKind,
         payload: Bytes,
     ) -> Result<Bytes, TransportError> {
-        let fault = |fault| TransportError { node: to, fault };
+        let fault = |fault| TransportError { host: to, fault };
         let address: SocketAddr = address.parse().map_err(|_| {
             fault(TransportFault::NotSent { why: format!("{address:?} is not an address with a port") })
         })?;
@@ -109,7 +109,7 @@ impl RpcClient {
         }
         let limit = match kind {
             RpcKind::Consensus => CONSENSUS_TIMEOUT,
-            RpcKind::Node => NODE_TIMEOUT,
+            RpcKind::Host => HOST_TIMEOUT,
         };
         match tokio::time::timeout(limit, wait).await {
             Ok(Ok(Ok(reply))) if reply.is_empty() => {
@@ -121,7 +121,7 @@ impl RpcClient {
         }
     }
 
-    fn requests(&self, to: NodeId, address: SocketAddr) -> mpsc::Sender<Request> {
+    fn requests(&self, to: HostId, address: SocketAddr) -> mpsc::Sender<Request> {
         let mut peers = self.0.peers.lock().unwrap_or_else(|e| e.into_inner());
         match peers.get(&to) {
             Some(peer) if peer.address == address && !peer.requests.is_closed() => peer.requests.clone(),
@@ -139,7 +139,7 @@ impl RpcClient {
 impl Transport for RpcClient {
     fn call(
         &self,
-        to: NodeId,
+        to: HostId,
         address: String,
         request: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
@@ -152,7 +152,7 @@ impl Transport for RpcClient {
 /// connection closes or the route changes, which fails all pending requests.
 async fn run_peer(
     identity: Identity,
-    to: NodeId,
+    to: HostId,
     (known, other): (SocketAddr, Option<SocketAddr>),
     mut requests: mpsc::Receiver<Request>,
 ) {
@@ -200,16 +200,16 @@ async fn run_peer(
     }
 }
 
-/// Connects to node `to` at the first address that reaches it. On failure, returns the error for `known`.
+/// Connects to host `to` at the first address that reaches it. On failure, returns the error for `known`.
 async fn dial_either(
     identity: &Identity,
-    to: NodeId,
+    to: HostId,
     known: SocketAddr,
     other: Option<SocketAddr>,
 ) -> Result<(SocketAddr, Dialled), ConnectError> {
     let at_known = dial(identity, to, known, Purpose::Control).map_ok(|dialled| (known, dialled));
     let Some(other) = other else { return at_known.await };
-    // Use no relay here. A relay finds the node by its ID, so it would seem to confirm a wrong address.
+    // Use no relay here. A relay finds the host by its ID, so it would seem to confirm a wrong address.
     let at_other = async {
         tokio::time::sleep(KNOWN_ADDRESS_HEAD_START).await;
         let stream = connect(identity, to, other, Purpose::Control, ProcessIncarnation(0)).await?;
@@ -236,11 +236,11 @@ fn fail_queued(first: Request, mut requests: mpsc::Receiver<Request>, error: &Co
 }
 
 /// Serves requests on an incoming control connection until it closes.
-pub(super) async fn serve(from: NodeId, stream: NodeStream, control: Control, work: mpsc::Sender<PeerWork>) {
+pub(super) async fn serve(from: HostId, stream: HostStream, control: Control, work: mpsc::Sender<PeerWork>) {
     let (read, write) = stream.into_split();
     let mut reader = FrameReader::new(read);
     let (answers, mut to_write) = mpsc::channel::<(Bytes, Bytes)>(MAX_IN_FLIGHT);
-    let [consensus_permits, node_permits] = [(); 2].map(|()| Arc::new(Semaphore::new(MAX_IN_FLIGHT)));
+    let [consensus_permits, host_permits] = [(); 2].map(|()| Arc::new(Semaphore::new(MAX_IN_FLIGHT)));
     let writing = tokio::spawn(async move {
         let mut writer = FrameWriter::new(write);
         while let Some((header, payload)) = to_write.recv().await {
@@ -253,11 +253,11 @@ pub(super) async fn serve(from: NodeId, stream: NodeStream, control: Control, wo
         let Some((number, rest)) = frame.header.split_first_chunk::<8>() else { break };
         let Some(kind) = rest.first().and_then(|code| RpcKind::from_code(*code)) else { break };
         let header = Bytes::copy_from_slice(number);
-        // Further consensus requests wait in the socket. Further node requests are refused instead, because
+        // Further consensus requests wait in the socket. Further host requests are refused instead, because
         // a busy control thread would otherwise hold up the consensus requests behind them.
         let permit = match kind {
             RpcKind::Consensus => consensus_permits.clone().acquire_owned().await.ok(),
-            RpcKind::Node => node_permits.clone().try_acquire_owned().ok(),
+            RpcKind::Host => host_permits.clone().try_acquire_owned().ok(),
         };
         let Some(permit) = permit else {
             // The peer may have disconnected; ignore the error.
@@ -268,7 +268,7 @@ pub(super) async fn serve(from: NodeId, stream: NodeStream, control: Control, wo
         tokio::spawn(async move {
             let payload = match kind {
                 RpcKind::Consensus => control.serve(from, frame.payload).await,
-                RpcKind::Node => ask_control_thread(&work, from, frame.payload).await.unwrap_or_default(),
+                RpcKind::Host => ask_control_thread(&work, from, frame.payload).await.unwrap_or_default(),
             };
             let _ = answers.send((header, payload)).await;
             drop(permit);
@@ -277,7 +277,7 @@ pub(super) async fn serve(from: NodeId, stream: NodeStream, control: Control, wo
     writing.abort();
 }
 
-async fn ask_control_thread(work: &mpsc::Sender<PeerWork>, from: NodeId, request: Bytes) -> Option<Bytes> {
+async fn ask_control_thread(work: &mpsc::Sender<PeerWork>, from: HostId, request: Bytes) -> Option<Bytes> {
     let (reply, replied) = oneshot::channel();
     work.send(PeerWork::Request { from, request, reply }).await.ok()?;
     replied.await.ok()

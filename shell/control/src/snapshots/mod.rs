@@ -6,7 +6,7 @@ pub mod rollback;
 pub mod schedules;
 pub mod shortage;
 
-use crate::node_requests::{NodeAnswer, NodeRequest};
+use crate::host_requests::{HostAnswer, HostRequest};
 use crate::procedures::drive;
 use crate::rejection::{api_error, unexpected_result};
 use crate::services::Services;
@@ -19,7 +19,7 @@ use holdfast_data::boot_time;
 use holdfast_engine::Input;
 use holdfast_procedures::Answer;
 use holdfast_procedures::snapshot::{
-    RestoreBoundary, SnapshotAction, SnapshotError, TakeSnapshot, responsible_node,
+    RestoreBoundary, SnapshotAction, SnapshotError, TakeSnapshot, responsible_host,
 };
 use holdfast_types::{SnapshotId, SnapshotKind, VolumeId};
 use std::sync::Arc;
@@ -51,14 +51,14 @@ pub async fn take(
 pub async fn take_new(shared: &Arc<Shared>, new: NewSnapshot) -> Result<Vec<SnapshotId>, ApiError> {
     let map = shared.map();
     shared.check_membership()?;
-    let host = responsible_node(&map, new.subject);
-    let answer = shared.peers.call_node(host.unwrap_or(shared.node), &NodeRequest::Snapshot(new)).await?;
-    let NodeAnswer::Snapshot(taken) = answer else { return Err(unexpected_result()) };
+    let host = responsible_host(&map, new.subject);
+    let answer = shared.peers.call_host(host.unwrap_or(shared.host), &HostRequest::Snapshot(new)).await?;
+    let HostAnswer::Snapshot(taken) = answer else { return Err(unexpected_result()) };
     shared.newest_map().await;
     taken
 }
 
-/// Takes a snapshot from this node. It continues even if the caller goes away, because clients may wait for it.
+/// Takes a snapshot from this host. It continues even if the caller goes away, because clients may wait for it.
 pub(super) fn take_here(
     services: Arc<Services>,
     new: NewSnapshot,
@@ -93,7 +93,7 @@ fn unavailable(map: &ClusterMap, subject: Subject) -> ApiError {
     let what =
         format!("no snapshot was taken, because some segments of {} accept no writes", map.describe(subject));
     ApiError::new(ErrorKind::Unavailable, what)
-        .hint("`holdfast status` shows which nodes or disks are unavailable")
+        .hint("`holdfast status` shows which hosts or disks are unavailable")
 }
 
 /// Logs the last boundary of a salvaged volume again.

@@ -29,7 +29,7 @@ pub async fn check_before_stop(
     if map.check_space(&need).is_ok() {
         return Ok(());
     }
-    // The leader deletes a nameless snapshot if this node fails.
+    // The leader deletes a nameless snapshot if this host fails.
     let taken = take(&shared, subject, String::new(), SnapshotKind::Origin).await?;
     let estimate = async {
         let (map, mut need) = (shared.wait_for_newest_map().await, SpaceNeed::default());

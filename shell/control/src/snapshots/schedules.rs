@@ -1,4 +1,4 @@
-//! Starts the scheduled snapshots and backup jobs that fall to this node (holdfast-director).
+//! Starts the scheduled snapshots and backup jobs that fall to this host (holdfast-director).
 
 use super::{take, timed_name};
 use crate::backups::begin_command;
@@ -19,17 +19,17 @@ const MAX_CONCURRENT_SNAPSHOTS: usize = 4;
 /// Pause before a failed snapshot is tried again, unless its schedule is faster.
 const RETRY_SECONDS: u64 = 60;
 
-/// Takes scheduled snapshots until the node stops.
+/// Takes scheduled snapshots until the host stops.
 pub async fn take_snapshots(shared: Arc<Shared>) -> anyhow::Result<()> {
     let mut paused: BTreeMap<Subject, Instant> = BTreeMap::new();
     loop {
         sleep(TICK_INTERVAL).await;
         paused.retain(|_, until| Instant::now() < *until);
-        if due_snapshots(&shared.map(), shared.node, unix_seconds()).is_empty() {
+        if due_snapshots(&shared.map(), shared.host, unix_seconds()).is_empty() {
             continue;
         }
         let map = shared.wait_for_newest_map().await;
-        let mut due = due_snapshots(&map, shared.node, unix_seconds());
+        let mut due = due_snapshots(&map, shared.host, unix_seconds());
         due.retain(|subject| !paused.contains_key(subject));
         let take = |subject| {
             let (shared, name) = (shared.clone(), timed_name(&map, subject, "auto-"));
@@ -50,14 +50,14 @@ pub async fn take_snapshots(shared: Arc<Shared>) -> anyhow::Result<()> {
     }
 }
 
-/// Starts scheduled backups, verifications and prunings until the node stops.
+/// Starts scheduled backups, verifications and prunings until the host stops.
 pub async fn start_backup_jobs(shared: Arc<Shared>) -> anyhow::Result<()> {
     loop {
         sleep(TICK_INTERVAL).await;
-        if due_backup_job(&shared.map(), shared.node, unix_seconds()).is_none() {
+        if due_backup_job(&shared.map(), shared.host, unix_seconds()).is_none() {
             continue;
         }
-        if let Some(job) = due_backup_job(&*shared.wait_for_newest_map().await, shared.node, unix_seconds())
+        if let Some(job) = due_backup_job(&*shared.wait_for_newest_map().await, shared.host, unix_seconds())
             && let Err(error) =
                 shared.control.propose(Command::Backup(begin_command(&shared, None, job))).await
         {

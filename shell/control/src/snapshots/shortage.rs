@@ -1,4 +1,4 @@
-//! Measures which recovery points hold space on this node's disks that are short of it, and reports them.
+//! Measures which recovery points hold space on this host's disks that are short of it, and reports them.
 
 use super::queries;
 use crate::Shared;
@@ -15,11 +15,11 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// segment on the disk that has a recovery point.
 const REST_FACTOR: u32 = 10;
 
-/// Reports until the node stops.
+/// Reports until the host stops.
 pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
     loop {
         let (began, map) = (Instant::now(), shared.map());
-        for disk in map.disks.values().filter(|disk| disk.node == shared.node) {
+        for disk in map.disks.values().filter(|disk| disk.host == shared.host) {
             let items = measure(&shared, &map, disk).await;
             if shared.map().disks.get(&disk.id).is_some_and(|known| *known.reclaimable != items) {
                 let command = DiskCommand::ReportReclaimable { disk: disk.id, items };
@@ -55,13 +55,13 @@ fn lacks_extents(disk: &Disk, usage: &Usage) -> bool {
 mod tests {
     use super::*;
     use holdfast_cluster::DiskState;
-    use holdfast_types::{DiskId, DiskIncarnation, NodeId};
+    use holdfast_types::{DiskId, DiskIncarnation, HostId};
 
     #[test]
     fn a_full_file_system_below_an_empty_disk_is_no_shortage() {
         let disk = Disk {
             id: DiskId(1),
-            node: NodeId(1),
+            host: HostId(1),
             incarnation: DiskIncarnation(1),
             state: DiskState::Full,
             size: 1 << 30,

@@ -1,4 +1,4 @@
-//! Proxies serial consoles and VNC screens between the node that serves the API request and the node that
+//! Proxies serial consoles and VNC screens between the host that serves the API request and the host that
 //! runs the VM.
 
 use super::remote;
@@ -6,7 +6,7 @@ use crate::services::Services;
 use holdfast_api::console::Console;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, ObjectType, VmRun};
-use holdfast_net::{NodeStream, Purpose};
+use holdfast_net::{HostStream, Purpose};
 use holdfast_qemu::Process;
 use holdfast_types::ProcessId;
 use std::io;
@@ -24,19 +24,19 @@ pub async fn open(
         ApiError::new(ErrorKind::Unreachable, what)
             .hint("try again in a moment: the VM may still be starting")
     };
-    if run.node == services.node {
+    if run.host == services.host {
         let process = services.vms.process(run.process);
         let process = process.ok_or_else(|| unreachable("the VM has no process yet".into()))?;
         let console = open_local(&process, which).await;
         return console.map_err(|e| unreachable(format!("the {which} does not answer: {e}")));
     }
-    let address = map.nodes.get(&run.node).and_then(|n| n.address.parse().ok());
-    let address = address.ok_or_else(|| ApiError::not_found(ObjectType::Node, &run.node.to_string()))?;
-    let reached = remote::connect(services, (run.node, address), which, run.process).await;
+    let address = map.hosts.get(&run.host).and_then(|n| n.address.parse().ok());
+    let address = address.ok_or_else(|| ApiError::not_found(ObjectType::Host, &run.host.to_string()))?;
+    let reached = remote::connect(services, (run.host, address), which, run.process).await;
     let stream = reached.map_err(|e| unreachable(e.to_string()))?;
     Ok(Box::new(
         stream
-            .ok_or_else(|| unreachable(format!("the VM's {which} is not available on node {}", run.node)))?,
+            .ok_or_else(|| unreachable(format!("the VM's {which} is not available on host {}", run.host)))?,
     ))
 }
 
@@ -47,8 +47,8 @@ async fn open_local(process: &Process, which: Purpose) -> io::Result<Console> {
     })
 }
 
-/// Serves a console or a screen to another node.
-pub(crate) async fn serve(services: Arc<Services>, mut stream: NodeStream, which: Purpose) {
+/// Serves a console or a screen to another host.
+pub(crate) async fn serve(services: Arc<Services>, mut stream: HostStream, which: Purpose) {
     let Ok(process) = stream.read_u64().await else { return };
     let Some(process) = services.vms.process(ProcessId(process)) else { return };
     let Ok(console) = open_local(&process, which).await else { return };

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Interval between checks for new nodes, addresses and name servers.
+/// Interval between checks for new hosts, addresses and name servers.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of addresses that a host reports to the others. Its own filter has all of them.
 const MAX_REPORTED_ADDRESSES: usize = 64;
@@ -45,9 +45,10 @@ async fn refresh(services: &Services, driver: &Driver, reported: &watch::Sender<
     hosts.sort_by_key(|own| (![services.config.address, services.config.api].contains(&own.address()), *own));
     reported.send_replace(hosts.iter().take(MAX_REPORTED_ADDRESSES).map(ToString::to_string).collect());
     let map = services.map();
-    // A node that has just joined has not reported its addresses yet.
-    hosts.extend(map.nodes.values().filter_map(|node| Cidr::parse(&node.address)));
-    let others = map.hosts().flat_map(|(_, host)| host.addresses.iter().take(MAX_REPORTED_ADDRESSES));
+    // A host that has just joined has not reported its addresses yet.
+    hosts.extend(map.hosts.values().filter_map(|host_id| Cidr::parse(&host_id.address)));
+    let others =
+        map.all_capabilities().flat_map(|(_, host)| host.addresses.iter().take(MAX_REPORTED_ADDRESSES));
     hosts.extend(others.filter_map(|address| Cidr::parse(address)));
     driver.processes.set_filter(AddressFilter::new(&hosts, &resolv_conf), resolv_conf);
 }

@@ -1,6 +1,6 @@
 //! Renews the leases of this host's guests, and tells them to the watchdog.
 //!
-//! This has a thread of its own. A stall of the control thread must not freeze guests while their node counts as up.
+//! This has a thread of its own. A stall of the control thread must not freeze guests while their host counts as up.
 
 use crate::Shared;
 use crate::services::Services;
@@ -53,14 +53,14 @@ pub fn start(
 }
 
 pub(super) fn contact(shared: &Shared) -> Contact {
-    let others = shared.peers.heartbeats().statuses().into_iter().filter(|(node, _)| *node != shared.node);
-    let heard = others.map(|(node, said)| (node, !said.down.contains(&shared.node))).collect();
+    let others = shared.peers.heartbeats().statuses().into_iter().filter(|(host, _)| *host != shared.host);
+    let heard = others.map(|(host, said)| (host, !said.down.contains(&shared.host))).collect();
     Contact { voter_sets: shared.control.voter_sets(), heard }
 }
 
 async fn renew(services: Arc<Services>, mut stops: mpsc::Receiver<Stop>) {
     let (mut leases, mut watchdog) =
-        (Leases::new(services.node), Watchdog::new(services.dir.vms(), services.node));
+        (Leases::new(services.host), Watchdog::new(services.dir.vms(), services.host));
     let (mut grants, mut stopping, mut maps) = (JoinSet::new(), None, services.control.map());
     let (mut confirmations, mut freezes) =
         (JoinSet::new(), Freezes { earlier: watchdog.frozen_guests().await, ..Freezes::default() });

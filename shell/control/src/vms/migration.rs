@@ -1,7 +1,7 @@
 //! Live migration of VMs.
 //!
 //! The target host starts a process when the cluster map assigns it one. The source host sends the guest's memory to that
-//! process over a connection between the nodes, in the steps that [`SendVm`] describes.
+//! process over a connection between the hosts, in the steps that [`SendVm`] describes.
 
 use super::remote;
 use crate::procedures::drive;
@@ -12,7 +12,7 @@ use holdfast_api::tasks::Progress;
 use holdfast_cluster::Migration;
 use holdfast_data::boot_time;
 use holdfast_events::VmEvent;
-use holdfast_net::{NodeStream, Purpose};
+use holdfast_net::{HostStream, Purpose};
 use holdfast_procedures::Answer;
 use holdfast_procedures::migration::{Migrated, MigrationAction, SendVm};
 use holdfast_qemu::Process;
@@ -31,7 +31,7 @@ const TARGET_START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Migrates a VM away from this host. On failure, the VM continues to run here.
 pub(super) async fn send(services: &Arc<Services>, migration: &OutgoingMigration) -> Result<(), String> {
-    let process = services.vms.process(migration.source).ok_or("the VM has no process on this node yet")?;
+    let process = services.vms.process(migration.source).ok_or("the VM has no process on this host yet")?;
     let events = Mutex::new(process.events());
     let source =
         Source { services, migration, process, events, stream: Mutex::default(), carrier: Mutex::default() };
@@ -42,7 +42,7 @@ pub(super) async fn send(services: &Arc<Services>, migration: &OutgoingMigration
     let (took, downtime) = (Duration::from_nanos(total.0), Duration::from_nanos(paused.0));
     services
         .events
-        .record(VmEvent::Migrated { to: migration.target.node, took, downtime }.of(&migration.name));
+        .record(VmEvent::Migrated { to: migration.target.host, took, downtime }.of(&migration.name));
     Ok(())
 }
 
@@ -53,7 +53,7 @@ struct Source<'a> {
     process: Arc<Process>,
     events: Mutex<broadcast::Receiver<Event>>,
     /// The connection, until the carrier takes it.
-    stream: Mutex<Option<NodeStream>>,
+    stream: Mutex<Option<HostStream>>,
     /// The task that forwards the guest's memory. Dropping it closes the connection.
     carrier: Mutex<JoinSet<()>>,
 }
@@ -107,17 +107,17 @@ impl Source<'_> {
 }
 
 /// Connects to the target process, waiting until it has started.
-async fn connect_to_target(shared: &Shared, target: Migration) -> Result<NodeStream, String> {
-    let address = shared.map().nodes.get(&target.node).and_then(|n| n.address.parse().ok());
-    let address = address.ok_or_else(|| format!("node {} no longer exists", target.node))?;
-    let reached = remote::connect(shared, (target.node, address), Purpose::Memory, target.process).await;
+async fn connect_to_target(shared: &Shared, target: Migration) -> Result<HostStream, String> {
+    let address = shared.map().hosts.get(&target.host).and_then(|n| n.address.parse().ok());
+    let address = address.ok_or_else(|| format!("host {} no longer exists", target.host))?;
+    let reached = remote::connect(shared, (target.host, address), Purpose::Memory, target.process).await;
     reached
         .map_err(|e| e.to_string())?
-        .ok_or_else(|| format!("{} did not accept the migration", shared.map().host_name(target.node)))
+        .ok_or_else(|| format!("{} did not accept the migration", shared.map().host_name(target.host)))
 }
 
 /// Receives the memory of a guest that migrates to this host.
-pub(crate) async fn receive(services: Arc<Services>, mut stream: NodeStream) {
+pub(crate) async fn receive(services: Arc<Services>, mut stream: HostStream) {
     let Ok(number) = stream.read_u64().await else { return };
     let Ok(process) =
         timeout(TARGET_START_TIMEOUT, wait_for_incoming_process(&services, ProcessId(number))).await
@@ -131,7 +131,7 @@ pub(crate) async fn receive(services: Arc<Services>, mut stream: NodeStream) {
 }
 
 /// Waits until the migration's target process is ready to receive the guest. The VM agent starts that process
-/// once it appears in this node's cluster map.
+/// once it appears in this host's cluster map.
 async fn wait_for_incoming_process(services: &Services, process: ProcessId) -> Arc<Process> {
     loop {
         let process = services.vms.process(process);

@@ -1,5 +1,5 @@
 //! Drives the VM agent (holdfast-agent), which makes this host's QEMU processes match the cluster map, and reports the
-//! state of these processes to other nodes.
+//! state of these processes to other hosts.
 //!
 //! QEMU processes outlive the daemon. A restarted daemon adopts them before it plans anything.
 
@@ -29,7 +29,7 @@ use crate::{RETRY_DELAY, unix_seconds};
 use holdfast_agent::{Agent, HostFeatures, LocalProcess, PLAN_INTERVAL};
 use holdfast_api::tasks::Progress;
 use holdfast_bridges::{BridgeStatus, Bridges, Drops};
-use holdfast_cluster::{ClusterMap, Command, HostCapabilities as Facts, HostCpu, NodeCommand, TaskId};
+use holdfast_cluster::{ClusterMap, Command, HostCapabilities as Facts, HostCommand, HostCpu, TaskId};
 use holdfast_consensus::blocking;
 use holdfast_health::GuestState;
 use holdfast_qemu::{CpuSupport, GuestInterface, Hypervisor, Process, Processes, UEFI_CODE};
@@ -58,7 +58,7 @@ const DIRECTORY_RETRY_DELAY: Duration = Duration::from_secs(10);
 pub struct LocalVms {
     /// Unset until the daemon has scanned the host for running VMs at startup.
     driver: OnceLock<Arc<Driver>>,
-    /// Progress of this node's running tasks, by task ID.
+    /// Progress of this host's running tasks, by task ID.
     progress: Mutex<BTreeMap<u64, Option<Progress>>>,
     /// Signal that wakes the VM agent after local changes that do not appear in the cluster map.
     changed: Notify,
@@ -171,7 +171,7 @@ impl LocalVms {
         is_new
     }
 
-    /// Updates the progress of one of this node's tasks.
+    /// Updates the progress of one of this host's tasks.
     pub(super) fn set_progress(&self, task: TaskId, progress: Progress) {
         self.progress.lock().unwrap_or_else(|e| e.into_inner()).insert(task.0, Some(progress));
     }
@@ -209,7 +209,7 @@ impl LocalVms {
     }
 }
 
-/// A node's report about one VM process.
+/// A host's report about one VM process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessReport {
     pub process: u64,
@@ -266,8 +266,8 @@ impl ProcessState {
                     Why::IoError => {
                         "a disk request failed, perhaps for lack of space; it is retried every 10 s"
                     }
-                    Why::Incoming => "migrating from another node",
-                    Why::Outgoing => "migrating to another node",
+                    Why::Incoming => "migrating from another host",
+                    Why::Outgoing => "migrating to another host",
                     Why::Asleep => "the guest is suspended",
                     Why::Other => "paused by QEMU",
                 }
@@ -277,7 +277,7 @@ impl ProcessState {
     }
 }
 
-/// Reconciles this host's VM processes with the cluster map until the node stops.
+/// Reconciles this host's VM processes with the cluster map until the host stops.
 pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
     let (host, (resets, follows_clean_stop)) =
         tokio::join!(blocking(Hypervisor::detect), services.with_dir(boots::record_start));
@@ -285,18 +285,18 @@ pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
     let processes = loop {
         match find_processes(&services, &host).await {
             Ok(processes) => break processes,
-            // Retry instead of stopping the daemon, because the node can serve storage without running VMs.
+            // Retry instead of stopping the daemon, because the host can serve storage without running VMs.
             Err(error) => {
                 tracing::error!(%error, "cannot use the VM directory; this host cannot run VMs");
                 tokio::time::sleep(DIRECTORY_RETRY_DELAY).await;
             }
         }
     };
-    let agent = Mutex::new(Agent::new(services.node, features(&host)));
+    let agent = Mutex::new(Agent::new(services.host, features(&host)));
     let driver =
         services.vms.driver.get_or_init(|| Arc::new(Driver { agent, processes, began: Instant::now() }));
     images::remove_temporary_files(&services).await;
-    // Wait for the latest map before starting any VM. A stale map may assign this node a VM that already runs
+    // Wait for the latest map before starting any VM. A stale map may assign this host a VM that already runs
     // elsewhere.
     services.wait_for_newest_map().await;
     let addresses = isolation::start(services.clone(), driver.clone()).await;
@@ -304,13 +304,13 @@ pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
     let mut maps = services.control.map();
     loop {
         let map = maps.borrow_and_update().clone();
-        let known = map.host(services.node);
+        let known = map.capabilities(services.host);
         let facts =
             host_capabilities(&services, &driver.processes.host(), &resets, addresses.borrow().clone(), &map);
-        // A new node gets no VMs before its vote, because the leases of a cluster of two rest on both votes.
+        // A new host gets no VMs before its vote, because the leases of a cluster of two rest on both votes.
         if known.map_or_else(|| !crate::group::awaits_vote(&services), |known| **known != facts) {
             let command =
-                Command::Node(NodeCommand::SetCapabilities { node: services.node, facts: facts.into() });
+                Command::Host(HostCommand::SetCapabilities { host: services.host, facts: facts.into() });
             if let Err(error) = services.control.propose(command).await {
                 tracing::debug!(%error, "cannot report this host's VM resources to the control plane yet");
                 tokio::time::sleep(RETRY_DELAY).await;
@@ -371,7 +371,7 @@ fn host_capabilities(
     map: &ClusterMap,
 ) -> Facts {
     let BridgeStatus { networks, missing, .. } = services.vms.bridges.status().unwrap_or_else(|| {
-        let known = map.host(services.node).map(|known| Facts::clone(known)).unwrap_or_default();
+        let known = map.capabilities(services.host).map(|known| Facts::clone(known)).unwrap_or_default();
         BridgeStatus { networks: known.networks, missing: known.network_errors, switch_fault: None }
     });
     let CpuSupport { vendor, models, flags } = host.cpu.clone();

@@ -1,26 +1,26 @@
-//! Connections from one node to a VM process on another node.
+//! Connections from one host to a VM process on another host.
 //!
 //! The client sends the process ID, and the server replies with one byte if the process exists. All further
 //! bytes are passed through unchanged.
 
 use crate::Shared;
-use holdfast_net::{ConnectError, NodeStream, Purpose, dial};
-use holdfast_types::{NodeId, ProcessId};
+use holdfast_net::{ConnectError, HostStream, Purpose, dial};
+use holdfast_types::{HostId, ProcessId};
 use std::net::SocketAddr;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy_bidirectional_with_sizes};
 
 /// Size of the buffer for each direction. A migration pays for each system call.
 const BUFFER_BYTES: usize = 128 << 10;
 
-/// Connects to a process on another node. Returns `None` if that node hangs up because it has no such
+/// Connects to a process on another host. Returns `None` if that host hangs up because it has no such
 /// process.
 pub(super) async fn connect(
     shared: &Shared,
-    (node, address): (NodeId, SocketAddr),
+    (host, address): (HostId, SocketAddr),
     purpose: Purpose,
     process: ProcessId,
-) -> Result<Option<NodeStream>, ConnectError> {
-    let mut stream = dial(&shared.identity, node, address, purpose).await?.stream;
+) -> Result<Option<HostStream>, ConnectError> {
+    let mut stream = dial(&shared.identity, host, address, purpose).await?.stream;
     let begun = async {
         stream.write_u64(process.0).await?;
         stream.flush().await?;
@@ -31,13 +31,13 @@ pub(super) async fn connect(
 
 /// Sends the client one byte to confirm that the requested VM process exists. Then copies data in both
 /// directions until the connection ends.
-pub(super) async fn proxy(mut stream: NodeStream, process: impl AsyncRead + AsyncWrite + Unpin) {
+pub(super) async fn proxy(mut stream: HostStream, process: impl AsyncRead + AsyncWrite + Unpin) {
     if stream.write_u8(1).await.is_ok() && stream.flush().await.is_ok() {
         carry(stream, process).await;
     }
 }
 
 /// Copies data in both directions until either side closes its connection.
-pub(super) async fn carry(mut stream: NodeStream, mut process: impl AsyncRead + AsyncWrite + Unpin) {
+pub(super) async fn carry(mut stream: HostStream, mut process: impl AsyncRead + AsyncWrite + Unpin) {
     let _ = copy_bidirectional_with_sizes(&mut stream, &mut process, BUFFER_BYTES, BUFFER_BYTES).await;
 }

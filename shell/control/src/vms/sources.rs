@@ -43,7 +43,7 @@ impl Offers {
     pub(super) fn take(&self, volume: &str, name: &str) -> Result<Source, String> {
         let newest = self.lock().extract_if(.., |offer| offer.volume == volume && offer.name == name).last();
         newest.map(|offer| offer.source).ok_or_else(|| {
-            format!("no recent request to this node has named {}; repeat the command", without_secrets(name))
+            format!("no recent request to this host has named {}; repeat the command", without_secrets(name))
         })
     }
 

@@ -4,7 +4,7 @@ use super::{Driver, watch_process};
 use crate::services::Services;
 use crate::{Shared, unix_seconds};
 use holdfast_agent::{Action, Outcome, Step, launch, may_resume};
-use holdfast_cluster::{ClusterMap, NodeState, VmExitKind};
+use holdfast_cluster::{ClusterMap, HostState, VmExitKind};
 use holdfast_events::VmEvent;
 use holdfast_qemu::{CommandError, Process};
 use holdfast_vm::LaunchDisk;
@@ -100,7 +100,7 @@ async fn grow(process: &Process, sizes: &[(u8, u64)]) -> Result<(), CommandError
 
 /// Proposes a step's report, and waits until the local map includes it.
 async fn report(services: &Services, step: &Step) -> Outcome {
-    let Some(command) = step.command(services.node, unix_seconds()) else { return Outcome::Done };
+    let Some(command) = step.command(services.host, unix_seconds()) else { return Outcome::Done };
     let map = services.map();
     // Log an exit only if this process ran the guest. The migration's task reports the failure of its other process.
     if let (Action::ReportExit(ending, reason), Some(vm)) =
@@ -125,7 +125,7 @@ async fn report(services: &Services, step: &Step) -> Outcome {
 /// VM's exit is reported after the next start.
 async fn wait_if_host_shutting_down(shared: &Shared) -> bool {
     let mut maps = shared.control.map();
-    let is_up = |map: &ClusterMap| map.nodes.get(&shared.node).is_some_and(|n| n.state == NodeState::Up);
+    let is_up = |map: &ClusterMap| map.hosts.get(&shared.host).is_some_and(|n| n.state == HostState::Up);
     while holdfast_qemu::is_host_shutting_down().await {
         if timeout(SHUTDOWN_POLL_INTERVAL, maps.wait_for(|map| !is_up(map))).await.is_ok() {
             return true;

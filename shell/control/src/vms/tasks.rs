@@ -8,7 +8,7 @@ use crate::{Shared, backups, check, space, unix_seconds};
 use holdfast_api::ApiError;
 use holdfast_api::endpoint::Role;
 use holdfast_cluster::{ClusterMap, Command, NewTask, TaskCommand, TaskId, TaskWork};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::sync::Arc;
 
 /// Starts each task that the map assigns to this daemon incarnation, exactly once.
@@ -44,9 +44,9 @@ async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, wo
         }
     };
     if map.restore_state(task).is_some()
-        && services.wait_for_newest_map().await.tasks.get(&task).is_some_and(|now| now.node != services.node)
+        && services.wait_for_newest_map().await.tasks.get(&task).is_some_and(|now| now.host != services.host)
     {
-        // Another node continues the restore.
+        // Another host continues the restore.
         services.vms.progress.lock().unwrap_or_else(|e| e.into_inner()).remove(&task.0);
         return;
     }
@@ -89,11 +89,11 @@ async fn until_ended<T>(
     }
 }
 
-/// Returns a task for the current daemon of `node`. Without a caller, the cluster itself starts the task.
-pub fn local_task(node: NodeId, caller: Option<&Caller>, map: &ClusterMap, what: String) -> NewTask {
+/// Returns a task for the current daemon of `host`. Without a caller, the cluster itself starts the task.
+pub fn local_task(host: HostId, caller: Option<&Caller>, map: &ClusterMap, what: String) -> NewTask {
     // The map can show this daemon's registration before the answer has set `Services::incarnation`.
-    let run = map.nodes.get(&node).map(|n| n.incarnation).unwrap_or_default();
+    let run = map.hosts.get(&host).map(|n| n.incarnation).unwrap_or_default();
     let actor = caller.map(|caller| caller.who.clone());
     let is_by_admin = caller.is_some_and(|caller| caller.role == Role::Admin);
-    NewTask { description: what, node, run, actor, is_by_admin }
+    NewTask { description: what, host, run, actor, is_by_admin }
 }

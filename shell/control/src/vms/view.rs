@@ -1,4 +1,4 @@
-//! Builds the API representation of VMs, images, networks and tasks from the cluster map and the nodes'
+//! Builds the API representation of VMs, images, networks and tasks from the cluster map and the hosts'
 //! process reports.
 
 use super::{ProcessReport, ProcessState};
@@ -8,18 +8,18 @@ use holdfast_api::networks::{MissingBridge, Network};
 use holdfast_api::tasks::{Progress, Task, TaskState};
 use holdfast_api::vms::{Vm, VmDisk, VmEnded, VmInterface, VmState};
 use holdfast_cluster::{
-    ClusterMap, DesiredState, Interface, NodeState, UnixSeconds, VmExitKind, VmSettings, VmStall,
+    ClusterMap, DesiredState, HostState, Interface, UnixSeconds, VmExitKind, VmSettings, VmStall,
 };
 use holdfast_director::HostIndex;
 use holdfast_director::ha::needs_confirmation;
 use holdfast_network::{Rate, Vlans};
 use holdfast_qemu::GuestInterface;
-use holdfast_types::{NodeId, ProcessId};
+use holdfast_types::{HostId, ProcessId};
 use holdfast_vm::{mac_text, uuid_text};
 use std::collections::BTreeMap;
 
-/// Process reports by node. A node that did not answer is missing, and the state of its VMs is unknown.
-pub type Reports = BTreeMap<NodeId, Vec<ProcessReport>>;
+/// Process reports by host. A host that did not answer is missing, and the state of its VMs is unknown.
+pub type Reports = BTreeMap<HostId, Vec<ProcessReport>>;
 
 pub fn vm(
     map: &ClusterMap,
@@ -55,14 +55,14 @@ pub fn vm(
         uuid: format!("{:032x}", vm.uuid),
         state,
         reason,
-        node: vm.run.map(|run| run.node.0),
+        host: vm.run.map(|run| run.host.0),
         generation: writer
             .map_or(0, |writer| if writer.since.0 > 0 { writer.since } else { writer.generation }.version()),
         generation_id: uuid_text(vm.generation_id),
         settings: VmSettings::clone(&vm.spec.settings),
         image: vm.image.clone(),
         running_cpu: vm.run.map(|_| vm.cpu.name().into()),
-        emulated: vm.run.and_then(|run| map.host(run.node)).is_some_and(|host| !host.kvm),
+        emulated: vm.run.and_then(|run| map.capabilities(run.host)).is_some_and(|host| !host.kvm),
         disks: vm.spec.disks.iter().map(|d| disk(d)).collect(),
         changing_cdroms: !vm.ejecting.is_empty()
             || process.is_some_and(|process| !has_cdroms(map, vm, &process.plugged.cdroms)),
@@ -86,12 +86,12 @@ pub fn vm(
         starts_on: (state == VmState::Pending && has_majority)
             .then(|| hosts.place(vm, clock).ok())
             .flatten()
-            .map(|node| node.0),
+            .map(|host_id| host_id.0),
         start_failed: matches!(state, VmState::Pending | VmState::Starting) && has_failed_to_start(vm),
         migration_target: vm
             .migration
             .filter(|_| vm.run.is_some_and(|run| !run.loading_memory))
-            .map(|target| target.node.0),
+            .map(|target| target.host.0),
         ended: vm.ended.as_ref().map(|ended| VmEnded {
             cause: match ended.ending {
                 VmExitKind::Stopped => "stopped",
@@ -102,7 +102,7 @@ pub fn vm(
             }
             .into(),
             reason: ended.reason.clone(),
-            node: ended.node.0,
+            host: ended.host.0,
             at_ms: ended.at.as_millis(),
         }),
         created_ms: vm.created.as_millis(),
@@ -118,7 +118,7 @@ pub fn revision(vm: &holdfast_cluster::Vm) -> String {
 /// Returns the report about the VM's current process.
 fn report_of<'a>(vm: &holdfast_cluster::Vm, reports: &'a Reports) -> Option<&'a ProcessReport> {
     let run = vm.run?;
-    reports.get(&run.node)?.iter().find(|report| report.process == run.process.0)
+    reports.get(&run.host)?.iter().find(|report| report.process == run.process.0)
 }
 
 fn interface(interface: &Interface, said: &[GuestInterface]) -> VmInterface {
@@ -156,53 +156,54 @@ fn state(
         }
         let reason = match has_majority.then(|| hosts.place(vm, clock)) {
             None => "no VM starts until the control plane has a majority".into(),
-            Some(Ok(node)) => format!("it is about to start on {}", map.host_name(node)),
+            Some(Ok(host_id)) => format!("it is about to start on {}", map.host_name(host_id)),
             Some(Err(reason)) => reason.describe(map),
         };
         let failure = last_failure(map, vm).map(|failure| format!("{failure}; ")).unwrap_or_default();
         return (VmState::Pending, Some(failure + &reason));
     };
-    let node = run.node;
+    let host_id = run.host;
     let is_frozen = report_of(vm, reports).is_some_and(|report| report.state == ProcessState::Frozen);
-    if !is_frozen && !map.is_responsive(node) {
+    if !is_frozen && !map.is_responsive(host_id) {
         let stays = !vm.spec.settings.high_availability
             && vm.wanted == DesiredState::Running
-            && !map.is_expelled(node);
-        let (host, takeover) = (map.host_name(node), map.takeover_time_of(node).as_millis() / 1000);
-        let next: &str = match (map.nodes.get(&node).map(|n| n.state), vm.spec.settings.high_availability) {
-            _ if has_majority && !stays && needs_confirmation(map, node, vm) => &format!(
-                "the VM may still run there; if that host is powered off, run `holdfast node confirm-off {host}`"
+            && !map.is_expelled(host_id);
+        let (host, takeover) = (map.host_name(host_id), map.takeover_time_of(host_id).as_millis() / 1000);
+        let next: &str = match (map.hosts.get(&host_id).map(|n| n.state), vm.spec.settings.high_availability)
+        {
+            _ if has_majority && !stays && needs_confirmation(map, host_id, vm) => &format!(
+                "the VM may still run there; if that host is powered off, run `holdfast host confirm-off {host}`"
             ),
             _ if vm.wanted != DesiredState::Running => {
                 "the VM was requested to stop, and will be marked as stopped"
             }
-            _ if has_majority && map.is_expelled(node) => {
-                "it was expelled; after the takeover time, the VM will restart on another node that has capacity"
+            _ if has_majority && map.is_expelled(host_id) => {
+                "it was expelled; after the takeover time, the VM will restart on another host that has capacity"
             }
             (_, false) => &format!(
-                "the VM has no high availability and waits for that node; `holdfast vm set {} --ha` lets it move",
+                "the VM has no high availability and waits for that host; `holdfast vm set {} --ha` lets it move",
                 vm.name
             ),
-            (Some(NodeState::Stopped), _) => {
+            (Some(HostState::Stopped), _) => {
                 "its daemon was stopped; the VM continues when the daemon is back, or restarts elsewhere if that takes long"
             }
             _ if !has_majority => "the VM cannot restart elsewhere until the control plane has a majority",
             _ if clock < map.disarmed_until => "the VM waits, because high availability is disarmed",
             _ => &format!(
-                "after the takeover time of {takeover} s, the VM will restart on another node that has capacity"
+                "after the takeover time of {takeover} s, the VM will restart on another host that has capacity"
             ),
         };
         return (VmState::Unknown, Some(format!("{host} does not answer: {next}")));
     }
-    if !reports.contains_key(&node) {
+    if !reports.contains_key(&host_id) {
         return (
             VmState::Unknown,
-            Some(format!("{} does not report the state of its VMs", map.host_name(node))),
+            Some(format!("{} does not report the state of its VMs", map.host_name(host_id))),
         );
     }
     match report_of(vm, reports).map(|report| &report.state) {
         Some(ProcessState::Frozen) => {
-            (VmState::Frozen, Some("its node cannot reach a majority, so another node may start it".into()))
+            (VmState::Frozen, Some("its host cannot reach a majority, so another host may start it".into()))
         }
         Some(_) if vm.stall == Some(VmStall::Unresponsive) && !vm.is_stopping => {
             let name = &vm.name;
@@ -217,7 +218,7 @@ fn state(
         None | Some(ProcessState::Starting) => (VmState::Starting, last_failure(map, vm)),
         Some(ProcessState::Running) => (
             VmState::Running,
-            vm.migration.map(|target| format!("migrating to {}", map.host_name(target.node))),
+            vm.migration.map(|target| format!("migrating to {}", map.host_name(target.host))),
         ),
         Some(ProcessState::Paused(why)) => (VmState::Paused, Some(why.clone())),
         Some(ProcessState::Ending) => (VmState::ShuttingDown, None),
@@ -227,7 +228,7 @@ fn state(
 /// Describes the last exit of a VM that a host could not start, or that keeps crashing.
 fn last_failure(map: &ClusterMap, vm: &holdfast_cluster::Vm) -> Option<String> {
     let ended = vm.ended.as_ref()?;
-    let (host, reason) = (map.host_name(ended.node), &ended.reason);
+    let (host, reason) = (map.host_name(ended.host), &ended.reason);
     match has_failed_to_start(vm) {
         true => Some(format!("its last start failed on {host}: {reason}")),
         false => (ended.crashes > 1).then(|| format!("it last exited on {host}: {reason}")),
@@ -270,15 +271,16 @@ pub fn networks(map: &ClusterMap) -> impl Iterator<Item = Network> {
 }
 
 fn network(map: &ClusterMap, network: &holdfast_cluster::Network, vms: Vec<String>) -> Network {
-    let hosts = || map.hosts().map(|(node, host)| (node.0, host.lacks_network(network)));
-    let missing = hosts().filter_map(|(node, reason)| Some(MissingBridge { node, reason: reason? }));
+    let hosts = || map.all_capabilities().map(|(host_id, host)| (host_id.0, host.lacks_network(network)));
+    let missing =
+        hosts().filter_map(|(host_id, reason)| Some(MissingBridge { host: host_id, reason: reason? }));
     Network {
         name: network.name.clone(),
         bridge: network.bridge.clone(),
         uplink: network.uplink.clone(),
         vlan: if let Vlans::Access(id) = network.vlans { Some(id) } else { None },
         trunk: if let Vlans::Trunk(set) = &network.vlans { Some(set.to_string()) } else { None },
-        nodes: hosts().filter(|(_, missing)| missing.is_none()).map(|(node, _)| node).collect(),
+        hosts: hosts().filter(|(_, missing)| missing.is_none()).map(|(host_id, _)| host_id).collect(),
         missing: missing.collect(),
         vms,
         created_ms: network.created.as_millis(),
@@ -294,7 +296,7 @@ pub fn task(task: &holdfast_cluster::Task, progress: Option<Progress>) -> Task {
     Task {
         id: task.id.0,
         description: task.description.clone(),
-        node: task.node.0,
+        host: task.host.0,
         state,
         progress,
         error: task.error.clone(),

@@ -7,7 +7,7 @@
 
 mod program;
 
-use holdfast_types::{NodeId, ProcessId};
+use holdfast_types::{HostId, ProcessId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io;
@@ -39,17 +39,17 @@ pub(crate) struct Guest {
     pub lease_ends: Option<u64>,
 }
 
-/// The connection to a node's watchdog.
+/// The connection to a host's watchdog.
 pub(crate) struct Watchdog {
     folder: PathBuf,
-    node: NodeId,
+    host: HostId,
     stream: Option<UnixStream>,
     logged_at: Option<Instant>,
 }
 
 impl Watchdog {
-    pub fn new(folder: PathBuf, node: NodeId) -> Self {
-        Self { folder, node, stream: None, logged_at: None }
+    pub fn new(folder: PathBuf, host: HostId) -> Self {
+        Self { folder, host, stream: None, logged_at: None }
     }
 
     /// Connects to the watchdog if it runs, and returns the guests that it has frozen.
@@ -107,7 +107,7 @@ impl Watchdog {
     async fn start(&self, as_unit: bool) -> io::Result<()> {
         let mut command = Command::new(if as_unit { "systemd-run" } else { "setsid" });
         match as_unit {
-            true => command.arg(format!("--unit=holdfast-watchdog-{}", self.node)).args([
+            true => command.arg(format!("--unit=holdfast-watchdog-{}", self.host)).args([
                 "--description=Watchdog of Holdfast's virtual machines",
                 "--collect",
                 "--nice=-10",

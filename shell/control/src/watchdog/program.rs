@@ -36,7 +36,7 @@ struct Watched {
     is_frozen: Option<bool>,
 }
 
-/// Watches the guests of the node whose VMs have their directories in `folder`.
+/// Watches the guests of the host whose VMs have their directories in `folder`.
 pub fn run(folder: &Path) -> io::Result<()> {
     let lock = File::open(folder)?;
     lock.try_lock().map_err(|_| io::Error::other(format!("{} has a watchdog already", folder.display())))?;

@@ -1,4 +1,4 @@
-//! Tests of connections between nodes.
+//! Tests of connections between hosts.
 
 mod activation;
 mod frames;

@@ -5,7 +5,7 @@ use holdfast_net::{
     Authority, Dialled, FrameReader, FrameWriter, Identity, Listener, Purpose, Refusals, Roster, Route, dial,
     dial_relayed, outdated,
 };
-use holdfast_types::{ClusterId, NodeId, PeerPath};
+use holdfast_types::{ClusterId, HostId, PeerPath};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,53 +13,53 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-struct Node {
+struct Host {
     identity: Identity,
     listener: Listener,
     _folder: TempDir,
 }
 
-/// Starts `count` listening nodes of one cluster, each with a complete roster.
-async fn cluster(count: u16) -> Vec<Node> {
+/// Starts `count` listening hosts of one cluster, each with a complete roster.
+async fn cluster(count: u16) -> Vec<Host> {
     let authority = Authority::create(ClusterId(5)).unwrap();
-    let mut nodes = Vec::new();
+    let mut hosts = Vec::new();
     for n in 1..=count {
         let folder = tempfile::tempdir().unwrap();
-        let identity = Identity::create(folder.path(), &authority, NodeId(n)).unwrap();
+        let identity = Identity::create(folder.path(), &authority, HostId(n)).unwrap();
         let address = "127.0.0.1:0".parse().unwrap();
         let listener = Listener::bind(address, &identity, &Refusals::default()).unwrap();
-        nodes.push(Node { identity, listener, _folder: folder });
+        hosts.push(Host { identity, listener, _folder: folder });
     }
-    let addresses = nodes.iter().map(|n| (n.identity.node(), n.listener.address())).collect();
-    for node in &nodes {
-        set_roster(node, &nodes, &addresses);
+    let addresses = hosts.iter().map(|n| (n.identity.host(), n.listener.address())).collect();
+    for host in &hosts {
+        set_roster(host, &hosts, &addresses);
     }
-    nodes
+    hosts
 }
 
-/// Sets the roster of `node` to the members listed in `addresses`.
-fn set_roster(node: &Node, nodes: &[Node], addresses: &BTreeMap<NodeId, SocketAddr>) {
-    let member = |n: &Node| {
-        let address = addresses.get(&n.identity.node())?.to_string();
-        Some((n.identity.node(), holdfast_net::Member { address, key: n.identity.key(), next_key: None }))
+/// Sets the roster of `host` to the members listed in `addresses`.
+fn set_roster(host: &Host, hosts: &[Host], addresses: &BTreeMap<HostId, SocketAddr>) {
+    let member = |n: &Host| {
+        let address = addresses.get(&n.identity.host())?.to_string();
+        Some((n.identity.host(), holdfast_net::Member { address, key: n.identity.key(), next_key: None }))
     };
-    let members = nodes.iter().filter_map(member).collect();
-    node.identity.members().set(Roster { version: 1, next_node: 9, members });
+    let members = hosts.iter().filter_map(member).collect();
+    host.identity.members().set(Roster { version: 1, next_host: 9, members });
 }
 
 #[tokio::test]
 async fn a_relay_forwards_frames_in_both_directions() {
-    let nodes = cluster(3).await;
-    let [one, two, three] = &nodes[..] else { unreachable!() };
-    let dialled = dial_relayed(&one.identity, NodeId(2), two.listener.address(), Purpose::Control);
+    let hosts = cluster(3).await;
+    let [one, two, three] = &hosts[..] else { unreachable!() };
+    let dialled = dial_relayed(&one.identity, HostId(2), two.listener.address(), Purpose::Control);
     let (dialled, accepted) = tokio::join!(dialled, two.listener.accept());
-    assert_eq!((accepted.node, accepted.purpose), (NodeId(1), Purpose::Control));
+    assert_eq!((accepted.host, accepted.purpose), (HostId(1), Purpose::Control));
     assert_eq!(accepted.path, PeerPath::Relayed);
     assert_eq!((one.identity.paths().relays(), three.identity.paths().relays()), (0, 1));
     // In both directions, send more than any buffer on the path holds.
     let payload = bytes::Bytes::from((0..3 << 20).map(|i| ((i * 7) >> 3) as u8).collect::<Vec<u8>>());
     let dialled = dialled.unwrap();
-    assert_eq!(dialled.route.relay, Some(NodeId(3)));
+    assert_eq!(dialled.route.relay, Some(HostId(3)));
     let (read_one, write_one) = dialled.stream.into_split();
     let (read_two, write_two) = accepted.stream.into_split();
     let say = async |write| {
@@ -85,13 +85,13 @@ async fn a_relay_forwards_frames_in_both_directions() {
 #[tokio::test]
 async fn a_relay_sees_only_encrypted_bytes() {
     const SECRET: &[u8] = b"a block of a guest's disk";
-    let nodes = cluster(3).await;
-    let [one, two, three] = &nodes[..] else { unreachable!() };
+    let hosts = cluster(3).await;
+    let [one, two, three] = &hosts[..] else { unreachable!() };
     let tap = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let mut addresses: BTreeMap<NodeId, SocketAddr> =
-        nodes.iter().map(|n| (n.identity.node(), n.listener.address())).collect();
-    let target = addresses.insert(NodeId(2), tap.local_addr().unwrap()).unwrap();
-    set_roster(three, &nodes, &addresses);
+    let mut addresses: BTreeMap<HostId, SocketAddr> =
+        hosts.iter().map(|n| (n.identity.host(), n.listener.address())).collect();
+    let target = addresses.insert(HostId(2), tap.local_addr().unwrap()).unwrap();
+    set_roster(three, &hosts, &addresses);
     let mut seen: Vec<u8> = Vec::new();
     let forward = async {
         let (mut from_relay, mut to_relay) = tap.accept().await.unwrap().0.into_split();
@@ -106,7 +106,7 @@ async fn a_relay_sees_only_encrypted_bytes() {
     };
     let payload = bytes::Bytes::from(SECRET.repeat(1000));
     let send = async {
-        let dialled = dial_relayed(&one.identity, NodeId(2), target, Purpose::Control).await.unwrap();
+        let dialled = dial_relayed(&one.identity, HostId(2), target, Purpose::Control).await.unwrap();
         let (_read, write) = dialled.stream.into_split();
         let mut writer = FrameWriter::new(write);
         writer.queue(bytes::Bytes::from_static(b"head"), vec![payload.clone()]).unwrap();
@@ -115,8 +115,8 @@ async fn a_relay_sees_only_encrypted_bytes() {
     };
     let receive = async {
         let accepted = two.listener.accept().await;
-        // The target has authenticated node 1, so the encryption does not end at the relay.
-        assert_eq!(accepted.node, NodeId(1));
+        // The target has authenticated host 1, so the encryption does not end at the relay.
+        assert_eq!(accepted.host, HostId(1));
         let (read, _write) = accepted.stream.into_split();
         FrameReader::new(read).read().await.unwrap().unwrap().payload
     };
@@ -132,30 +132,30 @@ async fn a_relay_sees_only_encrypted_bytes() {
 
 #[tokio::test]
 async fn a_relay_goes_to_members_only() {
-    let nodes = cluster(3).await;
-    let [one, two, three] = &nodes[..] else { unreachable!() };
-    // Remove node 2 from the member list of node 3, the only relay. Node 3 must then refuse to relay to it.
-    let addresses = [one, three].map(|n| (n.identity.node(), n.listener.address())).into();
-    set_roster(three, &nodes, &addresses);
-    let refused = dial_relayed(&one.identity, NodeId(2), two.listener.address(), Purpose::Control).await;
-    assert!(matches!(refused.err().unwrap(), ConnectError::NoRelay { node: NodeId(2), .. }));
+    let hosts = cluster(3).await;
+    let [one, two, three] = &hosts[..] else { unreachable!() };
+    // Remove host 2 from the member list of host 3, the only relay. Host 3 must then refuse to relay to it.
+    let addresses = [one, three].map(|n| (n.identity.host(), n.listener.address())).into();
+    set_roster(three, &hosts, &addresses);
+    let refused = dial_relayed(&one.identity, HostId(2), two.listener.address(), Purpose::Control).await;
+    assert!(matches!(refused.err().unwrap(), ConnectError::NoRelay { host: HostId(2), .. }));
     assert_eq!(three.identity.paths().relays(), 0);
 }
 
 #[tokio::test]
 async fn a_relayed_peer_must_prove_its_identity() {
-    let nodes = cluster(4).await;
-    let [one, two, three, four] = &nodes[..] else { unreachable!() };
-    // Make the relays connect to node 4 instead of node 2, as if node 2's address had been hijacked. Node 1
-    // must notice that it reached the wrong node.
-    let mut addresses: BTreeMap<NodeId, SocketAddr> =
-        nodes.iter().map(|n| (n.identity.node(), n.listener.address())).collect();
-    addresses.insert(NodeId(2), four.listener.address());
-    set_roster(three, &nodes, &addresses);
-    set_roster(four, &nodes, &addresses);
-    let result = dial_relayed(&one.identity, NodeId(2), two.listener.address(), Purpose::Control).await;
+    let hosts = cluster(4).await;
+    let [one, two, three, four] = &hosts[..] else { unreachable!() };
+    // Make the relays connect to host 4 instead of host 2, as if host 2's address had been hijacked. Host 1
+    // must notice that it reached the wrong host.
+    let mut addresses: BTreeMap<HostId, SocketAddr> =
+        hosts.iter().map(|n| (n.identity.host(), n.listener.address())).collect();
+    addresses.insert(HostId(2), four.listener.address());
+    set_roster(three, &hosts, &addresses);
+    set_roster(four, &hosts, &addresses);
+    let result = dial_relayed(&one.identity, HostId(2), two.listener.address(), Purpose::Control).await;
     let error = result.err().unwrap();
-    let reason = PeerMismatch::OtherNode;
+    let reason = PeerMismatch::OtherHost;
     assert!(matches!(&error, ConnectError::NotThePeer { reason: r, .. } if *r == reason), "{error:?}");
 }
 
@@ -165,12 +165,12 @@ async fn still_waits(future: &mut (impl Future<Output = ()> + Unpin)) -> bool {
 
 #[tokio::test]
 async fn dial_uses_the_known_path_and_falls_back_to_a_detour() {
-    let nodes = cluster(3).await;
-    let [one, two, _] = &nodes[..] else { unreachable!() };
+    let hosts = cluster(3).await;
+    let [one, two, _] = &hosts[..] else { unreachable!() };
     let paths = one.identity.paths();
     let at = two.listener.address();
     let taken = async |address: SocketAddr| {
-        let Dialled { route, .. } = dial(&one.identity, NodeId(2), address, Purpose::Control).await.unwrap();
+        let Dialled { route, .. } = dial(&one.identity, HostId(2), address, Purpose::Control).await.unwrap();
         route.path()
     };
     // Accept and drop incoming connections.
@@ -181,47 +181,47 @@ async fn dial_uses_the_known_path_and_falls_back_to_a_detour() {
     };
     let test = async {
         assert_eq!(taken(at).await, PeerPath::Direct);
-        paths.set(NodeId(2), Some(PeerPath::Relayed));
+        paths.set(HostId(2), Some(PeerPath::Relayed));
         assert_eq!(taken(at).await, PeerPath::Relayed);
-        assert_eq!(paths.relayed(), [NodeId(2)]);
+        assert_eq!(paths.relayed(), [HostId(2)]);
         // A direct connection is reported as outdated after the path changes.
-        let is_outdated = |route| outdated(&one.identity, route, NodeId(2), at, Purpose::Control);
+        let is_outdated = |route| outdated(&one.identity, route, HostId(2), at, Purpose::Control);
         is_outdated(Route::default()).await;
         // A relayed connection is outdated once its relay becomes unreachable.
-        let mut relayed = std::pin::pin!(is_outdated(Route { relay: Some(NodeId(3)), is_detour: false }));
+        let mut relayed = std::pin::pin!(is_outdated(Route { relay: Some(HostId(3)), is_detour: false }));
         assert!(still_waits(&mut relayed).await);
-        paths.set(NodeId(3), Some(PeerPath::Direct));
+        paths.set(HostId(3), Some(PeerPath::Direct));
         assert!(still_waits(&mut relayed).await);
-        paths.set(NodeId(3), None);
+        paths.set(HostId(3), None);
         relayed.await;
         // This socket accepts connections but never responds.
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let nowhere = silent.local_addr().unwrap();
-        paths.set(NodeId(2), Some(PeerPath::Direct));
-        // A late handshake with a node that heartbeats reach means a busy host, which a relay would not help.
-        let late = dial(&one.identity, NodeId(2), nowhere, Purpose::Control).await.err().unwrap();
+        paths.set(HostId(2), Some(PeerPath::Direct));
+        // A late handshake with a host that heartbeats reach means a busy host, which a relay would not help.
+        let late = dial(&one.identity, HostId(2), nowhere, Purpose::Control).await.err().unwrap();
         assert!(matches!(late, ConnectError::TimedOut { .. }), "{late:?}");
-        // A blocked port makes `dial` fall back to a relay (a detour). Node 2 is listed in `relayed()` only
+        // A blocked port makes `dial` fall back to a relay (a detour). Host 2 is listed in `relayed()` only
         // while `outdated` is polled for that connection.
         let blocked = "127.0.0.1:1".parse().unwrap();
-        let dialled = dial(&one.identity, NodeId(2), blocked, Purpose::Control).await.unwrap();
+        let dialled = dial(&one.identity, HostId(2), blocked, Purpose::Control).await.unwrap();
         assert!(dialled.route.is_detour && dialled.route.path() == PeerPath::Relayed);
         assert!(paths.relayed().is_empty());
         {
             let mut detour = std::pin::pin!(is_outdated(dialled.route));
             assert!(still_waits(&mut detour).await);
-            assert_eq!(paths.relayed(), [NodeId(2)]);
+            assert_eq!(paths.relayed(), [HostId(2)]);
         }
         assert!(paths.relayed().is_empty());
         // The direct path to `at` works, so a connection that fell back to a relay must become outdated
         // within a second. This case occurs shortly after a daemon starts.
-        let detour = is_outdated(Route { relay: Some(NodeId(3)), is_detour: true });
+        let detour = is_outdated(Route { relay: Some(HostId(3)), is_detour: true });
         tokio::time::timeout(Duration::from_secs(1), detour).await.expect("it looks soon");
-        // If heartbeats do not reach the node, the first `dial` still falls back to a relay. The second must
+        // If heartbeats do not reach the host, the first `dial` still falls back to a relay. The second must
         // fail, because these fallbacks are rate-limited.
-        paths.set(NodeId(2), None);
+        paths.set(HostId(2), None);
         assert_eq!(taken(nowhere).await, PeerPath::Relayed);
-        let again = dial(&one.identity, NodeId(2), nowhere, Purpose::Control).await.err().unwrap();
+        let again = dial(&one.identity, HostId(2), nowhere, Purpose::Control).await.err().unwrap();
         assert!(matches!(again, ConnectError::TimedOut { .. }), "{again:?}");
     };
     tokio::select! {
@@ -231,16 +231,16 @@ async fn dial_uses_the_known_path_and_falls_back_to_a_detour() {
 }
 
 #[tokio::test]
-async fn nodes_that_judge_all_paths_as_broken_connect_directly_until_a_relay_works() {
-    let nodes = cluster(3).await;
-    let [one, two, three] = &nodes[..] else { unreachable!() };
-    [one, three].iter().for_each(|node| node.identity.paths().set(NodeId(2), Some(PeerPath::Relayed)));
+async fn hosts_that_judge_all_paths_as_broken_connect_directly_until_a_relay_works() {
+    let hosts = cluster(3).await;
+    let [one, two, three] = &hosts[..] else { unreachable!() };
+    [one, three].iter().for_each(|host| host.identity.paths().set(HostId(2), Some(PeerPath::Relayed)));
     let address = two.listener.address();
-    let Dialled { route, .. } = dial(&one.identity, NodeId(2), address, Purpose::Control).await.unwrap();
+    let Dialled { route, .. } = dial(&one.identity, HostId(2), address, Purpose::Control).await.unwrap();
     assert_eq!(route.path(), PeerPath::Direct);
-    let mut replaced = std::pin::pin!(outdated(&one.identity, route, NodeId(2), address, Purpose::Control));
+    let mut replaced = std::pin::pin!(outdated(&one.identity, route, HostId(2), address, Purpose::Control));
     assert!(tokio::time::timeout(Duration::from_millis(500), &mut replaced).await.is_err());
-    three.identity.paths().set(NodeId(2), Some(PeerPath::Direct));
+    three.identity.paths().set(HostId(2), Some(PeerPath::Direct));
     tokio::time::timeout(Duration::from_secs(60), replaced)
         .await
         .expect("[timeout] the relay is tried again");

@@ -4,10 +4,10 @@ use holdfast_net::ca::Validity;
 use holdfast_net::connect::{ConnectStage, PeerMismatch, Rejection};
 use holdfast_net::listen::MAX_HANDSHAKES;
 use holdfast_net::{
-    Authority, ConnectError, FrameReader, FrameWriter, Identity, Listener, NodeKey, Purpose, RefusalReason,
+    Authority, ConnectError, FrameReader, FrameWriter, HostKey, Identity, Listener, Purpose, RefusalReason,
     Refusals, Roster, connect,
 };
-use holdfast_types::{ClusterId, NodeId, ProcessIncarnation};
+use holdfast_types::{ClusterId, HostId, ProcessIncarnation};
 use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 use tempfile::TempDir;
@@ -17,38 +17,38 @@ use tokio::net::{TcpListener, TcpStream};
 
 const RUN: ProcessIncarnation = ProcessIncarnation(7);
 
-/// A node's directory and identity.
+/// A host's directory and identity.
 struct Member {
     folder: TempDir,
     identity: Identity,
 }
 
-fn member(authority: &Authority, node: u16) -> Member {
+fn member(authority: &Authority, host: u16) -> Member {
     let folder = tempfile::tempdir().unwrap();
-    let identity = Identity::create(folder.path(), authority, NodeId(node)).unwrap();
+    let identity = Identity::create(folder.path(), authority, HostId(host)).unwrap();
     Member { folder, identity }
 }
 
-fn member_valid(authority: &Authority, node: u16, validity: Validity) -> Member {
-    let member = member(authority, node);
-    let key = NodeKey::generate().unwrap();
-    let pem = authority.issue_for(NodeId(node), key.public(), validity).unwrap();
+fn member_valid(authority: &Authority, host: u16, validity: Validity) -> Member {
+    let member = member(authority, host);
+    let key = HostKey::generate().unwrap();
+    let pem = authority.issue_for(HostId(host), key.public(), validity).unwrap();
     Identity::store(member.folder.path(), &key, &pem).unwrap();
     let identity = Identity::load(member.folder.path()).unwrap();
     Member { identity, ..member }
 }
 
-/// Builds a roster of `members`, in which every ID below `next_node` has been assigned.
-fn roster(next_node: u16, members: &[&Member]) -> Roster {
+/// Builds a roster of `members`, in which every ID below `next_host` has been assigned.
+fn roster(next_host: u16, members: &[&Member]) -> Roster {
     let entry =
         |m: &Member| holdfast_net::Member { address: String::new(), key: m.identity.key(), next_key: None };
-    let members = members.iter().map(|m| (m.identity.node(), entry(m))).collect();
-    Roster { version: 1, next_node, members }
+    let members = members.iter().map(|m| (m.identity.host(), entry(m))).collect();
+    Roster { version: 1, next_host, members }
 }
 
 /// Gives each of `members` a roster that lists them all.
 fn share_roster(members: &[&Member]) {
-    let next = members.iter().map(|m| m.identity.node().0 + 1).max().unwrap_or(1);
+    let next = members.iter().map(|m| m.identity.host().0 + 1).max().unwrap_or(1);
     members.iter().for_each(|m| m.identity.members().set(roster(next, members)));
 }
 
@@ -64,8 +64,8 @@ async fn listen(identity: &Identity) -> (Listener, Refusals) {
     (listener, refusals)
 }
 
-async fn dial(from: &Member, to: u16, address: SocketAddr) -> Result<holdfast_net::NodeStream, ConnectError> {
-    connect(&from.identity, NodeId(to), address, Purpose::Data, RUN).await
+async fn dial(from: &Member, to: u16, address: SocketAddr) -> Result<holdfast_net::HostStream, ConnectError> {
+    connect(&from.identity, HostId(to), address, Purpose::Data, RUN).await
 }
 
 /// Waits until a refusal of that kind was counted.
@@ -80,7 +80,7 @@ async fn refused(refusals: &Refusals, refusal: RefusalReason) {
 }
 
 #[tokio::test]
-async fn two_nodes_of_a_cluster_know_each_other_and_carry_frames() {
+async fn two_hosts_of_a_cluster_know_each_other_and_carry_frames() {
     let authority = Authority::create(ClusterId(5)).unwrap();
     let (one, two) = (member(&authority, 1), member(&authority, 2));
     share_roster(&[&one, &two]);
@@ -88,9 +88,9 @@ async fn two_nodes_of_a_cluster_know_each_other_and_carry_frames() {
     // Skip `Purpose::Relay`: the listener serves those connections itself and never returns them from
     // `accept` (see `relayed.rs`).
     for purpose in Purpose::ALL.into_iter().filter(|p| *p != Purpose::Relay) {
-        let dialled = connect(&one.identity, NodeId(2), listener.address(), purpose, RUN);
+        let dialled = connect(&one.identity, HostId(2), listener.address(), purpose, RUN);
         let (dialled, accepted) = tokio::join!(dialled, listener.accept());
-        assert_eq!((accepted.node, accepted.purpose, accepted.incarnation), (NodeId(1), purpose, RUN));
+        assert_eq!((accepted.host, accepted.purpose, accepted.incarnation), (HostId(1), purpose, RUN));
         let mut writer = FrameWriter::new(dialled.unwrap());
         let payload = bytes::Bytes::from(vec![7; 3 << 20]);
         let mut reader = FrameReader::new(accepted.stream);
@@ -105,8 +105,8 @@ async fn two_nodes_of_a_cluster_know_each_other_and_carry_frames() {
 }
 
 #[tokio::test]
-async fn a_node_of_another_cluster_is_refused_on_both_sides() {
-    // A node with another CA must be refused even if it uses the same cluster ID, 5.
+async fn a_host_of_another_cluster_is_refused_on_both_sides() {
+    // A host with another CA must be refused even if it uses the same cluster ID, 5.
     for other in [ClusterId(6), ClusterId(5)] {
         let two = member(&Authority::create(ClusterId(5)).unwrap(), 2);
         let stranger = member(&Authority::create(other).unwrap(), 1);
@@ -114,7 +114,7 @@ async fn a_node_of_another_cluster_is_refused_on_both_sides() {
         let error = dial(&stranger, 2, listener.address()).await.err().unwrap();
         let reason = PeerMismatch::OtherCluster;
         assert!(matches!(&error, ConnectError::NotThePeer { reason: r, .. } if *r == reason), "{error:?}");
-        // A foreign node is rejected even if it trusts the server's CA.
+        // A foreign host is rejected even if it trusts the server's CA.
         let trusting = trusting_stranger(&two, &stranger);
         share_roster(&[&two, &trusting]);
         let error = dial(&trusting, 2, listener.address()).await.err().unwrap();
@@ -127,7 +127,7 @@ async fn a_node_of_another_cluster_is_refused_on_both_sides() {
 /// Builds an identity with the certificate of `stranger` that trusts the CA of `of`.
 fn trusting_stranger(of: &Member, stranger: &Member) -> Member {
     let folder = tempfile::tempdir().unwrap();
-    for (from, file) in [(of, "ca.pem"), (stranger, "node.pem"), (stranger, "node.key")] {
+    for (from, file) in [(of, "ca.pem"), (stranger, "host.pem"), (stranger, "host.key")] {
         std::fs::copy(from.folder.path().join(file), folder.path().join(file)).unwrap();
     }
     // Loading fails if the CA and the certificate have different cluster IDs. In that case, retry with a
@@ -158,27 +158,27 @@ async fn an_expired_certificate_is_refused_on_both_sides() {
 }
 
 #[tokio::test]
-async fn a_certificate_of_another_node_is_not_the_peer() {
+async fn a_certificate_of_another_host_is_not_the_peer() {
     let authority = Authority::create(ClusterId(5)).unwrap();
     let (one, three) = (member(&authority, 1), member(&authority, 3));
     let (listener, _) = listen(&three.identity).await;
     let error = dial(&one, 2, listener.address()).await.err().unwrap();
-    assert!(matches!(error, ConnectError::NotThePeer { reason: PeerMismatch::OtherNode, .. }), "{error:?}");
+    assert!(matches!(error, ConnectError::NotThePeer { reason: PeerMismatch::OtherHost, .. }), "{error:?}");
 }
 
 #[tokio::test]
-async fn a_hello_with_another_nodes_name_is_refused() {
+async fn a_hello_with_another_hosts_name_is_refused() {
     let authority = Authority::create(ClusterId(5)).unwrap();
     let (one, two) = (member(&authority, 1), member(&authority, 2));
     let (listener, refusals) = listen(&two.identity).await;
-    // Connect manually to claim a false node ID. `connect` always sends the ID from the node's certificate.
+    // Connect manually to claim a false host ID. `connect` always sends the ID from the host's certificate.
     let connector = tokio_rustls::TlsConnector::from(one.identity.connector());
     let socket = TcpStream::connect(listener.address()).await.unwrap();
-    let name = holdfast_net::name::node_name(ClusterId(5), NodeId(2)).try_into().unwrap();
+    let name = holdfast_net::name::host_name(ClusterId(5), HostId(2)).try_into().unwrap();
     let mut stream = connector.connect(name, socket).await.unwrap();
     let hello = holdfast_net::hello::Hello {
         purpose: Purpose::Data,
-        node: NodeId(3),
+        host: HostId(3),
         incarnation: RUN,
         path: holdfast_types::PeerPath::Direct,
     };
@@ -186,8 +186,8 @@ async fn a_hello_with_another_nodes_name_is_refused() {
     let mut answer = [0; holdfast_net::hello::ANSWER_BYTES];
     stream.read_exact(&mut answer).await.unwrap();
     let answer = holdfast_net::hello::HelloResponse::decode(&answer);
-    assert_eq!(answer, Some(holdfast_net::hello::HelloResponse::OtherNode));
-    refused(&refusals, RefusalReason::OtherNode).await;
+    assert_eq!(answer, Some(holdfast_net::hello::HelloResponse::OtherHost));
+    refused(&refusals, RefusalReason::OtherHost).await;
 }
 
 #[tokio::test]
@@ -198,11 +198,11 @@ async fn the_ca_key_alone_does_not_grant_membership() {
     let (listener, refusals) = listen(&two.identity).await;
     // An impostor with a valid certificate from the cluster's CA claims first a member's ID and then an
     // unassigned ID. Both must be refused.
-    for (node, refusal) in [(1, RefusalReason::OtherKey), (9, RefusalReason::NotAMember)] {
-        let impostor = member(&authority, node);
+    for (host, refusal) in [(1, RefusalReason::OtherKey), (9, RefusalReason::NotAMember)] {
+        let impostor = member(&authority, host);
         impostor.identity.members().set(roster(3, &[&one, &two]));
         for purpose in Purpose::ALL {
-            let error = connect(&impostor.identity, NodeId(2), listener.address(), purpose, RUN).await;
+            let error = connect(&impostor.identity, HostId(2), listener.address(), purpose, RUN).await;
             let error = error.err().unwrap();
             let is_told = matches!(error, ConnectError::PeerRefuses { reason: Rejection::NotAMember, .. });
             assert!(is_told, "{error:?}");
@@ -222,7 +222,7 @@ async fn the_ca_key_alone_does_not_grant_membership() {
 #[tokio::test]
 async fn open_connections_end_when_the_roster_drops_the_peer_or_its_key() {
     let authority = Authority::create(ClusterId(5)).unwrap();
-    let [one, rekeyed, two] = [1, 1, 2].map(|node| member(&authority, node));
+    let [one, rekeyed, two] = [1, 1, 2].map(|host| member(&authority, host));
     let ((at_one, _), (at_two, _)) = (listen(&one.identity).await, listen(&two.identity).await);
     for later in [roster(3, &[&two]), roster(3, &[&rekeyed, &two])] {
         share_roster(&[&one, &two]);
@@ -238,14 +238,14 @@ async fn open_connections_end_when_the_roster_drops_the_peer_or_its_key() {
 }
 
 #[tokio::test]
-async fn a_removed_node_learns_only_of_its_removal() {
+async fn a_removed_host_learns_only_of_its_removal() {
     let authority = Authority::create(ClusterId(5)).unwrap();
     let (removed, two) = (member(&authority, 1), member(&authority, 2));
     removed.identity.members().set(roster(3, &[&removed, &two]));
     two.identity.members().set(roster(3, &[&two]));
     let (listener, refusals) = listen(&two.identity).await;
     for purpose in Purpose::ALL {
-        let dialled = connect(&removed.identity, NodeId(2), listener.address(), purpose, RUN).await;
+        let dialled = connect(&removed.identity, HostId(2), listener.address(), purpose, RUN).await;
         assert!(
             matches!(dialled, Err(ConnectError::PeerRefuses { reason: Rejection::Removed, .. })),
             "{purpose}"
@@ -268,7 +268,7 @@ async fn a_new_member_is_admitted_after_a_roster_refresh() {
     let (dialled, accepted, ()) =
         tokio::join!(dial(&joined, 2, listener.address()), listener.accept(), keeper);
     dialled.unwrap();
-    assert_eq!((accepted.node, refusals.snapshot().len()), (NodeId(3), 0));
+    assert_eq!((accepted.host, refusals.snapshot().len()), (HostId(3), 0));
 }
 
 #[tokio::test]
@@ -300,7 +300,7 @@ async fn garbage_and_silence_block_no_client() {
     }
     let (dialled, accepted) = tokio::join!(dial(&one, 2, listener.address()), listener.accept());
     dialled.unwrap();
-    assert_eq!(accepted.node, NodeId(1));
+    assert_eq!(accepted.host, HostId(1));
     refused(&refusals, RefusalReason::NotHoldfast).await;
 }
 
@@ -325,10 +325,10 @@ async fn a_certificate_is_renewed_in_its_last_third_without_a_restart() {
     let day = Duration::from_secs(24 * 3600);
     assert!(!one.identity.renew_if_due(now).unwrap());
     assert!(!one.identity.renew_if_due(now + day * 200).unwrap());
-    let before = std::fs::read(one.folder.path().join("node.pem")).unwrap();
+    let before = std::fs::read(one.folder.path().join("host.pem")).unwrap();
     assert!(one.identity.renew_if_due(now + day * 300).unwrap());
-    assert_ne!(std::fs::read(one.folder.path().join("node.pem")).unwrap(), before);
-    // Peers accept a node as soon as it has renewed its expired certificate.
+    assert_ne!(std::fs::read(one.folder.path().join("host.pem")).unwrap(), before);
+    // Peers accept a host as soon as it has renewed its expired certificate.
     let old = member_valid(&authority, 2, yesterday());
     share_roster(&[&one, &old]);
     let (listener, _) = listen(&one.identity).await;
@@ -341,9 +341,9 @@ async fn a_certificate_is_renewed_in_its_last_third_without_a_restart() {
 fn an_identity_with_a_foreign_key_or_authority_is_refused_by_name() {
     let authority = Authority::create(ClusterId(5)).unwrap();
     let (one, two) = (member(&authority, 1), member(&authority, 2));
-    std::fs::copy(two.folder.path().join("node.key"), one.folder.path().join("node.key")).unwrap();
+    std::fs::copy(two.folder.path().join("host.key"), one.folder.path().join("host.key")).unwrap();
     let error = Identity::load(one.folder.path()).err().unwrap().to_string();
-    assert!(error.contains("node.key: this key belongs to another certificate"), "{error}");
+    assert!(error.contains("host.key: this key belongs to another certificate"), "{error}");
     let other = Authority::create(ClusterId(6)).unwrap();
     other.save(two.folder.path()).unwrap();
     let error = Identity::load(two.folder.path()).err().unwrap();
@@ -357,7 +357,7 @@ fn an_identity_with_a_foreign_key_or_authority_is_refused_by_name() {
 fn key_files_are_readable_only_by_their_owner() {
     use std::os::unix::fs::PermissionsExt;
     let one = member(&Authority::create(ClusterId(5)).unwrap(), 1);
-    for file in ["ca.key", "node.key"] {
+    for file in ["ca.key", "host.key"] {
         let mode = std::fs::metadata(one.folder.path().join(file)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "{file}");
     }
@@ -367,6 +367,6 @@ fn key_files_are_readable_only_by_their_owner() {
 fn an_invalid_public_key_gets_no_certificate() {
     let authority = Authority::create(ClusterId(5)).unwrap();
     for bad in [&[][..], &[4; 64], &[2; 65]] {
-        assert!(authority.issue(NodeId(2), bad).is_err());
+        assert!(authority.issue(HostId(2), bad).is_err());
     }
 }

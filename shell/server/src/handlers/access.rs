@@ -25,10 +25,10 @@ const DAY_SECONDS: u64 = 86_400;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&API_TOKENS, |ask| ask.node.api_tokens(ask.query))
-        .on(&CREATE_API_TOKEN, |ask| ask.node.create_api_token(ask.body))
-        .on(&DELETE_API_TOKEN, |ask| ask.node.delete_api_token(ask.path))
-        .on(&ROTATE_ADMIN_TOKEN, |ask| ask.node.rotate_admin_token(ask.body))
+        .on(&API_TOKENS, |ask| ask.host.api_tokens(ask.query))
+        .on(&CREATE_API_TOKEN, |ask| ask.host.create_api_token(ask.body))
+        .on(&DELETE_API_TOKEN, |ask| ask.host.delete_api_token(ask.path))
+        .on(&ROTATE_ADMIN_TOKEN, |ask| ask.host.rotate_admin_token(ask.body))
 }
 
 fn token(token: &holdfast_cluster::ApiToken) -> ApiToken {
@@ -75,7 +75,7 @@ impl Context {
         Ok(())
     }
 
-    /// Replaces the admin token on every node.
+    /// Replaces the admin token on every host.
     async fn rotate_admin_token(self, request: RotateTokens) -> Result<Rotation, ApiError> {
         let services = &self.services;
         let pin = holdfast_control::trust::pin(services).await;
@@ -95,7 +95,7 @@ impl Context {
         let map = self.newest_map().await;
         let valid = map.api_tokens.values().filter(|one| one.expires.is_none_or(|at| at > unix_seconds()));
         let rotation = Rotation { revoked, remaining: valid.map(|one| self::token(one)).collect() };
-        // Do not save the token if a concurrent rotation has already replaced it. This node then fetches
+        // Do not save the token if a concurrent rotation has already replaced it. This host then fetches
         // the newer token from its peers.
         if map.admin_token != Some(TokenHash(token.secret.hash())) {
             return Ok(rotation);
@@ -103,7 +103,7 @@ impl Context {
         let saved = services.with_dir(move |dir| dir.save_admin_token(&token)).await;
         saved.map(|()| rotation).map_err(|e| {
             ApiError::new(ErrorKind::Internal, e.to_string())
-                .hint("no node has saved the new token: repeat the command on another node")
+                .hint("no host has saved the new token: repeat the command on another host")
         })
     }
 
@@ -117,10 +117,10 @@ impl Context {
         let mut bytes = [0; 8];
         random(&mut bytes);
         let (key, attempt) = (RequestKey(key), u64::from_le_bytes(bytes));
-        let (map, node) = (self.services.map(), self.services.node);
-        let run = map.nodes.get(&node).map(|n| n.incarnation);
+        let (map, host) = (self.services.map(), self.services.host);
+        let run = map.hosts.get(&host).map(|n| n.incarnation);
         let request = IdempotentRequest {
-            daemon: run.map(|run| (node, run)),
+            daemon: run.map(|run| (host, run)),
             request_hash: asked,
             attempt,
             began: unix_seconds(),
@@ -139,9 +139,9 @@ impl Context {
             let what = "this Idempotency-Key was used for another request";
             return Err(ApiError::new(ErrorKind::Conflict, what).hint("each request needs a key of its own"));
         }
-        if let Some(node) = request.abandoned_by(&map) {
+        if let Some(host) = request.abandoned_by(&map) {
             let what = format!(
-                "node {node} stopped while it executed the first attempt, which may have taken effect"
+                "host {host} stopped while it executed the first attempt, which may have taken effect"
             );
             return Err(ApiError::new(ErrorKind::Unknown, what)
                 .hint("check the outcome; if necessary, repeat the request with a new Idempotency-Key"));

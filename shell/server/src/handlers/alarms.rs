@@ -21,16 +21,16 @@ const MAX_MUTE_SECONDS: u64 = 30 * 86_400;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&ALARMS, |ask| ask.node.alarms(ask.query))
-        .on(&ALARM, |ask| ask.node.alarm(ask.path))
-        .on(&ACKNOWLEDGE_ALARM, |ask| ask.node.acknowledge_alarm(ask.path))
-        .on(&MUTES, |ask| ask.node.mutes(ask.query))
-        .on(&MUTE, |ask| ask.node.mute(ask.body))
-        .on(&UNMUTE, |ask| ask.node.unmute(ask.path))
-        .on(&ALARM_TARGETS, |ask| ask.node.alarm_targets(ask.query))
-        .on(&SET_ALARM_TARGET, |ask| ask.node.set_alarm_target(ask.path, ask.body))
-        .on(&DELETE_ALARM_TARGET, |ask| ask.node.delete_alarm_target(ask.path))
-        .on(&TEST_ALARM_TARGET, |ask| ask.node.test_alarm_target(ask.path))
+        .on(&ALARMS, |ask| ask.host.alarms(ask.query))
+        .on(&ALARM, |ask| ask.host.alarm(ask.path))
+        .on(&ACKNOWLEDGE_ALARM, |ask| ask.host.acknowledge_alarm(ask.path))
+        .on(&MUTES, |ask| ask.host.mutes(ask.query))
+        .on(&MUTE, |ask| ask.host.mute(ask.body))
+        .on(&UNMUTE, |ask| ask.host.unmute(ask.path))
+        .on(&ALARM_TARGETS, |ask| ask.host.alarm_targets(ask.query))
+        .on(&SET_ALARM_TARGET, |ask| ask.host.set_alarm_target(ask.path, ask.body))
+        .on(&DELETE_ALARM_TARGET, |ask| ask.host.delete_alarm_target(ask.path))
+        .on(&TEST_ALARM_TARGET, |ask| ask.host.test_alarm_target(ask.path))
 }
 
 /// Checks the syntax of a target's delivery settings and converts them.
@@ -140,7 +140,7 @@ impl Context {
             return invalid("seconds", "a mute must last between 1 second and 30 days");
         }
         if let Some(holdfast_alarm::Code::Unknown(unknown)) = code {
-            let what = format!("this node knows no problem code {:?}; check the spelling", unknown.name());
+            let what = format!("this host knows no problem code {:?}; check the spelling", unknown.name());
             return invalid("code", &what);
         }
         if reason.trim().is_empty() || reason.len() > 500 {
@@ -201,7 +201,7 @@ impl Context {
         let sent = send::send(&self.services, &target.kind, &message).await;
         sent.map_err(|why| {
             ApiError::new(ErrorKind::Refused, format!("cannot notify alarm target {name}: {why}"))
-                .hint("check the target's address, and that every node has curl and can reach the target")
+                .hint("check the target's address, and that every host has curl and can reach the target")
         })
     }
 }

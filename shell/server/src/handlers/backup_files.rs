@@ -11,8 +11,8 @@ use holdfast_worker::Protocol;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .socket(&BACKUP_NBD, |ask| ask.node.open_backup(ask.path, Protocol::Nbd))
-        .socket(&BACKUP_FILES, |ask| ask.node.open_backup(ask.path, Protocol::Files))
+        .socket(&BACKUP_NBD, |ask| ask.host.open_backup(ask.path, Protocol::Nbd))
+        .socket(&BACKUP_FILES, |ask| ask.host.open_backup(ask.path, Protocol::Files))
 }
 
 impl Context {

@@ -23,13 +23,13 @@ use std::collections::BTreeSet;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&BACKUP_POLICIES, |ask| ask.node.backup_policies(ask.query))
-        .on(&ADD_BACKUP_POLICY, |ask| ask.node.set_backup_policy(None, ask.body))
-        .on(&SET_BACKUP_POLICY, |ask| ask.node.set_backup_policy(Some(ask.path), ask.body))
-        .on(&REMOVE_BACKUP_POLICY, |ask| ask.node.remove_backup_policy(ask.path))
-        .on(&BACKUP_STATUS, |ask| ask.node.backup_status(ask.query))
-        .on(&SCHEDULE_BACKUPS, |ask| ask.node.schedule_backups(ask.path.0, ask.path.1, Some(ask.body)))
-        .on(&UNSCHEDULE_BACKUPS, |ask| ask.node.schedule_backups(ask.path.0, ask.path.1, None))
+        .on(&BACKUP_POLICIES, |ask| ask.host.backup_policies(ask.query))
+        .on(&ADD_BACKUP_POLICY, |ask| ask.host.set_backup_policy(None, ask.body))
+        .on(&SET_BACKUP_POLICY, |ask| ask.host.set_backup_policy(Some(ask.path), ask.body))
+        .on(&REMOVE_BACKUP_POLICY, |ask| ask.host.remove_backup_policy(ask.path))
+        .on(&BACKUP_STATUS, |ask| ask.host.backup_status(ask.query))
+        .on(&SCHEDULE_BACKUPS, |ask| ask.host.schedule_backups(ask.path.0, ask.path.1, Some(ask.body)))
+        .on(&UNSCHEDULE_BACKUPS, |ask| ask.host.schedule_backups(ask.path.0, ask.path.1, None))
 }
 
 /// Returns the policy for a target that covers only this subject. Fails if there are several.

@@ -27,16 +27,16 @@ use holdfast_worker::Operation;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     targets::routes(routes)
-        .on(&BACKUP_TARGETS, |ask| ask.node.backup_targets(ask.query))
-        .on(&ADD_BACKUP_TARGET, |ask| ask.node.add_backup_target(ask.body))
-        .on(&REMOVE_BACKUP_TARGET, |ask| ask.node.remove_backup_target(ask.path))
-        .on(&BACKUPS, |ask| ask.node.backups(ask.path, ask.query))
-        .on(&CREATE_BACKUP, |ask| ask.node.create_backup(ask.path, ask.body))
-        .on(&DELETE_BACKUP, |ask| ask.node.delete_backup(ask.path.0, ask.path.1))
-        .on(&RESTORE_BACKUP, |ask| ask.node.restore_backup(ask.path.0, ask.path.1, ask.body))
-        .on(&VERIFY_BACKUP, |ask| ask.node.verify_backup(ask.path, ask.body))
-        .on(&CHECK_BACKUP_TARGET, |ask| ask.node.check_backup_target(ask.path))
-        .on(&ACCEPT_BACKUP_LOSS, |ask| ask.node.accept_backup_loss(ask.path))
+        .on(&BACKUP_TARGETS, |ask| ask.host.backup_targets(ask.query))
+        .on(&ADD_BACKUP_TARGET, |ask| ask.host.add_backup_target(ask.body))
+        .on(&REMOVE_BACKUP_TARGET, |ask| ask.host.remove_backup_target(ask.path))
+        .on(&BACKUPS, |ask| ask.host.backups(ask.path, ask.query))
+        .on(&CREATE_BACKUP, |ask| ask.host.create_backup(ask.path, ask.body))
+        .on(&DELETE_BACKUP, |ask| ask.host.delete_backup(ask.path.0, ask.path.1))
+        .on(&RESTORE_BACKUP, |ask| ask.host.restore_backup(ask.path.0, ask.path.1, ask.body))
+        .on(&VERIFY_BACKUP, |ask| ask.host.verify_backup(ask.path, ask.body))
+        .on(&CHECK_BACKUP_TARGET, |ask| ask.host.check_backup_target(ask.path))
+        .on(&ACCEPT_BACKUP_LOSS, |ask| ask.host.accept_backup_loss(ask.path))
 }
 
 /// Resolves the name of a VM, or else of a volume. `vm:` or `volume:` selects the type.
@@ -82,7 +82,7 @@ fn new_password() -> String {
 }
 
 impl Context {
-    /// Starts a job as a task on this node.
+    /// Starts a job as a task on this host.
     pub(super) async fn begin_backup_job(&self, job: BackupJob) -> Result<Task, ApiError> {
         self.begin_backup_task(begin_command(&self.services, Some(self.caller()), job)).await
     }
@@ -101,7 +101,7 @@ impl Context {
             return Err(ApiError::new(ErrorKind::Invalid, "an existing repository keeps its chunk size")
                 .hint("omit --chunk-size"));
         }
-        // Only this request creates a repository. Afterwards, nodes use a folder only if the password opens one there.
+        // Only this request creates a repository. Afterwards, hosts use a folder only if the password opens one there.
         if location.starts_with('/') {
             self.services.config.paths.check_writable(self.caller(), &location).await?;
         }
@@ -141,13 +141,13 @@ impl Context {
         (new.repository, new.is_password_unconfirmed) = (id, is_new);
         self.propose(add(&new, backups.last().map_or(0, |backup| backup.sequence))).await?;
         self.audit(BackupAction::TargetAdded { name: name.clone(), location: new.location.clone() });
-        let failed_nodes = self.survey_backup_target(&name, &new, is_new, began).await;
+        let failed_hosts = self.survey_backup_target(&name, &new, is_new, began).await;
         let backups = backups.len() as u64;
         Ok(NewBackupTarget {
             target: target(&name, &new),
             created: is_new,
             backups,
-            failed_nodes,
+            failed_hosts,
             password: generated,
         })
     }

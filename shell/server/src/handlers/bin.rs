@@ -24,10 +24,10 @@ use tokio::time::{Instant, timeout_at};
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&BIN, |ask| ask.node.bin(ask.query))
-        .on(&RESTORE_FROM_BIN, |ask| ask.node.restore_from_bin(ask.path, ask.body))
-        .on(&DELETE_FROM_BIN, |ask| ask.node.delete_from_bin(ask.path))
-        .on(&HELD_SPACE, |ask| ask.node.held_space(ask.query))
+        .on(&BIN, |ask| ask.host.bin(ask.query))
+        .on(&RESTORE_FROM_BIN, |ask| ask.host.restore_from_bin(ask.path, ask.body))
+        .on(&DELETE_FROM_BIN, |ask| ask.host.delete_from_bin(ask.path))
+        .on(&HELD_SPACE, |ask| ask.host.held_space(ask.query))
 }
 
 fn entries(map: &ClusterMap) -> impl Iterator<Item = BinEntry> {
@@ -72,7 +72,7 @@ impl Context {
     }
 
     /// Reports where deleted volumes are, and what holds their space. Also updates the local map, so that the next
-    /// request to this node no longer finds them.
+    /// request to this host no longer finds them.
     pub(super) async fn show_deleted(&self, volumes: &[VolumeId]) -> Deleted {
         let map = self.newest_map().await;
         let found =

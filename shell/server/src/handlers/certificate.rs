@@ -18,9 +18,9 @@ use std::net::SocketAddr;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&CERTIFICATE, |ask| ask.node.certificate())
-        .on(&SET_CERTIFICATE, |ask| ask.node.set_certificate(ask.body))
-        .on(&REMOVE_CERTIFICATE, |ask| ask.node.remove_certificate())
+        .on(&CERTIFICATE, |ask| ask.host.certificate())
+        .on(&SET_CERTIFICATE, |ask| ask.host.set_certificate(ask.body))
+        .on(&REMOVE_CERTIFICATE, |ask| ask.host.remove_certificate())
 }
 
 impl Context {
@@ -51,7 +51,7 @@ impl Context {
     }
 }
 
-/// Serves the certificate of this node's map, until consensus ends.
+/// Serves the certificate of this host's map, until consensus ends.
 pub(crate) async fn follow_map(shared: &Shared) {
     let (mut maps, certificates) = (shared.control.map(), shared.identity.api_certificates());
     let mut served = None;
@@ -84,7 +84,7 @@ fn refusal(error: CertificateError) -> ApiError {
             ("chain", &format!("it was valid until {}, so renew it", format_utc(at.as_millis())))
         }
         E::NotYetValid { from, .. } => {
-            ("chain", &format!("check the node's clock, or wait until {}", format_utc(from.as_millis())))
+            ("chain", &format!("check the host's clock, or wait until {}", format_utc(from.as_millis())))
         }
         E::BadKey | E::EncryptedKey => ("key", "convert it with `openssl pkey -in FILE`"),
         E::UnsupportedKey => ("key", "use RSA with 2048, 3072 or 4096 bits, or ECDSA with P-256 or P-384"),
@@ -100,7 +100,7 @@ fn validated(request: &SetCertificate) -> Result<ConsoleCertificate, ApiError> {
     Ok(ConsoleCertificate { name, chain, key, valid_from, expires })
 }
 
-/// Describes the console of the node that listens on `api`.
+/// Describes the console of the host that listens on `api`.
 fn certificate_status(installed: Option<&ConsoleCertificate>, api: SocketAddr) -> CertificateStatus {
     let fingerprint = |der: &Vec<u8>| sha256(der).map(|byte| format!("{byte:02X}")).join(":");
     let certificate = installed.map(|installed| Certificate {

@@ -9,8 +9,8 @@ use holdfast_events::AccessAction;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&SET_CHAP, |ask| ask.node.set_chap(Some(ask.body)))
-        .on(&CLEAR_CHAP, |ask| ask.node.set_chap(None))
+        .on(&SET_CHAP, |ask| ask.host.set_chap(Some(ask.body)))
+        .on(&CLEAR_CHAP, |ask| ask.host.set_chap(None))
 }
 
 impl Context {

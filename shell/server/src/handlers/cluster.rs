@@ -10,32 +10,32 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Time for which the status waits for a new node's admission.
+/// Time for which the status waits for a new host's admission.
 const JOIN_WAIT: Duration = Duration::from_secs(15);
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes.on(&STATUS, |ask| ask.node.status())
+    routes.on(&STATUS, |ask| ask.host.status())
 }
 
 impl Context {
-    /// Waits until a new node has started in the map. Before that, its map describes no cluster, or calls it dead.
+    /// Waits until a new host has started in the map. Before that, its map describes no cluster, or calls it dead.
     async fn wait_until_joined(&self) -> Result<(), ApiError> {
         let (services, mut maps) = (&self.services, self.services.control.map());
         let joined =
-            maps.wait_for(|map| map.nodes.get(&services.node).is_some_and(|node| node.incarnation.0 > 0));
+            maps.wait_for(|map| map.hosts.get(&services.host).is_some_and(|host| host.incarnation.0 > 0));
         if !services.is_new.load(Ordering::Relaxed) || timeout(JOIN_WAIT, joined).await.is_ok() {
             return Ok(());
         }
         services.check_membership()?;
-        Err(ApiError::new(ErrorKind::Unavailable, "this node is still joining its cluster")
-            .hint("try again; if this lasts, check that the other nodes run, and reach this host's ports 7400 and 7401"))
+        Err(ApiError::new(ErrorKind::Unavailable, "this host is still joining its cluster")
+            .hint("try again; if this lasts, check that the other hosts run, and reach this host's ports 7400 and 7401"))
     }
 
     /// Returns the state of the cluster.
     pub(super) async fn status(self) -> Result<Status, ApiError> {
         self.wait_until_joined().await?;
         let services = &self.services;
-        // Skip the linearizable read if this node has no quorum or cannot write its Raft state, because
+        // Skip the linearizable read if this host has no quorum or cannot write its Raft state, because
         // the read would only wait.
         let fresh = match view::Connectivity::now(services).lost_majority() {
             true => None,
@@ -58,7 +58,7 @@ impl Context {
             services.control.leader(),
             &services.control.metrics().voters,
             alone.as_ref(),
-            services.node,
+            services.host,
             problems,
         );
         view::add_forecasts(services, &map, &mut status.pools);

@@ -4,11 +4,11 @@ use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::ApiError;
 use holdfast_api::cpu::{CPUS, CpuBaseline, Cpus, HostHardware, UPDATE_CPU_BASELINES};
-use holdfast_cluster::{ClusterMap, Command, GuestCpu, HostCpu, Node, NodeCommand};
+use holdfast_cluster::{ClusterMap, Command, GuestCpu, Host, HostCommand, HostCpu};
 use holdfast_events::ClusterAction;
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes.on(&CPUS, |ask| ask.node.cpus()).on(&UPDATE_CPU_BASELINES, |ask| ask.node.update_cpu_baselines())
+    routes.on(&CPUS, |ask| ask.host.cpus()).on(&UPDATE_CPU_BASELINES, |ask| ask.host.update_cpu_baselines())
 }
 
 impl Context {
@@ -17,7 +17,7 @@ impl Context {
     }
 
     async fn update_cpu_baselines(self) -> Result<Cpus, ApiError> {
-        self.propose(Command::Node(NodeCommand::UpdateCpuBaselines)).await?;
+        self.propose(Command::Host(HostCommand::UpdateCpuBaselines)).await?;
         let cpus = show(&*self.newest_map().await);
         self.audit(ClusterAction::CpuBaselinesSet {
             models: cpus.baselines.iter().map(|it| it.model.clone()).collect(),
@@ -29,7 +29,7 @@ impl Context {
 fn show(map: &ClusterMap) -> Cpus {
     Cpus {
         baselines: map.common_cpus().values().map(|common| baseline(map, common)).collect(),
-        hosts: map.members().filter_map(|node| hardware(map, node)).collect(),
+        hosts: map.members().filter_map(|host| hardware(map, host)).collect(),
     }
 }
 
@@ -47,10 +47,10 @@ fn baseline(map: &ClusterMap, common: &GuestCpu) -> CpuBaseline {
     }
 }
 
-pub(super) fn hardware(map: &ClusterMap, node: &Node) -> Option<HostHardware> {
-    let host = node.capabilities.as_ref()?;
+pub(super) fn hardware(map: &ClusterMap, member: &Host) -> Option<HostHardware> {
+    let host = member.capabilities.as_ref()?;
     Some(HostHardware {
-        name: node.name.clone(),
+        name: member.name.clone(),
         processor: host.cpu.name.clone(),
         cpus: host.cpus,
         memory: u64::from(host.memory_mib) << 20,

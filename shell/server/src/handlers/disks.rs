@@ -6,8 +6,8 @@ use futures::FutureExt;
 use holdfast_api::disks::{
     ADD_DISK, AddDisk, DISK, DISKS, Disk, EVACUATE_DISK, LOSE_DISK, REMOVE_DISK, SetEvacuation,
 };
+use holdfast_api::hosts::DeclareLost;
 use holdfast_api::list::{List, ListQuery};
-use holdfast_api::nodes::DeclareLost;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, DEFAULT_POOL, DiskCommand, DiskState, ObjectType, segments_needing_disk,
@@ -30,16 +30,16 @@ const OPEN_WAIT: Duration = Duration::from_secs(20);
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&DISKS, |ask| ask.node.disks(ask.query))
-        .on(&DISK, |ask| ask.node.disk(ask.path))
-        .on(&ADD_DISK, |ask| ask.node.add_disk(ask.body))
-        .on(&LOSE_DISK, |ask| ask.node.lose_disk(ask.path, ask.body))
-        .on(&EVACUATE_DISK, |ask| ask.node.evacuate_disk(ask.path, ask.body))
-        .on(&REMOVE_DISK, |ask| ask.node.remove_disk(ask.path))
+        .on(&DISKS, |ask| ask.host.disks(ask.query))
+        .on(&DISK, |ask| ask.host.disk(ask.path))
+        .on(&ADD_DISK, |ask| ask.host.add_disk(ask.body))
+        .on(&LOSE_DISK, |ask| ask.host.lose_disk(ask.path, ask.body))
+        .on(&EVACUATE_DISK, |ask| ask.host.evacuate_disk(ask.path, ask.body))
+        .on(&REMOVE_DISK, |ask| ask.host.remove_disk(ask.path))
 }
 
 impl Context {
-    /// Finds a disk by ID, ID prefix or path. If several disks have the same path, this node's disks take
+    /// Finds a disk by ID, ID prefix or path. If several disks have the same path, this host's disks take
     /// precedence.
     fn find_disk(&self, text: &str) -> Result<holdfast_cluster::Disk, ApiError> {
         let map = self.services.map();
@@ -49,7 +49,7 @@ impl Context {
         };
         let mut found = all(&|d| d.id.to_string().starts_with(&start));
         if found.is_empty() {
-            found = all(&|d| d.path == text && d.node == self.services.node);
+            found = all(&|d| d.path == text && d.host == self.services.host);
         }
         if found.is_empty() {
             found = all(&|d| d.path == text);
@@ -58,7 +58,7 @@ impl Context {
             [] => Err(ApiError::not_found(ObjectType::Disk, text)),
             [disk] => Ok(disk.clone()),
             _ => {
-                let each = found.iter().map(|d| format!("{} on node {}", d.id, d.node)).collect::<Vec<_>>();
+                let each = found.iter().map(|d| format!("{} on host {}", d.id, d.host)).collect::<Vec<_>>();
                 let what = format!("{text:?} matches {} disks: {}", found.len(), each.join(", "));
                 Err(ApiError::new(ErrorKind::Invalid, what).hint("specify the full disk ID"))
             }
@@ -66,9 +66,9 @@ impl Context {
     }
 
     async fn take_disk_out(&self, text: &str) -> Result<(), ApiError> {
-        let holdfast_cluster::Disk { id: disk, node, path, .. } = self.find_disk(text)?;
+        let holdfast_cluster::Disk { id: disk, host, path, .. } = self.find_disk(text)?;
         self.propose(Command::Disk(DiskCommand::Remove { disk })).await?;
-        self.audit(ClusterAction::DiskRemoved { disk, path, node });
+        self.audit(ClusterAction::DiskRemoved { disk, path, host });
         Ok(())
     }
 
@@ -77,7 +77,7 @@ impl Context {
         let services = &self.services;
         services.config.paths.check_disk(self.caller(), &request.path, request.wipe).await?;
         path_job::check_disk_answers(&request.path).await?;
-        // Another node may have created the pool a moment ago.
+        // Another host may have created the pool a moment ago.
         let map = self.confirmed_map().await?;
         let (spec, wipe) =
             (DiskSpec { path: PathBuf::from(&request.path), size: request.size }, request.wipe);
@@ -94,7 +94,7 @@ impl Context {
         }
         let mut disks = services.disks.lock().await;
         let adding =
-            Arc::new(PreparingDisk { node: services.node, path: spec.path.clone(), pool: pool.clone() });
+            Arc::new(PreparingDisk { host: services.host, path: spec.path.clone(), pool: pool.clone() });
         services.adding.announce(&adding);
         let claimed = on_disk_thread(move || spec.claim(wipe)).await?;
         let map = self.confirmed_map().await?;
@@ -119,7 +119,7 @@ impl Context {
         map.disks.get(&disk.id).map(|d| view::disk(&map, d)).ok_or_else(unexpected_result)
     }
 
-    /// Opens a disk of this cluster at a path where its node has not looked for it.
+    /// Opens a disk of this cluster at a path where its host has not looked for it.
     async fn take_disk_back(
         self,
         known: &holdfast_cluster::Disk,
@@ -128,9 +128,9 @@ impl Context {
     ) -> Result<Disk, ApiError> {
         let (services, id) = (&self.services, known.id);
         let what = format!("{} holds disk {id}", path.display());
-        if known.node != services.node {
-            return Err(refused(format!("{what}, which belongs to node {}", known.node)).hint(format!(
-                "return it to that node, or give up its content with `holdfast disk lost {id}`"
+        if known.host != services.host {
+            return Err(refused(format!("{what}, which belongs to host {}", known.host)).hint(format!(
+                "return it to that host, or give up its content with `holdfast disk lost {id}`"
             )));
         }
         if known.serves() {
@@ -150,7 +150,7 @@ impl Context {
         };
         if timeout(OPEN_WAIT, services.control.map().wait_for(is_opened).map(drop)).await.is_err() {
             return Err(ApiError::new(ErrorKind::Unavailable, format!("{what}, which has not opened yet"))
-                .hint("the node keeps trying; see `holdfast disk ls` and `holdfast events`"));
+                .hint("the host keeps trying; see `holdfast disk ls` and `holdfast events`"));
         }
         self.disk(id.to_string()).await
     }
@@ -158,7 +158,7 @@ impl Context {
     async fn disks(self, query: ListQuery) -> Result<List<Disk>, ApiError> {
         let (map, to_come) = self.map_and_preparing_disks().await;
         let all = view::disks(&map, map.disks.values()).chain(to_come).collect();
-        query.page(all, map.version, |disk: &Disk| format!("{:05} {} {}", disk.node, disk.path, disk.id))
+        query.page(all, map.version, |disk: &Disk| format!("{:05} {} {}", disk.host, disk.path, disk.id))
     }
 
     /// Returns a disk by ID, unique ID prefix or path.
@@ -168,17 +168,17 @@ impl Context {
 
     /// Declares an out-of-service disk permanently lost. `disk` is resolved as in [`Disks::disk`].
     async fn lose_disk(self, disk: String, request: DeclareLost) -> Result<(), ApiError> {
-        let holdfast_cluster::Disk { id: disk, node, path, .. } = self.find_disk(&disk)?;
+        let holdfast_cluster::Disk { id: disk, host, path, .. } = self.find_disk(&disk)?;
         self.propose(Command::Disk(DiskCommand::Lost { disk, accept_loss: request.accept_loss })).await?;
-        self.audit(ClusterAction::DiskLost { disk, path, node, accept_loss: request.accept_loss });
+        self.audit(ClusterAction::DiskLost { disk, path, host, accept_loss: request.accept_loss });
         Ok(())
     }
 
     /// Starts or cancels an evacuation. `disk` is resolved as in [`Disks::disk`].
     async fn evacuate_disk(self, disk: String, request: SetEvacuation) -> Result<Disk, ApiError> {
-        let holdfast_cluster::Disk { id: disk, node, path, .. } = self.find_disk(&disk)?;
+        let holdfast_cluster::Disk { id: disk, host, path, .. } = self.find_disk(&disk)?;
         self.propose(Command::Disk(DiskCommand::Evacuate { disk, on: request.on })).await?;
-        self.audit(ClusterAction::DiskEvacuation { disk, path, node, on: request.on });
+        self.audit(ClusterAction::DiskEvacuation { disk, path, host, on: request.on });
         let map = self.newest_map().await;
         map.disks.get(&disk).map(|d| view::disk(&map, d)).ok_or_else(unexpected_result)
     }
@@ -228,7 +228,7 @@ pub(super) fn check_may_wipe(map: &ClusterMap, id: DiskId) -> Result<(), ApiErro
         DiskState::Missing => (
             "is still part of this cluster",
             format!(
-                "on its node, `holdfast disk add PATH` takes it back with its data; `holdfast disk lost {id}` gives it up"
+                "on its host, `holdfast disk add PATH` takes it back with its data; `holdfast disk lost {id}` gives it up"
             ),
         ),
         _ => (
@@ -236,6 +236,6 @@ pub(super) fn check_may_wipe(map: &ClusterMap, id: DiskId) -> Result<(), ApiErro
             format!("use another disk, or give up its content first with `holdfast disk lost {id}`"),
         ),
     };
-    Err(refused(format!("disk {id} ({} on node {}) {why} and was not wiped", disk.path, disk.node))
+    Err(refused(format!("disk {id} ({} on host {}) {why} and was not wiped", disk.path, disk.host))
         .hint(next))
 }

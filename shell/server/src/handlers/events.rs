@@ -1,4 +1,4 @@
-//! API handlers that merge the events of all nodes into one list.
+//! API handlers that merge the events of all hosts into one list.
 
 use crate::context::Context;
 use crate::routes::Routes;
@@ -6,69 +6,69 @@ use futures::stream::{self, BoxStream, StreamExt};
 use holdfast_api::events::{EVENTS, Event, EventCursor, EventQuery, Events, FOLLOW_EVENTS};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_control::event_log::LogQuery;
-use holdfast_control::node_requests::{NodeAnswer, NodeRequest};
+use holdfast_control::host_requests::{HostAnswer, HostRequest};
 use holdfast_control::peers::Answers;
 use holdfast_control::{unix_seconds, view};
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Default number of events to read from each node.
-const DEFAULT_EVENTS_PER_NODE: usize = 1000;
-/// Timeout for a node's reply. The events of a slower node are omitted.
+/// Default number of events to read from each host.
+const DEFAULT_EVENTS_PER_HOST: usize = 1000;
+/// Timeout for a host's reply. The events of a slower host are omitted.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
-/// Interval at which other nodes are polled for new events.
+/// Interval at which other hosts are polled for new events.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&EVENTS, |ask| ask.node.events(ask.query))
-        .stream(&FOLLOW_EVENTS, |ask| ask.node.follow_events(ask.query))
+        .on(&EVENTS, |ask| ask.host.events(ask.query))
+        .stream(&FOLLOW_EVENTS, |ask| ask.host.follow_events(ask.query))
 }
 
 impl Context {
-    /// Returns the events after the cursor `read_to`. For nodes that are not in the cursor, skips events
+    /// Returns the events after the cursor `read_to`. For hosts that are not in the cursor, skips events
     /// before `since_ms`.
     async fn events_after(&self, read_to: &EventCursor, query: &EventQuery, since_ms: u64) -> Events {
         let map = view::observed_map(&self.services);
-        let nodes = map.nodes.keys().copied().filter(|node| query.node.is_none_or(|only| node.0 == only));
-        let last = Some(query.last.unwrap_or(DEFAULT_EVENTS_PER_NODE));
-        // A follower reads all later events, so that its cursor advances and no node searches its files again.
+        let hosts = map.hosts.keys().copied().filter(|host| query.host.is_none_or(|only| host.0 == only));
+        let last = Some(query.last.unwrap_or(DEFAULT_EVENTS_PER_HOST));
+        // A follower reads all later events, so that its cursor advances and no host searches its files again.
         let about = query.about.clone().filter(|_| since_ms == 0);
-        let request = |node: NodeId| {
-            NodeRequest::Events(LogQuery {
-                since: read_to.0.get(&node.0).copied(),
+        let request = |host: HostId| {
+            HostRequest::Events(LogQuery {
+                since: read_to.0.get(&host.0).copied(),
                 last,
                 about: about.clone(),
             })
         };
-        let read = |_, answer| if let NodeAnswer::Events(events) = answer { events } else { None };
+        let read = |_, answer| if let HostAnswer::Events(events) = answer { events } else { None };
         let Answers { answered, silent } =
-            self.services.peers.ask_nodes(&map, nodes.collect(), REPLY_TIMEOUT, request, read).await;
-        let silent = silent.iter().map(|node| node.0).collect();
+            self.services.peers.ask_hosts(&map, hosts.collect(), REPLY_TIMEOUT, request, read).await;
+        let silent = silent.iter().map(|host| host.0).collect();
         let mut items: Vec<Event> = answered.into_values().flatten().collect();
         let mut next = read_to.clone();
         items.iter().for_each(|event| next.advance(event));
         items.retain(|event| {
-            let is_known = read_to.0.contains_key(&event.node);
+            let is_known = read_to.0.contains_key(&event.host);
             event.time_ms >= query.since_ms.unwrap_or(0) && (is_known || event.time_ms >= since_ms)
         });
         items.retain(|event| query.about.as_ref().is_none_or(|object| event.is_about(object)));
-        items.sort_by_key(|event| (event.time_ms, event.node, event.seq));
+        items.sort_by_key(|event| (event.time_ms, event.host, event.seq));
         let surplus = items.len().saturating_sub(query.last.unwrap_or(usize::MAX));
         items.drain(..surplus);
-        Events { items, next: next.to_string(), unreachable_nodes: silent }
+        Events { items, next: next.to_string(), unreachable_hosts: silent }
     }
 
-    /// Returns events from all responding nodes, oldest first.
+    /// Returns events from all responding hosts, oldest first.
     async fn events(self, query: EventQuery) -> Result<Events, ApiError> {
         Ok(self.events_after(&read_to(&query)?, &query, 0).await)
     }
 
     /// Streams past events and then new events, until the stream is dropped.
     async fn follow_events(self, query: EventQuery) -> Result<BoxStream<'static, Event>, ApiError> {
-        let mut follower = Follower { node: self.clone(), read_to: read_to(&query)?, query, since_ms: 0 };
-        // Until the cursor has caught up, a poll may search the files of all nodes. That takes up to two polls, which
+        let mut follower = Follower { host: self.clone(), read_to: read_to(&query)?, query, since_ms: 0 };
+        // Until the cursor has caught up, a poll may search the files of all hosts. That takes up to two polls, which
         // must happen within the caller's turn.
         let mut past = follower.poll().await;
         past.extend(follower.poll().await);
@@ -80,7 +80,7 @@ impl Context {
 fn read_to(query: &EventQuery) -> Result<EventCursor, ApiError> {
     if let Some(object) = query.about.as_ref().filter(|object| !object.contains(':')) {
         let error = ApiError::new(ErrorKind::Invalid, format!("the object {object:?} has no type"));
-        return Err(error.hint("write it as vm:web, volume:data or node:3").field("about"));
+        return Err(error.hint("write it as vm:web, volume:data or host:3").field("about"));
     }
     let text = query.after.as_deref().unwrap_or_default();
     EventCursor::parse(text).ok_or_else(|| {
@@ -93,7 +93,7 @@ fn read_to(query: &EventQuery) -> Result<EventCursor, ApiError> {
 
 /// The cursor and query of a client that follows the event stream.
 struct Follower {
-    node: Context,
+    host: Context,
     read_to: EventCursor,
     query: EventQuery,
     /// Time of the last poll, in Unix milliseconds. Zero before the first poll.
@@ -102,7 +102,7 @@ struct Follower {
 
 impl Follower {
     async fn poll(&mut self) -> Vec<Event> {
-        let events = self.node.events_after(&self.read_to, &self.query, self.since_ms).await;
+        let events = self.host.events_after(&self.read_to, &self.query, self.since_ms).await;
         self.since_ms = self.since_ms.max(unix_seconds().as_millis());
         // The limits of the query apply only to the first response.
         (self.query.last, self.query.since_ms) = (None, None);
@@ -111,10 +111,10 @@ impl Follower {
     }
 
     async fn next(mut self) -> Option<(stream::Iter<std::vec::IntoIter<Event>>, Self)> {
-        let mut news = self.node.services.events.log().subscribe();
+        let mut news = self.host.services.events.log().subscribe();
         loop {
-            // Wait for the next poll, or until this node logs an event. The result can be ignored,
-            // because the event log's channel stays open as long as the node runs.
+            // Wait for the next poll, or until this host logs an event. The result can be ignored,
+            // because the event log's channel stays open as long as the host runs.
             let _ = timeout(POLL_INTERVAL, news.changed()).await;
             news.borrow_and_update();
             let events = self.poll().await;

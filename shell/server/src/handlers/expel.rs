@@ -1,39 +1,39 @@
-//! The API handler that expels a node (docs/decisions/0083).
+//! The API handler that expels a host (docs/decisions/0083).
 //!
-//! The expulsion is one command. The nodes derive all else from the map, so the handler only checks and waits.
+//! The expulsion is one command. The hosts derive all else from the map, so the handler only checks and waits.
 
 use crate::context::Context;
 use crate::routes::Routes;
-use holdfast_api::nodes::{EXPEL_NODE, Expulsion};
+use holdfast_api::hosts::{EXPEL_HOST, Expulsion};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, CommandError, DesiredState, NodeCommand, apply, losses};
+use holdfast_cluster::{ClusterMap, Command, CommandError, DesiredState, HostCommand, apply, losses};
 use holdfast_consensus::MembershipStatus;
-use holdfast_control::node_requests::{NodeAnswer, NodeRequest};
+use holdfast_control::host_requests::{HostAnswer, HostRequest};
 use holdfast_control::peers::REPORT_TIMEOUT;
 use holdfast_control::rejection::rejected;
 use holdfast_control::view::{Connectivity, map_with_silent_down};
 use holdfast_control::{RETRY_DELAY, admin, unix_seconds};
 use holdfast_director::outage::{has_majority_without, hosts_needed_without, volumes_blocked_without};
 use holdfast_events::ClusterAction;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Time for the command and its effects. It covers the election that follows if the node was the leader.
+/// Time for the command and its effects. It covers the election that follows if the host was the leader.
 const EXPEL_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes.on(&EXPEL_NODE, |ask| ask.node.expel_node(ask.path, ask.body.accept_loss))
+    routes.on(&EXPEL_HOST, |ask| ask.host.expel_host(ask.path, ask.body.accept_loss))
 }
 
-fn command(node: NodeId, accept_loss: bool) -> Command {
-    Command::Node(NodeCommand::Expel { node, accept_loss, now: unix_seconds() })
+fn command(host: HostId, accept_loss: bool) -> Command {
+    Command::Host(HostCommand::Expel { host, accept_loss, now: unix_seconds() })
 }
 
 /// Predicts the effects. Fails if they include a loss that the caller has not accepted.
-fn predict(map: &ClusterMap, node: NodeId, accept_loss: bool) -> Result<Expulsion, ApiError> {
+fn predict(map: &ClusterMap, host: HostId, accept_loss: bool) -> Result<Expulsion, ApiError> {
     let mut after = map.clone();
-    apply(&mut after, command(node, true)).map_err(rejected)?;
+    apply(&mut after, command(host, true)).map_err(rejected)?;
     let known = losses(map);
     let lost = Vec::from_iter(losses(&after).into_iter().filter(|loss| !known.contains(loss)));
     let segments = lost.iter().map(|loss| loss.gone + loss.in_doubt).sum();
@@ -44,66 +44,66 @@ fn predict(map: &ClusterMap, node: NodeId, accept_loss: bool) -> Result<Expulsio
              until other copies are in sync, move the data with `holdfast disk evacuate`, or add --accept-loss"
         )));
     }
-    let blocked = volumes_blocked_without(map, node);
+    let blocked = volumes_blocked_without(map, host);
     let blocked = blocked.iter().filter_map(|volume| Some(map.volumes.get(volume)?.name.clone()));
     let running = map.real_vms().filter(|vm| vm.wanted == DesiredState::Running);
     let revoked =
-        map.api_tokens.values().filter(|token| token.ends_with_expulsion() && !map.is_expelled(node));
+        map.api_tokens.values().filter(|token| token.ends_with_expulsion() && !map.is_expelled(host));
     Ok(Expulsion {
-        id: node.0,
-        name: map.host_name(node),
+        id: host.0,
+        name: map.host_name(host),
         vms: running
-            .filter(|vm| vm.run.is_some_and(|run| run.node == node))
+            .filter(|vm| vm.run.is_some_and(|run| run.host == host))
             .map(|vm| vm.name.clone())
             .collect(),
         waiting_volumes: blocked.filter(|name| !lost_volumes.contains(name)).collect(),
         lost_volumes,
-        needs_host: map.volume_needing_node(node).is_some(),
+        needs_host: map.volume_needing_host(host).is_some(),
         revoked_tokens: revoked.map(|token| token.name.clone()).collect(),
-        unconfirmed_nodes: Vec::new(),
+        unconfirmed_hosts: Vec::new(),
     })
 }
 
 impl Context {
-    async fn expel_node(self, name: String, accept_loss: bool) -> Result<Expulsion, ApiError> {
+    async fn expel_host(self, name: String, accept_loss: bool) -> Result<Expulsion, ApiError> {
         let deadline = Instant::now() + EXPEL_TIMEOUT;
         self.services.check_membership()?;
         let map = self.newest_map().await;
-        let node = self.find_node(&name)?;
-        self.check_majority_without(node)?;
-        let effects = predict(&map, node, accept_loss)?;
-        self.commit_expulsion(node, accept_loss, deadline).await?;
+        let host = self.find_host(&name)?;
+        self.check_majority_without(host)?;
+        let effects = predict(&map, host, accept_loss)?;
+        self.commit_expulsion(host, accept_loss, deadline).await?;
         if self.caller().dry_run {
             return Ok(effects);
         }
-        if !map.is_expelled(node) {
-            self.audit(ClusterAction::NodeExpelled { node, name: effects.name.clone(), accept_loss });
+        if !map.is_expelled(host) {
+            self.audit(ClusterAction::HostExpelled { host, name: effects.name.clone(), accept_loss });
         }
-        // An expelled node can observe nothing more.
-        if node != self.services.node {
-            self.wait_for_vote_and_token(node, deadline).await?;
+        // An expelled host can observe nothing more.
+        if host != self.services.host {
+            self.wait_for_vote_and_token(host, deadline).await?;
         }
-        Ok(Expulsion { unconfirmed_nodes: self.unconfirmed_nodes(node).await, ..effects })
+        Ok(Expulsion { unconfirmed_hosts: self.unconfirmed_hosts(host).await, ..effects })
     }
 
-    /// Refuses an expulsion after which the other voters could not even remove the node's vote.
-    fn check_majority_without(&self, node: NodeId) -> Result<(), ApiError> {
+    /// Refuses an expulsion after which the other voters could not even remove the host's vote.
+    fn check_majority_without(&self, host: HostId) -> Result<(), ApiError> {
         let map = map_with_silent_down(&self.services, &Connectivity::now(&self.services));
         let mut sets = self.services.control.voter_sets().into_iter().map(Vec::from_iter);
-        let Some(voters) = sets.find(|voters| !has_majority_without(&map, voters, node)) else {
+        let Some(voters) = sets.find(|voters| !has_majority_without(&map, voters, host)) else {
             return Ok(());
         };
         let what = format!(
-            "{} was not expelled, because the other running nodes are no majority of the {} voters",
-            map.host_name(node),
+            "{} was not expelled, because the other running hosts are no majority of the {} voters",
+            map.host_name(host),
             voters.len()
         );
-        let hosts = match hosts_needed_without(&map, &voters, node) {
+        let hosts = match hosts_needed_without(&map, &voters, host) {
             1 => "1 host".into(),
             count => format!("{count} hosts"),
         };
         Err(ApiError::new(ErrorKind::Refused, what).hint(format!(
-            "start the nodes that are down, or add {hosts}; otherwise switch this host off, run `holdfast \
+            "start the hosts that are down, or add {hosts}; otherwise switch this host off, run `holdfast \
              recover` on another one, and repeat the command"
         )))
     }
@@ -111,14 +111,14 @@ impl Context {
     /// Repeats the proposal until its outcome is known, because the expulsion may close the connection of its answer.
     async fn commit_expulsion(
         &self,
-        node: NodeId,
+        host: HostId,
         accept_loss: bool,
         deadline: Instant,
     ) -> Result<(), ApiError> {
         let status = self.services.control.membership_status();
         loop {
-            let Err(error) = self.propose(command(node, accept_loss)).await else { return Ok(()) };
-            if node == self.services.node && *status.borrow() == MembershipStatus::Removed {
+            let Err(error) = self.propose(command(host, accept_loss)).await else { return Ok(()) };
+            if host == self.services.host && *status.borrow() == MembershipStatus::Removed {
                 return Ok(());
             }
             if !matches!(error.kind, ErrorKind::Unknown | ErrorKind::Unavailable)
@@ -129,15 +129,15 @@ impl Context {
         }
     }
 
-    async fn wait_for_vote_and_token(&self, node: NodeId, deadline: Instant) -> Result<(), ApiError> {
+    async fn wait_for_vote_and_token(&self, host: HostId, deadline: Instant) -> Result<(), ApiError> {
         let services = &self.services;
-        while !services.map().is_former_member(node)
-            || services.control.metrics().voters.contains(&node)
+        while !services.map().is_former_member(host)
+            || services.control.metrics().voters.contains(&host)
             || admin::current(services).await.is_none()
         {
             if Instant::now() >= deadline {
                 let what = format!(
-                    "node {node} is expelled, but it still has a vote or the new admin token is missing"
+                    "host {host} is expelled, but it still has a vote or the new admin token is missing"
                 );
                 return Err(ApiError::new(ErrorKind::Unknown, what)
                     .hint("the leader keeps trying; see `holdfast status`, and repeat the command"));
@@ -147,14 +147,14 @@ impl Context {
         Ok(())
     }
 
-    async fn unconfirmed_nodes(&self, node: NodeId) -> Vec<String> {
+    async fn unconfirmed_hosts(&self, host: HostId) -> Vec<String> {
         let map = self.services.map();
-        let others = map.members().map(|other| other.id).filter(|other| *other != node).collect();
+        let others = map.members().map(|other| other.id).filter(|other| *other != host).collect();
         let read = |_, answer| {
-            matches!(answer, NodeAnswer::Members(roster) if roster.has_removed(node)).then_some(())
+            matches!(answer, HostAnswer::Members(roster) if roster.has_removed(host)).then_some(())
         };
         let asked =
-            self.services.peers.ask_nodes(&map, others, REPORT_TIMEOUT, |_| NodeRequest::Members, read).await;
+            self.services.peers.ask_hosts(&map, others, REPORT_TIMEOUT, |_| HostRequest::Members, read).await;
         asked.silent.into_iter().map(|other| map.host_name(other)).collect()
     }
 }

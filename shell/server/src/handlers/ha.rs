@@ -10,30 +10,30 @@ use holdfast_control::{unix_seconds, view};
 use holdfast_director::ha;
 use holdfast_director::outage::has_majority_without;
 use holdfast_events::ClusterAction;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&HA, |ask| ask.node.ha())
-        .on(&CHANGE_HA, |ask| ask.node.change_ha(ask.body))
-        .on(&WHAT_IF, |ask| ask.node.what_if(ask.path))
-        .on(&DISARM, |ask| ask.node.disarm(ask.body))
+        .on(&HA, |ask| ask.host.ha())
+        .on(&CHANGE_HA, |ask| ask.host.change_ha(ask.body))
+        .on(&WHAT_IF, |ask| ask.host.what_if(ask.path))
+        .on(&DISARM, |ask| ask.host.disarm(ask.body))
 }
 
-fn status(map: &ClusterMap, voters: &[NodeId]) -> HaStatus {
+fn status(map: &ClusterMap, voters: &[HostId]) -> HaStatus {
     let now = unix_seconds();
     let mut losses: Vec<HostLoss> = Vec::new();
-    for (node, leaves) in ha::unprotected_vms(map, voters, now) {
-        match losses.last_mut().filter(|loss| loss.node == node.0) {
+    for (host, leaves) in ha::unprotected_vms(map, voters, now) {
+        match losses.last_mut().filter(|loss| loss.host == host.0) {
             Some(loss) => loss.vms.push(leaving(leaves)),
-            None => losses.push(HostLoss { node: node.0, vms: vec![leaving(leaves)] }),
+            None => losses.push(HostLoss { host: host.0, vms: vec![leaving(leaves)] }),
         }
     }
     HaStatus {
         disarmed_until_ms: Some(map.disarmed_until.as_millis()).filter(|_| map.disarmed_until > now),
         takeover_seconds: map.takeover_time().as_millis() / 1000,
         unprotected_vms: losses,
-        failure_loses_majority: voters.iter().any(|node| !has_majority_without(map, voters, *node)),
+        failure_loses_majority: voters.iter().any(|host| !has_majority_without(map, voters, *host)),
     }
 }
 
@@ -43,11 +43,11 @@ impl Context {
         Ok(status(&view::observed_map(&self.services), &self.services.control.metrics().voters))
     }
 
-    /// Predicts what would happen to the VMs of a node if it failed. `node` is an ID or a name.
-    async fn what_if(self, node: String) -> Result<HostLoss, ApiError> {
-        let (map, node) = (view::observed_map(&self.services), self.find_node(&node)?);
-        let vms = ha::predict_failover(&map, &self.services.control.metrics().voters, node, unix_seconds());
-        Ok(HostLoss { node: node.0, vms: vms.into_iter().map(leaving).collect() })
+    /// Predicts what would happen to the VMs of a host if it failed. `host` is an ID or a name.
+    async fn what_if(self, host: String) -> Result<HostLoss, ApiError> {
+        let (map, host) = (view::observed_map(&self.services), self.find_host(&host)?);
+        let vms = ha::predict_failover(&map, &self.services.control.metrics().voters, host, unix_seconds());
+        Ok(HostLoss { host: host.0, vms: vms.into_iter().map(leaving).collect() })
     }
 
     async fn change_ha(self, ChangeHa { takeover_seconds: seconds }: ChangeHa) -> Result<HaStatus, ApiError> {

@@ -19,9 +19,9 @@ use holdfast_types::BLOCK_BYTES;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&IMAGES, |ask| ask.node.images(ask.query))
-        .on(&ADD_IMAGE, |ask| ask.node.add_image(ask.body))
-        .on(&DELETE_IMAGE, |ask| ask.node.delete_image(ask.path))
+        .on(&IMAGES, |ask| ask.host.images(ask.query))
+        .on(&ADD_IMAGE, |ask| ask.host.add_image(ask.body))
+        .on(&DELETE_IMAGE, |ask| ask.host.delete_image(ask.path))
 }
 
 impl Context {

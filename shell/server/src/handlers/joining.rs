@@ -7,7 +7,7 @@ use holdfast_api::joining::{CREATE_TOKEN, JOIN, JoinAnswer, JoinRequest, Peer, R
 use holdfast_api::token::{self, JOIN_TOKEN_HOURS, JoinToken, Secret};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AccessCommand, ClusterMap, Command, CommandError, CommandResult, DiskState, NewNode, Node, NodeCommand,
+    AccessCommand, ClusterMap, Command, CommandError, CommandResult, DiskState, Host, HostCommand, NewHost,
     TokenHash, TrustCommand, UnixSeconds,
 };
 use holdfast_control::rejection::{rejected, unexpected_result};
@@ -15,7 +15,7 @@ use holdfast_control::{RETRY_DELAY, admin, unix_seconds};
 use holdfast_events::{AccessAction, ClusterAction};
 use holdfast_net::Authority;
 use holdfast_net::roster::key_hash;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes.on(&CREATE_TOKEN, |ask| ask.node.create_token()).on(&JOIN, |ask| ask.node.join(ask.body))
+    routes.on(&CREATE_TOKEN, |ask| ask.host.create_token()).on(&JOIN, |ask| ask.host.join(ask.body))
 }
 
 /// Start time of the last successful query for the newest map on behalf of an unknown join token.
@@ -32,12 +32,12 @@ pub(super) fn routes(routes: Routes) -> Routes {
 pub struct JoinLookup(tokio::sync::Mutex<Option<std::time::Instant>>);
 
 impl Context {
-    /// Fails unless the join token can admit a node, and returns the map that shows this. Anyone can send a
+    /// Fails unless the join token can admit a host, and returns the map that shows this. Anyone can send a
     /// join request, so a wrong token must not cause a write to the control plane.
     async fn check_token(&self, hash: TokenHash) -> Result<Arc<ClusterMap>, ApiError> {
         let arrived = Instant::now();
         if !self.services.map().tokens.contains_key(&hash) {
-            // The token may be so new that this node does not know it. All requests that are waiting share one
+            // The token may be so new that this host does not know it. All requests that are waiting share one
             // query to the leader.
             let mut last_lookup = self.server.joins.0.lock().await;
             let began = Instant::now();
@@ -48,9 +48,9 @@ impl Context {
         }
         let map = self.services.map();
         let token = map.tokens.get(&hash).ok_or_else(|| rejected(CommandError::NoSuchToken))?;
-        // A node may repeat its join until it first starts, or until the token expires.
-        let has_not_started = |node: &NodeId| map.nodes.get(node).is_some_and(|n| n.incarnation.0 == 0);
-        match token.used.filter(|node| !has_not_started(node)) {
+        // A host may repeat its join until it first starts, or until the token expires.
+        let has_not_started = |host: &HostId| map.hosts.get(host).is_some_and(|n| n.incarnation.0 == 0);
+        match token.used.filter(|host| !has_not_started(host)) {
             _ if token.expires <= unix_seconds() => Err(rejected(CommandError::TokenExpired)),
             Some(by) => Err(rejected(CommandError::TokenUsed { by })),
             None => Ok(map),
@@ -58,24 +58,24 @@ impl Context {
     }
 
     /// Refuses a rejoin that endangers the majority or the data. Returns the voters.
-    async fn check_rejoin(&self, rejoin: &Rejoin) -> Result<Vec<NodeId>, ApiError> {
-        let (node, voters) = (NodeId(rejoin.node), self.settled_voters().await?);
-        if !self.services.map().trusts_majority(&voters, &[node].into()) {
-            return Err(rejected(CommandError::RejoinNeedsMajority { node }));
+    async fn check_rejoin(&self, rejoin: &Rejoin) -> Result<Vec<HostId>, ApiError> {
+        let (host, voters) = (HostId(rejoin.host), self.settled_voters().await?);
+        if !self.services.map().trusts_majority(&voters, &[host].into()) {
+            return Err(rejected(CommandError::RejoinNeedsMajority { host }));
         }
-        // The node is stopped, so this proves a majority without it. Its own vote must not commit the command later.
+        // The host is stopped, so this proves a majority without it. Its own vote must not commit the command later.
         let map = self.confirmed_map().await?;
         let finding = match &rejoin.past {
-            _ if map.disks_of(node).all(|disk| disk.state == DiskState::Failed) => return Ok(voters),
-            Some(it) if !map.is_forked_by(node, (it.incarnation, it.boot_nonce), &it.incarnations) => {
+            _ if map.disks_of(host).all(|disk| disk.state == DiskState::Failed) => return Ok(voters),
+            Some(it) if !map.is_forked_by(host, (it.incarnation, it.boot_nonce), &it.incarnations) => {
                 return Ok(voters);
             }
             Some(_) => "ran in a fork of the cluster",
             None => "has an unreadable control database, and may have run in a fork of the cluster",
         };
-        let what = format!("{} {finding}, so its copies may hold an intruder's writes", map.host_name(node));
+        let what = format!("{} {finding}, so its copies may hold an intruder's writes", map.host_name(host));
         Err(ApiError::new(ErrorKind::Refused, what).hint(format!(
-            "give up its copies with `holdfast node lost {node}` on a running node, and repeat this command; \
+            "give up its copies with `holdfast host lost {host}` on a running host, and repeat this command; \
              see \"After a break-in\" in the manual"
         )))
     }
@@ -87,11 +87,11 @@ impl Context {
         let secret = Secret::from_hex(&request.secret).ok_or_else(|| bad("secret"))?;
         let key = token::from_hex(&request.public_key).ok_or_else(|| bad("public key"))?;
         let ip: std::net::IpAddr = request.address.parse().map_err(|_| bad("address"))?;
-        let address = std::net::SocketAddr::new(ip, request.node_port).to_string();
-        // The API opens before the first node has recorded the token that `holdfast init` printed. That has
-        // happened once any node has started.
+        let address = std::net::SocketAddr::new(ip, request.host_port).to_string();
+        // The API opens before the first host has recorded the token that `holdfast init` printed. That has
+        // happened once any host has started.
         let has_started = async {
-            while services.map().nodes.values().all(|node| node.incarnation.0 == 0) {
+            while services.map().hosts.values().all(|host| host.incarnation.0 == 0) {
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         };
@@ -102,7 +102,7 @@ impl Context {
         let hash = TokenHash(secret.hash());
         let before = self.check_token(hash).await?;
         let admin = admin::current(services).await.ok_or_else(|| {
-            let what = "this node does not have the cluster's admin token yet, which was just replaced";
+            let what = "this host does not have the cluster's admin token yet, which was just replaced";
             ApiError::new(ErrorKind::Unavailable, what).hint("try again in a moment")
         })?;
         if !request.disks_to_wipe.is_empty() {
@@ -111,36 +111,36 @@ impl Context {
             let mut known = map.disks.keys().filter(|id| ids.contains(&id.to_string()));
             known.try_for_each(|id| check_may_wipe(&map, *id))?;
         }
-        let new = NewNode { name: request.name.clone(), address, key: key_hash(&key) };
+        let new = NewHost { name: request.name.clone(), address, key: key_hash(&key) };
         let now = unix_seconds();
         let command = match &request.rejoin {
-            None => Command::Node(NodeCommand::Join { hash, now, node: new }),
+            None => Command::Host(HostCommand::Join { hash, now, host: new }),
             Some(it) if it.cluster == before.cluster.to_string() => {
                 Command::Access(AccessCommand::Trust(TrustCommand::Rejoin {
                     token: hash,
                     now,
-                    node: NodeId(it.node),
+                    host: HostId(it.host),
                     key: new.key,
                     voters: self.check_rejoin(it).await?,
                 }))
             }
             Some(_) => {
                 return Err(ApiError::new(ErrorKind::Refused, "the token belongs to another cluster")
-                    .hint("create one on a node of this host's cluster"));
+                    .hint("create one on a host of this host's cluster"));
             }
         };
-        let CommandResult::Node(node) = self.propose(command).await? else { return Err(unexpected_result()) };
+        let CommandResult::Host(host) = self.propose(command).await? else { return Err(unexpected_result()) };
         let internal = |e: &dyn std::fmt::Display| ApiError::new(ErrorKind::Internal, e.to_string());
         let authority = Authority::load(&services.dir.identity()).map_err(|e| internal(&e))?;
-        let certificate = authority.issue(node, &key).map_err(|e| internal(&e))?;
+        let certificate = authority.issue(host, &key).map_err(|e| internal(&e))?;
         match request.rejoin {
-            None => self.audit(ClusterAction::NodeJoined { node, name: request.name.clone() }),
-            Some(_) => self.audit(AccessAction::NodeRejoined { name: before.host_name(node) }),
+            None => self.audit(ClusterAction::HostJoined { host, name: request.name.clone() }),
+            Some(_) => self.audit(AccessAction::HostRejoined { name: before.host_name(host) }),
         }
         Ok(JoinAnswer {
             cluster: before.cluster.to_string(),
             cluster_name: before.name.clone(),
-            node: node.0,
+            host: host.0,
             certificate,
             authority: authority.certificate_pem().into(),
             authority_key: authority.key_pem(),
@@ -168,7 +168,7 @@ impl Context {
     }
 }
 
-/// Returns the details that a joining node needs about an existing node.
-fn peer(node: &Node) -> Peer {
-    Peer { address: node.address.clone(), key: node.key }
+/// Returns the details that a joining host needs about an existing host.
+fn peer(host: &Host) -> Peer {
+    Peer { address: host.address.clone(), key: host.key }
 }

@@ -6,19 +6,19 @@ use holdfast_api::login::{CREATE_LOGIN_LINK, CreateLoginLink, LoginLink, ME, Me}
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{AccessCommand, Command};
 use holdfast_control::access::Caller;
+use holdfast_control::host_requests::{HostAnswer, HostRequest};
 use holdfast_control::login_links::{ConsoleUser, Links};
-use holdfast_control::node_requests::{NodeAnswer, NodeRequest};
 use holdfast_control::peers::REPORT_TIMEOUT;
 use holdfast_control::unix_seconds;
 use holdfast_events::AccessAction;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
 /// Time for which a logout occupies a turn of its token. It limits a viewer's writes to the control plane.
 const LOGOUT_REST: Duration = Duration::from_secs(10);
 
-/// Limits the requests between nodes that strangers can cause with invented links.
+/// Limits the requests between hosts that strangers can cause with invented links.
 static FORWARDED_LINKS: Semaphore = Semaphore::const_new(2);
 
 pub(super) fn routes(routes: Routes) -> Routes {
@@ -27,25 +27,25 @@ pub(super) fn routes(routes: Routes) -> Routes {
         Me { actor: who, session_user, role, until_ms }
     };
     routes
-        .on(&CREATE_LOGIN_LINK, |ask| ask.node.create_login_link(ask.body))
+        .on(&CREATE_LOGIN_LINK, |ask| ask.host.create_login_link(ask.body))
         .on(&ME, move |ask| async move { Ok(me(ask.caller)) })
 }
 
 impl Context {
-    /// Redeems another node's link, because the certificate's name may lead a browser to any node.
-    async fn open_link_of(&self, creator: NodeId, proof: &str) -> Result<ConsoleUser, ApiError> {
+    /// Redeems another host's link, because the certificate's name may lead a browser to any host.
+    async fn open_link_of(&self, creator: HostId, proof: &str) -> Result<ConsoleUser, ApiError> {
         let _permit = FORWARDED_LINKS.acquire().await;
-        let request = |_| NodeRequest::OpenLoginLink { proof: proof.to_owned() };
-        let read = |_, answer| if let NodeAnswer::LoginLink(user) = answer { Some(user) } else { None };
+        let request = |_| HostRequest::OpenLoginLink { proof: proof.to_owned() };
+        let read = |_, answer| if let HostAnswer::LoginLink(user) = answer { Some(user) } else { None };
         let mut answers = self
             .services
             .peers
-            .ask_nodes(&self.services.map(), [creator].into(), REPORT_TIMEOUT, request, read)
+            .ask_hosts(&self.services.map(), [creator].into(), REPORT_TIMEOUT, request, read)
             .await;
         answers.answered.remove(&creator).ok_or_else(|| {
             ApiError::new(
                 ErrorKind::Unreachable,
-                format!("node {creator} created this link, but does not answer"),
+                format!("host {creator} created this link, but does not answer"),
             )
             .hint("run `holdfast console` on another host to get a new link")
         })?
@@ -57,7 +57,7 @@ impl Context {
         let certificate = map.console_certificate.as_deref();
         let key = self.services.accepted.session_key();
         let link =
-            self.services.links.create(self.caller(), request, self.services.node, api, certificate, &key)?;
+            self.services.links.create(self.caller(), request, self.services.host, api, certificate, &key)?;
         self.services
             .events
             .audit_login(self.caller(), AccessAction::LoginLinkCreated { role: link.role.to_string() });
@@ -71,7 +71,7 @@ impl Context {
         session_key: &str,
     ) -> Result<ConsoleUser, ApiError> {
         let proof = Links::proof(&code, session_key);
-        let guest = match Links::creator(&code).filter(|node| *node != self.services.node) {
+        let guest = match Links::creator(&code).filter(|host| *host != self.services.host) {
             Some(creator) => self.open_link_of(creator, &proof).await?,
             None => self.services.links.open(&proof)?,
         };
@@ -87,7 +87,7 @@ impl Context {
         Ok(guest)
     }
 
-    /// Ends the caller's session on all nodes.
+    /// Ends the caller's session on all hosts.
     pub(crate) async fn log_out(self) -> Result<(), ApiError> {
         let Some(session) = self.caller().session() else { return Ok(()) };
         let ticket = self.server.quotas.admit_always(self.caller());

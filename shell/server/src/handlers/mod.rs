@@ -17,6 +17,7 @@ mod disks;
 mod events;
 mod expel;
 mod ha;
+mod hosts;
 mod images;
 pub(crate) mod joining;
 mod login;
@@ -24,7 +25,6 @@ mod maintenance;
 mod named;
 mod network_check;
 mod networks;
-mod nodes;
 mod pools;
 mod preparing;
 mod rebalancing;
@@ -49,7 +49,7 @@ pub(crate) fn routes() -> Routes {
         cluster::routes,
         cluster_test::routes,
         cpu::routes,
-        nodes::routes,
+        hosts::routes,
         expel::routes,
         disks::routes,
         pools::routes,

@@ -1,15 +1,15 @@
-//! Resolves a name to a VM, a node or a volume, in this order of precedence. A prefix selects the type, as in
+//! Resolves a name to a VM, a host or a volume, in this order of precedence. A prefix selects the type, as in
 //! `volume:web`.
 
 use crate::context::Context;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Vm, Volume};
-use holdfast_types::{Growing, NodeId};
+use holdfast_types::{Growing, HostId};
 
 /// The object to which a name resolves.
 pub(super) enum Named<'a> {
     Vm(&'a Growing<Vm>),
-    Node(NodeId),
+    Host(HostId),
     Volume(&'a Volume),
 }
 
@@ -18,11 +18,11 @@ impl Context {
         let (noun, name) = text.split_once(':').unwrap_or(("", text));
         let may_be = |what: &str| noun.is_empty() || noun == what;
         let vm = || map.vm_named(name).filter(|_| may_be("vm")).map(Named::Vm);
-        let node = || self.find_node(name).ok().filter(|_| may_be("node")).map(Named::Node);
+        let host = || self.find_host(name).ok().filter(|_| may_be("host")).map(Named::Host);
         let volume = || map.volume_named(name).filter(|_| may_be("volume")).map(Named::Volume);
-        vm().or_else(node).or_else(volume).ok_or_else(|| {
-            let what = format!("no virtual machine, node or volume is named {text:?}");
-            let next = "`holdfast vm ls`, `holdfast node ls` and `holdfast volume ls` list them";
+        vm().or_else(host).or_else(volume).ok_or_else(|| {
+            let what = format!("no virtual machine, host or volume is named {text:?}");
+            let next = "`holdfast vm ls`, `holdfast host ls` and `holdfast volume ls` list them";
             ApiError::new(ErrorKind::NotFound, what).hint(next)
         })
     }

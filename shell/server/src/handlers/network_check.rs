@@ -7,7 +7,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_control::network_check::fetch_table;
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes.on(&NETWORK_CHECK, |ask| ask.node.network_check())
+    routes.on(&NETWORK_CHECK, |ask| ask.host.network_check())
 }
 
 impl Context {
@@ -15,7 +15,7 @@ impl Context {
     async fn network_check(self) -> Result<NetworkCheck, ApiError> {
         fetch_table(&self.services).await.ok_or_else(|| {
             ApiError::new(ErrorKind::Unreachable, "the leader, which checks the networks, does not answer")
-                .hint("ask another node; `holdfast status` shows which nodes this one reaches")
+                .hint("ask another host; `holdfast status` shows which hosts this one reaches")
         })
     }
 }

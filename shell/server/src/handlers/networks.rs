@@ -13,10 +13,10 @@ use holdfast_events::ClusterAction;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&NETWORKS, |ask| ask.node.networks(ask.query))
-        .on(&NETWORK, |ask| ask.node.network(ask.path))
-        .on(&ADD_NETWORK, |ask| ask.node.add_network(ask.body))
-        .on(&DELETE_NETWORK, |ask| ask.node.delete_network(ask.path))
+        .on(&NETWORKS, |ask| ask.host.networks(ask.query))
+        .on(&NETWORK, |ask| ask.host.network(ask.path))
+        .on(&ADD_NETWORK, |ask| ask.host.add_network(ask.body))
+        .on(&DELETE_NETWORK, |ask| ask.host.delete_network(ask.path))
 }
 
 impl Context {

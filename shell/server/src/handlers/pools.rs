@@ -11,10 +11,10 @@ use holdfast_events::ClusterAction;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&POOLS, |ask| ask.node.pools(ask.query))
-        .on(&CREATE_POOL, |ask| ask.node.create_pool(ask.body.name))
-        .on(&DELETE_POOL, |ask| ask.node.delete_pool(ask.path))
-        .on(&SET_RECLAIM, |ask| ask.node.set_reclaim(ask.path, ask.body))
+        .on(&POOLS, |ask| ask.host.pools(ask.query))
+        .on(&CREATE_POOL, |ask| ask.host.create_pool(ask.body.name))
+        .on(&DELETE_POOL, |ask| ask.host.delete_pool(ask.path))
+        .on(&SET_RECLAIM, |ask| ask.host.set_reclaim(ask.path, ask.body))
 }
 
 impl Context {

@@ -1,15 +1,15 @@
-//! Asks the nodes which disks they are preparing, so that a request can list them or wait for them.
+//! Asks the hosts which disks they are preparing, so that a request can list them or wait for them.
 
 use crate::context::Context;
 use holdfast_api::ApiError;
 use holdfast_api::client::ANSWER_TIMEOUT;
 use holdfast_api::disks::{Disk, DiskState};
-use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, Node};
+use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, Host};
 use holdfast_consensus::ProposeError;
 use holdfast_control::preparing::PreparingDisk;
 use holdfast_control::rejection::api_error;
 use holdfast_control::view;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep};
 
 /// Maximum time that volume creation waits for disks being prepared.
 const WAIT_FOR_DISKS: Duration = Duration::from_secs(40);
-/// Maximum time that volume creation waits for unreachable nodes that may be preparing disks.
-const WAIT_FOR_NODES: Duration = Duration::from_secs(10);
+/// Maximum time that volume creation waits for unreachable hosts that may be preparing disks.
+const WAIT_FOR_HOSTS: Duration = Duration::from_secs(10);
 /// Interval between polls of the disks being prepared.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -27,20 +27,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 // extra 15 seconds allow for a final proposal on a slow control plane.
 const _: () = assert!(WAIT_FOR_DISKS.as_secs() + 15 <= ANSWER_TIMEOUT.as_secs());
 
-/// The disks and nodes that volume creation may wait for.
+/// The disks and hosts that volume creation may wait for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct ExpectedDisks {
     disks: Vec<PreparingDisk>,
-    /// Nodes that have run, have no disk yet and do not answer. They may only be busy preparing their first.
-    silent: Vec<NodeId>,
+    /// Hosts that have run, have no disk yet and do not answer. They may only be busy preparing their first.
+    silent: Vec<HostId>,
 }
 
 impl ExpectedDisks {
-    /// Returns the time until which a volume creation that began at `asked` waits for these disks and nodes.
+    /// Returns the time until which a volume creation that began at `asked` waits for these disks and hosts.
     fn deadline(&self, asked: Instant) -> Instant {
         match (self.disks.is_empty(), self.silent.is_empty()) {
             (true, true) => asked,
-            (true, false) => asked + WAIT_FOR_NODES,
+            (true, false) => asked + WAIT_FOR_HOSTS,
             (false, _) => asked + WAIT_FOR_DISKS,
         }
     }
@@ -85,28 +85,28 @@ impl Context {
         }
     }
 
-    /// Returns the disks being prepared for `pool`, and the unreachable nodes that may be preparing more.
+    /// Returns the disks being prepared for `pool`, and the unreachable hosts that may be preparing more.
     async fn being_prepared(&self, pool: &str) -> ExpectedDisks {
         let map = self.services.newest_map().await;
         let (all, silent) = self.prepared_by(&map, |_| true).await;
-        let has_run = |node: &NodeId| map.nodes.get(node).is_some_and(|n| n.incarnation.0 > 0);
+        let has_run = |host: &HostId| map.hosts.get(host).is_some_and(|n| n.incarnation.0 > 0);
         ExpectedDisks {
             disks: all.into_iter().filter(|d| d.pool == pool).collect(),
             silent: silent
                 .into_iter()
-                .filter(|node| has_run(node) && map.disks_of(*node).next().is_none())
+                .filter(|host| has_run(host) && map.disks_of(*host).next().is_none())
                 .collect(),
         }
     }
 
-    /// Returns the disks being prepared on the nodes that `is_asked` selects, and the nodes that did not answer.
+    /// Returns the disks being prepared on the hosts that `is_asked` selects, and the hosts that did not answer.
     async fn prepared_by(
         &self,
         map: &ClusterMap,
-        is_asked: impl Fn(&Node) -> bool,
-    ) -> (Vec<PreparingDisk>, BTreeSet<NodeId>) {
-        let nodes = map.members().filter(|n| is_asked(n)).map(|n| n.id).collect();
-        let reports = self.services.peers.ask_for_reports(map, nodes).await;
+        is_asked: impl Fn(&Host) -> bool,
+    ) -> (Vec<PreparingDisk>, BTreeSet<HostId>) {
+        let hosts = map.members().filter(|n| is_asked(n)).map(|n| n.id).collect();
+        let reports = self.services.peers.ask_for_reports(map, hosts).await;
         (reports.answered.into_values().flat_map(|r| r.preparing).collect(), reports.silent)
     }
 
@@ -114,7 +114,7 @@ impl Context {
     /// being prepared.
     pub(super) async fn map_and_preparing_disks(&self) -> (Arc<ClusterMap>, Vec<Disk>) {
         let (prepared, _) = self.prepared_by(&view::observed_map(&self.services), |_| true).await;
-        // A node stops listing a disk as soon as its own map has it, so this map must be read afterwards.
+        // A host stops listing a disk as soon as its own map has it, so this map must be read afterwards.
         let map = match view::Connectivity::now(&self.services).lost_majority() {
             true => view::observed_map(&self.services),
             false => self.services.newest_map().await,
@@ -123,23 +123,23 @@ impl Context {
         (map, to_come)
     }
 
-    /// Returns the disks being prepared on nodes that have no disk yet. Other nodes are not queried.
-    pub(super) async fn preparing_first_disks(&self, map: &ClusterMap) -> Vec<(NodeId, String)> {
+    /// Returns the disks being prepared on hosts that have no disk yet. Other hosts are not queried.
+    pub(super) async fn preparing_first_disks(&self, map: &ClusterMap) -> Vec<(HostId, String)> {
         let (prepared, _) = self.prepared_by(map, |n| map.disks_of(n.id).next().is_none()).await;
         let to_come = prepared.iter().filter(|d| !is_known(map, d));
-        to_come.map(|d| (d.node, d.path.display().to_string())).collect()
+        to_come.map(|d| (d.host, d.path.display().to_string())).collect()
     }
 }
 
-/// Returns true if the cluster map already has this disk. A node may finish preparing a disk just after
+/// Returns true if the cluster map already has this disk. A host may finish preparing a disk just after
 /// reporting it as being prepared.
 fn is_known(map: &ClusterMap, disk: &PreparingDisk) -> bool {
-    map.disks_of(disk.node).any(|d| d.serves() && disk.path == Path::new(&d.path))
+    map.disks_of(disk.host).any(|d| d.serves() && disk.path == Path::new(&d.path))
 }
 
 fn to_api_disk(disk: &PreparingDisk) -> Disk {
     Disk {
-        node: disk.node.0,
+        host: disk.host.0,
         path: disk.path.display().to_string(),
         state: DiskState::Preparing,
         pool: disk.pool.clone(),
@@ -154,7 +154,7 @@ fn lacks_disks(error: &ProposeError) -> bool {
 }
 
 fn still_preparing_hint(listed: &[PreparingDisk]) -> String {
-    let each = listed.iter().map(|d| format!("{} on node {}", d.path.display(), d.node));
+    let each = listed.iter().map(|d| format!("{} on host {}", d.path.display(), d.host));
     let each = each.collect::<Vec<_>>().join(", ");
     format!(
         "still being prepared: {each}; try again when `holdfast disk ls` shows that preparation has finished"
@@ -168,10 +168,10 @@ mod tests {
     #[test]
     fn the_timeout_hint_names_the_disks_being_prepared() {
         let disk =
-            |n, path: &str| PreparingDisk { node: NodeId(n), path: path.into(), pool: "default".into() };
+            |n, path: &str| PreparingDisk { host: HostId(n), path: path.into(), pool: "default".into() };
         assert_eq!(
             still_preparing_hint(&[disk(1, "/dev/sdb"), disk(3, "/srv/disk")]),
-            "still being prepared: /dev/sdb on node 1, /srv/disk on node 3; try again when \
+            "still being prepared: /dev/sdb on host 1, /srv/disk on host 3; try again when \
              `holdfast disk ls` shows that preparation has finished"
         );
     }

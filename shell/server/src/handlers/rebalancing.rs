@@ -17,8 +17,8 @@ const MAX_PREVIEW_MOVES: usize = 20;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&REBALANCING, |ask| ask.node.rebalancing(ask.path))
-        .on(&SET_REBALANCING, |ask| ask.node.set_rebalancing(ask.path, ask.body))
+        .on(&REBALANCING, |ask| ask.host.rebalancing(ask.path))
+        .on(&SET_REBALANCING, |ask| ask.host.set_rebalancing(ask.path, ask.body))
 }
 
 fn rebalancing(map: &ClusterMap, pool: String) -> Result<Rebalancing, ApiError> {
@@ -42,7 +42,7 @@ fn excess(disks: &[DiskFill]) -> u64 {
 }
 
 fn disk_fill(d: &Disk) -> DiskFill {
-    DiskFill { id: d.id.to_string(), node: d.node.0, path: d.path.clone(), size: d.size, used: d.used() }
+    DiskFill { id: d.id.to_string(), host: d.host.0, path: d.path.clone(), size: d.size, used: d.used() }
 }
 
 fn copy_move(map: &ClusterMap, copy: BalanceMove, running: bool) -> Option<CopyMove> {

@@ -13,8 +13,8 @@ use holdfast_events::{BackupAction, Object};
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&REHEARSE, |ask| ask.node.rehearse(ask.path.0, ask.path.1, ask.body))
-        .on(&REHEARSAL_SCREEN, |ask| ask.node.rehearsal_screen(ask.path.0, ask.path.1))
+        .on(&REHEARSE, |ask| ask.host.rehearse(ask.path.0, ask.path.1, ask.body))
+        .on(&REHEARSAL_SCREEN, |ask| ask.host.rehearsal_screen(ask.path.0, ask.path.1))
 }
 
 pub(super) fn status(map: &ClusterMap, subject: Subject, target: &str) -> RehearsalStatus {

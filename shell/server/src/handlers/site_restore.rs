@@ -15,10 +15,10 @@ use holdfast_events::BackupAction;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&DESCRIBE_SITE, |ask| ask.node.describe_site(ask.path))
-        .on(&PLAN_SITE_RESTORE, |ask| ask.node.plan_site_restore(ask.path, ask.body))
-        .on(&RESTORE_SITE, |ask| ask.node.restore_site(ask.path, ask.body))
-        .on(&ADOPT_BACKUPS, |ask| ask.node.adopt_backups(ask.path, ask.body))
+        .on(&DESCRIBE_SITE, |ask| ask.host.describe_site(ask.path))
+        .on(&PLAN_SITE_RESTORE, |ask| ask.host.plan_site_restore(ask.path, ask.body))
+        .on(&RESTORE_SITE, |ask| ask.host.restore_site(ask.path, ask.body))
+        .on(&ADOPT_BACKUPS, |ask| ask.host.adopt_backups(ask.path, ask.body))
 }
 
 impl Context {

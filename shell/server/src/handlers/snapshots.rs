@@ -34,19 +34,19 @@ pub(super) fn routes(routes: Routes) -> Routes {
     let add = |routes: Routes, of: SubjectType| {
         let Endpoints { list, create, delete, rollback, schedule, unschedule } = of.endpoints();
         routes
-            .on(list, move |ask| ask.node.snapshots(of, ask.path, ask.query))
-            .on(create, move |ask| ask.node.create_snapshot(of, ask.path, ask.body))
-            .on(delete, move |ask| ask.node.delete_snapshot(of, ask.path.0, ask.path.1))
-            .on(rollback, move |ask| ask.node.roll_back(of, ask.path.0, ask.path.1, ask.body))
-            .on(schedule, move |ask| ask.node.schedule_snapshots(of, ask.path, Some(ask.body)))
-            .on(unschedule, move |ask| ask.node.schedule_snapshots(of, ask.path, None))
+            .on(list, move |ask| ask.host.snapshots(of, ask.path, ask.query))
+            .on(create, move |ask| ask.host.create_snapshot(of, ask.path, ask.body))
+            .on(delete, move |ask| ask.host.delete_snapshot(of, ask.path.0, ask.path.1))
+            .on(rollback, move |ask| ask.host.roll_back(of, ask.path.0, ask.path.1, ask.body))
+            .on(schedule, move |ask| ask.host.schedule_snapshots(of, ask.path, Some(ask.body)))
+            .on(unschedule, move |ask| ask.host.schedule_snapshots(of, ask.path, None))
     };
     [SubjectType::Volume, SubjectType::Vm]
         .into_iter()
         .fold(routes, add)
-        .on(&CLONE_VOLUME, |ask| ask.node.clone_volume(ask.path, ask.body))
-        .on(&FLATTEN_VOLUME, |ask| ask.node.flatten_volume(ask.path))
-        .on(&CLONE_VM, |ask| ask.node.clone_vm(ask.path, ask.body))
+        .on(&CLONE_VOLUME, |ask| ask.host.clone_volume(ask.path, ask.body))
+        .on(&FLATTEN_VOLUME, |ask| ask.host.flatten_volume(ask.path))
+        .on(&CLONE_VM, |ask| ask.host.clone_vm(ask.path, ask.body))
 }
 
 /// The operation for which a snapshot is looked up.

@@ -1,4 +1,4 @@
-//! API handler for load charts, which cover up to 24 hours. Every node aggregates the data from its own
+//! API handler for load charts, which cover up to 24 hours. Every host aggregates the data from its own
 //! flight recorder.
 
 use super::named::Named;
@@ -6,15 +6,15 @@ use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::stats::{CLUSTER_STATS, Chart, Line, OBJECT_STATS, Stats, StatsQuery, Unit};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_control::node_requests::{NodeAnswer, NodeRequest};
+use holdfast_control::host_requests::{HostAnswer, HostRequest};
 use holdfast_control::peers::Answers;
 use holdfast_control::{unix_ms, view};
 use holdfast_recorder::{MINUTE_MS, StatsRequest, Sums};
 use std::time::Duration;
 
-/// Timeout for a node's reply. A loaded host needs several seconds to read its flight recorder.
+/// Timeout for a host's reply. A loaded host needs several seconds to read its flight recorder.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time that nodes are allowed for recording a minute's usage after that minute has ended.
+/// Time that hosts are allowed for recording a minute's usage after that minute has ended.
 const RECORDING_LAG_MS: u64 = 5000;
 const MAX_HOURS: u8 = 24;
 /// Longest time range, in hours, for which a chart has one point per minute.
@@ -24,8 +24,8 @@ const COARSE_STEP_MINUTES: u64 = 5;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&CLUSTER_STATS, |ask| ask.node.stats(None, ask.query))
-        .on(&OBJECT_STATS, |ask| ask.node.stats(Some(ask.path), ask.query))
+        .on(&CLUSTER_STATS, |ask| ask.host.stats(None, ask.query))
+        .on(&OBJECT_STATS, |ask| ask.host.stats(Some(ask.path), ask.query))
 }
 
 /// Builds the flight recorder query that divides the last `hours` into equal time steps, one per chart point.
@@ -52,29 +52,29 @@ impl Context {
         let (mut only, mut cpus) = (None, 0);
         match named {
             None => {}
-            Some(Named::Node(node)) => only = Some(node),
+            Some(Named::Host(host)) => only = Some(host),
             Some(Named::Volume(volume)) => asked.volumes = Some(vec![volume.id.0]),
             Some(Named::Vm(vm)) => {
                 asked.volumes = Some(vm.spec.disks.iter().map(|disk| disk.volume.0).collect());
                 (asked.vm, cpus) = (Some(vm.id.0), vm.spec.settings.cpus);
             }
         }
-        let nodes = map.nodes.keys().copied().filter(|node| only.is_none_or(|only| *node == only)).collect();
+        let hosts = map.hosts.keys().copied().filter(|host| only.is_none_or(|only| *host == only)).collect();
         let read = |_, answer| match answer {
-            NodeAnswer::Stats(steps) => steps.filter(|steps| steps.len() == asked.steps),
+            HostAnswer::Stats(steps) => steps.filter(|steps| steps.len() == asked.steps),
             _ => None,
         };
-        let request = |_| NodeRequest::Stats(asked.clone());
+        let request = |_| HostRequest::Stats(asked.clone());
         let Answers { answered, silent } =
-            self.services.peers.ask_nodes(&map, nodes, REPLY_TIMEOUT, request, read).await;
-        let silent: Vec<u16> = silent.iter().map(|node| node.0).collect();
+            self.services.peers.ask_hosts(&map, hosts, REPLY_TIMEOUT, request, read).await;
+        let silent: Vec<u16> = silent.iter().map(|host| host.0).collect();
         let mut told = answered.into_values();
         let mut sums = told.next().unwrap_or_else(|| vec![Sums::default(); asked.steps]);
         for other in told {
             sums.iter_mut().zip(&other).for_each(|(sum, other)| sum.add_workload(other));
         }
         if !silent.is_empty() {
-            // Show time steps without load as gaps in the chart (zero recorded minutes), because a node that
+            // Show time steps without load as gaps in the chart (zero recorded minutes), because a host that
             // did not reply may have had load then.
             sums.iter_mut().filter(|sum| sum.is_idle()).for_each(|sum| sum.minutes = 0);
         }
@@ -84,10 +84,10 @@ impl Context {
             _ => Vec::new(),
         };
         charts.extend(io_charts(&sums));
-        Ok(Stats { from_ms: asked.from_ms, step_ms: asked.step_ms, charts, unreachable_nodes: silent })
+        Ok(Stats { from_ms: asked.from_ms, step_ms: asked.step_ms, charts, unreachable_hosts: silent })
     }
 
-    /// Returns charts for a VM, node or volume; the name is looked up in that order. A prefix selects the
+    /// Returns charts for a VM, host or volume; the name is looked up in that order. A prefix selects the
     /// type, as in `volume:web`. `None` selects the whole cluster.
     async fn stats(self, object: Option<String>, query: StatsQuery) -> Result<Stats, ApiError> {
         self.charts(object.as_deref(), query).await

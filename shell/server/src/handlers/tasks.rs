@@ -23,9 +23,9 @@ const MAX_WAIT: Duration = Duration::from_secs(30);
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&TASKS, |ask| ask.node.tasks(ask.query))
-        .on(&TASK, |ask| ask.node.task(ask.path, ask.query))
-        .on(&CANCEL_TASK, |ask| ask.node.cancel_task(ask.path))
+        .on(&TASKS, |ask| ask.host.tasks(ask.query))
+        .on(&TASK, |ask| ask.host.task(ask.path, ask.query))
+        .on(&CANCEL_TASK, |ask| ask.host.cancel_task(ask.path))
 }
 
 /// Pads an ID with zeros, so that text order matches numeric order.
@@ -34,9 +34,9 @@ fn key(id: u64) -> String {
 }
 
 impl Context {
-    /// Builds a task that is assigned to this node's current daemon incarnation.
+    /// Builds a task that is assigned to this host's current daemon incarnation.
     pub(super) fn new_task(&self, map: &ClusterMap, what: String) -> NewTask {
-        local_task(self.services.node, Some(self.caller()), map, what)
+        local_task(self.services.host, Some(self.caller()), map, what)
     }
 
     /// Returns the API representation of a task that was just created.

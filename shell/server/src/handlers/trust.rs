@@ -5,18 +5,18 @@ use crate::routes::Routes;
 use holdfast_alarm::DeliveryMethod;
 use holdfast_api::token::Secret;
 use holdfast_api::trust::{
-    ExposedSecret, NodeTrust, RESET_TRUST, ResetTrust, ReviewItem, TRUST, TrustPhase, TrustReport,
+    ExposedSecret, HostTrust, RESET_TRUST, ResetTrust, ReviewItem, TRUST, TrustPhase, TrustReport,
     TrustState, TrustStatus,
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AccessCommand, ClusterMap, Command, Node, ResetPhase, TokenHash, TrustCommand, UnixSeconds,
+    AccessCommand, ClusterMap, Command, Host, ResetPhase, TokenHash, TrustCommand, UnixSeconds,
 };
 use holdfast_control::{RETRY_DELAY, unix_seconds};
 use holdfast_director::outage::volumes_waiting_for;
 use holdfast_events::AccessAction;
 use holdfast_net::CaPin;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -25,7 +25,7 @@ use tokio::time::{Instant, sleep};
 const VOTERS_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes.on(&TRUST, |ask| ask.node.trust()).on(&RESET_TRUST, |ask| ask.node.reset_trust(ask.body))
+    routes.on(&TRUST, |ask| ask.host.trust()).on(&RESET_TRUST, |ask| ask.host.reset_trust(ask.body))
 }
 
 impl Context {
@@ -44,19 +44,19 @@ impl Context {
         if self.caller().from.is_some() && !self.caller().dry_run {
             let what = "a trust reset ends this token, and the old authority cannot prove who answers";
             return Err(ApiError::new(ErrorKind::Refused, what)
-                .hint("run `holdfast trust reset` on a host that you trust, without --node"));
+                .hint("run `holdfast trust reset` on a host that you trust, without --connect"));
         }
         let before = self.confirmed_map().await?;
         let without =
-            request.lock_out.iter().map(|name| self.find_node(name)).collect::<Result<BTreeSet<_>, _>>()?;
-        if let Some(node) =
-            before.nodes.values().find(|node| without.contains(&node.id) && node.state.is_responsive())
+            request.lock_out.iter().map(|name| self.find_host(name)).collect::<Result<BTreeSet<_>, _>>()?;
+        if let Some(host) =
+            before.hosts.values().find(|host| without.contains(&host.id) && host.state.is_responsive())
         {
             return Err(ApiError::new(
                 ErrorKind::Refused,
-                format!("node {} answers, so it is not locked out", node.name),
+                format!("host {} answers, so it is not locked out", host.name),
             )
-            .hint("leave it out; if you do not trust it, run `holdfast node expel` first")
+            .hint("leave it out; if you do not trust it, run `holdfast host expel` first")
             .field("lock_out"));
         }
         let begin = TrustCommand::Begin {
@@ -77,15 +77,15 @@ impl Context {
             review: tokens.chain(joins).chain(added_since(&map, request.since_ms.unwrap_or(0))).collect(),
             secrets: exposed_secrets(&map),
             waiting_volumes: waiting_volumes(&map),
-            absent_nodes: map
-                .trusted_nodes()
-                .filter(|node| !map.nodes[node].state.is_responsive())
-                .map(|node| map.host_name(node))
+            absent_hosts: map
+                .trusted_hosts()
+                .filter(|host| !map.hosts[host].state.is_responsive())
+                .map(|host| map.host_name(host))
                 .collect(),
         })
     }
 
-    pub(super) async fn settled_voters(&self) -> Result<Vec<NodeId>, ApiError> {
+    pub(super) async fn settled_voters(&self) -> Result<Vec<HostId>, ApiError> {
         let deadline = Instant::now() + VOTERS_TIMEOUT;
         while Instant::now() < deadline {
             let group = self.services.control.metrics();
@@ -101,14 +101,14 @@ impl Context {
 
 fn status(map: &ClusterMap, own: CaPin) -> TrustStatus {
     let awaited = map.awaited_by_reset();
-    let node = |node: &Node| {
-        let (state, key) = match node.id {
+    let host = |host: &Host| {
+        let (state, key) = match host.id {
             id if map.is_expelled(id) => (TrustState::Expelled, None),
             id if map.is_locked_out(id) => (TrustState::LockedOut, None),
-            id if awaited.contains(&id) => (TrustState::Awaited, Some(node.key.to_string())),
-            _ => (TrustState::Trusted, Some(node.key.to_string())),
+            id if awaited.contains(&id) => (TrustState::Awaited, Some(host.key.to_string())),
+            _ => (TrustState::Trusted, Some(host.key.to_string())),
         };
-        NodeTrust { id: node.id.0, name: node.name.clone(), state, key }
+        HostTrust { id: host.id.0, name: host.name.clone(), state, key }
     };
     TrustStatus {
         cluster_name: map.name.clone(),
@@ -120,13 +120,13 @@ fn status(map: &ClusterMap, own: CaPin) -> TrustStatus {
             ResetPhase::SwitchKeys => TrustPhase::SwitchingKeys,
             ResetPhase::ReplaceAuthority => TrustPhase::ReplacingAuthority,
         }),
-        nodes: map.nodes.values().map(node).collect(),
+        hosts: map.hosts.values().map(host).collect(),
     }
 }
 
 fn waiting_volumes(map: &ClusterMap) -> Vec<String> {
-    let nodes = map.nodes.keys().filter(|node| map.is_locked_out(**node));
-    let volumes = BTreeSet::from_iter(nodes.flat_map(|node| volumes_waiting_for(map, *node)));
+    let hosts = map.hosts.keys().filter(|host| map.is_locked_out(**host));
+    let volumes = BTreeSet::from_iter(hosts.flat_map(|host| volumes_waiting_for(map, *host)));
     volumes.iter().filter_map(|id| Some(map.volumes.get(id)?.name.clone())).collect()
 }
 
@@ -135,9 +135,9 @@ fn item(kind: &str, name: &str, created: Option<UnixSeconds>) -> ReviewItem {
 }
 
 fn added_since(map: &ClusterMap, since_ms: u64) -> Vec<ReviewItem> {
-    let nodes = map.nodes.values().filter(|node| !map.is_expelled(node.id));
+    let hosts = map.hosts.values().filter(|host| !map.is_expelled(host.id));
     let mut all =
-        Vec::from_iter(nodes.map(|it| item("node", &format!("{} at {}", it.name, it.address), None)));
+        Vec::from_iter(hosts.map(|it| item("host", &format!("{} at {}", it.name, it.address), None)));
     if let Some(alarms) = &map.alarms {
         all.extend(alarms.targets.keys().map(|name| item("alarm-target", name, None)));
         all.extend(alarms.mutes.keys().map(|id| item("alarm-mute", &id.to_string(), None)));

@@ -34,13 +34,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&CHANGE_VM, |ask| ask.node.change_vm(ask.path, ask.body))
-        .on(&ADD_VM_DISK, |ask| ask.node.add_vm_disk(ask.path, ask.body))
-        .on(&REMOVE_VM_DISK, |ask| ask.node.remove_vm_disk(ask.path.0, ask.path.1, ask.query))
-        .on(&CHANGE_VM_DISK, |ask| ask.node.change_vm_disk(ask.path.0, ask.path.1, ask.body))
-        .on(&ADD_VM_INTERFACE, |ask| ask.node.add_vm_interface(ask.path, ask.body))
-        .on(&CHANGE_VM_INTERFACE, |ask| ask.node.change_vm_interface(ask.path.0, ask.path.1, ask.body))
-        .on(&REMOVE_VM_INTERFACE, |ask| ask.node.remove_vm_interface(ask.path.0, ask.path.1))
+        .on(&CHANGE_VM, |ask| ask.host.change_vm(ask.path, ask.body))
+        .on(&ADD_VM_DISK, |ask| ask.host.add_vm_disk(ask.path, ask.body))
+        .on(&REMOVE_VM_DISK, |ask| ask.host.remove_vm_disk(ask.path.0, ask.path.1, ask.query))
+        .on(&CHANGE_VM_DISK, |ask| ask.host.change_vm_disk(ask.path.0, ask.path.1, ask.body))
+        .on(&ADD_VM_INTERFACE, |ask| ask.host.add_vm_interface(ask.path, ask.body))
+        .on(&CHANGE_VM_INTERFACE, |ask| ask.host.change_vm_interface(ask.path.0, ask.path.1, ask.body))
+        .on(&REMOVE_VM_INTERFACE, |ask| ask.host.remove_vm_interface(ask.path.0, ask.path.1))
 }
 
 /// Converts an interface request to the cluster map's representation, generating a MAC address if needed.
@@ -242,15 +242,15 @@ impl Context {
     /// Fails if the VM runs on a host that lacks the network. A host needs a moment to report a new network.
     async fn check_host_has_network(&self, vm: VmId, network: &str) -> Result<(), ApiError> {
         let missing = |map: &ClusterMap| {
-            let node = map.vms.get(&vm)?.run?.node;
-            Some((node, map.host(node)?.lacks_network(map.networks.get(network)?)?))
+            let host = map.vms.get(&vm)?.run?.host;
+            Some((host, map.capabilities(host)?.lacks_network(map.networks.get(network)?)?))
         };
         let _ =
             timeout(ATTACH_TIMEOUT, self.services.control.map().wait_for(|map| missing(map).is_none())).await;
-        let Some((node, why)) = missing(&self.services.map()) else { return Ok(()) };
+        let Some((host, why)) = missing(&self.services.map()) else { return Ok(()) };
         Err(ApiError::new(
             ErrorKind::Refused,
-            format!("the VM runs on node {node}, which lacks network {network}: {why}"),
+            format!("the VM runs on host {host}, which lacks network {network}: {why}"),
         )
         .hint("set the network up there, or migrate the VM to a host that has it; see `holdfast network ls`"))
     }

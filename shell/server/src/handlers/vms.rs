@@ -19,7 +19,7 @@ use holdfast_cluster::{
     NewDisk, NewVm, ObjectType, SingleCommand, Subject, TaskCommand, TaskId, USER_NETWORK, VmCommand, VmExit,
     VmExitKind, VmSettings, VmSettingsPatch, VmSpec, VmStall,
 };
-use holdfast_control::node_requests::{NodeAnswer, NodeRequest};
+use holdfast_control::host_requests::{HostAnswer, HostRequest};
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::vms::allocation;
 use holdfast_control::vms::blueprint::{new_uuid, seed};
@@ -33,7 +33,7 @@ use holdfast_director::{HostIndex, migration, needed_mib, usable_mib};
 use holdfast_events::{PowerRequest, VmEvent};
 use holdfast_net::Purpose;
 use holdfast_qemu::{UEFI_VARIABLES, volume_bytes};
-use holdfast_types::{BLOCK_BYTES, DiskRole, Growing, NodeId, ProcessId, VmId, VolumeId};
+use holdfast_types::{BLOCK_BYTES, DiskRole, Growing, HostId, ProcessId, VmId, VolumeId};
 use holdfast_vm::check_user_data;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,47 +43,47 @@ use tokio::time::{Instant, sleep, timeout};
 /// Time that deletion waits for the VM's process to exit. After that, the VM is fenced and deleted anyway.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Number of times that a creation is checked again, because other nodes have created VMs in the meantime.
+/// Number of times that a creation is checked again, because other hosts have created VMs in the meantime.
 const CREATE_ATTEMPTS: usize = 100;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     let act = |routes: Routes, action| {
-        routes.on(action_endpoint(action), move |ask| ask.node.act_on_vm(ask.path, action))
+        routes.on(action_endpoint(action), move |ask| ask.host.act_on_vm(ask.path, action))
     };
     VmAction::ALL
         .into_iter()
         .fold(routes, act)
-        .on(&VMS, |ask| ask.node.vms(ask.query))
-        .on(&VM, |ask| ask.node.vm(ask.path))
-        .on(&CREATE_VM, |ask| ask.node.create_vm(ask.body, None))
-        .on(&DELETE_VM, |ask| ask.node.delete_vm(ask.path, ask.query))
-        .on(&MIGRATE_VM, |ask| ask.node.migrate_vm(ask.path, ask.body))
-        .on(&FREEZE_VM, |ask| ask.node.freeze_vm(ask.path, ask.body))
-        .on(&THAW_VM, |ask| ask.node.thaw_vm(ask.path))
-        .socket(&VM_CONSOLE, |ask| ask.node.vm_console(ask.path))
-        .socket(&VM_SCREEN, |ask| ask.node.vm_screen(ask.path))
+        .on(&VMS, |ask| ask.host.vms(ask.query))
+        .on(&VM, |ask| ask.host.vm(ask.path))
+        .on(&CREATE_VM, |ask| ask.host.create_vm(ask.body, None))
+        .on(&DELETE_VM, |ask| ask.host.delete_vm(ask.path, ask.query))
+        .on(&MIGRATE_VM, |ask| ask.host.migrate_vm(ask.path, ask.body))
+        .on(&FREEZE_VM, |ask| ask.host.freeze_vm(ask.path, ask.body))
+        .on(&THAW_VM, |ask| ask.host.thaw_vm(ask.path))
+        .socket(&VM_CONSOLE, |ask| ask.host.vm_console(ask.path))
+        .socket(&VM_SCREEN, |ask| ask.host.vm_screen(ask.path))
 }
 
-/// Lock that serialises this node's proposals of new VMs.
+/// Lock that serialises this host's proposals of new VMs.
 #[derive(Default)]
 pub struct Creations(tokio::sync::Mutex<()>);
 
 impl Context {
-    /// Asks the nodes that run VMs or tasks for their processes, and for the progress of each task.
+    /// Asks the hosts that run VMs or tasks for their processes, and for the progress of each task.
     pub(super) async fn fetch_vm_reports(&self, map: &ClusterMap) -> (Reports, BTreeMap<u64, Progress>) {
-        let with_vms = map.vms.values().filter_map(|vm| vm.run).map(|run| run.node);
-        let with_tasks = map.tasks.values().filter(|task| task.ended.is_none()).map(|task| task.node);
+        let with_vms = map.vms.values().filter_map(|vm| vm.run).map(|run| run.host);
+        let with_tasks = map.tasks.values().filter(|task| task.ended.is_none()).map(|task| task.host);
         self.fetch_reports_of(map, with_vms.chain(with_tasks).collect()).await
     }
 
     async fn fetch_reports_of(
         &self,
         map: &ClusterMap,
-        nodes: BTreeSet<NodeId>,
+        hosts: BTreeSet<HostId>,
     ) -> (Reports, BTreeMap<u64, Progress>) {
-        let reports = self.services.peers.ask_for_reports(map, nodes).await.answered;
+        let reports = self.services.peers.ask_for_reports(map, hosts).await.answered;
         let progress = reports.values().flat_map(|report| report.tasks.iter().copied()).collect();
-        (reports.into_iter().map(|(node, report)| (node, report.vms)).collect(), progress)
+        (reports.into_iter().map(|(host, report)| (host, report.vms)).collect(), progress)
     }
 
     pub(super) fn find_vm<'a>(
@@ -96,7 +96,7 @@ impl Context {
 
     pub(super) async fn show_vm(&self, map: &ClusterMap, name: &str) -> Result<Vm, ApiError> {
         let vm = self.find_vm(map, name)?;
-        let (reports, _) = self.fetch_reports_of(map, vm.run.iter().map(|run| run.node).collect()).await;
+        let (reports, _) = self.fetch_reports_of(map, vm.run.iter().map(|run| run.host).collect()).await;
         let has_majority = cluster_view::Connectivity::now(&self.services).hears_majority();
         Ok(view::vm(map, &HostIndex::new(map), vm, &reports, unix_seconds(), has_majority))
     }
@@ -285,10 +285,10 @@ impl Context {
                 let answer = self
                     .services
                     .peers
-                    .call_node(run.node, &NodeRequest::ResetVm { process: run.process })
+                    .call_host(run.host, &HostRequest::ResetVm { process: run.process })
                     .await?;
                 return match answer {
-                    NodeAnswer::VmReset(None) => {
+                    HostAnswer::VmReset(None) => {
                         self.audit(VmEvent::Reset.of(&name));
                         // A QEMU that did not answer was ended. Wait until its host has reported that.
                         let is_over = |map: &Arc<ClusterMap>| {
@@ -297,7 +297,7 @@ impl Context {
                         let _ = timeout(EXIT_TIMEOUT, self.services.control.map().wait_for(is_over)).await;
                         self.show_vm(&self.services.map(), &name).await
                     }
-                    NodeAnswer::VmReset(Some(why)) => Err(ApiError::new(ErrorKind::Refused, why)),
+                    HostAnswer::VmReset(Some(why)) => Err(ApiError::new(ErrorKind::Refused, why)),
                     _ => Err(unexpected_result()),
                 };
             }
@@ -319,16 +319,16 @@ impl Context {
         migration::check_can_leave(vm).map_err(|why| {
             ApiError::new(ErrorKind::Refused, format!("virtual machine {name} cannot migrate: {why}"))
         })?;
-        let to = match request.node {
+        let to = match request.host {
             None => HostIndex::new(&map).migration_target(vm).map_err(|why| {
-                let next = "see `holdfast vm show` and `holdfast node ls`";
-                refused(format!("no other node can take virtual machine {name}: {why}"), next)
+                let next = "see `holdfast vm show` and `holdfast host ls`";
+                refused(format!("no other host can take virtual machine {name}: {why}"), next)
             })?,
-            Some(node) => {
-                let to = self.find_node(&node)?;
+            Some(host) => {
+                let to = self.find_host(&host)?;
                 HostIndex::new(&map).can_take(vm, to).map_err(|why| {
-                    let next = "omit --to to choose a node automatically";
-                    refused(format!("node {to} cannot take virtual machine {name}: {why}"), next)
+                    let next = "omit --to to choose a host automatically";
+                    refused(format!("host {to} cannot take virtual machine {name}: {why}"), next)
                 })?;
                 to
             }
@@ -365,7 +365,7 @@ impl Context {
         self.act(name, action).await
     }
 
-    /// Live-migrates a VM to another node.
+    /// Live-migrates a VM to another host.
     async fn migrate_vm(self, name: String, request: MigrateVm) -> Result<Task, ApiError> {
         self.migrate(&name, request).await
     }
@@ -403,12 +403,12 @@ impl Context {
                     format!("file systems can be frozen for 1 to {} s, not {seconds}", MAX_FREEZE.as_secs());
                 return Err(ApiError::new(ErrorKind::Invalid, what).hint("specify a duration in that range"));
             }
-            Some(FreezeVm { seconds }) => NodeRequest::FreezeVm { process: process.process, seconds },
-            None => NodeRequest::ThawVm { process: process.process },
+            Some(FreezeVm { seconds }) => HostRequest::FreezeVm { process: process.process, seconds },
+            None => HostRequest::ThawVm { process: process.process },
         };
-        match self.services.peers.call_node(process.node, &asked).await? {
-            NodeAnswer::VmFrozen(Ok(file_systems)) => Ok(Frozen { file_systems }),
-            NodeAnswer::VmFrozen(Err(why)) => Err(ApiError::new(ErrorKind::Refused, why)),
+        match self.services.peers.call_host(process.host, &asked).await? {
+            HostAnswer::VmFrozen(Ok(file_systems)) => Ok(Frozen { file_systems }),
+            HostAnswer::VmFrozen(Err(why)) => Err(ApiError::new(ErrorKind::Refused, why)),
             _ => Err(unexpected_result()),
         }
     }
@@ -453,7 +453,7 @@ fn check_cloud_init(given: &CloudInit) -> Result<(), ApiError> {
 /// Rejects a CPU model or a block size with which no host could start the VM.
 pub(super) fn check_hardware(map: &ClusterMap, given: &VmSettingsPatch) -> Result<(), ApiError> {
     if let Some(model) =
-        given.cpu.as_ref().filter(|model| !map.hosts().any(|(_, host)| host.cpu.offers(model)))
+        given.cpu.as_ref().filter(|model| !map.all_capabilities().any(|(_, host)| host.cpu.offers(model)))
     {
         return Err(ApiError::new(ErrorKind::Invalid, format!("no host can run the CPU model {model:?}"))
             .field("cpu")
@@ -471,12 +471,14 @@ pub(super) fn check_hardware(map: &ClusterMap, given: &VmSettingsPatch) -> Resul
 
 /// Rejects a VM that no host could run, because it would stay pending forever.
 pub(super) fn fits_a_host(map: &ClusterMap, memory: u64) -> Result<(), ApiError> {
-    let Some(largest) = map.hosts().map(|(_, host)| usable_mib(host) << 20).max() else {
+    let Some(largest) = map.all_capabilities().map(|(_, host)| usable_mib(host) << 20).max() else {
         let what = "no host has reported yet whether it can run virtual machines";
         return Err(ApiError::new(ErrorKind::Unavailable, what).hint("try again in a moment"));
     };
-    if let Some((_, host)) =
-        map.hosts().next().filter(|_| map.hosts().all(|(_, host)| !host.lacks.is_empty()))
+    if let Some((_, host)) = map
+        .all_capabilities()
+        .next()
+        .filter(|_| map.all_capabilities().all(|(_, host)| !host.lacks.is_empty()))
     {
         let what = format!("no host can run virtual machines: {}", host.lacks);
         return Err(

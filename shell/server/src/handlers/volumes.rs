@@ -18,28 +18,28 @@ use holdfast_cluster::{
     ClusterMap, Command, CommandError, CommandResult, DEFAULT_POOL, ObjectType, SingleCommand, Subject,
     TaskCommand, TaskWork, VolumeCommand,
 };
-use holdfast_control::node_requests::NodeReport;
+use holdfast_control::host_requests::HostReport;
 use holdfast_control::peers::Answers;
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::volume_defaults::default_copies;
 use holdfast_control::{snapshots, unix_seconds, view};
 use holdfast_events::VolumeAction;
 use holdfast_health::SegmentHealth;
-use holdfast_types::{NodeId, VolumeId};
+use holdfast_types::{HostId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&VOLUMES, |ask| ask.node.volumes(ask.query))
-        .on(&VOLUME, |ask| ask.node.volume(ask.path))
-        .on(&CREATE_VOLUME, |ask| ask.node.create_volume(ask.body))
-        .on(&RESIZE_VOLUME, |ask| ask.node.resize_volume(ask.path, ask.body))
-        .on(&DELETE_VOLUME, |ask| ask.node.delete_volume(ask.path, ask.query))
-        .on(&SALVAGE_VOLUME, |ask| ask.node.salvage_volume(ask.path))
-        .on(&SET_VOLUME_COPIES, |ask| ask.node.set_copies(SubjectType::Volume, ask.path, ask.body))
-        .on(&SET_VM_COPIES, |ask| ask.node.set_copies(SubjectType::Vm, ask.path, ask.body))
-        .on(&RESOLVE_VOLUME, |ask| ask.node.resolve_volume(ask.path, ask.body))
-        .on(&CHECK_VOLUME, |ask| ask.node.check_volume(ask.path))
+        .on(&VOLUMES, |ask| ask.host.volumes(ask.query))
+        .on(&VOLUME, |ask| ask.host.volume(ask.path))
+        .on(&CREATE_VOLUME, |ask| ask.host.create_volume(ask.body))
+        .on(&RESIZE_VOLUME, |ask| ask.host.resize_volume(ask.path, ask.body))
+        .on(&DELETE_VOLUME, |ask| ask.host.delete_volume(ask.path, ask.query))
+        .on(&SALVAGE_VOLUME, |ask| ask.host.salvage_volume(ask.path))
+        .on(&SET_VOLUME_COPIES, |ask| ask.host.set_copies(SubjectType::Volume, ask.path, ask.body))
+        .on(&SET_VM_COPIES, |ask| ask.host.set_copies(SubjectType::Vm, ask.path, ask.body))
+        .on(&RESOLVE_VOLUME, |ask| ask.host.resolve_volume(ask.path, ask.body))
+        .on(&CHECK_VOLUME, |ask| ask.host.check_volume(ask.path))
 }
 
 impl Context {
@@ -58,10 +58,10 @@ impl Context {
         found.ok_or_else(|| ApiError::not_found(ObjectType::Volume, name))
     }
 
-    /// Asks all nodes that have ever run for their reports.
-    async fn reports(&self, map: &ClusterMap) -> Answers<NodeReport> {
-        let nodes = map.members().filter(|node| node.incarnation.0 > 0).map(|node| node.id);
-        self.services.peers.ask_for_reports(map, nodes.collect()).await
+    /// Asks all hosts that have ever run for their reports.
+    async fn reports(&self, map: &ClusterMap) -> Answers<HostReport> {
+        let hosts = map.members().filter(|host| host.incarnation.0 > 0).map(|host| host.id);
+        self.services.peers.ask_for_reports(map, hosts.collect()).await
     }
 
     /// Fails unless the volume belongs to no VM or image, and is known to have no clients. `flag` is the option
@@ -74,8 +74,8 @@ impl Context {
         self.check_no_clients(&map, &[volume], flag).await
     }
 
-    /// Fails unless the volumes are known to have no clients. Also fails if a node does not reply, because
-    /// clients may be waiting for that node to return. `flag` is the option that skips the check.
+    /// Fails unless the volumes are known to have no clients. Also fails if a host does not reply, because
+    /// clients may be waiting for that host to return. `flag` is the option that skips the check.
     pub(super) async fn check_no_clients(
         &self,
         map: &ClusterMap,
@@ -83,7 +83,7 @@ impl Context {
         flag: &str,
     ) -> Result<(), ApiError> {
         let Answers { answered, silent } = self.reports(map).await;
-        // Also check a fresh map, because initiators may have logged in or out while the nodes were queried.
+        // Also check a fresh map, because initiators may have logged in or out while the hosts were queried.
         let map = self.confirmed_map().await?;
         let volumes: Vec<_> = volumes.iter().filter_map(|volume| map.volumes.get(volume)).collect();
         for volume in &volumes {
@@ -95,17 +95,17 @@ impl Context {
                 return Err(ApiError::in_use(&volume.name, &sessions, flag));
             }
         }
-        let silent: Vec<String> = silent.iter().map(NodeId::to_string).collect();
+        let silent: Vec<String> = silent.iter().map(HostId::to_string).collect();
         let (name, why) = match (volumes.first(), &silent[..]) {
             (None, _) | (_, []) => return Ok(()),
-            (Some(volume), [node]) => (&volume.name, format!("node {node} does not answer")),
-            (Some(volume), nodes) => (&volume.name, format!("nodes {} do not answer", nodes.join(", "))),
+            (Some(volume), [host]) => (&volume.name, format!("host {host} does not answer")),
+            (Some(volume), hosts) => (&volume.name, format!("hosts {} do not answer", hosts.join(", "))),
         };
         Err(ApiError::new(
             ErrorKind::Conflict,
             format!("volume {name:?} may be in use: {why} and may have clients"),
         )
-        .hint(format!("try again when every node answers, or add {flag} if no client needs the volume")))
+        .hint(format!("try again when every host answers, or add {flag} if no client needs the volume")))
     }
 
     async fn volumes(self, query: ListQuery) -> Result<List<Volume>, ApiError> {
@@ -118,7 +118,7 @@ impl Context {
     pub(super) async fn volume(self, name: String) -> Result<VolumeDetail, ApiError> {
         let volume = self.find_stored_volume(&name)?;
         let map = view::observed_map(&self.services);
-        // Show what is known. The status of the cluster names the nodes that are down.
+        // Show what is known. The status of the cluster names the hosts that are down.
         let reports = self.reports(&map).await.answered;
         let mut segments: Vec<_> = map.segments_of(volume.id).map(|s| view::segment(&map, s)).collect();
         for resync in reports.values().flat_map(|r| &r.resyncs) {
@@ -185,7 +185,7 @@ impl Context {
         holdfast_cluster::apply(&mut planned, command.clone()).map_err(rejected)?;
         for volume in before.volumes.values().filter(|v| planned.volumes[&v.id].copies < v.copies) {
             let in_sync = before.segments_of(volume.id).flat_map(|info| &info.active.set);
-            let may_stay = in_sync.filter(|copy| before.reachable(copy)).map(|copy| copy.node);
+            let may_stay = in_sync.filter(|copy| before.reachable(copy)).map(|copy| copy.host);
             self.require_check(&before, volume, may_stay)?;
         }
         self.propose(command).await?;
@@ -199,30 +199,30 @@ impl Context {
         Ok(ChangedCopies { volumes })
     }
 
-    /// Refuses to drop copies unless a recent check has read those on the `staying` nodes, while the others could
+    /// Refuses to drop copies unless a recent check has read those on the `staying` hosts, while the others could
     /// still repair them. A dry run passes, so that a client learns what to check.
     fn require_check(
         &self,
         map: &ClusterMap,
         holdfast_cluster::Volume { id, name, .. }: &holdfast_cluster::Volume,
-        staying: impl Iterator<Item = NodeId>,
+        staying: impl Iterator<Item = HostId>,
     ) -> Result<(), ApiError> {
         let report = map
             .recent_check(*id, unix_seconds())
             .and_then(|text| serde_json::from_str::<CheckReport>(text).ok());
-        // No check can read all copies of a node that still lags in some segment.
-        let lags = |node: &NodeId| {
+        // No check can read all copies of a host that still lags in some segment.
+        let lags = |host: &HostId| {
             map.segments_of(*id)
-                .any(|info| info.members.iter().any(|m| m.node == *node && !info.active.set.contains(m)))
+                .any(|info| info.members.iter().any(|m| m.host == *host && !info.active.set.contains(m)))
         };
         let staying = BTreeSet::from_iter(staying);
         let problem = match report.map(|report| {
-            report.skipped_nodes.into_iter().map(NodeId).find(|node| staying.contains(node) && !lags(node))
+            report.skipped_hosts.into_iter().map(HostId).find(|host| staying.contains(host) && !lags(host))
         }) {
             _ if self.caller().dry_run => return Ok(()),
             None => format!("volume {name} was not checked in the last 24 hours"),
-            Some(Some(node)) => {
-                format!("the last check of volume {name} left out a copy on {}", map.host_name(node))
+            Some(Some(host)) => {
+                format!("the last check of volume {name} left out a copy on {}", map.host_name(host))
             }
             Some(None) => return Ok(()),
         };
@@ -233,12 +233,12 @@ impl Context {
 
     async fn resolve_volume(self, name: String, request: ResolveVolume) -> Result<(), ApiError> {
         let map = self.newest_map().await;
-        let (volume, node) = (self.find_stored_volume(&name)?, self.find_node(&request.keep)?);
+        let (volume, host) = (self.find_stored_volume(&name)?, self.find_host(&request.keep)?);
         if map.has_difference(volume.id) {
-            self.require_check(&map, &volume, [node].into_iter())?;
+            self.require_check(&map, &volume, [host].into_iter())?;
         }
-        self.propose(Command::Volume(VolumeCommand::Resolve { volume: volume.id, node })).await?;
-        self.audit(VolumeAction::Resolved { name, node });
+        self.propose(Command::Volume(VolumeCommand::Resolve { volume: volume.id, host })).await?;
+        self.audit(VolumeAction::Resolved { name, host });
         Ok(())
     }
 
@@ -286,12 +286,12 @@ fn recorded_sessions(map: &ClusterMap, volume: VolumeId, name: &str) -> Vec<Sess
         protocol: "iscsi".into(),
         initiator: key.initiator().into(),
         volume: Some(name.into()),
-        node: session.gateway.node.0,
+        host: session.gateway.host.0,
     })
     .collect()
 }
 
-fn sessions_to(volume: &str, reports: &BTreeMap<NodeId, NodeReport>) -> Vec<Session> {
+fn sessions_to(volume: &str, reports: &BTreeMap<HostId, HostReport>) -> Vec<Session> {
     let to_it = |s: &&Session| s.volume.as_deref() == Some(volume);
     reports.values().flat_map(|r| &r.sessions).filter(to_it).cloned().collect()
 }

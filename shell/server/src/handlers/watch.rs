@@ -16,7 +16,7 @@ use holdfast_control::vms::view::{self as vm_view, Reports};
 use holdfast_control::{alarms, health, unix_seconds, view};
 use holdfast_director::HostIndex;
 use holdfast_health::SegmentHealth;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use std::collections::BTreeMap;
 use std::iter;
 use std::sync::{Arc, Mutex};
@@ -33,7 +33,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const RECENT_SECONDS: u64 = 86_400;
 
 pub(super) fn routes(routes: Routes) -> Routes {
-    routes.stream(&WATCH, |ask| ask.node.watch())
+    routes.stream(&WATCH, |ask| ask.host.watch())
 }
 
 /// All watched objects, and the version of the map that they were built from.
@@ -71,8 +71,8 @@ pub struct WatchedState<'a> {
     pub map: &'a ClusterMap,
     pub segments: &'a SegmentHealth,
     pub summary: Cluster,
-    pub leader: Option<NodeId>,
-    pub voters: Vec<NodeId>,
+    pub leader: Option<HostId>,
+    pub voters: Vec<HostId>,
     pub reports: &'a Reports,
     /// Progress of the running tasks, by task ID.
     pub progress: BTreeMap<u64, Progress>,
@@ -91,7 +91,7 @@ impl WatchedState<'_> {
                 .map(move |alarm| alarms::alarm(alarm, book.muted_until(alarm, clock), &causes))
         });
         iter::once(Object::Cluster(summary.into()))
-            .chain(view::nodes(map, leader, &voters).into_iter().map(Object::Node))
+            .chain(view::hosts(map, leader, &voters).into_iter().map(Object::Host))
             .chain(view::pools(map).into_iter().map(Object::Pool))
             .chain(view::disks(map, map.disks.values()).map(Object::Disk))
             .chain(view::volumes(map, segments).map(Object::Volume))
@@ -111,7 +111,7 @@ impl Context {
         let map = view::observed_map(services);
         let (segments, leader) = (&SegmentHealth::new(&map), services.control.leader());
         let problems = health::problems(services, &map, segments, alone.as_ref(), Vec::new());
-        let summary = view::cluster_summary(&map, segments, leader, alone.as_ref(), services.node, problems);
+        let summary = view::cluster_summary(&map, segments, leader, alone.as_ref(), services.host, problems);
         let (reports, progress) = self.fetch_vm_reports(&map).await;
         let (reports, clock) = (&reports, unix_seconds());
         let voters = self.services.control.metrics().voters;

@@ -1,4 +1,4 @@
-//! API handlers for `holdfast why`, which collect the records of all nodes.
+//! API handlers for `holdfast why`, which collect the records of all hosts.
 
 use super::named::Named;
 use crate::context::Context;
@@ -10,25 +10,25 @@ use holdfast_api::vms::VmState;
 use holdfast_api::why::{ClusterWhyQuery, Explanation, WHY, WHY_CLUSTER, WhyQuery};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::ClusterMap;
-use holdfast_control::node_requests::{NodeAnswer, NodeRequest};
+use holdfast_control::host_requests::{HostAnswer, HostRequest};
 use holdfast_control::why::{HistoryReply, HistoryRequest};
 use holdfast_control::{health, unix_ms, unix_seconds, view};
 use holdfast_health::SegmentHealth;
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use holdfast_why::{
-    AccountFacts, HostRecords, KnownProblem, NodeNow, Object, Period, Record, VmNow, VolumeNow, account,
+    AccountFacts, HostNow, HostRecords, KnownProblem, Object, Period, Record, VmNow, VolumeNow, account,
     incident_time,
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// Timeout for a node's reply. A loaded host needs several seconds to read its flight recorder.
+/// Timeout for a host's reply. A loaded host needs several seconds to read its flight recorder.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&WHY, |ask| ask.node.why(ask.path, ask.query))
-        .on(&WHY_CLUSTER, |ask| ask.node.why_cluster(ask.query))
+        .on(&WHY, |ask| ask.host.why(ask.path, ask.query))
+        .on(&WHY_CLUSTER, |ask| ask.host.why_cluster(ask.query))
 }
 
 /// Returns `None` for a clue that only another version knows.
@@ -36,28 +36,28 @@ fn decode(event: Event) -> Option<Record> {
     let clue = serde_json::from_value(event.clue?).ok()?;
     Some(Record {
         at_ms: event.time_ms,
-        node: event.node,
+        host: event.host,
         clue,
         message: event.message,
         reason: event.reason,
     })
 }
 
-/// Returns true if a problem belongs into the account of an object. A node's account lists its guard's findings
+/// Returns true if a problem belongs into the account of an object. A host's account lists its guard's findings
 /// instead of their alarms.
 fn concerns(map: &ClusterMap, named: &Named, Problem { code, subject, .. }: &Problem) -> bool {
-    let is_on = |node: NodeId| match subject.object_type {
+    let is_on = |host: HostId| match subject.object_type {
         ObjectType::Cluster | ObjectType::Network => code.is_network_fault(),
-        ObjectType::Disk => map.disks_of(node).any(|disk| disk.id.to_string() == subject.id),
-        _ => subject.nodes().any(|own| own == node),
+        ObjectType::Disk => map.disks_of(host).any(|disk| disk.id.to_string() == subject.id),
+        _ => subject.hosts().any(|own| own == host),
     };
     let is = |object_type, name: &str| subject.object_type == object_type && subject.id == name;
     match named {
-        Named::Node(node) => is_on(*node) && !code.is_from_guard(),
+        Named::Host(host) => is_on(*host) && !code.is_from_guard(),
         Named::Volume(volume) => is(ObjectType::Volume, &volume.name),
         Named::Vm(vm) => {
             let mut hosts =
-                vm.run.map(|run| run.node).into_iter().chain(vm.ended.as_ref().map(|ended| ended.node));
+                vm.run.map(|run| run.host).into_iter().chain(vm.ended.as_ref().map(|ended| ended.host));
             let mut unused =
                 map.networks.keys().filter(|name| vm.spec.interfaces.iter().all(|it| it.network != **name));
             let is_foreign =
@@ -106,39 +106,39 @@ impl Context {
     ) -> Result<Explanation, ApiError> {
         let map = view::observed_map(&self.services);
         let read = |_, answer| match answer {
-            NodeAnswer::Past(HistoryReply::Events(events)) => events,
+            HostAnswer::Past(HistoryReply::Events(events)) => events,
             _ => None,
         };
-        let (nodes, request) =
-            (map.nodes.keys().copied().collect(), |_| NodeRequest::Past(HistoryRequest::Events));
+        let (members, request) =
+            (map.hosts.keys().copied().collect(), |_| HostRequest::Past(HistoryRequest::Events));
         let mut events =
-            self.services.peers.ask_nodes(&map, nodes, REPLY_TIMEOUT, request, read).await.answered;
+            self.services.peers.ask_hosts(&map, members, REPLY_TIMEOUT, request, read).await.answered;
         let answering = events.keys().copied().collect();
         let mut problems = self.known_problems(&map);
         let stops =
-            problems.iter().filter(|it| matches!(it.problem.code, Code::NodeStopping | Code::NodeStopped));
+            problems.iter().filter(|it| matches!(it.problem.code, Code::HostStopping | Code::HostStopped));
         // The account names the hosts whose events are missing.
-        let host = |node: &NodeId| HostRecords {
-            node: node.0,
-            name: map.nodes[node].name.clone(),
-            events: events.remove(node).map(|events| events.into_iter().filter_map(decode).collect()),
+        let host = |host_id: &HostId| HostRecords {
+            host: host_id.0,
+            name: map.hosts[host_id].name.clone(),
+            events: events.remove(host_id).map(|events| events.into_iter().filter_map(decode).collect()),
             recorded: None,
-            disks: map.disks_of(*node).map(|disk| disk.id.to_string()).collect(),
-            stops: stops.clone().filter(|it| it.problem.subject.nodes().eq([*node])).cloned().collect(),
+            disks: map.disks_of(*host_id).map(|disk| disk.id.to_string()).collect(),
+            stops: stops.clone().filter(|it| it.problem.subject.hosts().eq([*host_id])).cloned().collect(),
         };
-        let (asked, hosts) = ((self.services.node.0, unix_ms()), map.nodes.keys().map(host).collect());
+        let (asked, hosts) = ((self.services.host.0, unix_ms()), map.hosts.keys().map(host).collect());
         problems.retain(|known| is_relevant(&known.problem));
         let facts = AccountFacts { object, problems, at_ms, asked, hosts };
         let (around_ms, mut facts) = think(move || (incident_time(&facts), facts)).await?;
         let Some(around_ms) = around_ms else { return think(move || account(&facts)).await };
         let read = |_, answer| match answer {
-            NodeAnswer::Past(HistoryReply::Recorded(recorded)) => recorded,
+            HostAnswer::Past(HistoryReply::Recorded(recorded)) => recorded,
             _ => None,
         };
-        let request = |_| NodeRequest::Past(HistoryRequest::Recorded { around_ms });
+        let request = |_| HostRequest::Past(HistoryRequest::Recorded { around_ms });
         let mut recorded =
-            self.services.peers.ask_nodes(&map, answering, REPLY_TIMEOUT, request, read).await.answered;
-        facts.hosts.iter_mut().for_each(|host| host.recorded = recorded.remove(&NodeId(host.node)));
+            self.services.peers.ask_hosts(&map, answering, REPLY_TIMEOUT, request, read).await.answered;
+        facts.hosts.iter_mut().for_each(|host| host.recorded = recorded.remove(&HostId(host.host)));
         think(move || account(&facts)).await
     }
 
@@ -156,18 +156,18 @@ impl Context {
                 let is_settled = matches!(vm.state, VmState::Running | VmState::Stopped);
                 Ok(Object::Vm(VmNow { name: vm.name, state, is_settled, reason: vm.reason, volumes }))
             }
-            Named::Node(node) => {
-                let is_up = map.is_responsive(node);
-                let findings = map.guard(node).into_iter().flat_map(|guard| &guard.findings);
+            Named::Host(host) => {
+                let is_up = map.is_responsive(host);
+                let findings = map.guard(host).into_iter().flat_map(|guard| &guard.findings);
                 let findings = findings
-                    .chain(holdfast_health::witness_findings(&map, node))
+                    .chain(holdfast_health::witness_findings(&map, host))
                     .map(|f| (f.since.unwrap_or(unix_seconds()).as_millis(), f.text.clone()));
-                Ok(Object::Node(NodeNow { node: node.0, is_up, findings: findings.collect() }))
+                Ok(Object::Host(HostNow { host: host.0, is_up, findings: findings.collect() }))
             }
             Named::Volume(volume) => {
                 let found = self.clone().volume(volume.name.clone()).await?;
                 let copies = found.segments.iter().flat_map(|segment| &segment.copies);
-                let mut copies: Vec<_> = copies.map(|copy| (copy.node, copy.disk.clone())).collect();
+                let mut copies: Vec<_> = copies.map(|copy| (copy.host, copy.disk.clone())).collect();
                 copies.sort_unstable();
                 copies.dedup();
                 let waits = found.volume.health == Health::Stalled;
@@ -177,7 +177,7 @@ impl Context {
         }
     }
 
-    /// Returns the incident report for a VM, node or volume; the name is looked up in that order. A prefix
+    /// Returns the incident report for a VM, host or volume; the name is looked up in that order. A prefix
     /// selects the type, as in `volume:web`.
     async fn why(self, object: String, query: WhyQuery) -> Result<Explanation, ApiError> {
         let map = view::observed_map(&self.services);

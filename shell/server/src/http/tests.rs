@@ -1,4 +1,4 @@
-//! Tests that need no node. shell/node tests the whole API of a running one.
+//! Tests that need no host. shell/daemon tests the whole API of a running one.
 
 use super::*;
 use crate::openapi::Operation;
@@ -10,7 +10,7 @@ use holdfast_api::token::{AdminToken, Secret};
 use holdfast_api::vms::VM_CONSOLE;
 use holdfast_control::access::NamedToken;
 use holdfast_net::{Authority, CaPin, Identity};
-use holdfast_types::{ClusterId, NodeId};
+use holdfast_types::{ClusterId, HostId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -49,7 +49,7 @@ async fn a_console_carries_bytes_both_ways_over_the_unix_socket() {
 #[tokio::test]
 async fn a_console_needs_a_token_and_closes_only_when_that_token_ends() {
     let (folder, authority) = (tempfile::tempdir().unwrap(), Authority::create(ClusterId(1)).unwrap());
-    let tls = Identity::create(folder.path(), &authority, NodeId(1)).unwrap().api_acceptor().unwrap();
+    let tls = Identity::create(folder.path(), &authority, HostId(1)).unwrap().api_acceptor().unwrap();
     let pin = CaPin::from_certificate(authority.certificate());
     let [admin, own, other] = [(); 3].map(|()| AdminToken { pin, secret: Secret::generate() });
     let (accepted, listener) = (AcceptedTokens::new(admin), TcpListener::bind("127.0.0.1:0").await.unwrap());

@@ -1,7 +1,7 @@
 //! The HTTP target: the paths, queries, headers and bodies of the API and the web console.
 //!
 //! Each step is a request: a line with the method and the URI, header lines, an empty line and the body. The
-//! action selects the credentials. Every request goes to a real node (`node.rs`).
+//! action selects the credentials. Every request goes to a real host (`host.rs`).
 //!
 //! These rules are checked:
 //!
@@ -10,15 +10,15 @@
 //! - Without credentials, no request to the API succeeds or makes the cluster store its response.
 //! - A viewer can change nothing.
 
-mod node;
+mod host;
 mod seeds;
 
 use crate::script::steps;
 use axum::http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use bytes::Bytes;
 use holdfast_api::ApiError;
+use host::Host;
 use http_body_util::BodyExt;
-use node::Node;
 use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex, PoisonError};
 use tempfile::TempDir;
@@ -45,21 +45,21 @@ fn dir(name: &str) -> PathBuf {
     DIR.with(|dir| dir.path().join(name))
 }
 
-static NODE: LazyLock<Mutex<(Runtime, Node)>> = LazyLock::new(|| {
+static HOST: LazyLock<Mutex<(Runtime, Host)>> = LazyLock::new(|| {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let node = runtime.block_on(Node::start(dir("node")));
-    Mutex::new((runtime, node))
+    let host = runtime.block_on(Host::start(dir("host")));
+    Mutex::new((runtime, host))
 });
 
-/// Runs an input, and returns the number of requests that the real node accepted.
+/// Runs an input, and returns the number of requests that the real host accepted.
 pub fn run(input: &[u8]) -> usize {
-    let (runtime, node) = &mut *NODE.lock().unwrap_or_else(PoisonError::into_inner);
+    let (runtime, host) = &mut *HOST.lock().unwrap_or_else(PoisonError::into_inner);
     runtime.block_on(async {
         let mut accepted = 0;
         for (action, text) in steps(input).take(STEPS_MAX) {
             let Some(request) = parse(text) else { continue };
             let caller = action % (SESSION + 1);
-            accepted += usize::from(node.serve(caller, request).await && caller == ADMIN);
+            accepted += usize::from(host.serve(caller, request).await && caller == ADMIN);
         }
         accepted
     })

@@ -1,6 +1,6 @@
 //! Seeds for the HTTP target. They derive from the OpenAPI document, so a new endpoint gets its own.
 
-use super::node::{NODE, VM, VOLUME};
+use super::host::{HOST, VM, VOLUME};
 use super::{ADMIN, ANONYMOUS, SESSION, VIEWER};
 use crate::script::Script;
 use serde_json::{Value, json};
@@ -50,7 +50,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         (ANONYMOUS, "GET /\naccept-encoding: gzip\nif-none-match: \"1\""),
         (ANONYMOUS, "GET /ui/1/main.js"),
         (ANONYMOUS, "GET /docs/errors/invalid"),
-        (ANONYMOUS, "GET /docs/problems/node-down"),
+        (ANONYMOUS, "GET /docs/problems/host-down"),
         (VIEWER, "POST /v1/login-links\n\n{\"role\":\"admin\"}"),
         (VIEWER, "GET /v1/watch\naccept: text/event-stream"),
         (SESSION, "POST /logout\nsec-fetch-site: same-origin"),
@@ -81,7 +81,7 @@ fn text(value: &Value) -> String {
 /// Returns a value that the cluster accepts for the field or parameter `name`, where its type is not enough.
 fn sample(name: &str) -> Option<Value> {
     Some(match name {
-        "node" | "to" => json!(NODE),
+        "host" | "to" => json!(HOST),
         "volume" => json!(VOLUME),
         "vm" | "object" => json!(VM),
         "pool" => json!("default"),
@@ -116,7 +116,7 @@ fn example(document: &Value, name: &str, schema: &Value, all: bool) -> Value {
             let wanted = fields(&schema["properties"]).filter(|(name, _)| all || is_required(name));
             wanted.map(|(name, field)| (name.clone(), example(document, name, field, all))).collect()
         }
-        // The node has no image.
+        // The host has no image.
         Some("array") if name == "cdroms" => json!([]),
         Some("array") => json!([example(document, name, &schema["items"], all)]),
         Some("boolean") => json!(true),

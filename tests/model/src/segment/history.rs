@@ -40,7 +40,7 @@ impl Display for Step {
             Step::Activate { epoch } => write!(f, "epoch {epoch} is activated"),
             Step::Write { epoch, write } => write!(f, "write {write} reaches the owner of epoch {epoch}"),
             Step::Commit { epoch } => write!(f, "the owner of epoch {epoch} commits its next record"),
-            Step::Crash { node } => write!(f, "the node of {node} crashes and starts again"),
+            Step::Crash { host } => write!(f, "the host of {host} crashes and starts again"),
             Step::Wipe { copy } => write!(f, "the disk of {} comes back empty", NAMES[copy]),
             Step::Flush { copy } => write!(f, "{} flushes", NAMES[copy]),
             Step::Lease { epoch, copy, answered } => {

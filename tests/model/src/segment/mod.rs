@@ -1,7 +1,7 @@
 //! A model of one segment. It has three copies, the control plane's granted and active epochs, and any number
 //! of owners. All owners but one have been replaced and may not know it. The network loses, delays, reorders
 //! and duplicates messages. Daemons crash, disks are wiped and read leases expire or are released.
-//! Two copies may share a node. Their engines crash together, but learn of grants independently.
+//! Two copies may share a host. Their engines crash together, but learn of grants independently.
 //!
 //! The model explores the rules of `docs/replication.md` §1 and checks the invariants of §2. Omitting any
 //! rule yields a history that loses or invents a write.

@@ -35,10 +35,10 @@ const TAKEOVERS: Bounds = Bounds {
     leases: false,
     single_copies: false,
     releases: false,
-    shared_node: false,
+    shared_host: false,
 };
 const LEASES: Bounds = Bounds { leases: true, ..TAKEOVERS };
-const MOVES: Bounds = Bounds { releases: true, shared_node: true, ..LEASES };
+const MOVES: Bounds = Bounds { releases: true, shared_host: true, ..LEASES };
 const WIPES: Bounds = Bounds { wipes: 1, ..TAKEOVERS };
 const WIPES_AND_LEASES: Bounds = Bounds { leases: true, ..WIPES };
 
@@ -67,7 +67,7 @@ pub const MUTANTS: &[Mutant] = &[
     mutant(Mutation::IgnoresLeases, "ignores-leases", "H9", LEASES, Reproducer::BySeed(1219)),
     mutant(Mutation::OneFreeCopy, "one-copy-without-lease", "H9", LEASES, Reproducer::BySeed(1437)),
     mutant(Mutation::OneLease, "one-lease-is-enough", "H9", LEASES, Reproducer::BySeed(368)),
-    mutant(Mutation::LeasePerNode, "lease-per-node", "H9", MOVES, Reproducer::BySeed(3283)),
+    mutant(Mutation::LeasePerHost, "lease-per-host", "H9", MOVES, Reproducer::BySeed(3283)),
     mutant(Mutation::ReadsAfterRelease, "reads-after-release", "H9", MOVES, Reproducer::BySeed(7)),
     mutant(Mutation::ReleasesNewerLease, "releases-newer-lease", "H9", MOVES, Reproducer::BySeed(152)),
     mutant(Mutation::ClocksDrift, "clocks-drift", "H10", LEASES, Reproducer::BySeed(3205)),

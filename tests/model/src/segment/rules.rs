@@ -20,19 +20,19 @@ pub struct Bounds {
     pub single_copies: bool,
     /// True if owners may release their leases, as they do before a move.
     pub releases: bool,
-    /// True if the first two copies are on two disks of one node.
-    pub shared_node: bool,
+    /// True if the first two copies are on two disks of one host.
+    pub shared_host: bool,
 }
 
 impl Bounds {
-    /// Returns the copies on the node of `copy`, including itself.
-    pub fn node_of(&self, copy: usize) -> CopySet {
-        if self.shared_node && copy < 2 { CopySet(0b011) } else { CopySet(1 << copy) }
+    /// Returns the copies on the host of `copy`, including itself.
+    pub fn host_of(&self, copy: usize) -> CopySet {
+        if self.shared_host && copy < 2 { CopySet(0b011) } else { CopySet(1 << copy) }
     }
 
-    /// Returns true if the control plane may grant `set`. A set never lists a node twice.
+    /// Returns true if the control plane may grant `set`. A set never lists a host twice.
     pub fn allows(&self, set: CopySet) -> bool {
-        let is_alone = |copy| CopySet(self.node_of(copy).0 & set.0).len() == 1;
+        let is_alone = |copy| CopySet(self.host_of(copy).0 & set.0).len() == 1;
         (self.single_copies || set.len() > 1) && set.iter().all(is_alone)
     }
 }
@@ -93,8 +93,8 @@ pub enum Mutation {
     OneFreeCopy,
     /// A lease from a single copy is enough to read.
     OneLease,
-    /// A lease belongs to the owner's node, so a new owner does not wait for another disk of that node.
-    LeasePerNode,
+    /// A lease belongs to the owner's host, so a new owner does not wait for another disk of that host.
+    LeasePerHost,
     /// An owner keeps using the leases that it has released.
     ReadsAfterRelease,
     /// A delayed release also ends a lease that was requested after it.

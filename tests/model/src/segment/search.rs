@@ -31,14 +31,14 @@ pub struct Explored {
 }
 
 /// Visits every state reachable within the bounds, depth first. States that differ only by a permutation of
-/// the copies count as one, if the same copies share a node in both.
+/// the copies count as one, if the same copies share a host in both.
 pub fn explore(bounds: &Bounds, rules: Rules, states_most: usize, within: Duration) -> Explored {
     let (began, mut visited, mut transitions) = (Instant::now(), 0_u64, 0);
     let (mut seen, mut open, mut possible) = (HashSet::new(), vec![State::new(bounds)], Vec::new());
-    let keeps_nodes = |name: &[usize; COPIES]| {
-        (0..COPIES).all(|copy| bounds.node_of(copy).len() == bounds.node_of(name[copy]).len())
+    let keeps_hosts = |name: &[usize; COPIES]| {
+        (0..COPIES).all(|copy| bounds.host_of(copy).len() == bounds.host_of(name[copy]).len())
     };
-    let symmetries: Vec<_> = PERMUTATIONS.into_iter().filter(keeps_nodes).collect();
+    let symmetries: Vec<_> = PERMUTATIONS.into_iter().filter(keeps_hosts).collect();
     seen.insert(fingerprint(&State::new(bounds), &symmetries));
     while let Some(state) = open.pop() {
         steps::possible(&state, bounds, rules, &mut possible);

@@ -5,7 +5,7 @@
 
 use super::rules::Bounds;
 
-/// Number of copies. Each has its own disk and its own engine, even if it shares a node.
+/// Number of copies. Each has its own disk and its own engine, even if it shares a host.
 pub const COPIES: usize = 3;
 /// The highest epoch that a state can represent.
 pub const MAX_EPOCHS: Epoch = 7;
@@ -200,9 +200,9 @@ pub struct State {
 }
 
 impl State {
-    /// Creates a new segment: epoch 1 is active with one copy on each node, and the owner has copy 0.
+    /// Creates a new segment: epoch 1 is active with one copy on each host, and the owner has copy 0.
     pub fn new(bounds: &Bounds) -> State {
-        let set = if bounds.shared_node { CopySet(0b101) } else { CopySet::ALL };
+        let set = if bounds.shared_host { CopySet(0b101) } else { CopySet::ALL };
         let mut state = State {
             replicas: [Replica { promised: 1, ..Replica::default() }; COPIES],
             ownerships: [Ownership::default(); MAX_EPOCHS as usize + 1],

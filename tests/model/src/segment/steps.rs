@@ -25,8 +25,8 @@ pub enum Step {
     Write { epoch: Epoch, write: u8 },
     /// An owner receives enough acknowledgements to commit its next record.
     Commit { epoch: Epoch },
-    /// A node's daemon crashes and restarts, with the engines of all its copies.
-    Crash { node: CopySet },
+    /// A host's daemon crashes and restarts, with the engines of all its copies.
+    Crash { host: CopySet },
     /// A copy's disk is wiped.
     Wipe { copy: usize },
     /// A copy flushes records that it has already acknowledged.
@@ -90,8 +90,8 @@ pub fn possible(state: &State, bounds: &Bounds, rules: Rules, steps: &mut Vec<St
         }
     }
     if state.crashes < bounds.crashes {
-        let firsts = (0..COPIES).filter(|copy| bounds.node_of(*copy).iter().next() == Some(*copy));
-        steps.extend(firsts.map(|copy| Step::Crash { node: bounds.node_of(copy) }));
+        let firsts = (0..COPIES).filter(|copy| bounds.host_of(*copy).iter().next() == Some(*copy));
+        steps.extend(firsts.map(|copy| Step::Crash { host: bounds.host_of(copy) }));
     }
     if state.wipes < bounds.wipes {
         steps.extend((0..COPIES).map(|copy| Step::Wipe { copy }));
@@ -176,13 +176,13 @@ fn leases_have_ended(state: &State, epoch: Epoch, bounds: &Bounds, rules: Rules)
 }
 
 /// Returns true if `copy` has no running lease, or if the owner of `epoch` counts as its holder. A lease belongs to
-/// the owner's disk, whatever the epoch (rule H9). The `LeasePerNode` mutation extends it to the whole node.
+/// the owner's disk, whatever the epoch (rule H9). The `LeasePerHost` mutation extends it to the whole host.
 fn is_free_for(state: &State, epoch: Epoch, copy: usize, bounds: &Bounds, rules: Rules) -> bool {
     let lease = state.replicas[copy].lease;
     let (holder, owner) = (state.ownership(lease).owner, state.ownership(epoch).owner);
     lease == 0
         || holder == owner
-        || rules.has(Mutation::LeasePerNode) && bounds.node_of(holder).contains(owner)
+        || rules.has(Mutation::LeasePerHost) && bounds.host_of(holder).contains(owner)
 }
 
 /// Adds the steps of an active owner: accepting writes, committing acknowledged records and renewing read
@@ -287,9 +287,9 @@ pub fn take(state: &mut State, rules: Rules, step: Step) -> Result<(), Fault> {
             state.ownership_mut(epoch).committed += 1;
             checks::commit(state, epoch)?;
         }
-        Step::Crash { node } => {
+        Step::Crash { host } => {
             state.crashes += 1;
-            node.iter().for_each(|copy| crash(state, copy, rules));
+            host.iter().for_each(|copy| crash(state, copy, rules));
         }
         Step::Wipe { copy } => wipe(state, copy),
         Step::Flush { copy } => state.replicas[copy].flushed = state.replicas[copy].log.len(),
@@ -312,7 +312,7 @@ pub fn take(state: &mut State, rules: Rules, step: Step) -> Result<(), Fault> {
 /// up-to-date so far.
 fn seal(state: &mut State, epoch: Epoch, copy: usize, answered: bool, rules: Rules) {
     // First end all older epochs that the same engine owns (replication.md, activation step 1). Another engine
-    // of the node has its own map, so its owner continues.
+    // of the host has its own map, so its owner continues.
     for older in 1..epoch {
         if state.ownership(older).owner == state.ownership(epoch).owner {
             end(state, older);

@@ -30,7 +30,7 @@ fn no_read_is_stale_in_any_history_of_one_takeover_with_leases() {
     complete(Bounds { epochs: 2, leases: true, single_copies: true, ..Bounds::default() }, 11_580, 56_716);
 }
 
-/// Bounds for one change of ownership, which may be a move between two disks of a node.
+/// Bounds for one change of ownership, which may be a move between two disks of a host.
 const MOVE: Bounds = Bounds {
     epochs: 2,
     writes: 1,
@@ -39,24 +39,24 @@ const MOVE: Bounds = Bounds {
     leases: true,
     single_copies: true,
     releases: true,
-    shared_node: true,
+    shared_host: true,
 };
 
 #[test]
-fn no_read_is_stale_in_any_history_of_one_move_within_a_node() {
+fn no_read_is_stale_in_any_history_of_one_move_within_a_host() {
     complete(MOVE, 419_574, 2_844_503);
 }
 
 #[test]
 fn no_read_is_stale_in_any_history_of_one_handover_between_three_copies() {
-    complete(Bounds { writes: 0, single_copies: false, shared_node: false, ..MOVE }, 71_074, 495_770);
+    complete(Bounds { writes: 0, single_copies: false, shared_host: false, ..MOVE }, 71_074, 495_770);
 }
 
 #[test]
-fn a_lease_per_node_allows_a_stale_read_only_if_a_node_has_two_engines() {
-    let rules = Rules::default().with(Mutation::LeasePerNode);
-    let end = |shared_node| {
-        let bounds = Bounds { writes: 0, releases: false, shared_node, ..MOVE };
+fn a_lease_per_host_allows_a_stale_read_only_if_a_host_has_two_engines() {
+    let rules = Rules::default().with(Mutation::LeasePerHost);
+    let end = |shared_host| {
+        let bounds = Bounds { writes: 0, releases: false, shared_host, ..MOVE };
         search::explore(&bounds, rules, 1_000_000, Duration::MAX).end
     };
     assert_eq!(end(true), End::Fault(Fault::StaleRead { epoch: 1, reads: 0, committed: 1 }));
@@ -67,7 +67,7 @@ fn a_lease_per_node_allows_a_stale_read_only_if_a_node_has_two_engines() {
 fn nothing_is_lost_in_long_histories_drawn_at_random() {
     for seed in 0..3000 {
         let bounds =
-            Bounds { epochs: 7, writes: 4, crashes: 3, wipes: 1, shared_node: seed % 3 == 0, ..MOVE };
+            Bounds { epochs: 7, writes: 4, crashes: 3, wipes: 1, shared_host: seed % 3 == 0, ..MOVE };
         let walked = search::walk(&bounds, Rules::default(), seed);
         assert!(walked.is_ok(), "seed {seed}: {walked:?}");
     }

@@ -3,13 +3,13 @@
 use super::host::{Host, Memory};
 use crate::failure::{Checker, Failure};
 use holdfast_agent::{Action, Outcome, Step};
-use holdfast_cluster::{ClusterMap, DesiredState, NodeFault};
-use holdfast_types::{Duration, NodeId, ProcessId, Time, VmId};
+use holdfast_cluster::{ClusterMap, DesiredState, HostFault};
+use holdfast_types::{Duration, HostId, ProcessId, Time, VmId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Time that a working daemon may take to receive the map and end a process.
 const ENDED_WITHIN: Duration = Duration::from_secs(10);
-/// Time after which a stuck data thread, a crash loop, or one after the other must have marked a node as down.
+/// Time after which a stuck data thread, a crash loop, or one after the other must have marked a host as down.
 const NOTICED_WITHIN: Duration = Duration::from_secs(25);
 /// The shortest time after which a failed action may be repeated.
 const REPEATED_AFTER: Duration = Duration::from_secs(1);
@@ -22,8 +22,8 @@ pub(super) struct Checks {
     written_at: BTreeMap<VmId, Time>,
     /// The processes that an operator has stopped, and the time for which their daemon has been able to end them.
     doomed: BTreeMap<ProcessId, Duration>,
-    /// The time for which each node has served nothing while the leader could have noticed it.
-    unnoticed: BTreeMap<NodeId, Duration>,
+    /// The time for which each host has served nothing while the leader could have noticed it.
+    unnoticed: BTreeMap<HostId, Duration>,
     /// The last failed action of each process, and its time.
     failures: BTreeMap<ProcessId, (Action, Time)>,
 }
@@ -96,23 +96,24 @@ impl Checks {
         &mut self,
         now: Time,
         map: &ClusterMap,
-        hosts: &BTreeMap<NodeId, Host>,
+        hosts: &BTreeMap<HostId, Host>,
     ) -> Result<(), Failure> {
         let mut senders = BTreeMap::new();
-        for (node, host) in hosts {
+        for (host_id, host) in hosts {
             let has = |fault| {
                 host.daemon.as_ref().is_none_or(|daemon| daemon.has(fault)) || now < host.crashes_until
             };
-            let is_unnoticed =
-                host.has_control && has(NodeFault::DataThreadStuck) && map.nodes[node].state.is_responsive();
-            let unnoticed = self.unnoticed.entry(*node).or_default();
+            let is_unnoticed = host.has_control
+                && has(HostFault::DataThreadStuck)
+                && map.hosts[host_id].state.is_responsive();
+            let unnoticed = self.unnoticed.entry(*host_id).or_default();
             unnoticed.0 = if is_unnoticed { unnoticed.0 + super::TICK.0 } else { 0 };
             if *unnoticed > NOTICED_WITHIN {
-                return fail(Checker::Progress, format!("node {node} serves nothing, and counts as up"));
+                return fail(Checker::Progress, format!("host {host_id} serves nothing, and counts as up"));
             }
             for (id, qemu) in host.processes.iter().filter(|(_, qemu)| qemu.life.is_alive()) {
                 if let Some(waited) = self.doomed.get_mut(id) {
-                    waited.0 = if host.has_control && !has(NodeFault::ControlThreadStuck) {
+                    waited.0 = if host.has_control && !has(HostFault::ControlThreadStuck) {
                         waited.0 + super::TICK.0
                     } else {
                         0
@@ -136,7 +137,7 @@ impl Checks {
 }
 
 /// Checks that each VM is in its desired state, and that no other process is left.
-pub(super) fn settled(map: &ClusterMap, hosts: &BTreeMap<NodeId, Host>) -> Result<(), Failure> {
+pub(super) fn settled(map: &ClusterMap, hosts: &BTreeMap<HostId, Host>) -> Result<(), Failure> {
     for vm in map.vms.values() {
         let all = hosts.values().flat_map(|host| &host.processes).filter(|(_, qemu)| qemu.vm == vm.id);
         let found: Vec<(ProcessId, bool)> = all.map(|(id, qemu)| (*id, qemu.runs_guest())).collect();

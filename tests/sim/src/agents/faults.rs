@@ -2,10 +2,10 @@
 
 use super::procedures::Driven;
 use super::{Simulation, VMS};
-use holdfast_cluster::{Command, DesiredState, NodeCommand, NodeFault, VmCommand};
+use holdfast_cluster::{Command, DesiredState, HostCommand, HostFault, VmCommand};
 use holdfast_director::{HostIndex, migration};
 use holdfast_procedures::stop::PlannedStop;
-use holdfast_types::{NodeId, Time, VmId};
+use holdfast_types::{HostId, Time, VmId};
 
 impl Simulation {
     pub(super) fn inject_faults(&mut self) {
@@ -18,9 +18,9 @@ impl Simulation {
         }) {
             return;
         }
-        let node = NodeId(1 + cluster.rng.below(self.hosts.len() as u64) as u16);
+        let host_id = HostId(1 + cluster.rng.below(self.hosts.len() as u64) as u16);
         let (vm, now, clock) = (VmId(1 + cluster.rng.below(VMS.into())), cluster.now, cluster.clock());
-        let Some(host) = self.hosts.get_mut(&node) else { return };
+        let Some(host) = self.hosts.get_mut(&host_id) else { return };
         let qemu = host.processes.values_mut().find(|qemu| qemu.vm == vm && qemu.life.is_alive());
         let choice = cluster.rng.below(30);
         let want = |wanted| Command::Vm(VmCommand::SetDesiredState { vm, wanted, now: clock });
@@ -55,7 +55,7 @@ impl Simulation {
             }
             (9, _) if host.has_control => {
                 let wanted =
-                    if node.0.is_multiple_of(2) { DesiredState::ShutDown } else { DesiredState::Stopped };
+                    if host_id.0.is_multiple_of(2) { DesiredState::ShutDown } else { DesiredState::Stopped };
                 cluster.propose(want(wanted));
                 cluster.checks.note_request(&cluster.map, vm, wanted);
                 if cluster.rng.one_in(2) {
@@ -69,15 +69,15 @@ impl Simulation {
             }
             (14, _) if host.has_control => {
                 let on = cluster.map.in_maintenance().next().is_none();
-                let node = cluster.map.in_maintenance().next().unwrap_or(node);
-                cluster.propose(Command::Node(NodeCommand::SetMaintenance { node, on, now: clock }));
+                let host_id = cluster.map.in_maintenance().next().unwrap_or(host_id);
+                cluster.propose(Command::Host(HostCommand::SetMaintenance { host: host_id, on, now: clock }));
                 "switches a maintenance"
             }
             (15, _) if cluster.rng.one_in(2) => {
                 let fault = if cluster.rng.one_in(2) {
-                    NodeFault::DataThreadStuck
+                    HostFault::DataThreadStuck
                 } else {
-                    NodeFault::ControlThreadStuck
+                    HostFault::ControlThreadStuck
                 };
                 host.daemon
                     .iter_mut()
@@ -88,14 +88,18 @@ impl Simulation {
                 host.crashes_until = cluster.within(40);
                 "has a daemon in a crash loop"
             }
-            (17, _) if cluster.rng.one_in(3) && self.stops.iter().all(|stop| stop.node != node) => {
+            (17, _) if cluster.rng.one_in(3) && self.stops.iter().all(|stop| stop.host != host_id) => {
                 let Some(daemon) = &host.daemon else { return };
-                self.stops.push(Driven::new(node, daemon.since, PlannedStop::new(now, &daemon.map, node)));
+                self.stops.push(Driven::new(
+                    host_id,
+                    daemon.since,
+                    PlannedStop::new(now, &daemon.map, host_id),
+                ));
                 "stops its daemon"
             }
             (18, _) => {
                 let until = cluster.within(30);
-                self.hosts.range_mut(node..).for_each(|(_, host)| host.split_until = until);
+                self.hosts.range_mut(host_id..).for_each(|(_, host)| host.split_until = until);
                 "and all later ones are split off"
             }
             (19.., _) if host.has_control => {
@@ -108,17 +112,17 @@ impl Simulation {
             }
             _ => return,
         };
-        cluster.note(format!("node {node} {what}"));
+        cluster.note(format!("host {host_id} {what}"));
     }
 
     pub(super) fn heal(&mut self) {
         let cluster = &mut self.cluster;
         (cluster.has_faults, cluster.full_until) = (false, Time(0));
-        for (node, host) in &mut self.hosts {
+        for (host_id, host) in &mut self.hosts {
             [host.down_until, host.cut_until, host.split_until, host.crashes_until] = [Time(0); 4];
             host.processes.values_mut().for_each(|qemu| qemu.hangs_since = None);
-            cluster.propose(Command::Node(NodeCommand::SetMaintenance {
-                node: *node,
+            cluster.propose(Command::Host(HostCommand::SetMaintenance {
+                host: *host_id,
                 on: false,
                 now: cluster.clock(),
             }));

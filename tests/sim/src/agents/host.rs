@@ -7,13 +7,13 @@ use holdfast_agent::{
     RENEW_INTERVAL, Step, launch, may_resume,
 };
 use holdfast_cluster::{
-    ClientReport, ClusterMap, Command, HostCapabilities, NodeCommand, NodeFault, ServiceReport, UnixSeconds,
+    ClientReport, ClusterMap, Command, HostCapabilities, HostCommand, HostFault, ServiceReport, UnixSeconds,
 };
 use holdfast_director::ha::Contact;
-use holdfast_director::{NodeObservation, PROBE_INTERVAL, Probes, ServiceMonitor};
+use holdfast_director::{HostObservation, PROBE_INTERVAL, Probes, ServiceMonitor};
 use holdfast_health::{ClientWatch, GuestState};
 use holdfast_liveness::Liveness;
-use holdfast_types::{Duration, NodeId, ProcessId, ProcessIncarnation, Time, VmId};
+use holdfast_types::{Duration, HostId, ProcessId, ProcessIncarnation, Time, VmId};
 use holdfast_vm::{ExitReason, Launch, Lifecycle, PauseReason, ProcessInput};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -91,10 +91,10 @@ pub(super) struct Daemon {
     plan_at: Time,
     pub since: Time,
     pub incarnation: ProcessIncarnation,
-    /// The last heartbeat of each node, and whether that node took this one for responsive.
-    pub heard: BTreeMap<NodeId, (Time, bool)>,
+    /// The last heartbeat of each host, and whether that host took this one for responsive.
+    pub heard: BTreeMap<HostId, (Time, bool)>,
     pub leases: Leases,
-    voters: BTreeSet<NodeId>,
+    voters: BTreeSet<HostId>,
     watch: ClientWatch,
     pub clients: ClientReport,
     /// A confirmation of the leases that is on its way.
@@ -102,19 +102,19 @@ pub(super) struct Daemon {
     monitor: ServiceMonitor,
     report: ServiceReport,
     /// A stuck thread, and the time at which it continues.
-    pub stuck: Option<(NodeFault, Time)>,
+    pub stuck: Option<(HostFault, Time)>,
 }
 
 impl Daemon {
-    pub fn observation(&self) -> NodeObservation {
-        NodeObservation {
+    pub fn observation(&self) -> HostObservation {
+        HostObservation {
             service: self.report,
             map_version: self.map.version,
-            ..NodeObservation::new(Liveness::Alive, self.incarnation)
+            ..HostObservation::new(Liveness::Alive, self.incarnation)
         }
     }
 
-    pub fn has(&self, fault: NodeFault) -> bool {
+    pub fn has(&self, fault: HostFault) -> bool {
         self.stuck.is_some_and(|(stuck, _)| stuck == fault)
     }
 
@@ -122,13 +122,13 @@ impl Daemon {
         let recent = self.heard.iter().filter(|(_, (at, _))| now.since(*at) < HEARTBEAT_TIMEOUT);
         Contact {
             voter_sets: vec![self.voters.clone()],
-            heard: recent.map(|(node, (_, is_up))| (*node, *is_up)).collect(),
+            heard: recent.map(|(host, (_, is_up))| (*host, *is_up)).collect(),
         }
     }
 }
 
 pub(super) struct Host {
-    node: NodeId,
+    host: HostId,
     pub processes: BTreeMap<ProcessId, Qemu>,
     pub daemon: Option<Daemon>,
     /// The time until which no daemon runs.
@@ -139,7 +139,7 @@ pub(super) struct Host {
     /// The time until which each daemon exits soon after its start.
     pub crashes_until: Time,
     /// The last heartbeat that has reached the leader.
-    pub last_heartbeat: (Time, NodeObservation),
+    pub last_heartbeat: (Time, HostObservation),
     /// True if the host can reach a majority.
     pub has_control: bool,
     /// True if an operator has given the host up. It may still run, but reaches nobody.
@@ -149,17 +149,17 @@ pub(super) struct Host {
 }
 
 impl Host {
-    pub fn new(node: NodeId) -> Self {
+    pub fn new(host: HostId) -> Self {
         let zero = Time(0);
         Self {
-            node,
+            host,
             processes: BTreeMap::new(),
             daemon: None,
             down_until: zero,
             cut_until: zero,
             split_until: zero,
             crashes_until: zero,
-            last_heartbeat: (zero, NodeObservation::new(Liveness::Alive, ProcessIncarnation(0))),
+            last_heartbeat: (zero, HostObservation::new(Liveness::Alive, ProcessIncarnation(0))),
             has_control: false,
             is_gone: false,
             resets: Vec::new(),
@@ -195,10 +195,10 @@ impl Host {
                 (daemon.map, daemon.plan_at) = (cluster.map.clone(), now);
             }
             self.probe_and_renew(cluster, &mut daemon);
-            if !daemon.has(NodeFault::DataThreadStuck) && self.run_guests(cluster)? {
+            if !daemon.has(HostFault::DataThreadStuck) && self.run_guests(cluster)? {
                 daemon.plan_at = now;
             }
-            if !daemon.has(NodeFault::ControlThreadStuck) {
+            if !daemon.has(HostFault::ControlThreadStuck) {
                 self.run_agent(cluster, &mut daemon)?;
             }
             self.daemon = Some(daemon);
@@ -211,27 +211,27 @@ impl Host {
     }
 
     fn start_daemon(&mut self, cluster: &mut Cluster) {
-        let (now, node) = (cluster.now, self.node);
-        if let Some(known) = cluster.map.host(node) {
+        let (now, host) = (cluster.now, self.host);
+        if let Some(known) = cluster.map.capabilities(host) {
             let facts =
                 HostCapabilities { resets: self.resets.clone(), ..HostCapabilities::clone(known) }.into();
-            cluster.propose(Command::Node(NodeCommand::SetCapabilities { node, facts }));
+            cluster.propose(Command::Host(HostCommand::SetCapabilities { host, facts }));
         }
-        cluster.propose(Command::Node(NodeCommand::Started {
-            node,
+        cluster.propose(Command::Host(HostCommand::Started {
+            host,
             boot_nonce: now.0,
-            address: format!("n{node}"),
+            address: format!("n{host}"),
         }));
         cluster.checks.note_daemon_started();
         self.daemon = Some(Daemon {
-            agent: Agent::new(node, HostFeatures::default()),
+            agent: Agent::new(host, HostFeatures::default()),
             map: cluster.map.clone(),
             steps: Vec::new(),
             plan_at: now,
             since: now,
-            incarnation: cluster.map.nodes[&node].incarnation,
+            incarnation: cluster.map.hosts[&host].incarnation,
             heard: BTreeMap::new(),
-            leases: Leases::new(node),
+            leases: Leases::new(host),
             voters: cluster.voters.clone(),
             watch: ClientWatch::default(),
             clients: ClientReport::default(),
@@ -264,8 +264,8 @@ impl Host {
         let (now, age) = (cluster.now, cluster.now.since(daemon.since).0);
         if age.is_multiple_of(PROBE_INTERVAL.0) {
             daemon.report = daemon.monitor.record(Probes {
-                data_thread_answered: !daemon.has(NodeFault::DataThreadStuck),
-                control_thread_answered: !daemon.has(NodeFault::ControlThreadStuck),
+                data_thread_answered: !daemon.has(HostFault::DataThreadStuck),
+                control_thread_answered: !daemon.has(HostFault::ControlThreadStuck),
                 ..Probes::PASSED
             });
         }
@@ -290,14 +290,14 @@ impl Host {
     }
 
     fn run_agent(&mut self, cluster: &mut Cluster, daemon: &mut Daemon) -> Result<(), Failure> {
-        let (now, node) = (cluster.now, self.node);
+        let (now, host) = (cluster.now, self.host);
         for (at, step, map) in std::mem::take(&mut daemon.steps) {
             let outcome = if at <= now { self.execute(cluster, &mut daemon.map, &step, &map)? } else { None };
             let Some(outcome) = outcome else {
                 daemon.steps.push((at, step, map));
                 continue;
             };
-            cluster.note(format!("node {node}, process {}: {:?} -> {outcome:?}", step.process, step.action));
+            cluster.note(format!("host {host}, process {}: {:?} -> {outcome:?}", step.process, step.action));
             cluster.checks.note_step(now, &step, &outcome)?;
             daemon.agent.finish(now, &step, outcome);
             daemon.plan_at = now;
@@ -324,8 +324,8 @@ impl Host {
                     GuestState::of(&qemu.life, is_held, qemu.is_unresponsive(now))
                 })
             };
-            // Any node may be the leader here.
-            daemon.clients = daemon.watch.report(now, &daemon.map, (node, true), &[], guest);
+            // Any host may be the leader here.
+            daemon.clients = daemon.watch.report(now, &daemon.map, (host, true), &[], guest);
         }
         Ok(())
     }
@@ -356,7 +356,7 @@ impl Host {
         step: &Step,
         planned: &ClusterMap,
     ) -> Result<Option<Outcome>, Failure> {
-        let command = step.command(self.node, cluster.clock());
+        let command = step.command(self.host, cluster.clock());
         if command.is_some() || matches!(step.action, Action::Resume | Action::RetryDisk) {
             if !self.has_control {
                 return Ok(None);

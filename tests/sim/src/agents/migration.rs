@@ -4,10 +4,10 @@ use super::host::{Host, Qemu};
 use super::procedures::Driven;
 use super::{Cluster, Simulation};
 use holdfast_agent::OutgoingMigration;
-use holdfast_cluster::{Command, NodeFault, TaskCommand};
+use holdfast_cluster::{Command, HostFault, TaskCommand};
 use holdfast_procedures::Answer;
 use holdfast_procedures::migration::{MigrationAction, MigrationError, SendVm};
-use holdfast_types::{NodeId, ProcessId, Time};
+use holdfast_types::{HostId, ProcessId, Time};
 use holdfast_vm::{Lifecycle, MemoryTransfer, PauseReason};
 use std::collections::BTreeMap;
 
@@ -30,18 +30,18 @@ pub(super) struct Transfer {
 
 impl Simulation {
     pub(super) fn drive_transfers(&mut self) {
-        for (node, daemon) in
-            self.hosts.iter().filter_map(|(node, host)| Some((*node, host.daemon.as_ref()?)))
+        for (host_id, daemon) in
+            self.hosts.iter().filter_map(|(host_id, host)| Some((*host_id, host.daemon.as_ref()?)))
         {
-            let (map, run) = (&daemon.map, daemon.map.nodes[&node].incarnation);
+            let (map, run) = (&daemon.map, daemon.map.hosts[&host_id].incarnation);
             let tasks = map
                 .tasks
                 .values()
-                .filter(|task| task.ended.is_none() && (task.node, task.run) == (node, run));
+                .filter(|task| task.ended.is_none() && (task.host, task.run) == (host_id, run));
             for migration in tasks.filter_map(|task| OutgoingMigration::of_task(map, task.id)) {
                 if self.transfers.iter().all(|known| known.migration.target.task != migration.target.task) {
                     let procedure =
-                        Driven::new(node, daemon.since, SendVm::new(self.cluster.now, migration.clone()));
+                        Driven::new(host_id, daemon.since, SendVm::new(self.cluster.now, migration.clone()));
                     self.transfers.push(Transfer {
                         migration,
                         procedure,
@@ -57,9 +57,9 @@ impl Simulation {
 
 impl Transfer {
     /// Returns false when the task has ended.
-    fn advance(&mut self, cluster: &mut Cluster, hosts: &mut BTreeMap<NodeId, Host>) -> bool {
+    fn advance(&mut self, cluster: &mut Cluster, hosts: &mut BTreeMap<HostId, Host>) -> bool {
         let (is_connected, source) = (self.carry_memory(cluster.now, hosts), self.migration.source);
-        let Some(host) = hosts.get_mut(&self.procedure.node).filter(|host| self.procedure.has_daemon(host))
+        let Some(host) = hosts.get_mut(&self.procedure.host).filter(|host| self.procedure.has_daemon(host))
         else {
             self.disconnect(hosts);
             return false;
@@ -85,14 +85,17 @@ impl Transfer {
     }
 
     /// Lets the two QEMU processes work for one tick. Returns true if the source's daemon reaches the target.
-    fn carry_memory(&mut self, now: Time, hosts: &mut BTreeMap<NodeId, Host>) -> bool {
-        let (node, target) = (self.procedure.node, self.migration.target);
+    fn carry_memory(&mut self, now: Time, hosts: &mut BTreeMap<HostId, Host>) -> bool {
+        let (host_id, target) = (self.procedure.host, self.migration.target);
         let is_connected = self.target(hosts).is_some_and(|qemu| qemu.life.is_alive() && qemu.answers())
-            && self.procedure.has_daemon(&hosts[&node])
-            && hosts[&node].daemon.as_ref().is_some_and(|daemon| !daemon.has(NodeFault::ControlThreadStuck))
-            && hosts[&node].side(now).is_some()
-            && hosts[&node].side(now) == hosts[&target.node].side(now);
-        let source = hosts.get_mut(&node).and_then(|host| host.processes.get_mut(&self.migration.source));
+            && self.procedure.has_daemon(&hosts[&host_id])
+            && hosts[&host_id]
+                .daemon
+                .as_ref()
+                .is_some_and(|daemon| !daemon.has(HostFault::ControlThreadStuck))
+            && hosts[&host_id].side(now).is_some()
+            && hosts[&host_id].side(now) == hosts[&target.host].side(now);
+        let source = hosts.get_mut(&host_id).and_then(|host| host.processes.get_mut(&self.migration.source));
         let Some(source) = source.filter(|qemu| qemu.life.is_alive()) else {
             self.disconnect(hosts);
             return false;
@@ -116,12 +119,12 @@ impl Transfer {
         is_connected
     }
 
-    fn target<'a>(&self, hosts: &'a mut BTreeMap<NodeId, Host>) -> Option<&'a mut Qemu> {
-        hosts.get_mut(&self.migration.target.node)?.processes.get_mut(&self.migration.target.process)
+    fn target<'a>(&self, hosts: &'a mut BTreeMap<HostId, Host>) -> Option<&'a mut Qemu> {
+        hosts.get_mut(&self.migration.target.host)?.processes.get_mut(&self.migration.target.process)
     }
 
     /// Closes the connection. A target exits unless it has all memory.
-    fn disconnect(&self, hosts: &mut BTreeMap<NodeId, Host>) {
+    fn disconnect(&self, hosts: &mut BTreeMap<HostId, Host>) {
         self.target(hosts).filter(|qemu| qemu.memory.is_none()).into_iter().for_each(Qemu::crash);
     }
 }

@@ -1,6 +1,6 @@
 //! Simulates the life of VMs: the real leader, cluster map and agents, with a model of QEMU. Hosts lose power, are cut
 //! off or split, daemons die, stop, loop or get stuck, QEMU crashes or hangs, disks fill up, and an operator starts, stops
-//! and migrates. Some faults hit all hosts a few seconds apart, and repeat. Only the first three nodes vote.
+//! and migrates. Some faults hit all hosts a few seconds apart, and repeat. Only the first three hosts vote.
 //!
 //! The storage is reduced to its promise, which the main simulation checks: only the process that the map names can
 //! write. The checks here are:
@@ -24,14 +24,14 @@ mod shared_faults;
 
 use crate::failure::{Failure, Report, Trace};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, DesiredState, DiskCommand, HostCapabilities, NewDisk,
-    NewNode, NewVm, NodeCommand, UnixSeconds, VmCommand, VmSpec, apply,
+    ClusterMap, Command, CommandError, CommandResult, DesiredState, DiskCommand, HostCapabilities,
+    HostCommand, NewDisk, NewHost, NewVm, UnixSeconds, VmCommand, VmSpec, apply,
 };
-use holdfast_director::{Leader, LeaderTimeouts, MajorityClock, NodeObservation};
+use holdfast_director::{HostObservation, Leader, LeaderTimeouts, MajorityClock};
 use holdfast_liveness::Liveness;
 use holdfast_procedures::stop::PlannedStop;
 use holdfast_store::testing::Rng;
-use holdfast_types::{ClusterId, DiskId, Duration, KeyHash, NodeId, Time};
+use holdfast_types::{ClusterId, DiskId, Duration, HostId, KeyHash, Time};
 use host::Host;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,7 @@ const TICK: Duration = Duration::from_millis(100);
 const FAULTS_FOR: Duration = Duration::from_secs(600);
 /// Time for all VMs to settle. It exceeds the longest delay after crashes.
 const SETTLED_WITHIN: Duration = Duration::from_secs(400);
-/// Time without heartbeats after which the leader takes a node for dead.
+/// Time without heartbeats after which the leader takes a host for dead.
 const DEAD_AFTER: Duration = Duration::from_secs(1);
 const VMS: u8 = 3;
 const MAX_VOTERS: usize = 3;
@@ -56,8 +56,8 @@ pub struct Counts {
     pub stalls: u64,
     /// Guests that a watchdog has frozen.
     pub freezes: u64,
-    /// Nodes that were marked as down although they answered.
-    pub faulty_nodes: u64,
+    /// Hosts that were marked as down although they answered.
+    pub faulty_hosts: u64,
     /// Faults that hit all hosts.
     pub shared_faults: u64,
     /// Commands of the operator that concern the length of leases.
@@ -71,13 +71,13 @@ struct Cluster {
     now: Time,
     rng: Rng,
     map: ClusterMap,
-    voters: BTreeSet<NodeId>,
+    voters: BTreeSet<HostId>,
     /// The time until which writes fail for lack of space.
     full_until: Time,
     /// True while steps may fail at random.
     has_faults: bool,
     /// Cancelled proposals that are still on their way, with their arrival times and senders.
-    late_proposals: Vec<(Time, NodeId, Command)>,
+    late_proposals: Vec<(Time, HostId, Command)>,
     checks: checks::Checks,
     counts: Counts,
     trace: Trace,
@@ -92,7 +92,7 @@ struct Simulation {
     blows: Vec<shared_faults::Blow>,
     /// True if single hosts fail seldom, so that a fault can last undisturbed.
     is_calm: bool,
-    hosts: BTreeMap<NodeId, Host>,
+    hosts: BTreeMap<HostId, Host>,
     transfers: Vec<migration::Transfer>,
     stops: Vec<procedures::Driven<PlannedStop>>,
 }
@@ -149,10 +149,10 @@ impl Simulation {
             counts: Counts::default(),
             trace: Trace::new(echo),
         };
-        let nodes = (1..=[3, 3, 5, 7, 2][seed as usize % 5]).map(NodeId);
-        cluster.voters = nodes.clone().take(MAX_VOTERS).collect();
+        let members = (1..=[3, 3, 5, 7, 2][seed as usize % 5]).map(HostId);
+        cluster.voters = members.clone().take(MAX_VOTERS).collect();
         let copies = cluster.voters.len() as u8;
-        nodes.clone().flat_map(add_host).chain((1..=VMS).map(|number| create_vm(number, copies))).for_each(
+        members.clone().flat_map(add_host).chain((1..=VMS).map(|number| create_vm(number, copies))).for_each(
             |command| {
                 assert!(cluster.propose(command), "the set-up is valid");
             },
@@ -171,7 +171,7 @@ impl Simulation {
             operators: Default::default(),
             blows: Vec::new(),
             is_calm: seed.is_multiple_of(3),
-            hosts: nodes.map(|node| (node, Host::new(node))).collect(),
+            hosts: members.map(|host| (host, Host::new(host))).collect(),
             transfers: Vec::new(),
             stops: Vec::new(),
         }
@@ -199,25 +199,26 @@ impl Simulation {
     fn tick(&mut self) -> Result<(), Failure> {
         self.cluster.now += TICK;
         let now = self.cluster.now;
-        let sides = BTreeMap::from_iter(self.hosts.iter().map(|(node, host)| (*node, host.side(now))));
+        let sides = BTreeMap::from_iter(self.hosts.iter().map(|(host_id, host)| (*host_id, host.side(now))));
         let voters = &self.cluster.voters;
         let leads =
             |side| 2 * voters.iter().filter(|voter| sides[voter] == Some(side)).count() > voters.len();
         let has_majority = leads(true) || leads(false);
         let counted = self.majority.tick(now, has_majority, has_majority);
-        let maps = self.hosts.iter().filter_map(|(node, host)| Some((*node, &host.daemon.as_ref()?.map)));
+        let maps =
+            self.hosts.iter().filter_map(|(host_id, host)| Some((*host_id, &host.daemon.as_ref()?.map)));
         let down = |map: &ClusterMap| {
-            Vec::from_iter(map.nodes.values().filter(|it| !it.state.is_responsive()).map(|it| it.id))
+            Vec::from_iter(map.hosts.values().filter(|it| !it.state.is_responsive()).map(|it| it.id))
         };
-        let beats = Vec::from_iter(maps.map(|(node, map)| (node, down(map))));
-        for (node, host) in &mut self.hosts {
-            host.has_control = sides[node].is_some_and(leads);
-            let Some(daemon) = host.daemon.as_mut().filter(|_| sides[node].is_some()) else { continue };
-            let near = beats.iter().filter(|(other, _)| other != node && sides[other] == sides[node]);
-            daemon.heard.extend(near.map(|(other, down)| (*other, (now, !down.contains(node)))));
+        let beats = Vec::from_iter(maps.map(|(host_id, map)| (host_id, down(map))));
+        for (host_id, host) in &mut self.hosts {
+            host.has_control = sides[host_id].is_some_and(leads);
+            let Some(daemon) = host.daemon.as_mut().filter(|_| sides[host_id].is_some()) else { continue };
+            let near = beats.iter().filter(|(other, _)| other != host_id && sides[other] == sides[host_id]);
+            daemon.heard.extend(near.map(|(other, down)| (*other, (now, !down.contains(host_id)))));
             if host.has_control {
                 host.last_heartbeat = (now, daemon.observation());
-                self.majority.note_heartbeat(*node, &self.cluster.map);
+                self.majority.note_heartbeat(*host_id, &self.cluster.map);
             }
         }
         if has_majority {
@@ -237,13 +238,13 @@ impl Simulation {
     /// `counted` is the reading of the majority's clock.
     fn lead(&mut self, counted: Time) -> Result<(), Failure> {
         let Cluster { now, map, .. } = &self.cluster;
-        let observe = |(node, host): (&NodeId, &Host)| {
+        let observe = |(host_id, host): (&HostId, &Host)| {
             let (at, last) = host.last_heartbeat;
             (
-                *node,
-                NodeObservation {
+                *host_id,
+                HostObservation {
                     liveness: if now.since(at) < DEAD_AFTER { Liveness::Alive } else { Liveness::Dead },
-                    awaited_since: self.majority.awaited_since(*node),
+                    awaited_since: self.majority.awaited_since(*host_id),
                     ..last
                 },
             )
@@ -253,7 +254,7 @@ impl Simulation {
         let decision =
             self.leader.decide(counted, self.cluster.clock(), map, &self.hosts.iter().map(observe).collect());
         decision.starts.iter().try_for_each(|start| self.patience.check(start, map, &self.hosts))?;
-        self.cluster.counts.faulty_nodes += (decision.down.len() - decision.silent.len()) as u64;
+        self.cluster.counts.faulty_hosts += (decision.down.len() - decision.silent.len()) as u64;
         // Leave out the grants, because no segment has an owner that would activate them.
         let commands = decision
             .commands
@@ -266,27 +267,27 @@ impl Simulation {
     }
 }
 
-fn add_host(node: NodeId) -> Vec<Command> {
-    let name = format!("n{node}");
-    let new = NewNode { name: name.clone(), address: name.clone(), key: KeyHash([node.0 as u8; 32]) };
+fn add_host(host: HostId) -> Vec<Command> {
+    let name = format!("n{host}");
+    let new = NewHost { name: name.clone(), address: name.clone(), key: KeyHash([host.0 as u8; 32]) };
     let facts =
         HostCapabilities { cpus: 4, memory_mib: 16_384, qemu: "7.2".into(), ..HostCapabilities::default() };
-    let (disk, pool) = (DiskId(node.0.into()), "default".into());
+    let (disk, pool) = (DiskId(host.0.into()), "default".into());
     vec![
-        match node.0 {
+        match host.0 {
             1 => Command::Bootstrap { cluster: ClusterId(1), name: "c".into(), first: new },
-            _ => Command::Node(NodeCommand::Add(new)),
+            _ => Command::Host(HostCommand::Add(new)),
         },
-        Command::Node(NodeCommand::Started { node, boot_nonce: 0, address: name }),
+        Command::Host(HostCommand::Started { host, boot_nonce: 0, address: name }),
         Command::Disk(DiskCommand::Add {
             disk,
-            node,
+            host,
             size: 10 << 30,
             path: "/disk".into(),
             pool,
             boot_nonce: 1,
         }),
-        Command::Node(NodeCommand::SetCapabilities { node, facts: facts.into() }),
+        Command::Host(HostCommand::SetCapabilities { host, facts: facts.into() }),
     ]
 }
 

@@ -2,16 +2,16 @@
 
 use super::host::Host;
 use super::{Cluster, Simulation};
-use holdfast_cluster::{NodeFault, ProposeError};
+use holdfast_cluster::{HostFault, ProposeError};
 use holdfast_procedures::stop::{PlannedStop, StopAction};
 use holdfast_procedures::{Answer, Order, Output, Procedure, Running, Ticket};
-use holdfast_types::{NodeId, Time};
+use holdfast_types::{HostId, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// A procedure of one daemon, with its open orders.
 pub(super) struct Driven<P: Procedure> {
-    pub node: NodeId,
+    pub host: HostId,
     /// The start time of the daemon.
     daemon: Time,
     running: Running<P>,
@@ -20,8 +20,8 @@ pub(super) struct Driven<P: Procedure> {
 }
 
 impl<P: Procedure> Driven<P> {
-    pub fn new(node: NodeId, daemon: Time, procedure: P) -> Self {
-        Self { node, daemon, running: Running::new(procedure), open: BTreeMap::new() }
+    pub fn new(host: HostId, daemon: Time, procedure: P) -> Self {
+        Self { host, daemon, running: Running::new(procedure), open: BTreeMap::new() }
     }
 
     pub fn has_daemon(&self, host: &Host) -> bool {
@@ -37,7 +37,7 @@ impl<P: Procedure> Driven<P> {
     ) -> Option<P::Outcome> {
         let (now, mut answer) = (cluster.now, None);
         loop {
-            let daemon = host.daemon.as_ref().filter(|daemon| !daemon.has(NodeFault::ControlThreadStuck))?;
+            let daemon = host.daemon.as_ref().filter(|daemon| !daemon.has(HostFault::ControlThreadStuck))?;
             let mut outputs = Vec::new();
             if let Some(outcome) = self.running.handle(now, &daemon.map, answer, &mut outputs) {
                 return Some(outcome);
@@ -49,7 +49,7 @@ impl<P: Procedure> Driven<P> {
             self.open.remove(&ticket);
             answer = Some((ticket, result));
             if cluster.has_faults && cluster.rng.one_in(400) {
-                cluster.note(format!("node {} loses its daemon between two steps", self.node));
+                cluster.note(format!("host {} loses its daemon between two steps", self.host));
                 (host.daemon, host.down_until) = (None, cluster.within(15));
             }
         }
@@ -65,7 +65,7 @@ impl<P: Procedure> Driven<P> {
             }
             Output::Cancel(ticket) => {
                 if let Some((at, Order::Propose(command))) = self.open.remove(&ticket) {
-                    cluster.late_proposals.push((at, self.node, *command));
+                    cluster.late_proposals.push((at, self.host, *command));
                 }
             }
         }
@@ -98,10 +98,10 @@ impl Simulation {
     /// Applies the proposals that arrive after their procedure has given them up.
     pub(super) fn apply_late_proposals(&mut self) {
         let now = self.cluster.now;
-        for (_, node, command) in
+        for (_, host, command) in
             Vec::from_iter(self.cluster.late_proposals.extract_if(.., |(at, ..)| *at <= now))
         {
-            if self.hosts[&node].has_control {
+            if self.hosts[&host].has_control {
                 self.cluster.propose(command);
             }
         }
@@ -109,7 +109,7 @@ impl Simulation {
 
     pub(super) fn drive_stops(&mut self) {
         self.stops.retain_mut(|stop: &mut Driven<PlannedStop>| {
-            let Some(host) = self.hosts.get_mut(&stop.node).filter(|host| stop.has_daemon(host)) else {
+            let Some(host) = self.hosts.get_mut(&stop.host).filter(|host| stop.has_daemon(host)) else {
                 return false;
             };
             if stop.tick(&mut self.cluster, host, |_, host, action| act_for_stop(host, *action)).is_some() {
@@ -124,7 +124,7 @@ impl Simulation {
 fn act_for_stop(host: &mut Host, action: StopAction) -> Option<Answer> {
     let daemon = host.daemon.as_ref()?;
     match action {
-        StopAction::CountOwnedSegments | StopAction::WriteBack if daemon.has(NodeFault::DataThreadStuck) => {
+        StopAction::CountOwnedSegments | StopAction::WriteBack if daemon.has(HostFault::DataThreadStuck) => {
             None
         }
         StopAction::CountOwnedSegments => Some(Answer::Count(0)),

@@ -7,7 +7,7 @@ use holdfast_alarm::{AlarmChange, AlarmRegistry, Code, Debouncer, MessageKind, S
 use holdfast_cluster::{ClusterMap, DesiredState, Vm, VmRun};
 use holdfast_director::vms::PlannedStart;
 use holdfast_health::{Health, HealthFacts, SegmentHealth, health, problems};
-use holdfast_types::{Duration, NodeId, Time, VmId};
+use holdfast_types::{Duration, HostId, Time, VmId};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,23 +23,23 @@ const SENT_WITHIN_SECONDS: u64 = 60;
 /// The time for which a standing majority has had each host as down.
 #[derive(Default)]
 pub(super) struct Patience {
-    down_for: BTreeMap<NodeId, Duration>,
+    down_for: BTreeMap<HostId, Duration>,
     had_majority: Time,
     /// The time for which each host has stayed away since the majority returned.
-    awaited_for: BTreeMap<NodeId, Duration>,
+    awaited_for: BTreeMap<HostId, Duration>,
 }
 
 impl Patience {
     /// Counts a tick with a majority.
-    pub fn tick(&mut self, now: Time, map: &ClusterMap, hosts: &BTreeMap<NodeId, Host>) {
+    pub fn tick(&mut self, now: Time, map: &ClusterMap, hosts: &BTreeMap<HostId, Host>) {
         if now.since(std::mem::replace(&mut self.had_majority, now)) >= OUTAGE {
-            self.awaited_for = hosts.keys().map(|node| (*node, Duration::ZERO)).collect();
+            self.awaited_for = hosts.keys().map(|host| (*host, Duration::ZERO)).collect();
         }
-        self.awaited_for.retain(|node, _| !hosts[node].has_control);
+        self.awaited_for.retain(|host, _| !hosts[host].has_control);
         self.awaited_for.values_mut().for_each(|time| time.0 += TICK.0);
-        for node in map.nodes.values() {
-            let time = self.down_for.entry(node.id).or_default();
-            time.0 = if node.state.is_responsive() { 0 } else { time.0 + TICK.0 };
+        for host in map.hosts.values() {
+            let time = self.down_for.entry(host.id).or_default();
+            time.0 = if host.state.is_responsive() { 0 } else { time.0 + TICK.0 };
         }
     }
 
@@ -47,14 +47,14 @@ impl Patience {
         &self,
         start: &PlannedStart,
         map: &ClusterMap,
-        hosts: &BTreeMap<NodeId, Host>,
+        hosts: &BTreeMap<HostId, Host>,
     ) -> Result<(), Failure> {
         let Some(run) = map.vm_named(&start.name).and_then(|vm| vm.run) else { return Ok(()) };
-        let is_alive = hosts[&run.node].processes.get(&run.process).is_some_and(|qemu| qemu.life.is_alive());
-        let down_for = self.down_for[&run.node];
-        let waited = self.awaited_for.get(&run.node).map_or(down_for, |awaited| down_for.min(*awaited));
-        if is_alive && waited < map.takeover_time() && !map.is_expelled(run.node) {
-            let detail = format!("{} leaves node {} after {waited:?} with a majority", start.name, run.node);
+        let is_alive = hosts[&run.host].processes.get(&run.process).is_some_and(|qemu| qemu.life.is_alive());
+        let down_for = self.down_for[&run.host];
+        let waited = self.awaited_for.get(&run.host).map_or(down_for, |awaited| down_for.min(*awaited));
+        if is_alive && waited < map.takeover_time() && !map.is_expelled(run.host) {
+            let detail = format!("{} leaves host {} after {waited:?} with a majority", start.name, run.host);
             return Err(Failure::new(Checker::Patience, detail));
         }
         Ok(())
@@ -75,11 +75,11 @@ pub(super) struct Operators {
 }
 
 impl Operators {
-    /// Notes which guests stand still. Without a majority, the nodes raise their own alarm, which is not simulated.
-    pub fn observe(&mut self, cluster: &Cluster, hosts: &BTreeMap<NodeId, Host>) {
+    /// Notes which guests stand still. Without a majority, the hosts raise their own alarm, which is not simulated.
+    pub fn observe(&mut self, cluster: &Cluster, hosts: &BTreeMap<HostId, Host>) {
         let first = hosts.values().find(|host| host.has_control && host.daemon.is_some());
         for vm in cluster.map.vms.values() {
-            let host = vm.run.map(|run| &hosts[&run.node]).or(first);
+            let host = vm.run.map(|run| &hosts[&run.host]).or(first);
             let daemon =
                 host.filter(|host| host.has_control).and_then(|host| Some(host.daemon.as_ref()?.since));
             let is_served = first.is_none()
@@ -93,7 +93,7 @@ impl Operators {
     }
 
     /// Evaluates the cluster's health and sends the due messages, as a leader does.
-    pub fn evaluate(&mut self, cluster: &mut Cluster, hosts: &BTreeMap<NodeId, Host>) -> Result<(), Failure> {
+    pub fn evaluate(&mut self, cluster: &mut Cluster, hosts: &BTreeMap<HostId, Host>) -> Result<(), Failure> {
         let (map, now) = (&cluster.map, cluster.clock());
         let heard = hosts.iter().filter(|(_, host)| host.has_control);
         let found = problems(&HealthFacts {
@@ -101,9 +101,9 @@ impl Operators {
             // No segment is ever activated here.
             segments: Cow::Owned(SegmentHealth::new(&ClusterMap::default())),
             clients: heard
-                .filter_map(|(node, host)| Some((*node, host.daemon.as_ref()?.clients.clone())))
+                .filter_map(|(host_id, host)| Some((*host_id, host.daemon.as_ref()?.clients.clone())))
                 .collect(),
-            ..HealthFacts::from_map(map, NodeId(1))
+            ..HealthFacts::from_map(map, HostId(1))
         });
         let is_shown =
             health(&found) != Health::Healthy && found.iter().any(|it| it.severity == Severity::Critical);

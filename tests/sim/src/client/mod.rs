@@ -2,7 +2,7 @@
 //! blocks and sectors that [`crate::layout`] selects for testing. NBD clients read, write, zero and flush.
 //! iSCSI clients read, and send COMPARE AND WRITE for sectors that they have read.
 //!
-//! After losing its connection, a client reconnects to the same or another node. The requests that it had in
+//! After losing its connection, a client reconnects to the same or another host. The requests that it had in
 //! flight stay unanswered in [`crate::history`], so they may or may not take effect.
 //!
 //! With the `move` fault, iSCSI clients also write unconditionally and switch sessions. They share one
@@ -28,7 +28,7 @@ use bytes::Bytes;
 use holdfast_engine::FrontEndKind;
 use holdfast_iscsi::IQN_PREFIX;
 use holdfast_types::{
-    BLOCK_BYTES, ConnectionId, Duration, EXTENT_BYTES, Generation, NodeId, ProcessId, SECTOR_BYTES, Time,
+    BLOCK_BYTES, ConnectionId, Duration, EXTENT_BYTES, Generation, HostId, ProcessId, SECTOR_BYTES, Time,
 };
 use std::collections::BTreeMap;
 
@@ -114,7 +114,7 @@ enum Protocol {
 /// A simulated NBD or iSCSI client.
 #[derive(Debug)]
 pub struct Client {
-    home: NodeId,
+    home: HostId,
     /// The initiator port, or `None` if this client does not switch sessions.
     port: Option<InitiatorPort>,
     connection: Option<ConnectionId>,
@@ -139,7 +139,7 @@ pub struct Client {
 
 impl Client {
     /// Creates a client that usually connects to `home`. The client switches sessions if `port` is set.
-    pub fn new(home: NodeId, kind: FrontEndKind, port: Option<InitiatorPort>) -> Self {
+    pub fn new(home: HostId, kind: FrontEndKind, port: Option<InitiatorPort>) -> Self {
         Self {
             home,
             port,
@@ -281,9 +281,9 @@ impl World {
         let depth = if is_guest { GUEST_DEPTH } else { DEPTH };
         match this.connection {
             None => {
-                let other = NodeId(1 + self.rng.below(self.nodes.len() as u64) as u16);
-                let node = if !is_guest && self.rng.one_in(4) { other } else { self.clients[client].home };
-                if let Some(connection) = self.connect(client, node)? {
+                let other = HostId(1 + self.rng.below(self.hosts.len() as u64) as u16);
+                let host = if !is_guest && self.rng.one_in(4) { other } else { self.clients[client].home };
+                if let Some(connection) = self.connect(client, host)? {
                     let export = self.export(client);
                     let this = &mut self.clients[client];
                     this.connection = Some(connection);
@@ -551,7 +551,7 @@ impl World {
     }
 
     pub(crate) fn client_bytes(&mut self, connection: ConnectionId, bytes: &[u8]) -> Result<(), Failure> {
-        let Some((client, node)) = self.connections.get(&connection).copied() else { return Ok(()) };
+        let Some((client, host)) = self.connections.get(&connection).copied() else { return Ok(()) };
         if self.clients[client].connection != Some(connection) {
             return Ok(());
         }
@@ -571,7 +571,7 @@ impl World {
                 ServerMessage::Reply { cookie, error, data } => self.replied(client, cookie, error, &data)?,
                 ServerMessage::Aborted(cookie) => self.aborted(client, cookie),
                 ServerMessage::ProtocolError => {
-                    let detail = format!("node {node} does not speak client {client}'s protocol");
+                    let detail = format!("host {host} does not speak client {client}'s protocol");
                     return Err(Failure::new(Checker::NoError, detail));
                 }
             }

@@ -12,25 +12,25 @@ use holdfast_engine::{DiskOpen, Input};
 use holdfast_procedures::Answer;
 use holdfast_procedures::disk::{AcceptDisk, DiskAction, OPEN_RETRY_DELAY, OpenNonces, OpenOutcome};
 use holdfast_store::{DiskIdentity, OpenReport};
-use holdfast_types::{DiskId, NodeId};
+use holdfast_types::{DiskId, HostId};
 
 impl World {
-    pub(crate) fn attach(&mut self, node: NodeId, disk: DiskId) -> Result<(), Failure> {
+    pub(crate) fn attach(&mut self, host: HostId, disk: DiskId) -> Result<(), Failure> {
         if self.faults.gone == Some(PermanentLoss::Disk(disk)) {
             let incarnation = self.control.map.disks.get(&disk).map(|d| d.incarnation).unwrap_or_default();
-            self.call(node, Command::Disk(DiskCommand::Missing { disk, incarnation }), OnReply::Nothing);
+            self.call(host, Command::Disk(DiskCommand::Missing { disk, incarnation }), OnReply::Nothing);
             return Ok(());
         }
         if let Some(identity) = self.disk(disk).format {
             return self.format_for_operator(identity);
         }
-        let (boot_nonce, map) = (self.rng.draw().max(1), self.local_map(node));
+        let (boot_nonce, map) = (self.rng.draw().max(1), self.local_map(host));
         if self.disk(disk).nonces.begin_opening(&map, disk, boot_nonce).is_err() {
-            self.queue.after(OPEN_RETRY_DELAY, Event::Attach { disk, process: self.nodes[&node].run });
+            self.queue.after(OPEN_RETRY_DELAY, Event::Attach { disk, process: self.hosts[&host].run });
             return Ok(());
         }
         let size = self.disk(disk).size();
-        self.input(node, Input::DiskAttached { disk, size, open: DiskOpen::Existing { boot_nonce } })
+        self.input(host, Input::DiskAttached { disk, size, open: DiskOpen::Existing { boot_nonce } })
     }
 
     /// Formats a disk that the operator has added or wiped. The operator repeats that after a crash.
@@ -42,20 +42,20 @@ impl World {
 
     fn format(&mut self, identity: DiskIdentity) -> Result<(), Failure> {
         let (disk, size) = (identity.disk, self.disk(identity.disk).size());
-        self.input(identity.node, Input::DiskAttached { disk, size, open: DiskOpen::Format(identity) })
+        self.input(identity.host, Input::DiskAttached { disk, size, open: DiskOpen::Format(identity) })
     }
 
-    pub(crate) fn disk_opened(&mut self, node: NodeId, report: &OpenReport) {
+    pub(crate) fn disk_opened(&mut self, host: HostId, report: &OpenReport) {
         let disk = report.identity.disk;
         self.disk(disk).format = None;
         let procedure = AcceptDisk::new(report, self.disk(disk).nonces.clone());
-        self.accept_disk(node, disk, procedure);
+        self.accept_disk(host, disk, procedure);
     }
 
-    pub(crate) fn accept_disk(&mut self, node: NodeId, disk: DiskId, procedure: AcceptDisk) {
-        self.spawn(node, procedure, World::act_for_disk, move |world, outcome| {
-            let may_regress = world.faults.declared_lost.contains(&disk) || world.faults.victim == Some(node);
-            let detail = format!("node {node} has opened disk {disk}: {outcome:?}");
+    pub(crate) fn accept_disk(&mut self, host: HostId, disk: DiskId, procedure: AcceptDisk) {
+        self.spawn(host, procedure, World::act_for_disk, move |world, outcome| {
+            let may_regress = world.faults.declared_lost.contains(&disk) || world.faults.victim == Some(host);
+            let detail = format!("host {host} has opened disk {disk}: {outcome:?}");
             match outcome {
                 Ok(OpenOutcome::Accepted) => {}
                 Ok(OpenOutcome::Regressed) if may_regress || world.options.disks_lie => world.note(|| detail),
@@ -72,7 +72,7 @@ impl World {
             }
             DiskAction::SaveNonces(disk, nonces) => self.disk(disk).nonces = nonces,
             DiskAction::Format(identity) => self.format(identity)?,
-            DiskAction::Report(obstacle) => self.note(|| format!("node {}: {obstacle:?}", caller.id.node)),
+            DiskAction::Report(obstacle) => self.note(|| format!("host {}: {obstacle:?}", caller.id.host)),
         }
         Ok(Some(Answer::Done))
     }

@@ -7,7 +7,7 @@ use crate::world::World;
 use holdfast_cluster::FenceTarget;
 use holdfast_engine::Input;
 use holdfast_procedures::Answer;
-use holdfast_types::{Duration, NodeId, SegmentKey};
+use holdfast_types::{Duration, HostId, SegmentKey};
 
 /// Time after which a request counts as unanswered.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
@@ -25,7 +25,7 @@ impl World {
     pub(super) fn send_fence(
         &mut self,
         caller: Caller,
-        owner: NodeId,
+        owner: HostId,
         segment: SegmentKey,
         target: FenceTarget,
     ) {
@@ -38,12 +38,12 @@ impl World {
     pub(super) fn begin_fence(
         &mut self,
         caller: Caller,
-        owner: NodeId,
+        owner: HostId,
         segment: SegmentKey,
         target: FenceTarget,
     ) -> Result<(), Failure> {
         self.last_number += 1;
-        let (number, arrives) = (self.last_number, self.has_path(caller.id.node, owner));
+        let (number, arrives) = (self.last_number, self.has_path(caller.id.host, owner));
         let Some(thread) = self.control_thread(owner).filter(|_| arrives) else { return Ok(()) };
         if let Some(same) =
             thread.fences.values_mut().find(|open| (open.segment, open.target) == (segment, target))
@@ -58,10 +58,10 @@ impl World {
         )
     }
 
-    pub(crate) fn fence_answered(&mut self, owner: NodeId, number: u64, done: bool) {
+    pub(crate) fn fence_answered(&mut self, owner: HostId, number: u64, done: bool) {
         let fence = self.control_thread(owner).and_then(|thread| thread.fences.remove(&number));
         for caller in fence.into_iter().flat_map(|fence| fence.callers) {
-            if self.has_path(owner, caller.id.node) {
+            if self.has_path(owner, caller.id.host) {
                 self.answer(caller, Answer::Is(done));
             }
         }

@@ -1,4 +1,4 @@
-//! Drives the daemon's procedures (`holdfast-procedures`) on simulated nodes. No step is decided here.
+//! Drives the daemon's procedures (`holdfast-procedures`) on simulated hosts. No step is decided here.
 //!
 //! Faults reach every step. Proposals and their replies get lost, fences arrive late or never, and a daemon may
 //! crash before it handles any answer.
@@ -18,7 +18,7 @@ use holdfast_cluster::{ClusterMap, FenceTarget};
 use holdfast_procedures::session::SessionProcedures;
 use holdfast_procedures::{Answer, Order, Output, Procedure, Running, Ticket};
 use holdfast_store::testing::Cut;
-use holdfast_types::{Duration, NodeId, SegmentKey, Time};
+use holdfast_types::{Duration, HostId, SegmentKey, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ const CRASH_ONE_IN: u64 = 100;
 /// A procedure of one daemon. The numbers are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProcedureId {
-    pub(crate) node: NodeId,
+    pub(crate) host: HostId,
     number: u64,
 }
 
@@ -42,7 +42,7 @@ pub struct Caller {
 /// A scheduled step of a simulated procedure.
 #[derive(Debug)]
 pub enum ProcedureEvent {
-    /// The procedure starts, its timer fires, or its node has a new map.
+    /// The procedure starts, its timer fires, or its host has a new map.
     Wake(ProcedureId),
     Answer(Caller, Answer),
     /// A request for the newest map arrives at the control plane.
@@ -50,7 +50,7 @@ pub enum ProcedureEvent {
     /// A request for a fence arrives at the owner.
     Fence {
         caller: Caller,
-        owner: NodeId,
+        owner: HostId,
         segment: SegmentKey,
         target: FenceTarget,
     },
@@ -59,11 +59,11 @@ pub enum ProcedureEvent {
 }
 
 impl ProcedureEvent {
-    /// Returns the node that handles the event.
-    pub(crate) fn node(&self) -> NodeId {
+    /// Returns the host that handles the event.
+    pub(crate) fn host(&self) -> HostId {
         match self {
-            Self::Wake(id) => id.node,
-            Self::Answer(caller, _) | Self::ReadMap(caller) | Self::PollWriteback(caller) => caller.id.node,
+            Self::Wake(id) => id.host,
+            Self::Answer(caller, _) | Self::ReadMap(caller) | Self::PollWriteback(caller) => caller.id.host,
             Self::Fence { owner, .. } => *owner,
         }
     }
@@ -76,7 +76,7 @@ type Step = Box<dyn FnMut(&mut World, Option<(Ticket, Answer)>) -> Result<(), Fa
 /// The state of a daemon's control thread.
 #[derive(Default)]
 pub(crate) struct ControlThread {
-    /// The node's own map. The engine's may be older.
+    /// The host's own map. The engine's may be older.
     map: Arc<ClusterMap>,
     /// The procedures by their numbers. An entry is empty while its procedure makes a step.
     running: BTreeMap<u64, Option<Step>>,
@@ -85,27 +85,27 @@ pub(crate) struct ControlThread {
 }
 
 impl World {
-    /// Starts a procedure on a node. `act` performs its actions, and `end` receives its outcome.
+    /// Starts a procedure on a host. `act` performs its actions, and `end` receives its outcome.
     pub(crate) fn spawn<P: Procedure + 'static>(
         &mut self,
-        node: NodeId,
+        host: HostId,
         procedure: P,
         act: fn(&mut World, Caller, P::Action) -> Acted,
         end: impl Fn(&mut World, P::Outcome) -> Result<(), Failure> + 'static,
     ) -> ProcedureId {
         self.last_number += 1;
-        let id = ProcedureId { node, number: self.last_number };
+        let id = ProcedureId { host, number: self.last_number };
         let (mut running, mut timer) = (Running::new(procedure), None);
         let step = move |world: &mut World, answer| {
             let mut outputs = Vec::new();
             if let Some(outcome) =
-                running.handle(world.local_time(node), &world.local_map(node), answer, &mut outputs)
+                running.handle(world.local_time(host), &world.local_map(host), answer, &mut outputs)
             {
                 world.drop_procedure(id);
                 return end(world, outcome);
             }
             if std::mem::replace(&mut timer, running.next_timer()) != timer
-                && let Some((at, process)) = timer.zip(world.nodes[&node].process.as_ref())
+                && let Some((at, process)) = timer.zip(world.hosts[&host].process.as_ref())
             {
                 world.queue.at(process.clock.global(at), Event::Procedure(ProcedureEvent::Wake(id)));
             }
@@ -115,7 +115,7 @@ impl World {
                 Output::Cancel(_) => Ok(()),
             })
         };
-        if let Some(thread) = self.control_thread(node) {
+        if let Some(thread) = self.control_thread(host) {
             thread.running.insert(id.number, Some(Box::new(step)));
             self.queue.after(Duration::ZERO, Event::Procedure(ProcedureEvent::Wake(id)));
         }
@@ -123,11 +123,11 @@ impl World {
     }
 
     pub(crate) fn drop_procedure(&mut self, id: ProcedureId) {
-        self.control_thread(id.node).and_then(|thread| thread.running.remove(&id.number));
+        self.control_thread(id.host).and_then(|thread| thread.running.remove(&id.number));
     }
 
     pub(crate) fn is_in_progress(&self, id: ProcedureId) -> bool {
-        self.nodes[&id.node]
+        self.hosts[&id.host]
             .process
             .as_ref()
             .is_some_and(|process| process.control.running.contains_key(&id.number))
@@ -137,23 +137,23 @@ impl World {
         self.soon(ProcedureEvent::Answer(caller, answer));
     }
 
-    pub(crate) fn local_time(&self, node: NodeId) -> Time {
-        self.nodes[&node].process.as_ref().map_or(Time(0), |process| process.clock.local(self.queue.now()))
+    pub(crate) fn local_time(&self, host: HostId) -> Time {
+        self.hosts[&host].process.as_ref().map_or(Time(0), |process| process.clock.local(self.queue.now()))
     }
 
-    pub(crate) fn local_map(&self, node: NodeId) -> Arc<ClusterMap> {
-        self.nodes[&node].process.as_ref().map(|process| process.control.map.clone()).unwrap_or_default()
+    pub(crate) fn local_map(&self, host: HostId) -> Arc<ClusterMap> {
+        self.hosts[&host].process.as_ref().map(|process| process.control.map.clone()).unwrap_or_default()
     }
 
-    /// Gives a map to a node's procedures, unless they have a newer one.
-    pub(crate) fn update_local_map(&mut self, node: NodeId, map: &Arc<ClusterMap>) {
-        let Some(thread) = self.control_thread(node).filter(|thread| thread.map.version < map.version) else {
+    /// Gives a map to a host's procedures, unless they have a newer one.
+    pub(crate) fn update_local_map(&mut self, host: HostId, map: &Arc<ClusterMap>) {
+        let Some(thread) = self.control_thread(host).filter(|thread| thread.map.version < map.version) else {
             return;
         };
         thread.map = map.clone();
         for number in Vec::from_iter(thread.running.keys().copied()) {
             self.queue
-                .after(Duration::ZERO, Event::Procedure(ProcedureEvent::Wake(ProcedureId { node, number })));
+                .after(Duration::ZERO, Event::Procedure(ProcedureEvent::Wake(ProcedureId { host, number })));
         }
     }
 
@@ -162,7 +162,7 @@ impl World {
             ProcedureEvent::Wake(id) => self.advance_procedure(id, None)?,
             ProcedureEvent::Answer(caller, answer) => self.deliver(caller, answer)?,
             ProcedureEvent::ReadMap(caller) => {
-                let is_answered = self.reaches_control(caller.id.node) && !self.loses_message();
+                let is_answered = self.reaches_control(caller.id.host) && !self.loses_message();
                 self.answer(caller, if is_answered { Answer::Map(self.map()) } else { Answer::Unknown });
             }
             ProcedureEvent::Fence { caller, owner, segment, target } => {
@@ -179,13 +179,13 @@ impl World {
             return Ok(());
         }
         let may_crash =
-            self.injects(FaultKind::Crash) && self.faults.victim.is_none_or(|victim| victim == id.node);
+            self.injects(FaultKind::Crash) && self.faults.victim.is_none_or(|victim| victim == id.host);
         if may_crash && self.rng.one_in(CRASH_ONE_IN) {
-            self.crash(id.node, Cut::Torn);
+            self.crash(id.host, Cut::Torn);
             self.queue
-                .after(Duration::from_millis(self.rng.below(500)), Event::Heal(Healing::Start(id.node)));
+                .after(Duration::from_millis(self.rng.below(500)), Event::Heal(Healing::Start(id.host)));
         } else if let Answer::Map(map) = &answer {
-            self.update_local_map(id.node, map);
+            self.update_local_map(id.host, map);
         }
         self.advance_procedure(id, Some((ticket, answer)))
     }
@@ -219,7 +219,7 @@ impl World {
         act: fn(&mut World, Caller, A) -> Acted,
     ) -> Result<(), Failure> {
         match order {
-            Order::Propose(command) => self.call(caller.id.node, *command, OnReply::Procedure(caller)),
+            Order::Propose(command) => self.call(caller.id.host, *command, OnReply::Procedure(caller)),
             Order::ReadMap { .. } => self.soon(ProcedureEvent::ReadMap(caller)),
             Order::Fence { owner, segment, target } => self.send_fence(caller, owner, segment, target),
             Order::Act(action) => {
@@ -234,14 +234,14 @@ impl World {
     }
 
     fn entry(&mut self, id: ProcedureId) -> Option<&mut Option<Step>> {
-        self.control_thread(id.node)?.running.get_mut(&id.number)
+        self.control_thread(id.host)?.running.get_mut(&id.number)
     }
 
-    fn control_thread(&mut self, node: NodeId) -> Option<&mut ControlThread> {
-        Some(&mut self.node(node).process.as_mut()?.control)
+    fn control_thread(&mut self, host: HostId) -> Option<&mut ControlThread> {
+        Some(&mut self.host(host).process.as_mut()?.control)
     }
 
-    fn has_path(&self, from: NodeId, to: NodeId) -> bool {
+    fn has_path(&self, from: HostId, to: HostId) -> bool {
         from == to || self.net.open(from, to)
     }
 }

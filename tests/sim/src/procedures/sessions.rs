@@ -8,7 +8,7 @@ use holdfast_engine::{Input, Registration};
 use holdfast_procedures::Answer;
 use holdfast_procedures::abandoned::{EndAbandonedSessions, ListSessions, SCAN_INTERVAL};
 use holdfast_procedures::session::{EndSession, RegisterSession, SessionAction, is_of_earlier_daemon};
-use holdfast_types::{ConnectionId, Duration, NodeId};
+use holdfast_types::{ConnectionId, Duration, HostId};
 
 /// Interval between the scans for abandoned sessions in half of the runs. Few runs last for two of the daemon's.
 const SHORT_SCAN_INTERVAL: Duration = Duration::from_secs(1);
@@ -16,36 +16,36 @@ const SHORT_SCAN_INTERVAL: Duration = Duration::from_secs(1);
 impl World {
     pub(crate) fn register_session(
         &mut self,
-        node: NodeId,
+        host: HostId,
         connection: ConnectionId,
         registration: &Registration,
     ) -> Result<(), Failure> {
-        let procedure = RegisterSession::new(self.local_time(node), connection, registration.clone());
+        let procedure = RegisterSession::new(self.local_time(host), connection, registration.clone());
         let id =
-            self.spawn(node, procedure, World::act_for_session, move |world, input| world.input(node, input));
+            self.spawn(host, procedure, World::act_for_session, move |world, input| world.input(host, input));
         self.replace_session_procedure(registration, id);
         // A login that is answered before its registration is the harder case, so most do not wait for the delay.
-        if self.rng.one_in(4) { Ok(()) } else { self.input(node, Input::RegistrationDelayed(connection)) }
+        if self.rng.one_in(4) { Ok(()) } else { self.input(host, Input::RegistrationDelayed(connection)) }
     }
 
-    pub(crate) fn end_session(&mut self, node: NodeId, registration: &Registration) {
-        if self.control_thread(node).is_some_and(|thread| !thread.sessions.is_superseded(registration)) {
+    pub(crate) fn end_session(&mut self, host: HostId, registration: &Registration) {
+        if self.control_thread(host).is_some_and(|thread| !thread.sessions.is_superseded(registration)) {
             let id =
-                self.spawn(node, EndSession::new(registration), |_, _, never| match never {}, |_, ()| Ok(()));
+                self.spawn(host, EndSession::new(registration), |_, _, never| match never {}, |_, ()| Ok(()));
             self.replace_session_procedure(registration, id);
         }
     }
 
-    pub(crate) fn end_abandoned_sessions(&mut self, node: NodeId) {
+    pub(crate) fn end_abandoned_sessions(&mut self, host: HostId) {
         let interval = if self.options.seed.is_multiple_of(2) { SCAN_INTERVAL } else { SHORT_SCAN_INTERVAL };
-        self.spawn(node, EndAbandonedSessions::new(node, interval), World::list_sessions, |_, never| {
+        self.spawn(host, EndAbandonedSessions::new(host, interval), World::list_sessions, |_, never| {
             match never {}
         });
     }
 
     fn list_sessions(&mut self, caller: Caller, _: ListSessions) -> Acted {
         self.ask_all(
-            caller.id.node,
+            caller.id.host,
             |engine| Vec::from_iter(engine.session_status()),
             move |world, open| {
                 world.answer(
@@ -58,7 +58,7 @@ impl World {
     }
 
     fn replace_session_procedure(&mut self, registration: &Registration, id: ProcedureId) {
-        if let Some(ControlThread { sessions, running, .. }) = self.control_thread(id.node)
+        if let Some(ControlThread { sessions, running, .. }) = self.control_thread(id.host)
             && let Some(earlier) = sessions.replace(registration, id, |id| running.contains_key(&id.number))
         {
             self.drop_procedure(earlier);
@@ -66,14 +66,14 @@ impl World {
     }
 
     fn act_for_session(&mut self, caller: Caller, action: SessionAction) -> Acted {
-        let node = caller.id.node;
+        let host = caller.id.host;
         match action {
             SessionAction::AnswerLogin(connection) => {
-                self.input(node, Input::RegistrationDelayed(connection)).map(|()| Some(Answer::Done))
+                self.input(host, Input::RegistrationDelayed(connection)).map(|()| Some(Answer::Done))
             }
             SessionAction::IsLoggedIn(connection) => {
                 self.ask_any(
-                    node,
+                    host,
                     move |engine| engine.is_logged_in(connection),
                     move |world, is_so| {
                         world.answer(caller, is_so.into());
@@ -89,18 +89,18 @@ impl World {
     /// Asks a session's gateway whether the initiator still uses it. An abandoned session randomly appears either
     /// disconnected or unresponsive.
     fn ping_initiator(&mut self, caller: Caller, session: FenceTarget) -> Acted {
-        let (node, connection) = (session.gateway.node, ConnectionId(session.session.0));
-        if !self.nodes[&node].is_running() || !self.has_path(caller.id.node, node) {
+        let (host, connection) = (session.gateway.host, ConnectionId(session.session.0));
+        if !self.hosts[&host].is_running() || !self.has_path(caller.id.host, host) {
             return Ok(None);
         }
-        if is_of_earlier_daemon(&self.local_map(node), session) {
+        if is_of_earlier_daemon(&self.local_map(host), session) {
             return Ok(Some(Answer::Is(false)));
         }
         self.ask_any(
-            node,
+            host,
             move |engine| engine.is_in_use(connection),
             move |world, is_in_use| {
-                world.result_of_ping(node, connection, is_in_use).map(|answer| world.answer(caller, answer))
+                world.result_of_ping(host, connection, is_in_use).map(|answer| world.answer(caller, answer))
             },
         )?;
         Ok(None)
@@ -108,7 +108,7 @@ impl World {
 
     fn result_of_ping(
         &mut self,
-        node: NodeId,
+        host: HostId,
         connection: ConnectionId,
         is_in_use: Option<bool>,
     ) -> Result<Answer, Failure> {
@@ -119,7 +119,7 @@ impl World {
             Some(true) if self.rng.one_in(2) => Answer::Unknown,
             Some(true) => {
                 self.connections.remove(&connection);
-                self.socket_input(node, connection, Input::SessionClosed(connection))?;
+                self.socket_input(host, connection, Input::SessionClosed(connection))?;
                 Answer::Is(false)
             }
         })

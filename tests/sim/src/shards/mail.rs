@@ -7,7 +7,7 @@ use crate::failure::Failure;
 use crate::world::World;
 use holdfast_engine::shards::{ShardId, ShardMessage};
 use holdfast_engine::{Engine, Input};
-use holdfast_types::{Duration, NodeId, ReplicaRef, Time};
+use holdfast_types::{Duration, HostId, ReplicaRef, Time};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -48,29 +48,29 @@ pub(super) struct MailQueue {
 
 impl World {
     /// Sends an input of the control thread to the engines that it concerns.
-    pub fn input(&mut self, node: NodeId, input: Input) -> Result<(), Failure> {
+    pub fn input(&mut self, host: HostId, input: Input) -> Result<(), Failure> {
         if let Input::Map(map) = &input {
-            self.update_local_map(node, map);
+            self.update_local_map(host, map);
         }
-        let Some(process) = self.node(node).process.as_mut() else { return Ok(()) };
+        let Some(process) = self.host(host).process.as_mut() else { return Ok(()) };
         let inputs = match input {
             Input::DiskAttached { disk, .. } => vec![(process.dispatcher.assign_disk(disk), input)],
             _ => process.dispatcher.dispatch(input),
         };
         inputs.into_iter().try_for_each(|(shard, input)| {
-            self.post(Sender::Control, ShardRef { node, shard }, Mail::Input(input))
+            self.post(Sender::Control, ShardRef { host, shard }, Mail::Input(input))
         })
     }
 
-    /// Reads each engine of a node after its earlier inputs, and passes all results to `then`.
+    /// Reads each engine of a host after its earlier inputs, and passes all results to `then`.
     pub(crate) fn ask_all<T: 'static>(
         &mut self,
-        node: NodeId,
+        host: HostId,
         read: fn(&Engine) -> T,
         then: impl FnOnce(&mut World, Vec<T>) + 'static,
     ) -> Result<(), Failure> {
         self.ask(
-            node,
+            host,
             read,
             |_| false,
             |world, results| {
@@ -83,21 +83,21 @@ impl World {
     /// Like [`World::ask_all`], but does not wait for the others once an engine has a result.
     pub(crate) fn ask_any<T: 'static>(
         &mut self,
-        node: NodeId,
+        host: HostId,
         read: impl Fn(&Engine) -> Option<T> + Copy + 'static,
         then: impl FnOnce(&mut World, Option<T>) -> Result<(), Failure> + 'static,
     ) -> Result<(), Failure> {
-        self.ask(node, read, Option::is_some, |world, mut results| then(world, results.pop().flatten()))
+        self.ask(host, read, Option::is_some, |world, mut results| then(world, results.pop().flatten()))
     }
 
     fn ask<T: 'static>(
         &mut self,
-        node: NodeId,
+        host: HostId,
         read: impl Fn(&Engine) -> T + Copy + 'static,
         is_final: fn(&T) -> bool,
         then: impl FnOnce(&mut World, Vec<T>) -> Result<(), Failure> + 'static,
     ) -> Result<(), Failure> {
-        let shards = self.shards_of(node);
+        let shards = self.shards_of(host);
         let (count, open) = (shards.len(), Rc::new(RefCell::new(Some((Vec::new(), then)))));
         shards.into_iter().try_for_each(|at| {
             let open = open.clone();
@@ -137,7 +137,7 @@ impl World {
     }
 
     pub(crate) fn post(&mut self, from: Sender, to: ShardRef, mail: Mail) -> Result<(), Failure> {
-        if self.nodes[&to.node].config.shards == 1 {
+        if self.hosts[&to.host].config.shards == 1 {
             return self.open_mail(to, mail);
         }
         let most = match from {
@@ -154,16 +154,16 @@ impl World {
         queue.waiting.push_back(mail);
         queue.last = queue.last.max(due);
         let arrives = queue.last;
-        self.queue.at(arrives, Event::Mail { from, to, process: self.nodes[&to.node].run });
+        self.queue.at(arrives, Event::Mail { from, to, process: self.hosts[&to.host].run });
         Ok(())
     }
 
-    /// Returns true for a map that moves an owner from this shard to another of its node.
+    /// Returns true for a map that moves an owner from this shard to another of its host.
     fn moves_owner_away(&self, at: ShardRef, mail: &Mail) -> bool {
         let Mail::Input(Input::Layout { layout, map }) = mail else { return false };
         let is_here = |set: &[ReplicaRef]| set.iter().any(|copy| layout.of_disk(copy.disk) == Some(at.shard));
         map.segments.values().any(|info| {
-            info.granted.owner == at.node && is_here(&info.active.set) && !is_here(&info.granted.set)
+            info.granted.owner == at.host && is_here(&info.active.set) && !is_here(&info.granted.set)
         })
     }
 

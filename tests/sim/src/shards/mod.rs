@@ -15,23 +15,23 @@ use crate::faults::Healing;
 use crate::world::World;
 use holdfast_engine::shards::ShardId;
 use holdfast_engine::{Engine, EngineConfig};
-use holdfast_types::{Duration, NodeId, Time};
+use holdfast_types::{Duration, HostId, Time};
 use std::collections::BTreeMap;
 use std::fmt;
 
 /// Maximum time until a paused shard counts as hung, in milliseconds.
 const MAX_HUNG_AFTER_MS: u64 = 3000;
 
-/// A shard of some node.
+/// A shard of some host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ShardRef {
-    pub node: NodeId,
+    pub host: HostId,
     pub shard: ShardId,
 }
 
 impl fmt::Display for ShardRef {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.node, self.shard.0)
+        write!(f, "{}/{}", self.host, self.shard.0)
     }
 }
 
@@ -72,13 +72,13 @@ impl Shard {
 
 impl World {
     pub(crate) fn shard(&mut self, at: ShardRef) -> Option<&mut Shard> {
-        self.node(at.node).process.as_mut()?.shards.get_mut(at.shard.index())
+        self.host(at.host).process.as_mut()?.shards.get_mut(at.shard.index())
     }
 
     /// Returns no shards if the daemon is down.
-    pub(crate) fn shards_of(&self, node: NodeId) -> Vec<ShardRef> {
-        let count = self.nodes[&node].process.as_ref().map_or(0, |process| process.shards.len());
-        ShardId::all(count as u8).map(|shard| ShardRef { node, shard }).collect()
+    pub(crate) fn shards_of(&self, host: HostId) -> Vec<ShardRef> {
+        let count = self.hosts[&host].process.as_ref().map_or(0, |process| process.shards.len());
+        ShardId::all(count as u8).map(|shard| ShardRef { host, shard }).collect()
     }
 
     /// Chooses the number of shards for a daemon that starts. Higher numbers are more likely.
@@ -90,20 +90,20 @@ impl World {
     }
 
     /// Chooses a shard that is not paused. A running daemon always has one.
-    pub(crate) fn any_working_shard(&mut self, node: NodeId) -> ShardRef {
-        let mut working = self.shards_of(node);
+    pub(crate) fn any_working_shard(&mut self, host: HostId) -> ShardRef {
+        let mut working = self.shards_of(host);
         working.retain(|at| self.shard(*at).is_some_and(|shard| shard.paused.is_none()));
         let position = if working.len() > 1 { self.rng.below(working.len() as u64) } else { 0 };
-        working.get(position as usize).copied().unwrap_or(ShardRef { node, shard: ShardId(0) })
+        working.get(position as usize).copied().unwrap_or(ShardRef { host, shard: ShardId(0) })
     }
 
-    /// Pauses one of a node's shards. Once it counts as hung, it loses its peers' connections, and perhaps messages.
+    /// Pauses one of a host's shards. Once it counts as hung, it loses its peers' connections, and perhaps messages.
     pub(crate) fn pause_some_shard(&mut self, lasts: Duration) {
-        let node = self.any_node();
-        if self.shards_of(node).len() < 2 || self.nodes[&node].has_paused_shard() {
+        let host = self.any_host();
+        if self.shards_of(host).len() < 2 || self.hosts[&host].has_paused_shard() {
             return;
         }
-        let (at, fills) = (self.any_working_shard(node), self.rng.one_in(2));
+        let (at, fills) = (self.any_working_shard(host), self.rng.one_in(2));
         let hung_after = Duration::from_millis(self.rng.below(MAX_HUNG_AFTER_MS));
         let full_from = if fills { self.queue.now() + hung_after } else { Time::NEVER };
         let Some(shard) = self.shard(at) else { return };
@@ -130,9 +130,9 @@ impl World {
 
     /// Breaks the link of one shard to one peer, or all its links.
     pub(crate) fn break_some_link(&mut self) {
-        let (node, peer) = (self.any_node(), self.any_node());
-        let at = self.any_working_shard(node);
-        let breaks = |from, reader: ShardRef| from == at && (peer == node || reader.node == peer);
+        let (host, peer) = (self.any_host(), self.any_host());
+        let at = self.any_working_shard(host);
+        let breaks = |from, reader: ShardRef| from == at && (peer == host || reader.host == peer);
         self.net.break_links(&mut self.queue, Duration::ZERO, breaks);
     }
 }

@@ -7,7 +7,7 @@ use crate::world::World;
 use holdfast_engine::route::sessions::SessionTransfer;
 use holdfast_engine::shards::ShardId;
 use holdfast_engine::{ClientKind, ConnectionInfo, FrontEndKind, Input};
-use holdfast_types::{ConnectionId, NodeId};
+use holdfast_types::{ConnectionId, HostId};
 use std::collections::VecDeque;
 
 #[derive(Default)]
@@ -21,12 +21,12 @@ pub(crate) struct Socket {
 impl World {
     pub(crate) fn accept(
         &mut self,
-        node: NodeId,
+        host: HostId,
         connection: ConnectionId,
         kind: FrontEndKind,
     ) -> Result<(), Failure> {
-        let at = self.any_working_shard(node);
-        let Some(socket) = self.socket(node, connection) else { return Ok(()) };
+        let at = self.any_working_shard(host);
+        let Some(socket) = self.socket(host, connection) else { return Ok(()) };
         socket.shard = at.shard;
         let opening =
             ConnectionInfo { kind, client: ClientKind::Trusted, portal: String::new(), entropy: [0; 32] };
@@ -36,23 +36,23 @@ impl World {
     /// Passes a connection's bytes or its end to its shard, as soon as that can read them.
     pub(crate) fn socket_input(
         &mut self,
-        node: NodeId,
+        host: HostId,
         connection: ConnectionId,
         input: Input,
     ) -> Result<(), Failure> {
-        let Some(socket) = self.socket(node, connection) else { return Ok(()) };
+        let Some(socket) = self.socket(host, connection) else { return Ok(()) };
         socket.unread.push_back(input);
-        self.read_socket(node, connection)
+        self.read_socket(host, connection)
     }
 
-    pub(crate) fn read_socket(&mut self, node: NodeId, connection: ConnectionId) -> Result<(), Failure> {
-        while let Some(process) = self.node(node).process.as_mut()
+    pub(crate) fn read_socket(&mut self, host: HostId, connection: ConnectionId) -> Result<(), Failure> {
+        while let Some(process) = self.host(host).process.as_mut()
             && let Some(socket) = process.sockets.get_mut(&connection).filter(|socket| !socket.is_moving)
         {
             let (at, shard) =
-                (ShardRef { node, shard: socket.shard }, &mut process.shards[socket.shard.index()]);
+                (ShardRef { host, shard: socket.shard }, &mut process.shards[socket.shard.index()]);
             if let Some(held) = &mut shard.paused {
-                held.push(Event::Readable { node, connection });
+                held.push(Event::Readable { host, connection });
                 break;
             }
             let (layout, map) = process.dispatcher.latest();
@@ -78,7 +78,7 @@ impl World {
         connection: ConnectionId,
         session: Box<SessionTransfer>,
     ) -> Result<(), Failure> {
-        let Some(socket) = self.socket(from.node, connection) else { return Ok(()) };
+        let Some(socket) = self.socket(from.host, connection) else { return Ok(()) };
         (socket.shard, socket.is_moving) = (to, true);
         let (to, version) = (ShardRef { shard: to, ..from }, self.shard(from).map_or(0, |shard| shard.map));
         if self.loses_mail(to) {
@@ -88,16 +88,16 @@ impl World {
         let adopt = move |world: &mut World| {
             world.note(|| format!("shard {to} takes connection {} from {from}", connection.0));
             world.watch.shards.transfers += 1;
-            world.socket(to.node, connection).into_iter().for_each(|socket| socket.is_moving = false);
+            world.socket(to.host, connection).into_iter().for_each(|socket| socket.is_moving = false);
             // The session brings its map along.
             world.shard(to).into_iter().for_each(|shard| shard.map = shard.map.max(version));
             world.run_engine(to, Input::SessionTransferred { connection, session })?;
-            world.read_socket(to.node, connection)
+            world.read_socket(to.host, connection)
         };
         self.post(Sender::Shard(from.shard), to, Mail::Job(Box::new(adopt)))
     }
 
-    fn socket(&mut self, node: NodeId, connection: ConnectionId) -> Option<&mut Socket> {
-        Some(self.node(node).process.as_mut()?.sockets.entry(connection).or_default())
+    fn socket(&mut self, host: HostId, connection: ConnectionId) -> Option<&mut Socket> {
+        Some(self.host(host).process.as_mut()?.sockets.entry(connection).or_default())
     }
 }

@@ -13,7 +13,7 @@ fn each_vm_has_one_guest_through_failures_and_migrations() {
     assert_happened("a migration fell back", sum(|counts| counts.rollbacks), 50);
     assert_happened("an isolated host paused a guest", sum(|counts| counts.pauses), 1000);
     assert_happened("a watchdog froze a guest", sum(|counts| counts.freezes), 500);
-    assert_happened("a node that answered was marked as down", sum(|counts| counts.faulty_nodes), 200);
+    assert_happened("a host that answered was marked as down", sum(|counts| counts.faulty_hosts), 200);
     assert_happened("a fault hit all hosts", sum(|counts| counts.shared_faults), 300);
     assert_happened("an operator changed the leases", sum(|counts| counts.lease_changes), 1000);
     assert_happened("a message was sent", sum(|counts| counts.messages), 1000);

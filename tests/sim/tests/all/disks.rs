@@ -1,4 +1,4 @@
-//! Seeded runs with multiple disks per node, disks added during the run, and unreadable blocks. See
+//! Seeded runs with multiple disks per host, disks added during the run, and unreadable blocks. See
 //! `seeds.rs` for how to reproduce a failing seed.
 
 use crate::common::{assert_happened, seeds};
@@ -10,7 +10,7 @@ fn run(options: &Options, faults: &[FaultKind]) -> Summary {
 }
 
 #[test]
-fn nodes_of_several_disks_keep_all_invariants_under_random_faults() {
+fn hosts_of_several_disks_keep_all_invariants_under_random_faults() {
     use FaultKind::{Control, Crash, Hang, Move, Partition, Pause, Slow, Stop, Volumes};
     for seed in seeds(10_000..10_020) {
         let options = Options { seed, disks: 2, steps: 500, discards: true, ..Options::default() };
@@ -21,10 +21,10 @@ fn nodes_of_several_disks_keep_all_invariants_under_random_faults() {
     }
 }
 
-/// The copies of the lost disk move to another disk of the same node, while the daemon keeps using its
+/// The copies of the lost disk move to another disk of the same host, while the daemon keeps using its
 /// remaining disks.
 #[test]
-fn one_disk_of_several_is_lost_or_fails_and_its_node_continues() {
+fn one_disk_of_several_is_lost_or_fails_and_its_host_continues() {
     use FaultKind::{Crash, Fail, Gone, Partition, Pause};
     let (mut replaced, mut failed) = (0, 0);
     for seed in seeds(10_100..10_118) {
@@ -65,16 +65,16 @@ fn blocks_that_cannot_be_read_lose_nothing() {
     assert_happened("a block was damaged", damaged, 61);
 }
 
-/// Copies move to another disk of their node, or to another node if each node has one disk. The operator's
+/// Copies move to another disk of their host, or to another host if each host has one disk. The operator's
 /// volumes have one to three copies.
 #[test]
 fn disks_are_evacuated_under_random_faults() {
     use FaultKind::{Control, Crash, Evacuate, Fail, Hang, Partition, Pause, Stop, Volumes};
     let others = [[Fail, Crash], [Volumes, Crash], [Partition, Control], [Hang, Stop], [Pause, Volumes]];
-    for (nodes, disks) in [(3, 2), (5, 1)] {
+    for (hosts, disks) in [(3, 2), (5, 1)] {
         let mut moved = 0;
         for (seed, [a, b]) in seeds(10_405..10_460).zip(others.into_iter().cycle()) {
-            let options = Options { seed, nodes, disks, steps: 500, discards: true, ..Options::default() };
+            let options = Options { seed, hosts, disks, steps: 500, discards: true, ..Options::default() };
             moved += run(&options, &[Evacuate, a, b]).evacuated;
         }
         assert_happened("a copy was moved", moved, 30);
@@ -93,10 +93,10 @@ fn disks_are_balanced_under_random_faults() {
         [Pause, Evacuate],
         [Slow, Volumes],
     ];
-    for (nodes, disks) in [(3, 3), (5, 2)] {
+    for (hosts, disks) in [(3, 3), (5, 2)] {
         let mut moved = 0;
         for (seed, [a, b]) in seeds(10_500..10_548).zip(others.into_iter().cycle()) {
-            let options = Options { seed, nodes, disks, steps: 500, discards: true, ..Options::default() };
+            let options = Options { seed, hosts, disks, steps: 500, discards: true, ..Options::default() };
             moved += run(&options, &[Balance, a, b]).balanced;
         }
         assert_happened("a copy was moved", moved, 30);
@@ -130,6 +130,6 @@ fn a_dropped_write_of_a_page_never_reads_as_old_data() {
 fn the_number_of_copies_changes_under_faults_and_snapshots() {
     let faults = [FaultKind::Copies, FaultKind::Crash, FaultKind::Partition, FaultKind::Snapshots];
     let changes = seeds(400..475)
-        .map(|seed| run(&Options { seed, nodes: 5, ..Options::default() }, &faults).copies_set);
+        .map(|seed| run(&Options { seed, hosts: 5, ..Options::default() }, &faults).copies_set);
     assert_happened("the number of copies changed", changes.sum(), 75);
 }

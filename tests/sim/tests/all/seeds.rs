@@ -7,16 +7,16 @@ use holdfast_sim::faults::{Healing, PermanentLoss};
 use holdfast_sim::run::drive;
 use holdfast_sim::{Checker, Failure, FaultKind, Options, World};
 use holdfast_store::testing::Cut;
-use holdfast_types::{Duration, NodeId, SegmentKey};
+use holdfast_types::{Duration, HostId, SegmentKey};
 use std::collections::BTreeSet;
 
 const BUSY: Duration = Duration::from_millis(400);
 const THINK_US: u64 = 4000;
 
-fn random_faults(all: std::ops::Range<u64>, nodes: u16, faults: &[FaultKind]) {
+fn random_faults(all: std::ops::Range<u64>, hosts: u16, faults: &[FaultKind]) {
     for seed in seeds(all) {
         let faults: BTreeSet<FaultKind> = faults.iter().copied().collect();
-        run(&Options { seed, nodes, faults, ..Options::default() });
+        run(&Options { seed, hosts, faults, ..Options::default() });
     }
 }
 
@@ -24,29 +24,29 @@ const FAIR: [FaultKind; 5] =
     [FaultKind::Crash, FaultKind::Partition, FaultKind::Pause, FaultKind::Control, FaultKind::Disconnect];
 
 #[test]
-fn three_nodes_keep_all_invariants_under_random_faults() {
+fn three_hosts_keep_all_invariants_under_random_faults() {
     random_faults(1000..1050, 3, &FAIR);
 }
 
 #[test]
-fn five_nodes_keep_all_invariants_under_random_faults() {
+fn five_hosts_keep_all_invariants_under_random_faults() {
     random_faults(2000..2020, 5, &FAIR);
 }
 
 #[test]
-fn a_node_or_a_disk_that_is_lost_for_ever_is_replaced_under_random_faults() {
+fn a_host_or_a_disk_that_is_lost_for_ever_is_replaced_under_random_faults() {
     let mut replaced = 0;
     for seed in seeds(8000..8040) {
         let faults = FAIR.into_iter().chain([FaultKind::Gone]).collect();
         // Run long enough that a lost copy is detected, removed and replaced while faults continue.
-        let options = Options { seed, nodes: 5, steps: 1200, faults, ..Options::default() };
+        let options = Options { seed, hosts: 5, steps: 1200, faults, ..Options::default() };
         replaced += run(&options).replaced;
     }
     assert_happened("a copy was placed anew", replaced, 31);
 }
 
 #[test]
-fn one_node_keeps_all_invariants_under_random_faults() {
+fn one_host_keeps_all_invariants_under_random_faults() {
     random_faults(
         3000..3015,
         1,
@@ -124,17 +124,17 @@ fn planned_stops_and_changes_of_volumes_lose_nothing() {
     assert_happened("a volume was made", volumes, 51);
 }
 
-/// An operator declares a node lost that later returns, or a disk that is only slow. No acknowledged write
+/// An operator declares a host lost that later returns, or a disk that is only slow. No acknowledged write
 /// may be lost.
 #[test]
-fn a_node_or_disk_wrongly_declared_lost_does_no_harm() {
+fn a_host_or_disk_wrongly_declared_lost_does_no_harm() {
     let of_five: &[FaultKind] = &[FaultKind::Lost, FaultKind::Crash, FaultKind::Pause, FaultKind::Partition];
     let of_three: &[FaultKind] = &[FaultKind::Lost, FaultKind::Crash, FaultKind::Slow];
     let mut taken = 0;
-    for (range, nodes, faults) in [(9600..9620, 5, of_five), (9630..9640, 3, of_three)] {
+    for (range, hosts, faults) in [(9600..9620, 5, of_five), (9630..9640, 3, of_three)] {
         for seed in seeds(range) {
             let faults = faults.iter().copied().collect();
-            let options = Options { seed, nodes, steps: 800, faults, ..Options::default() };
+            let options = Options { seed, hosts, steps: 800, faults, ..Options::default() };
             taken += run(&options).said_lost;
         }
     }
@@ -146,10 +146,10 @@ fn a_node_or_disk_wrongly_declared_lost_does_no_harm() {
 #[test]
 fn the_cluster_survives_a_failed_disk() {
     let mut failed = 0;
-    for (range, nodes) in [(9701..9716, 3), (9732..9747, 5)] {
+    for (range, hosts) in [(9701..9716, 3), (9732..9747, 5)] {
         for seed in seeds(range) {
             let faults = [FaultKind::Fail, FaultKind::Crash, FaultKind::Pause, FaultKind::Partition].into();
-            let options = Options { seed, nodes, faults, ..Options::default() };
+            let options = Options { seed, hosts, faults, ..Options::default() };
             failed += run(&options).said_lost;
         }
     }
@@ -182,14 +182,14 @@ fn full_disks_refuse_new_data_and_lose_nothing() {
     assert_happened("copies were compared", checks, 301);
 }
 
-/// With five nodes and full disks, a copy sometimes stays out of sync because its disk cannot hold it. The
+/// With five hosts and full disks, a copy sometimes stays out of sync because its disk cannot hold it. The
 /// copy moves to a disk with enough space, or waits if there is none. Seeing both cases takes hundreds of
 /// seeds.
 #[test]
 fn a_copy_leaves_a_full_disk_if_another_has_room() {
     let (mut moved, mut left) = (0, 0);
     for seed in 10_450..13_400 {
-        let options = Options { seed, nodes: 5, small_disks: true, ..Options::default() };
+        let options = Options { seed, hosts: 5, small_disks: true, ..Options::default() };
         let summary = run(&options);
         moved += summary.moved_for_room;
         left += summary.without_room;
@@ -253,7 +253,7 @@ fn an_owner_crash_under_writes_loses_nothing() {
         world.crash(owner, Cut::Torn);
         let before = world.watch.answered;
         world.run_for(Duration::from_secs(6))?;
-        assert_ne!(world.owner_of(first_segment(world)), owner, "another node takes over");
+        assert_ne!(world.owner_of(first_segment(world)), owner, "another host takes over");
         assert!(world.watch.answered > before + 100, "the other clients go on without it");
         world.start(owner);
         world.run_for(Duration::from_secs(3))
@@ -261,22 +261,22 @@ fn an_owner_crash_under_writes_loses_nothing() {
 }
 
 #[test]
-fn a_power_cut_of_all_three_nodes_loses_nothing() {
+fn a_power_cut_of_all_three_hosts_loses_nothing() {
     for cut in [Cut::LoseAll, Cut::Torn] {
         disaster(10..14, |world| {
-            let nodes: Vec<NodeId> = world.nodes.keys().copied().collect();
-            nodes.iter().for_each(|n| world.crash(*n, cut));
+            let hosts: Vec<HostId> = world.hosts.keys().copied().collect();
+            hosts.iter().for_each(|n| world.crash(*n, cut));
             world.run_for(Duration::from_secs(2))?;
-            nodes.iter().for_each(|n| world.start(*n));
+            hosts.iter().for_each(|n| world.start(*n));
             world.run_for(Duration::from_secs(5))
         });
     }
 }
 
 #[test]
-fn an_outage_of_two_of_three_nodes_loses_nothing() {
+fn an_outage_of_two_of_three_hosts_loses_nothing() {
     disaster(20..25, |world| {
-        let away = [NodeId(2), NodeId(3)];
+        let away = [HostId(2), HostId(3)];
         away.iter().for_each(|n| world.crash(*n, Cut::LoseAll));
         world.run_for(Duration::from_secs(2))?;
         let before = world.watch.answered;
@@ -293,17 +293,17 @@ fn a_paused_owner_that_continues_after_a_takeover_reads_nothing_stale() {
         let owner = world.owner_of(first_segment(world));
         world.pause(owner);
         world.run_for(Duration::from_secs(8))?;
-        assert_ne!(world.owner_of(first_segment(world)), owner, "another node takes over");
+        assert_ne!(world.owner_of(first_segment(world)), owner, "another host takes over");
         world.resume(owner);
         world.run_for(BUSY)?;
         world.check_history()
     });
 }
 
-/// Asserts that another node has taken over the first segment from `owner`, whose disk is hung or slow.
+/// Asserts that another host has taken over the first segment from `owner`, whose disk is hung or slow.
 /// Requests must keep completing, and ownership must not return.
-fn assert_others_serve(world: &mut World, owner: NodeId) -> Result<(), Failure> {
-    assert_ne!(world.owner_of(first_segment(world)), owner, "another node takes over");
+fn assert_others_serve(world: &mut World, owner: HostId) -> Result<(), Failure> {
+    assert_ne!(world.owner_of(first_segment(world)), owner, "another host takes over");
     let before = world.watch.answered;
     world.run_for(Duration::from_secs(8))?;
     let answered = world.watch.answered - before;
@@ -313,7 +313,7 @@ fn assert_others_serve(world: &mut World, owner: NodeId) -> Result<(), Failure> 
 }
 
 #[test]
-fn while_an_owners_disk_hangs_another_node_serves() {
+fn while_an_owners_disk_hangs_another_host_serves() {
     disaster(310..316, |world| {
         let owner = world.owner_of(first_segment(world));
         world.hang(disk_id(owner, 0));
@@ -356,7 +356,7 @@ fn slow_disks_lose_nothing_under_random_faults() {
     random_faults(9115..9120, 3, &[FaultKind::Slow]);
 }
 
-/// A node starts a new epoch while its disk still has operations of the previous epoch in flight. The new
+/// A host starts a new epoch while its disk still has operations of the previous epoch in flight. The new
 /// epoch's owner reuses their operation IDs, but must ignore their completions. If it took them for its own,
 /// five of these seeds would lose or mix up writes.
 #[test]
@@ -368,33 +368,33 @@ fn disk_completions_from_an_earlier_epoch_are_ignored() {
 fn a_replica_that_missed_writes_is_resynced() {
     disaster(48..52, |world| {
         let owner = world.owner_of(first_segment(world));
-        let nodes: Vec<NodeId> = world.nodes.keys().copied().collect();
-        let cut_off = nodes.iter().copied().find(|n| *n != owner).expect("there are three");
-        nodes.iter().for_each(|n| world.cut(cut_off, *n));
+        let hosts: Vec<HostId> = world.hosts.keys().copied().collect();
+        let cut_off = hosts.iter().copied().find(|n| *n != owner).expect("there are three");
+        hosts.iter().for_each(|n| world.cut(cut_off, *n));
         let left = |w: &World| w.map().segments.values().all(|s| s.active.set.len() == 2);
         world.run_until(Duration::from_secs(30), "the copy has left S", left)?;
         world.run_for(BUSY)?;
-        nodes.iter().for_each(|n| world.restore_path(cut_off, *n));
+        hosts.iter().for_each(|n| world.restore_path(cut_off, *n));
         world.run_until(Duration::from_secs(30), "the copy is back in S", World::all_copies_in_set)?;
         assert!(world.watch.resyncs > 0, "it came back by a resync");
         Ok(())
     });
 }
 
-/// Permanently loses one of three copies in a busy five-node cluster, and checks that it is replaced.
-fn check_permanent_loss(all: std::ops::Range<u64>, gone: impl Fn(NodeId) -> PermanentLoss) {
+/// Permanently loses one of three copies in a busy five-host cluster, and checks that it is replaced.
+fn check_permanent_loss(all: std::ops::Range<u64>, gone: impl Fn(HostId) -> PermanentLoss) {
     for seed in seeds(all) {
         let options =
-            Options { seed, nodes: 5, faults: BTreeSet::from([FaultKind::Gone]), ..Options::default() };
+            Options { seed, hosts: 5, faults: BTreeSet::from([FaultKind::Gone]), ..Options::default() };
         let mut world = World::new(&options).expect("a cluster starts");
         let result = drive(&mut world, |world| {
             busy(world);
             world.run_for(BUSY)?;
             let info = world.map().segments.values().next().cloned().expect("the volume has segments");
-            let lost = info.members[seed as usize % info.members.len()].node;
+            let lost = info.members[seed as usize % info.members.len()].host;
             world.lose(gone(lost));
             let replaced =
-                |w: &World| w.map().segments.values().all(|s| s.members.iter().all(|m| m.node != lost));
+                |w: &World| w.map().segments.values().all(|s| s.members.iter().all(|m| m.host != lost));
             world.run_until(Duration::from_secs(30), "its copies are placed anew", replaced)?;
             world.run_until(Duration::from_secs(60), "every copy is in its set", World::all_copies_in_set)?;
             world.finish()
@@ -407,19 +407,19 @@ fn check_permanent_loss(all: std::ops::Range<u64>, gone: impl Fn(NodeId) -> Perm
 
 #[test]
 fn a_host_that_is_gone_for_good_is_replaced() {
-    check_permanent_loss(80..89, PermanentLoss::Node);
+    check_permanent_loss(80..89, PermanentLoss::Host);
 }
 
 #[test]
 fn a_disk_that_died_is_replaced() {
-    check_permanent_loss(90..99, |node| PermanentLoss::Disk(disk_id(node, 0)));
+    check_permanent_loss(90..99, |host| PermanentLoss::Disk(disk_id(host, 0)));
 }
 
 #[test]
-fn a_returning_node_frees_its_replaced_copies() {
+fn a_returning_host_frees_its_replaced_copies() {
     for seed in seeds(100..106) {
         let options =
-            Options { seed, nodes: 5, faults: BTreeSet::from([FaultKind::Gone]), ..Options::default() };
+            Options { seed, hosts: 5, faults: BTreeSet::from([FaultKind::Gone]), ..Options::default() };
         let mut world = World::new(&options).expect("a cluster starts");
         let result = drive(&mut world, |world| {
             busy(world);
@@ -427,7 +427,7 @@ fn a_returning_node_frees_its_replaced_copies() {
             let lost = world.owner_of(first_segment(world));
             world.crash(lost, Cut::Torn);
             let replaced =
-                |w: &World| w.map().segments.values().all(|s| s.members.iter().all(|m| m.node != lost));
+                |w: &World| w.map().segments.values().all(|s| s.members.iter().all(|m| m.host != lost));
             world.run_until(Duration::from_secs(60), "its copies are placed anew", replaced)?;
             assert!(!world.map().tombstones.is_empty(), "they are to be freed");
             world.start(lost);
@@ -441,30 +441,30 @@ fn a_returning_node_frees_its_replaced_copies() {
     }
 }
 
-/// A node crashes while the other disks are too full for its copy. The copy must wait instead of filling one of
-/// them, until the node returns.
+/// A host crashes while the other disks are too full for its copy. The copy must wait instead of filling one of
+/// them, until the host returns.
 #[test]
 fn a_lost_copy_waits_while_no_disk_has_room_for_it() {
     let mut waited = 0;
     for seed in seeds(285..305) {
         let faults = BTreeSet::from([FaultKind::Gone]);
-        let options = Options { seed, nodes: 5, small_disks: true, faults, ..Options::default() };
+        let options = Options { seed, hosts: 5, small_disks: true, faults, ..Options::default() };
         let mut world = World::new(&options).expect("a cluster starts");
         let result = drive(&mut world, |world| {
             (world.watch.requests_left, world.watch.think_us) = (200, 25 * THINK_US);
             world.run_for(Duration::from_secs(4))?;
             let (owner, key) = (world.owner_of(first_segment(world)), first_segment(world));
-            let members: Vec<NodeId> =
-                world.map().segments[&key.segment].members.iter().map(|m| m.node).collect();
-            let others = |w: &World, node| {
-                w.map().segments.values().filter(|s| s.members.iter().any(|m| m.node == node)).count()
+            let members: Vec<HostId> =
+                world.map().segments[&key.segment].members.iter().map(|m| m.host).collect();
+            let others = |w: &World, host| {
+                w.map().segments.values().filter(|s| s.members.iter().any(|m| m.host == host)).count()
             };
             let lost = members.iter().copied().find(|n| *n != owner && others(world, *n) == 1);
             let lost = lost.expect("one that carries nothing else");
             world.crash(lost, Cut::LoseAll);
             // This is longer than any grace period.
             world.run_for(Duration::from_secs(20))?;
-            waited += u64::from(world.map().segments.on_node(lost).next().is_some());
+            waited += u64::from(world.map().segments.on_host(lost).next().is_some());
             world.start(lost);
             // `finish` checks that no copy lacks space while an eligible disk could hold it.
             world.finish()
@@ -480,7 +480,7 @@ fn a_lost_copy_waits_while_no_disk_has_room_for_it() {
 fn a_gateway_whose_daemon_restarts_loses_nothing_that_it_acknowledged() {
     disaster(50..55, |world| {
         let owner = world.owner_of(first_segment(world));
-        let gateway = world.nodes.keys().copied().find(|n| *n != owner).expect("there are three");
+        let gateway = world.hosts.keys().copied().find(|n| *n != owner).expect("there are three");
         for _ in 0..3 {
             world.crash(gateway, Cut::KeepAll);
             world.run_for(Duration::from_millis(50))?;
@@ -499,9 +499,9 @@ fn acknowledging_before_the_flush_is_found_out_by_the_checker() {
         let result = drive(&mut world, |world| {
             busy(world);
             world.run_for(BUSY)?;
-            let nodes: Vec<NodeId> = world.nodes.keys().copied().collect();
-            nodes.iter().for_each(|n| world.crash(*n, Cut::LoseAll));
-            nodes.iter().for_each(|n| world.start(*n));
+            let hosts: Vec<HostId> = world.hosts.keys().copied().collect();
+            hosts.iter().for_each(|n| world.crash(*n, Cut::LoseAll));
+            hosts.iter().for_each(|n| world.start(*n));
             world.run_for(Duration::from_secs(5))?;
             world.finish()
         });
@@ -515,7 +515,7 @@ fn acknowledging_before_the_flush_is_found_out_by_the_checker() {
 fn healing_a_healthy_cluster_changes_nothing() {
     let mut world = world(70);
     world.heal_all();
-    assert!(world.nodes.values().all(|n| n.run == 1), "no node started twice: {:?}", Healing::Control);
+    assert!(world.hosts.values().all(|n| n.run == 1), "no host started twice: {:?}", Healing::Control);
     assert!(world.check_history().is_ok(), "{}", Checker::Linearizability);
 }
 

@@ -9,7 +9,7 @@ use holdfast_sim::nbd::Verb;
 use holdfast_sim::run::drive;
 use holdfast_sim::{Failure, FaultKind, Options, World};
 use holdfast_store::testing::{Cut, Rng};
-use holdfast_types::{Duration, NodeId, SegmentInfo, Time};
+use holdfast_types::{Duration, HostId, SegmentInfo, Time};
 use std::ops::Range;
 
 /// The NBD client that sends the scripted requests.
@@ -23,7 +23,7 @@ fn play(seeds: Range<u64>, options: Options, scenario: impl Fn(&mut World) -> Re
     for seed in seeds {
         let mut world = World::new(&Options { seed, ..options.clone() }).expect("a cluster starts");
         world.watch.think_us = 20_000;
-        // Keep the copies of a node that is down, so that they are resynced and not replaced.
+        // Keep the copies of a host that is down, so that they are resynced and not replaced.
         world.control.leader = Leader::new(LeaderTimeouts {
             stuck_after: ACTIVATION_TIMEOUT,
             replace_after: LIMIT,
@@ -64,11 +64,11 @@ fn outrun_the_log(world: &mut World) -> Result<(), Failure> {
     each(world, Verb::Write, [0; 700])
 }
 
-/// Discards data that node 3 holds while that node is down, and makes the other nodes forget the tombstones.
-fn trim_while_node_3_is_down(world: &mut World) -> Result<(), Failure> {
+/// Discards data that host 3 holds while that host is down, and makes the other hosts forget the tombstones.
+fn trim_while_host_3_is_down(world: &mut World) -> Result<(), Failure> {
     let cells: Vec<usize> = (0..world.layout.len()).rev().collect();
     each(world, Verb::Write, cells[..20].to_vec())?;
-    world.crash(NodeId(3), Cut::KeepAll);
+    world.crash(HostId(3), Cut::KeepAll);
     run_until_set_has(world, 2)?;
     for cells in cells.chunks(40) {
         each(world, Verb::Write, cells.to_vec())?;
@@ -79,7 +79,7 @@ fn trim_while_node_3_is_down(world: &mut World) -> Result<(), Failure> {
 
 #[test]
 fn a_rebuild_pauses_while_its_disk_is_nearly_full() {
-    play(0..1, Options { nodes: 4, ..with(FaultKind::Gone) }, |world| {
+    play(0..1, Options { hosts: 4, ..with(FaultKind::Gone) }, |world| {
         let before = first_segment(world).members;
         let new = |w: &World| first_segment(w).members.into_iter().find(|copy| !before.contains(copy));
         world.lose(PermanentLoss::Disk(before[2].disk));
@@ -98,7 +98,7 @@ fn a_rebuild_pauses_while_its_disk_is_nearly_full() {
 #[test]
 fn a_host_that_missed_an_fstrim_rejoins() {
     play(0..2, Options { wide: true, ..Options::default() }, |world| {
-        trim_while_node_3_is_down(world)?;
+        trim_while_host_3_is_down(world)?;
         // The extent gets a new page, which knows nothing about the discard of its other block.
         each(world, Verb::Write, [world.layout.len() - 1])
     });
@@ -107,15 +107,15 @@ fn a_host_that_missed_an_fstrim_rejoins() {
 #[test]
 fn deleted_data_does_not_return_through_a_replaced_disk() {
     play(0..2, Options { wide: true, ..Options::default() }, |world| {
-        trim_while_node_3_is_down(world)?;
-        world.wipe(NodeId(2), disk_id(NodeId(2), 0));
+        trim_while_host_3_is_down(world)?;
+        world.wipe(HostId(2), disk_id(HostId(2), 0));
         run_until_set_has(world, 1)?;
         run_until_set_has(world, 2)?;
         // Make the new disk the source of the resync.
-        world.crash(NodeId(1), Cut::KeepAll);
-        world.start(NodeId(3));
-        world.run_until(LIMIT, "node 3 is in sync", |w| {
-            first_segment(w).active.set.iter().any(|r| r.node == NodeId(3))
+        world.crash(HostId(1), Cut::KeepAll);
+        world.start(HostId(3));
+        world.run_until(LIMIT, "host 3 is in sync", |w| {
+            first_segment(w).active.set.iter().any(|r| r.host == HostId(3))
         })
     });
 }
@@ -123,7 +123,7 @@ fn deleted_data_does_not_return_through_a_replaced_disk() {
 #[test]
 fn a_bad_sector_on_the_last_copy_costs_one_block() {
     play(0..4, with(FaultKind::LastCopy), |world| {
-        world.crash(first_segment(world).members[1].node, Cut::KeepAll);
+        world.crash(first_segment(world).members[1].host, Cut::KeepAll);
         run_until_set_has(world, 1)?;
         each(world, Verb::Write, 0..12)?;
         outrun_the_log(world)?;
@@ -148,7 +148,7 @@ fn a_segment_survives_a_power_cut_a_lost_host_and_a_damaged_page() {
 fn full_file_systems_under_all_disks_refuse_new_data_and_keep_the_rest() {
     play(0..4, with(FaultKind::NoSpace), |world| {
         each(world, Verb::Write, 0..4)?;
-        for disk in (1..=3).map(|node| disk_id(NodeId(node), 0)) {
+        for disk in (1..=3).map(|host| disk_id(HostId(host), 0)) {
             let extents = world.layout_of(disk).extents;
             world.disk(disk).refuse_writes(extents);
         }
@@ -166,8 +166,8 @@ fn full_file_systems_under_all_disks_refuse_new_data_and_keep_the_rest() {
 
 #[test]
 fn reads_during_a_takeover_do_not_wait_for_writes_that_lack_copies() {
-    // With `Gone`, the volume has three copies. Five nodes keep the control plane's majority.
-    play(0..4, Options { nodes: 5, ..with(FaultKind::Gone) }, |world| {
+    // With `Gone`, the volume has three copies. Five hosts keep the control plane's majority.
+    play(0..4, Options { hosts: 5, ..with(FaultKind::Gone) }, |world| {
         (world.watch.requests_left, world.watch.think_us) = (u64::MAX, 50_000);
         for copies in [2, 1] {
             world.crash(first_segment(world).granted.owner, Cut::KeepAll);
@@ -185,8 +185,8 @@ fn reads_during_a_takeover_do_not_wait_for_writes_that_lack_copies() {
 
 #[test]
 fn a_segment_whose_copies_all_lost_a_page_waits_for_a_salvage_and_then_becomes_healthy() {
-    for nodes in [1, 3, 5] {
-        play(0..3, Options { nodes, ..Options::default() }, |world| {
+    for hosts in [1, 3, 5] {
+        play(0..3, Options { hosts, ..Options::default() }, |world| {
             each(world, Verb::Write, [0])?;
             each(world, Verb::Write, [9])?;
             each(world, Verb::Write, [9])?;
@@ -194,8 +194,8 @@ fn a_segment_whose_copies_all_lost_a_page_waits_for_a_salvage_and_then_becomes_h
                 let first_page = world.layout_of(copy.disk).metadata.start;
                 let lost = world.disk(copy.disk).lose_block_in(first_page..first_page + 4096, &mut Rng(0));
                 world.faults.damaged += u64::from(lost.is_some());
-                world.crash(copy.node, Cut::KeepAll);
-                world.start(copy.node);
+                world.crash(copy.host, Cut::KeepAll);
+                world.start(copy.host);
             }
             world.run_until(LIMIT, "the copies report", |w| w.map().needs_salvage(&first_segment(w)))?;
             world.run_for(LIMIT)?;
@@ -213,22 +213,22 @@ fn a_segment_whose_copies_all_lost_a_page_waits_for_a_salvage_and_then_becomes_h
 #[test]
 fn a_failed_disk_returns_after_a_power_cut_during_its_reformatting() {
     play(0..12, Options::default(), |world| {
-        let (node, disk) = (NodeId(2), disk_id(NodeId(2), 0));
+        let (host, disk) = (HostId(2), disk_id(HostId(2), 0));
         let incarnation = world.map().disks[&disk].incarnation;
-        world.crash(node, Cut::KeepAll);
+        world.crash(host, Cut::KeepAll);
         world.faults.declared_lost.insert(disk);
         world
             .control
             .apply(Command::Disk(DiskCommand::Failed { disk, incarnation }))
             .expect("the disk is known");
-        world.start(node);
+        world.start(host);
         world.run_until(LIMIT, "the disk is being reformatted", |w| {
-            let mut disks = w.nodes[&node].engines().flat_map(|engine| engine.status().disks);
+            let mut disks = w.hosts[&host].engines().flat_map(|engine| engine.status().disks);
             w.map().disks[&disk].incarnation > incarnation
                 && disks.any(|(_, phase, _)| matches!(phase, DiskPhase::Opening))
         })?;
         world.run_for(Duration::from_micros(40 * world.options.seed))?;
-        world.crash(node, Cut::Torn);
+        world.crash(host, Cut::Torn);
         Ok(())
     });
 }

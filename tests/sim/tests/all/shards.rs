@@ -1,4 +1,4 @@
-//! Nodes with several shards.
+//! Hosts with several shards.
 
 use crate::common::{assert_happened, run_until, seeds};
 use holdfast_cluster::{Command, DiskCommand};
@@ -41,13 +41,13 @@ fn no_read_is_stale_while_an_owner_moves_to_another_shard() {
     assert_happened("an owner moved to another shard", moves, 50);
 }
 
-/// Every node has a copy of the segment, so the owner's copy must move within its node.
+/// Every host has a copy of the segment, so the owner's copy must move within its host.
 fn evacuate_an_owner(world: &mut World) -> Result<(), Failure> {
     let grant = |w: &World| w.map().segments.values().next().expect("there is a volume").granted.clone();
     let before = grant(world);
-    let own = before.set.iter().find(|copy| copy.node == before.owner).expect("an owner has a copy");
+    let own = before.set.iter().find(|copy| copy.host == before.owner).expect("an owner has a copy");
     let evacuate = |on| Command::Disk(DiskCommand::Evacuate { disk: own.disk, on });
-    world.control.apply(evacuate(true)).expect("the node has another disk");
+    world.control.apply(evacuate(true)).expect("the host has another disk");
     world.run_until(Duration::from_secs(60), "the copy has moved", |w| !grant(w).set.contains(own))?;
     let think_us = std::mem::replace(&mut world.watch.think_us, 20_000);
     world.run_for(Duration::from_secs(1))?;
@@ -57,7 +57,7 @@ fn evacuate_an_owner(world: &mut World) -> Result<(), Failure> {
 }
 
 #[test]
-fn most_mixed_seeds_have_shards_and_many_evacuate_within_a_node() {
+fn most_mixed_seeds_have_shards_and_many_evacuate_within_a_host() {
     let sharded = Vec::from_iter((0..300).map(Options::mixed).filter(|options| options.shards > 1));
     let evacuates =
         |options: &&Options| options.disks > 1 && options.has_any(&[holdfast_sim::FaultKind::Evacuate]);

@@ -18,7 +18,7 @@ fn run_with(all: Range<u64>, base: &Options, others: &[[FaultKind; 2]]) {
 }
 
 #[test]
-fn snapshots_show_one_instant_while_nodes_fail() {
+fn snapshots_show_one_instant_while_hosts_fail() {
     let others =
         [[Crash, Partition], [Pause, Control], [Vms, Crash], [Move, Stop], [Hang, Abort], [Vms, Control]];
     run_with(11_000..11_090, &Options::default(), &others);
@@ -27,7 +27,7 @@ fn snapshots_show_one_instant_while_nodes_fail() {
 #[test]
 fn snapshots_survive_resyncs_and_moves() {
     let others = [[Away, Crash], [Gone, Crash], [Evacuate, Away], [Fail, Partition]];
-    run_with(11_100..11_160, &Options { nodes: 5, ..Options::default() }, &others);
+    run_with(11_100..11_160, &Options { hosts: 5, ..Options::default() }, &others);
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn roll_back(all: Range<u64>, base: &Options, others: &[FaultKind]) -> u64 {
 }
 
 #[test]
-fn a_rollback_restores_the_snapshot_while_clients_write_and_nodes_fail() {
+fn a_rollback_restores_the_snapshot_while_clients_write_and_hosts_fail() {
     roll_back(11_506..11_566, &Options::default(), &[Partition, Control, Move, Pause]);
 }
 

@@ -4,7 +4,7 @@
 use crate::common::{assert_happened, seeds};
 use holdfast_sim::run::drive;
 use holdfast_sim::{FaultKind, Options, World};
-use holdfast_types::{Duration, NodeId};
+use holdfast_types::{Duration, HostId};
 use std::collections::BTreeSet;
 
 /// Counters summed over several runs.
@@ -17,10 +17,10 @@ struct Totals {
 }
 
 impl Totals {
-    fn run(&mut self, all: std::ops::Range<u64>, nodes: u16, faults: &[FaultKind]) {
+    fn run(&mut self, all: std::ops::Range<u64>, hosts: u16, faults: &[FaultKind]) {
         for seed in seeds(all) {
             let faults = faults.iter().copied().chain([FaultKind::Vms]).collect();
-            let summary = crate::common::run(&Options { seed, nodes, faults, ..Options::default() });
+            let summary = crate::common::run(&Options { seed, hosts, faults, ..Options::default() });
             self.taken_over += summary.vms_taken_over;
             self.ended += summary.vms_ended;
             self.kept_out += summary.kept_out;
@@ -65,18 +65,18 @@ fn nothing_is_read_for_a_new_process_before_every_later_owner_knows_of_it() {
             (world.watch.requests_left, world.watch.think_us) = (u64::MAX, 20_000);
             let segment = world.disk_of_machine().expect("there is a machine");
             let owner = world.owner_of(segment);
-            let others: Vec<NodeId> = world.nodes.keys().copied().filter(|n| *n != owner).collect();
+            let others: Vec<HostId> = world.hosts.keys().copied().filter(|n| *n != owner).collect();
             world.start_machine_on(others[0]);
             world.run_for(Duration::from_millis(400))?;
             world.delay_map_updates(others[0], Duration::from_millis(100));
             world.start_machine_on(owner);
             let version = world.map().version;
             let knows =
-                |w: &World| w.nodes[&owner].process.as_ref().is_some_and(|p| p.map_version() >= version);
+                |w: &World| w.hosts[&owner].process.as_ref().is_some_and(|p| p.map_version() >= version);
             world.run_until(Duration::from_secs(1), "the new process may begin", knows)?;
             others.iter().for_each(|n| world.cut(owner, *n));
             let replaced = |w: &World| w.owner_of(segment) != owner;
-            world.run_until(Duration::from_secs(30), "another node takes over", replaced)?;
+            world.run_until(Duration::from_secs(30), "another host takes over", replaced)?;
             world.run_for(Duration::from_secs(1))?;
             others.iter().for_each(|n| world.restore_path(owner, *n));
             world.finish()

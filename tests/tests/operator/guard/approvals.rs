@@ -3,7 +3,7 @@
 use super::exposure::{ssh_host, with_etc};
 use super::witnesses::{senders, start, wait_copied};
 use holdfast_tests::guard::GuardedTree;
-use holdfast_tests::hosts::isolated;
+use holdfast_tests::namespaces::isolated;
 use holdfast_tests::process::{ChildGuard, binary};
 use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
@@ -65,10 +65,10 @@ fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
         desk.write("/ask", "#!/bin/sh\necho correct horse\n");
         let keys = desk.shell("chmod +x ask; for key in admin other; do ssh-keygen -q -t ed25519 -N '' -f $key; done; cat *.pub");
         let fingerprint = |key| desk.shell(&format!("ssh-keygen -lf {key}.pub | cut -d' ' -f2 | tr -d '\n'"));
-        let hosts = [1, 2, 3].map(|node| {
+        let hosts = [1, 2, 3].map(|host_id| {
             let mut tree = ssh_host();
-            let sshd = serve(&tree, node, &keys);
-            tree.socket = cluster.dir(node).join("guard.sock");
+            let sshd = serve(&tree, host_id, &keys);
+            tree.socket = cluster.dir(host_id).join("guard.sock");
             tree.watch();
             (tree, sshd)
         });
@@ -82,7 +82,7 @@ fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
             format!("ssh {SSH} -i other root@127.0.0.2 {} {rule}", job("key")),
             format!("ssh {SSH} -i admin -b 127.0.0.9 root@127.0.0.2 {}", job("address")),
             format!("{by_password} {}", job("password")),
-            format!("{} node show 1 --dir {} >shown", binary().display(), cluster.dir(3).display()),
+            format!("{} host show 1 --dir {} >shown", binary().display(), cluster.dir(3).display()),
         ];
         desk.write("/strangers", strangers.join("\n"));
         desk.write("/authorized_keys", "ssh-ed25519 AAAAinert bob\n");

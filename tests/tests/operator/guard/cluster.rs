@@ -4,15 +4,15 @@ use super::{CRONTAB, FOREIGN_LINE};
 use holdfast_tests::browser::Browser;
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::guard::{GuardedTree, STOCK_CRONTAB};
-use holdfast_tests::hosts::isolated;
+use holdfast_tests::namespaces::isolated;
 use holdfast_tests::post::WebServer;
 use holdfast_tests::systemd::SystemdHost;
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{record_measurement, until};
 use std::time::{Duration, Instant};
 
-pub fn guard_of(cluster: &Cluster, node: usize) -> GuardedTree {
-    let mut tree = GuardedTree::of_node(cluster, node);
+pub fn guard_of(cluster: &Cluster, host: usize) -> GuardedTree {
+    let mut tree = GuardedTree::of_host(cluster, host);
     tree.watch();
     tree
 }
@@ -23,8 +23,8 @@ fn each_finding_is_one_alarm_and_is_notified_without_its_secrets() {
     let web = WebServer::start(cluster.address(1));
     cluster.cli(1, &["alarm", "target", "webhook", "pager", &web.url()]);
     let leader = cluster.leader();
-    let node = leader % 3 + 1;
-    let (mut tree, other) = (guard_of(&cluster, node), guard_of(&cluster, leader));
+    let host = leader % 3 + 1;
+    let (mut tree, other) = (guard_of(&cluster, host), guard_of(&cluster, leader));
     let is_told = |words: &str| web.posts().iter().any(|post| post.body.contains(words));
 
     tree.write("/job", "@daily root /opt/dump --password=hunter2\n");
@@ -37,23 +37,23 @@ fn each_finding_is_one_alarm_and_is_notified_without_its_secrets() {
     until("the second job is notified", LIMIT, || is_told("/etc/cron.d/second:1"));
 
     other.write(CRONTAB, tree.read(CRONTAB));
-    until("the status names both nodes", LIMIT, || {
-        cluster.cli(leader, &["status"]).contains("; also on node ")
+    until("the status names both hosts", LIMIT, || {
+        cluster.cli(leader, &["status"]).contains("; also on host ")
     });
-    let alarms = cluster.json(node, &["alarm", "ls"]);
+    let alarms = cluster.json(host, &["alarm", "ls"]);
     assert_eq!(
         alarms.as_array().expect("a list").iter().filter(|alarm| alarm["code"] == "host-changed").count(),
         2
     );
-    let name = format!("node:{node}");
-    for arguments in [&["why", &name][..], &["events"], &["node", "show"], &["status"]] {
-        let text = cluster.cli(node, arguments);
+    let name = format!("host:{host}");
+    for arguments in [&["why", &name][..], &["events"], &["host", "show"], &["status"]] {
+        let text = cluster.cli(host, arguments);
         assert!(text.contains("/etc/crontab:3: cron runs /opt/dump") && !text.contains("hunter2"), "{text}");
     }
     assert!(!is_told("hunter2") && !tree.log().contains("hunter2"));
-    assert!(cluster.metrics_page(node).contains("holdfast_guard_findings 2\n"));
+    assert!(cluster.metrics_page(host).contains("holdfast_guard_findings 2\n"));
 
-    let guard = || cluster.json(leader, &["node", "show", &node.to_string()])["guard"].clone();
+    let guard = || cluster.json(leader, &["host", "show", &host.to_string()])["guard"].clone();
     tree.accept_all(&["warning"]);
     until("the accepted finding is closed", LIMIT, || guard()["total"] == 1);
     tree.signal("KILL");

@@ -1,7 +1,7 @@
 //! Tests the findings about passwords, ports and logins, with the real sshd and ssh.
 
 use holdfast_tests::guard::GuardedTree;
-use holdfast_tests::hosts::isolated;
+use holdfast_tests::namespaces::isolated;
 use holdfast_tests::process::ChildGuard;
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{succeed, until};

@@ -2,7 +2,7 @@
 
 use super::{CRONTAB, FOREIGN_LINE};
 use holdfast_tests::guard::{GuardedTree, STOCK_CRONTAB, authors, lineage};
-use holdfast_tests::hosts::isolated;
+use holdfast_tests::namespaces::isolated;
 use holdfast_tests::process::{ChildGuard, binary};
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{output_of, succeed, until, wait_for};

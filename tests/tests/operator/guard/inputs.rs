@@ -3,7 +3,7 @@
 use super::CRONTAB;
 use holdfast_powercut::PowerCut;
 use holdfast_tests::guard::GuardedTree;
-use holdfast_tests::hosts::isolated;
+use holdfast_tests::namespaces::isolated;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 

@@ -2,7 +2,7 @@
 
 use holdfast_powercut::PowerCut;
 use holdfast_tests::guard::{GuardedTree, lineage};
-use holdfast_tests::hosts::isolated;
+use holdfast_tests::namespaces::isolated;
 use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 

@@ -1,7 +1,7 @@
 //! Tests of the findings about processes, listeners and floods. The programs are copies of busybox that only wait.
 
 use holdfast_tests::guard::{GuardedTree, lineage};
-use holdfast_tests::hosts::isolated;
+use holdfast_tests::namespaces::isolated;
 use holdfast_tests::process::ChildGuard;
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{succeed, until, wait_for};

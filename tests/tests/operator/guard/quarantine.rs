@@ -4,7 +4,7 @@ use super::processes::{plant, start, tree_with_programs};
 use super::{CRONTAB, FOREIGN_LINE};
 use holdfast_powercut::PowerCut;
 use holdfast_tests::guard::{GuardedTree, STOCK_CRONTAB};
-use holdfast_tests::hosts::isolated;
+use holdfast_tests::namespaces::isolated;
 use holdfast_tests::process::ChildGuard;
 use holdfast_tests::small_fs::SmallFs;
 use holdfast_tests::wait::LIMIT;

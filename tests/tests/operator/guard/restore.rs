@@ -3,7 +3,7 @@
 use super::{CRONTAB, FOREIGN_LINE};
 use holdfast_powercut::PowerCut;
 use holdfast_tests::guard::{GuardedTree, STOCK_CRONTAB};
-use holdfast_tests::hosts::{isolated, simulate_reboot};
+use holdfast_tests::namespaces::{isolated, simulate_reboot};
 use holdfast_tests::small_fs::SmallFs;
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{succeed, until};

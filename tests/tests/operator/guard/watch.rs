@@ -2,7 +2,7 @@
 
 use super::{CRONTAB, FOREIGN_LINE};
 use holdfast_tests::guard::{GuardedTree, STOCK_CRONTAB, lineage};
-use holdfast_tests::hosts::isolated;
+use holdfast_tests::namespaces::isolated;
 use holdfast_tests::process::ChildGuard;
 use holdfast_tests::small_fs::SmallFs;
 use holdfast_tests::wait::LIMIT;

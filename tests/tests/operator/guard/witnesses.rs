@@ -5,7 +5,7 @@ use super::{CRONTAB, FOREIGN_LINE};
 use holdfast_powercut::PowerCut;
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::guard::GuardedTree;
-use holdfast_tests::hosts::isolated;
+use holdfast_tests::namespaces::isolated;
 use holdfast_tests::post::WebServer;
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{record_measurement, succeed, until, wait_for};
@@ -19,13 +19,13 @@ pub fn start() -> (Cluster, WebServer) {
     (cluster, web)
 }
 
-/// Returns the nodes that have sent a notice with these words.
+/// Returns the hosts that have sent a notice with these words.
 pub fn senders(web: &WebServer, words: &str) -> Vec<usize> {
     let posts = web.posts().into_iter().filter(|post| post.body.contains(words));
     let notices = posts
         .filter_map(|post| serde_json::from_str::<Value>(&post.body).ok())
         .filter(|it| it["kind"] == "notice");
-    notices.filter_map(|notice| Some(notice["node"].as_u64()? as usize)).collect()
+    notices.filter_map(|notice| Some(notice["host"].as_u64()? as usize)).collect()
 }
 
 fn witnesses(host: usize) -> [usize; 2] {
@@ -34,7 +34,7 @@ fn witnesses(host: usize) -> [usize; 2] {
 
 pub fn wait_copied(cluster: &Cluster, host: usize, words: &str) {
     for witness in witnesses(host) {
-        until(&format!("node {witness} has {words}"), LIMIT, || {
+        until(&format!("host {witness} has {words}"), LIMIT, || {
             cluster
                 .try_cli(witness, &["guard", "changes", "--host", &host.to_string()])
                 .is_ok_and(|it| it.contains(words))
@@ -62,7 +62,7 @@ fn root_on_the_leader_can_neither_accept_nor_erase_nor_mute_unnoticed() {
 
     cluster.cli(1, &["alarm", "target", "webhook", "night", &web.url(), "--min-severity", "critical"]);
     cluster.cli(leader, &["alarm", "mute", "--for", "1h", "--reason", "hush"]);
-    until("two nodes announce the mute to both targets", LIMIT, || senders(&web, "hush").len() == 4);
+    until("two hosts announce the mute to both targets", LIMIT, || senders(&web, "hush").len() == 4);
     tree.signal("TERM");
     tree.shell("sed -i /crontab/d ../state/journal.jsonl");
     let began = Instant::now();
@@ -84,11 +84,11 @@ fn root_on_the_leader_can_neither_accept_nor_erase_nor_mute_unnoticed() {
     );
 
     let alarm = wait_for("it is an alarm", LIMIT, || silent_alarm(&cluster));
-    assert!(cluster.cli(leader, &["node", "show"]).contains("journal was rewritten"));
+    assert!(cluster.cli(leader, &["host", "show"]).contains("journal was rewritten"));
     cluster.cli(leader, &["alarm", "ack", &alarm["id"].to_string()]);
     until("the acknowledgement is announced", LIMIT, || !senders(&web, "has acknowledged").is_empty());
     until("the witnesses end their finding", LIMIT, || {
-        !cluster.cli(leader, &["node", "show"]).contains("rewritten")
+        !cluster.cli(leader, &["host", "show"]).contains("rewritten")
     });
     cluster.cli(leader, &["alarm", "target", "rm", "pager"]);
     until("the removed target is told", LIMIT, || senders(&web, "pager was removed").len() == 2);
@@ -99,7 +99,7 @@ fn the_second_witness_remembers_across_its_restart_and_notifies_while_the_first_
     let (mut cluster, web) = start();
     let mut tree = guard_of(&cluster, 1);
     wait_copied(&cluster, 1, "the guard started");
-    [2, 3].into_iter().for_each(|node| cluster.kill(node));
+    [2, 3].into_iter().for_each(|host| cluster.kill(host));
     tree.shell("rm ../state/journal.jsonl");
     tree.signal("KILL");
     tree.watch();
@@ -130,7 +130,7 @@ fn a_new_history_beside_the_old_journal_is_announced() {
 fn a_power_cut_is_no_rewrite() {
     isolated(|| {
         let (mut cluster, web) = start();
-        let mut tree = GuardedTree::of_node(&cluster, 1);
+        let mut tree = GuardedTree::of_host(&cluster, 1);
         let [device, backing, disk] = ["device", "backing", "disk"].map(|name| tree.folder().join(name));
         [&device, &backing, &disk].iter().for_each(|folder| std::fs::create_dir(folder).expect("a folder"));
         let power = PowerCut::mount(&device, &backing).expect("FUSE mounts");
@@ -153,7 +153,7 @@ fn a_power_cut_is_no_rewrite() {
             power.power_on();
             mount();
             assert_ne!(std::fs::read_to_string(disk.join("unflushed")).ok(), Some(format!("lost {seed}")));
-            cluster.start_node(1);
+            cluster.start_host(1);
             tree.watch();
         }
         tree.write("/etc/cron.d/last", FOREIGN_LINE);
@@ -173,12 +173,12 @@ fn a_stopped_guard_is_reported_also_on_the_leader_and_a_host_without_power_is_no
     cluster.cli(1, &["alarm", "target", "webhook", "pager", &web.url()]);
     let leader = cluster.leader();
     let first = if leader == 1 { 2 } else { leader - 1 };
-    let others = Vec::from_iter((1..=5).filter(|node| ![leader, first].contains(node)));
+    let others = Vec::from_iter((1..=5).filter(|host| ![leader, first].contains(host)));
     let (hanging, dead) = (others[0], others[1]);
-    let mut trees = [leader, hanging, dead].map(|node| guard_of(&cluster, node));
-    for node in [leader, hanging, dead] {
+    let mut trees = [leader, hanging, dead].map(|host| guard_of(&cluster, host));
+    for host in [leader, hanging, dead] {
         until("the cluster knows the guard", LIMIT, || {
-            cluster.json(1, &["node", "show", &node.to_string()])["guard"]["running"] == true
+            cluster.json(1, &["host", "show", &host.to_string()])["guard"]["running"] == true
         });
     }
     trees[2].signal("KILL");
@@ -186,7 +186,7 @@ fn a_stopped_guard_is_reported_also_on_the_leader_and_a_host_without_power_is_no
     trees[1].signal("STOP");
     trees[0].signal("TERM");
     let began = Instant::now();
-    let told = |node: usize| senders(&web, &format!("node {node}: the guard has not answered"));
+    let told = |host: usize| senders(&web, &format!("host {host}: the guard has not answered"));
     until("the leader's guard is missed", Duration::from_secs(200), || !told(leader).is_empty());
     record_measurement("a stopped guard is notified after", began.elapsed(), Duration::from_secs(135));
     until("the hanging guard is missed", LIMIT, || !told(hanging).is_empty());

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
-const NODES: usize = 3;
+const HOSTS: usize = 3;
 const BALLAST: &str = "ballast";
 const MAX_VOLUMES: usize = 3;
 const MAX_SNAPSHOTS: usize = 5;
@@ -74,7 +74,7 @@ const ROUND: [(Step, usize); 11] = [
 struct History {
     cluster: Cluster,
     random: Random,
-    /// The node for all changes and commands. Its cluster map therefore has the result of every command.
+    /// The host for all changes and commands. Its cluster map therefore has the result of every command.
     gateway: usize,
     /// The content of each export. A snapshot's name is `VOLUME@SNAPSHOT`.
     images: BTreeMap<String, Image>,
@@ -118,7 +118,7 @@ fn is_accepted<T>(answer: io::Result<T>, what: &str) -> bool {
 
 impl History {
     fn start(seed: u64, first_size: u64) -> History {
-        let cluster = Cluster::with(Options { volume: "1M".into(), ..Options::new(NODES) });
+        let cluster = Cluster::with(Options { volume: "1M".into(), ..Options::new(HOSTS) });
         cluster.wait_for_snapshots();
         cluster.run(1, &format!("volume create {BALLAST} --size 1G"));
         cluster.run(1, &format!("volume create v0 --size {first_size}M"));
@@ -173,9 +173,9 @@ impl History {
             }
             self.take(step);
         }
-        // Each node reads snapshots from its own copy, so the nodes take turns.
+        // Each host reads snapshots from its own copy, so the hosts take turns.
         for (turn, export) in (self.round as usize..).zip(self.images.keys()) {
-            self.compare(turn % NODES + 1, export);
+            self.compare(turn % HOSTS + 1, export);
         }
     }
 
@@ -287,9 +287,9 @@ impl History {
 
     /// Returns the extents for new data on the fullest running disk.
     fn room(&mut self) -> u64 {
-        let running: Vec<usize> = (1..=NODES).filter(|node| self.cluster.is_running(*node)).collect();
-        let room = |node| self.cluster.metric(node, "holdfast_extents_for_new_data") as u64;
-        running.into_iter().map(room).min().expect("a node runs")
+        let running: Vec<usize> = (1..=HOSTS).filter(|host| self.cluster.is_running(*host)).collect();
+        let room = |host| self.cluster.metric(host, "holdfast_extents_for_new_data") as u64;
+        running.into_iter().map(room).min().expect("a host runs")
     }
 
     /// Grows the ballast until about `left` extents are free. One block takes a whole extent.
@@ -429,42 +429,42 @@ impl History {
         self.kills += 1;
         let changes = self.random_changes(volume, true);
         if self.kills.is_multiple_of(2) || !self.is_redundant() {
-            println!("  all nodes");
+            println!("  all hosts");
             let mut client = self.cluster.open(self.gateway, volume);
             send(&mut client, &changes[0]);
             self.cluster.kill_all();
-            (1..=NODES).for_each(|node| self.cluster.spawn(node));
-            self.wait_for_nodes();
+            (1..=HOSTS).for_each(|host| self.cluster.spawn(host));
+            self.wait_for_hosts();
             let mut client = self.cluster.open(self.gateway, volume);
             self.image(volume).apply_if_found(&mut client, &changes[0]);
         } else {
-            let victim = (self.gateway + self.random.below(2) as usize) % NODES + 1;
-            println!("  node {victim}");
+            let victim = (self.gateway + self.random.below(2) as usize) % HOSTS + 1;
+            println!("  host {victim}");
             self.change(volume, changes, |cluster| cluster.kill(victim));
             self.cluster.spawn(victim);
             self.gateway = victim;
-            self.wait_for_nodes();
+            self.wait_for_hosts();
         }
         self.compare(self.gateway, volume);
     }
 
-    fn wait_for_nodes(&mut self) {
-        (1..=NODES).for_each(|node| self.cluster.wait_responsive(node));
-        until("all nodes are up, with open disks", LIMIT, || {
+    fn wait_for_hosts(&mut self) {
+        (1..=HOSTS).for_each(|host| self.cluster.wait_responsive(host));
+        until("all hosts are up, with open disks", LIMIT, || {
             let status = self.cluster.try_json(self.gateway, &["status"]).unwrap_or_default();
-            let up = status["nodes"].as_array().into_iter().flatten().filter(|node| node["state"] == "up");
-            let is_open = |node| self.cluster.metric(node, "holdfast_extents_total") > 0.0;
-            status["control_quorum"] == true && up.count() == NODES && (1..=NODES).all(is_open)
+            let up = status["hosts"].as_array().into_iter().flatten().filter(|host| host["state"] == "up");
+            let is_open = |host| self.cluster.metric(host, "holdfast_extents_total") > 0.0;
+            status["control_quorum"] == true && up.count() == HOSTS && (1..=HOSTS).all(is_open)
         });
     }
 
     // ---- comparisons ----------------------------------------------------------------------------------
 
-    fn compare(&self, node: usize, export: &str) {
+    fn compare(&self, host: usize, export: &str) {
         let image = &self.images[export];
-        // Another node than the gateway may learn of a resize a moment later.
+        // Another host than the gateway may learn of a resize a moment later.
         let mut client = wait_for(&format!("{export} has {} MiB", image.size), LIMIT, || {
-            Some(self.cluster.open(node, export)).filter(|client| client.size() == image.size * EXTENT)
+            Some(self.cluster.open(host, export)).filter(|client| client.size() == image.size * EXTENT)
         });
         image.assert_equals(&mut client, export);
     }
@@ -479,7 +479,7 @@ impl History {
             self.delete_volume(&volume);
         }
         until("only the volume without snapshots has space", LIMIT, || {
-            (1..=NODES).all(|node| self.cluster.allocated(node) == self.plain.size)
+            (1..=HOSTS).all(|host| self.cluster.allocated(host) == self.plain.size)
         });
     }
 }

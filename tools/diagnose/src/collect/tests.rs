@@ -42,18 +42,18 @@ fn omissions_are_classified_by_heading_not_by_wording() {
 }
 
 /// Creates the data directory of a killed daemon, with a torn last event and a stale socket.
-fn write_killed_node_dir(data: &Path, node: u32) {
+fn write_killed_host_dir(data: &Path, host: u32) {
     for folder in ["events", "run", "control"] {
         fs::create_dir_all(data.join(folder)).unwrap();
     }
     let events = concat!(
-        r#"133035a9 {"seq":13,"time_ms":1795637168058,"node":1,"level":"warning","who":"failure detector","kind":"liveness","what":"node 2 is dead","why":"heartbeats","subjects":{"liveness":"dead","node":"2"}}"#,
+        r#"133035a9 {"seq":13,"time_ms":1795637168058,"host":1,"level":"warning","who":"failure detector","kind":"liveness","what":"host 2 is dead","why":"heartbeats","subjects":{"liveness":"dead","host":"2"}}"#,
         "\n",
-        r#"f5a0da37 {"seq":15,"time_ms":1795637168059,"node":1,"level":"error","who":"control","kind":"segments-wait","what":"1 segments have too few copies in reach","why":"node 1 leads","clue":{"stall":{"segments-wait":{"segments":1,"volumes":[1]}}}}"#,
+        r#"f5a0da37 {"seq":15,"time_ms":1795637168059,"host":1,"level":"error","who":"control","kind":"segments-wait","what":"1 segments have too few copies in reach","why":"host 1 leads","clue":{"stall":{"segments-wait":{"segments":1,"volumes":[1]}}}}"#,
         "\n",
         r#"79da09b1 {"seq":16,"time_ms":17956371684"#,
     );
-    let events = events.replace("\"node\":1", &format!("\"node\":{node}"));
+    let events = events.replace("\"host\":1", &format!("\"host\":{host}"));
     fs::write(data.join("events/00000000000000000001.jsonl"), events).unwrap();
     std::os::unix::net::UnixListener::bind(data.join("run/api.sock")).unwrap();
     for secret in ["admin.token", "identity", "control/vote"] {
@@ -62,13 +62,13 @@ fn write_killed_node_dir(data: &Path, node: u32) {
 }
 
 #[test]
-fn the_events_of_a_killed_node_are_in_the_bundle_and_nothing_else_of_its_data_folder() {
+fn the_events_of_a_killed_host_are_in_the_bundle_and_nothing_else_of_its_data_folder() {
     let dir = tempfile::tempdir().unwrap();
     let root = host(dir.path());
     let (usual, other) = (root.join("var/lib/holdfast"), dir.path().join("one"));
     for (data, given) in [(&usual, None), (&other, Some(other.as_path()))] {
         fs::remove_dir_all(&usual).ok();
-        write_killed_node_dir(data, 1);
+        write_killed_host_dir(data, 1);
         let out = dir.path().join(format!("{}.tar.gz", given.is_some()));
         let done = collect(Sources { data: given, ..Sources::below(&root) }, None, &out).unwrap();
         assert_eq!(done.left_out, Vec::<String>::new());
@@ -85,38 +85,41 @@ fn the_events_of_a_killed_node_are_in_the_bundle_and_nothing_else_of_its_data_fo
         assert_eq!(names, expected);
         assert!(!text.contains("do-not-tell"));
         let report = crate::analyse(&[out], &crate::Options::default(), &Default::default()).unwrap();
-        for rule in ["holdfast.node-dead", "holdfast.quorum-wait"] {
+        for rule in ["holdfast.host-dead", "holdfast.quorum-wait"] {
             assert!(report.facts.iter().any(|f| f.rule == rule && f.host == "n7"), "{rule}");
         }
-        assert_eq!(report.causes.first().map(|c| c.id.as_str()), Some("holdfast-nodes-away"));
+        assert_eq!(report.causes.first().map(|c| c.id.as_str()), Some("holdfast-hosts-away"));
     }
 }
 
 #[test]
-fn bundles_of_several_nodes_on_one_machine_are_one_host_and_a_name_for_each_node() {
+fn bundles_of_several_hosts_on_one_machine_are_one_host_and_a_name_for_each_host() {
     let dir = tempfile::tempdir().unwrap();
     let root = host(dir.path());
     fs::write(root.join("etc/machine-id"), "0123456789abcdef0123456789abcdef\n").unwrap();
     let mut bundles = Vec::new();
-    for node in [1, 2] {
+    for host_id in [1, 2] {
         // Give each bundle a syslog of a different length, as if the host kept logging between the two
         // collections.
         let again = "Mar  3 10:00:00 n7 kernel: [128.000001] Kernel panic - not syncing: x\n";
-        fs::write(root.join("var/log/syslog"), again.to_owned() + &"Mar  3 10:09:00 n7 a: b\n".repeat(node))
-            .unwrap();
-        let data = dir.path().join(format!("data{node}"));
-        write_killed_node_dir(&data, node as u32);
-        bundles.push(dir.path().join(format!("{node}.tar.gz")));
-        collect(Sources { data: Some(&data), ..Sources::below(&root) }, None, &bundles[node - 1]).unwrap();
+        fs::write(
+            root.join("var/log/syslog"),
+            again.to_owned() + &"Mar  3 10:09:00 n7 a: b\n".repeat(host_id),
+        )
+        .unwrap();
+        let data = dir.path().join(format!("data{host_id}"));
+        write_killed_host_dir(&data, host_id as u32);
+        bundles.push(dir.path().join(format!("{host_id}.tar.gz")));
+        collect(Sources { data: Some(&data), ..Sources::below(&root) }, None, &bundles[host_id - 1]).unwrap();
     }
     let report = crate::analyse(&bundles, &crate::Options::default(), &Default::default()).unwrap();
     let names: Vec<&str> = report.hosts.iter().map(|h| h.name.as_str()).collect();
-    assert_eq!(names, ["n7", "n7/node1", "n7/node2"]);
+    assert_eq!(names, ["n7", "n7/host1", "n7/host2"]);
     let of = |rule: &str| -> Vec<&str> {
         report.facts.iter().filter(|f| f.rule == rule).map(|f| f.host.as_str()).collect()
     };
     assert_eq!(of("kernel.panic"), ["n7"]);
-    assert_eq!(of("holdfast.node-dead"), ["n7/node1", "n7/node2"]);
+    assert_eq!(of("holdfast.host-dead"), ["n7/host1", "n7/host2"]);
     assert!(
         report.contradictions.iter().all(|c| !c.text.contains("machines")),
         "{:?}",

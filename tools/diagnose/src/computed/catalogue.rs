@@ -23,8 +23,8 @@ pub fn by_id(id: &str) -> Option<&'static ComputedFactInfo> {
 pub const COMPUTED_FACTS: [ComputedFactInfo; 19] = [
     ComputedFactInfo {
         id: "holdfast.partition",
-        about: "two running Holdfast nodes lost each other",
-        source: "computed: each node declares the other dead at the same time",
+        about: "two running Holdfast hosts lost each other",
+        source: "computed: each host declares the other dead at the same time",
         refuted_by: "a stall of both hosts at that time",
     },
     ComputedFactInfo {

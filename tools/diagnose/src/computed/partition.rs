@@ -1,4 +1,4 @@
-//! Tells a failed network from failed nodes: two nodes that declare each other dead were both running.
+//! Tells a failed network from failed hosts: two hosts that declare each other dead were both running.
 
 use std::collections::BTreeMap;
 
@@ -9,17 +9,17 @@ use crate::facts::Fact;
 use crate::rules::{FactRole, Severity};
 use crate::words::Localised;
 
-/// Maximum time between the two declarations. With more, the nodes may have failed in turn.
+/// Maximum time between the two declarations. With more, the hosts may have failed in turn.
 const MUTUAL_WITHIN: i64 = 2 * MICROS;
-/// Pairs of nodes that lose each other within this time belong to one failure.
+/// Pairs of hosts that lose each other within this time belong to one failure.
 const SAME_FAILURE: i64 = 60 * MICROS;
 
-/// Returns one fact for each time that Holdfast nodes lost each other.
+/// Returns one fact for each time that Holdfast hosts lost each other.
 pub fn find(facts: &[Fact]) -> Vec<Fact> {
-    let deaths = facts.iter().filter(|fact| fact.rule == "holdfast.node-dead");
+    let deaths = facts.iter().filter(|fact| fact.rule == "holdfast.host-dead");
     let deaths =
         BTreeMap::from_iter(deaths.filter_map(|fact| {
-            Some(((fact.fields.get("by")?, fact.fields.get("node")?, fact.start?), fact))
+            Some(((fact.fields.get("by")?, fact.fields.get("host")?, fact.start?), fact))
         }));
     let mut pairs = Vec::from_iter(deaths.iter().filter_map(|(&(a, b, at), first)| {
         let (_, second) = deaths.range((b, a, at)..=(b, a, at.saturating_add(MUTUAL_WITHIN))).next()?;
@@ -34,7 +34,7 @@ pub fn find(facts: &[Fact]) -> Vec<Fact> {
         end: both[1].start,
         severity: Severity::Error,
         role: FactRole::Trigger,
-        title: Localised::new("nodes {a} and {b} both ran, and lost each other", &[("a", a), ("b", b)]),
+        title: Localised::new("hosts {a} and {b} both ran, and lost each other", &[("a", a), ("b", b)]),
         evidence: both.map(|fact| fact.evidence[0].clone()).into(),
         fields: BTreeMap::new(),
     });

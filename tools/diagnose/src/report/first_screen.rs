@@ -84,7 +84,7 @@ fn head(report: &Report, lang: Lang) -> String {
                 &mut out,
                 "  ",
                 4,
-                &format!("[{}, {}] {}", it.node_name, format_utc(it.at_ms), it.text),
+                &format!("[{}, {}] {}", it.host_name, format_utc(it.at_ms), it.text),
             );
         }
     }

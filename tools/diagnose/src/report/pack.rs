@@ -142,7 +142,7 @@ impl StandIns {
             .chain(report.addresses.values())
             .chain(report.notices.iter().filter(|it| it.is_silent_host()).map(|it| &it.path));
         let records = report.conclusion.iter().flat_map(|it| &it.timeline).flat_map(|claim| &claim.evidence);
-        let hosts = hosts.chain(records.map(|record| &record.node_name));
+        let hosts = hosts.chain(records.map(|record| &record.host_name));
         let short = hosts
             .filter_map(|host| host.split(['.', '/', '@']).next())
             .filter(|name| name.starts_with(char::is_alphabetic));

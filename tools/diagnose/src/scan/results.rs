@@ -123,8 +123,8 @@ pub struct FileReport {
     pub crontab: Option<crontab::Crontab>,
     /// True if any line comes from a program other than the kernel.
     pub userspace: bool,
-    /// The node ID, if the file is a Holdfast event log.
-    pub node: Option<u32>,
+    /// The host ID, if the file is a Holdfast event log.
+    pub host: Option<u32>,
     /// Login records.
     pub wtmp: Vec<wtmp::WtmpRecord>,
     /// Content of a small configuration file.

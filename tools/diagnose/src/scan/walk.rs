@@ -78,8 +78,8 @@ impl Scanner<'_> {
             vote.0 += 1;
         }
         self.report.userspace |= !record.program.is_empty() && record.program != b"kernel";
-        if record.program == b"holdfast" && self.report.node.is_none() {
-            self.report.node = holdfast_evidence::format::event_node(record.message);
+        if record.program == b"holdfast" && self.report.host.is_none() {
+            self.report.host = holdfast_evidence::format::event_host(record.message);
         }
         if !record.host.is_empty() && record.host.len() < 64 {
             if record.host != self.host.as_bytes() {

@@ -67,7 +67,7 @@ fn the_exit_code_says_whether_a_cause_was_found() {
         (&["absent"], "absent"),
         (&[], "give a bundle"),
         (&["b", "--since", "yesterday"], "not a time"),
-        (&["b", "--node", "192.0.2.1"], "asks none"),
+        (&["b", "--connect", "192.0.2.1"], "asks none"),
     ] {
         let refused = empty.run(args);
         assert_eq!(refused.status.code(), Some(2), "{args:?}");
@@ -89,7 +89,7 @@ fn the_command_line_forwarded_by_holdfast_is_accepted() {
         assert_eq!((output.status.code(), out(&output) == json), (Some(0), true), "{args:?}");
     }
     assert_eq!(started(&["diagnose", "rules", "explain", "iscsi.refused"]).status.code(), Some(0));
-    for args in [["--node", "192.0.2.1", "diagnose", "b"], ["collect", "--dir", "absent", "-ob.tar.gz"]] {
+    for args in [["--connect", "192.0.2.1", "diagnose", "b"], ["collect", "--dir", "absent", "-ob.tar.gz"]] {
         assert_eq!(started(&args).status.code(), Some(2), "{args:?}");
     }
     let help = out(&started(&["collect", "--help"]));
@@ -291,7 +291,7 @@ fn help_states_the_exit_codes_and_what_is_translated() {
     ] {
         assert!(help.contains(words), "{words}: {help}");
     }
-    assert!(!help.contains("--token-file") && !help.contains("--node"), "{help}");
+    assert!(!help.contains("--token-file") && !help.contains("--connect"), "{help}");
 }
 
 #[test]

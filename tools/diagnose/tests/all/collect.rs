@@ -17,7 +17,7 @@ fn a_folder_that_is_not_there_is_named_and_no_bundle_is_made() {
     for (args, said) in [
         (
             ["--root", "tree", "--dir", "absent"],
-            "holdfast: cannot read --dir absent: No such file or directory (os error 2); it is the folder that `holdfast node run --dir` got\n",
+            "holdfast: cannot read --dir absent: No such file or directory (os error 2); it is the folder that `holdfast host run --dir` got\n",
         ),
         (
             ["--root", "absent", "--dir", "tree"],
@@ -31,18 +31,18 @@ fn a_folder_that_is_not_there_is_named_and_no_bundle_is_made() {
 }
 
 #[test]
-fn a_folder_without_a_nodes_events_is_named_and_the_rest_is_collected() {
+fn a_folder_without_a_hosts_events_is_named_and_the_rest_is_collected() {
     let dir = tempfile::tempdir().expect("a folder");
     std::fs::create_dir_all(dir.path().join("tree/etc")).expect("made");
     std::fs::write(dir.path().join("tree/etc/hostname"), "n7\n").expect("written");
     let (output, made) = collect(dir.path(), &["--root", "tree", "--dir", "tree/etc"]);
     let said = String::from_utf8_lossy(&output.stdout);
     assert!(
-        said.ends_with("left out: tree/etc: no events of a node in it; is it a node's data folder?\n"),
+        said.ends_with("left out: tree/etc: no events of a host in it; is it a host's data folder?\n"),
         "{said}"
     );
     assert_eq!((output.status.code(), made), (Some(0), true));
-    // Without `--dir`, a missing Holdfast event log must not be reported, because most hosts run no node.
+    // Without `--dir`, a missing Holdfast event log must not be reported, because most hosts run no host.
     std::fs::remove_file(dir.path().join("b.tar.gz")).expect("removed");
     let (output, _) = collect(dir.path(), &["--root", "tree"]);
     assert!(!String::from_utf8_lossy(&output.stdout).contains("left out"));

@@ -232,7 +232,7 @@ fn live_mode_keeps_the_newest_journal_entries_reports_failures_and_cleans_up() {
             .contains("things of this host could not be read or were left out")
     );
 
-    // `--live` does not contact a node, so it must reject options such as `--dir` that select one.
+    // `--live` does not contact a host, so it must reject options such as `--dir` that select one.
     assert_eq!(live(&["--live", "--dir", "/nonexistent"], dir.path()).status.code(), Some(2));
     let left: Vec<PathBuf> =
         fs::read_dir(dir.path()).expect("listed").map(|e| e.expect("an entry").path()).collect();

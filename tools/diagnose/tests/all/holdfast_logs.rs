@@ -1,7 +1,7 @@
 //! Tests with logs and events recorded from real Holdfast daemons.
 //!
-//! In the first scenario, two of three nodes are killed while a client writes; the logs exist as text and as
-//! JSON. In the second, a node starts with a disk whose superblocks were overwritten. The events were given the
+//! In the first scenario, two of three hosts are killed while a client writes; the logs exist as text and as
+//! JSON. In the second, a host starts with a disk whose superblocks were overwritten. The events were given the
 //! subjects and clues that the rules read after they were recorded.
 
 use std::path::Path;
@@ -26,13 +26,13 @@ fn values<'a>(report: &'a Report, host: &str, rule: &str, field: &str) -> Vec<&'
 }
 
 #[test]
-fn two_nodes_away_explain_why_writes_and_control_wait() {
-    let report = real("two-nodes-away");
-    let seen = rules_of(&report, "node1");
-    for rule in ["holdfast.node-dead", "holdfast.quorum-wait", "holdfast.no-majority", "holdfast.resumed"] {
+fn two_hosts_away_explain_why_writes_and_control_wait() {
+    let report = real("two-hosts-away");
+    let seen = rules_of(&report, "host1");
+    for rule in ["holdfast.host-dead", "holdfast.quorum-wait", "holdfast.no-majority", "holdfast.resumed"] {
         assert!(seen.iter().any(|r| r == rule), "{rule}: {seen:?}");
     }
-    assert_eq!(report.causes.first().map(|c| c.id.as_str()), Some("holdfast-nodes-away"));
+    assert_eq!(report.causes.first().map(|c| c.id.as_str()), Some("holdfast-hosts-away"));
     let wait = report.facts.iter().find(|f| f.rule == "holdfast.quorum-wait").expect("a wait");
     // The fact must start exactly at the `time_ms` of the recorded event.
     assert_eq!(wait.start_micros, Some(1_795_559_990_043_000));
@@ -43,35 +43,35 @@ fn a_refused_disk_explains_the_copy_that_left() {
     let report = real("disk-refused");
     assert_eq!(report.causes.first().map(|c| c.id.as_str()), Some("holdfast-disk-refused"));
     let refused = report.facts.iter().find(|f| f.rule == "holdfast.disk-refused").expect("a refusal");
-    assert_eq!(refused.host, "node3");
+    assert_eq!(refused.host, "host3");
     assert!(refused.title.contains("both superblocks are damaged"), "{}", refused.title);
     let dropped = report.facts.iter().find(|f| f.rule == "holdfast.copy-dropped").expect("a drop");
-    assert_eq!((dropped.host.as_str(), dropped.fields["node"].as_str()), ("node1", "3"));
-    assert!(rules_of(&report, "node1").iter().any(|r| r == "holdfast.epoch-over"));
+    assert_eq!((dropped.host.as_str(), dropped.fields["host"].as_str()), ("host1", "3"));
+    assert!(rules_of(&report, "host1").iter().any(|r| r == "holdfast.epoch-over"));
 }
 
 #[test]
 fn json_and_text_logs_give_the_same_result() {
     // This bundle has no event log, so all facts must come from the daemons' JSON logs.
-    let report = real("two-nodes-away-json");
-    assert_eq!(values(&report, "node1", "holdfast.node-dead", "n3"), ["2", "3"]);
+    let report = real("two-hosts-away-json");
+    assert_eq!(values(&report, "host1", "holdfast.host-dead", "n3"), ["2", "3"]);
     let wait = report.facts.iter().find(|f| f.rule == "holdfast.no-majority").expect("no majority");
     // The three log lines about the missing majority must merge into one fact, which starts at
     // 20:06:11.059317.
     assert_eq!((wait.count, wait.start_micros), (3, Some(1_795_637_171_059_317)));
-    let runs = values(&report, "node2", "holdfast.started", "r3");
+    let runs = values(&report, "host2", "holdfast.started", "r3");
     assert_eq!(runs, ["1", "3"], "the run that was killed and the one after it");
 }
 
 #[test]
 fn a_refused_disk_is_read_from_a_log_as_text_and_as_json() {
     for line in [
-        r#"2026-11-24T23:01:41.314Z ERROR holdfast_node::control: a disk is not used disk=ed4f0a2b why="both superblocks are damaged""#,
-        r#"{"timestamp":"2026-11-24T23:01:41.314Z","level":"ERROR","fields":{"message":"a disk is not used","disk":"ed4f0a2b","why":"both superblocks are damaged"},"target":"holdfast_node::control"}"#,
+        r#"2026-11-24T23:01:41.314Z ERROR holdfast_daemon::control: a disk is not used disk=ed4f0a2b why="both superblocks are damaged""#,
+        r#"{"timestamp":"2026-11-24T23:01:41.314Z","level":"ERROR","fields":{"message":"a disk is not used","disk":"ed4f0a2b","why":"both superblocks are damaged"},"target":"holdfast_daemon::control"}"#,
     ] {
         let dir = tempfile::tempdir().expect("a folder");
-        std::fs::create_dir(dir.path().join("node3")).expect("made");
-        std::fs::write(dir.path().join("node3/holdfast.log"), format!("{line}\n")).expect("written");
+        std::fs::create_dir(dir.path().join("host3")).expect("made");
+        std::fs::write(dir.path().join("host3/holdfast.log"), format!("{line}\n")).expect("written");
         let report = read(dir.path());
         assert_eq!(report.causes.first().map(|c| c.id.as_str()), Some("holdfast-disk-refused"), "{line}");
         let title = &report.facts.iter().find(|f| f.rule == "holdfast.disk-refused").expect("a fact").title;
@@ -80,21 +80,21 @@ fn a_refused_disk_is_read_from_a_log_as_text_and_as_json() {
 }
 
 #[test]
-fn nodes_that_declare_each_other_dead_at_once_have_lost_their_network() {
-    let events = |node: u32, dead: u32, after_ms: u64| {
+fn hosts_that_declare_each_other_dead_at_once_have_lost_their_network() {
+    let events = |host: u32, dead: u32, after_ms: u64| {
         let at = 1_795_559_990_000 + after_ms;
-        let subjects = [format!(r#""liveness":"dead","node":"{dead}""#), r#""waited_ms":"1000""#.into()];
+        let subjects = [format!(r#""liveness":"dead","host":"{dead}""#), r#""waited_ms":"1000""#.into()];
         String::from_iter(subjects.map(|subjects| {
-            format!("0dfa63dc {{\"seq\":1,\"time_ms\":{at},\"node\":{node},\"level\":\"warning\",\"message\":\"any words\",\"subjects\":{{{subjects}}}}}\n")
+            format!("0dfa63dc {{\"seq\":1,\"time_ms\":{at},\"host\":{host},\"level\":\"warning\",\"message\":\"any words\",\"subjects\":{{{subjects}}}}}\n")
         }))
     };
     for (first, second, cause) in [
         (events(1, 2, 0), events(2, 1, 100), "holdfast-partition"),
-        (events(1, 2, 0), events(2, 1, 30_000), "holdfast-nodes-away"),
-        (events(1, 3, 0), events(2, 3, 100), "holdfast-nodes-away"),
+        (events(1, 2, 0), events(2, 1, 30_000), "holdfast-hosts-away"),
+        (events(1, 3, 0), events(2, 3, 100), "holdfast-hosts-away"),
     ] {
         let seen = report(&[
-            ("n1/var/lib/holdfast/daemon.log", "2026-11-24T22:39:49.999000Z  INFO holdfast_consensus::director: failure detector node=2 liveness=Dead\n".into()),
+            ("n1/var/lib/holdfast/daemon.log", "2026-11-24T22:39:49.999000Z  INFO holdfast_consensus::director: failure detector host=2 liveness=Dead\n".into()),
 ("n1/var/lib/holdfast/events/1.jsonl", first),
             ("n2/var/lib/holdfast/events/1.jsonl", second),
         ]);
@@ -108,7 +108,7 @@ fn nodes_that_declare_each_other_dead_at_once_have_lost_their_network() {
 }
 
 #[test]
-fn a_power_off_explains_a_dead_node() {
+fn a_power_off_explains_a_dead_host() {
     let seen = report(&[
         (
             "n2/var/log/syslog",
@@ -116,20 +116,20 @@ fn a_power_off_explains_a_dead_node() {
         ),
         (
             "n1/var/lib/holdfast/daemon.log",
-            "2026-11-24T22:39:49.999000Z  INFO holdfast_consensus::director: failure detector node=2 liveness=Dead\n",
+            "2026-11-24T22:39:49.999000Z  INFO holdfast_consensus::director: failure detector host=2 liveness=Dead\n",
         ),
     ]);
-    let (cause, death) = (&seen.causes[0], seen.facts.iter().find(|f| f.rule == "holdfast.node-dead"));
+    let (cause, death) = (&seen.causes[0], seen.facts.iter().find(|f| f.rule == "holdfast.host-dead"));
     assert_eq!(cause.id, "admin-reboot");
-    assert!(cause.explains.contains(&death.expect("a dead node").id), "{cause:?}");
+    assert!(cause.explains.contains(&death.expect("a dead host").id), "{cause:?}");
 }
 
 #[test]
 fn a_line_of_holdfast_has_the_level_that_it_states_whatever_its_words() {
     for line in [
-        "2026-11-24T23:01:41.314Z  LEVEL holdfast_node::control: TEXT",
-        "2026-11-24T23:01:41.314Z n1 holdfast[7]: 2026-11-24T23:01:41.314Z  LEVEL holdfast_node::control: TEXT",
-        r#"{"seq":1,"time_ms":1795561301314,"node":1,"level":"LEVEL","message":"TEXT"}"#,
+        "2026-11-24T23:01:41.314Z  LEVEL holdfast_daemon::control: TEXT",
+        "2026-11-24T23:01:41.314Z n1 holdfast[7]: 2026-11-24T23:01:41.314Z  LEVEL holdfast_daemon::control: TEXT",
+        r#"{"seq":1,"time_ms":1795561301314,"host":1,"level":"LEVEL","message":"TEXT"}"#,
     ] {
         for (level, text, verdict) in [
             ("INFO", "cannot use the failed thing", Verdict::NothingNew),
@@ -143,7 +143,7 @@ fn a_line_of_holdfast_has_the_level_that_it_states_whatever_its_words() {
 
 #[test]
 fn the_conclusion_replaces_what_the_rules_make_of_holdfasts_lines() {
-    let mut seen = real("two-nodes-away");
+    let mut seen = real("two-hosts-away");
     lead_with(
         &mut seen,
         Explanation { headline: "Host b is away.".into(), at_ms: Some(1), ..Default::default() },
@@ -152,8 +152,9 @@ fn the_conclusion_replaces_what_the_rules_make_of_holdfasts_lines() {
     assert!(seen.causes.is_empty() && seen.recommendations.is_empty(), "{:?}", seen.causes);
 
     let dead =
-        "2026-11-24T22:39:49Z  INFO holdfast_consensus::director: failure detector node=2 liveness=Dead\n";
-    for (more, is_excused) in [("", true), ("2026-11-24T22:39:50Z ERROR holdfast_node::run: odd\n", false)] {
+        "2026-11-24T22:39:49Z  INFO holdfast_consensus::director: failure detector host=2 liveness=Dead\n";
+    for (more, is_excused) in [("", true), ("2026-11-24T22:39:50Z ERROR holdfast_daemon::run: odd\n", false)]
+    {
         let mut seen = report(&[("n1/var/lib/holdfast/daemon.log", format!("{dead}{more}"))]);
         lead_with(&mut seen, Explanation::default());
         assert_eq!(seen.summary.headline.starts_with("The cluster knows no fault"), is_excused);

@@ -1,4 +1,4 @@
-//! Holdfast's own log formats: a node's event log, and the daemon's text and JSON logs.
+//! Holdfast's own log formats: a host's event log, and the daemon's text and JSON logs.
 //!
 //! The program name is `holdfast`. Rules match against the message. For an event, the message is the
 //! unmodified JSON, including `kind`, `message` and `reason`. Sources: shell/control/src/event_log/files.rs (a checksum
@@ -60,17 +60,17 @@ pub fn event_text(json: &str) -> Option<String> {
     Some(message + &field("reason").map(|reason| format!(" ({reason})")).unwrap_or_default())
 }
 
-/// Extracts the ID of the logging node from an event's JSON.
-pub fn event_node(message: &[u8]) -> Option<u32> {
-    const MARK: &[u8] = b",\"node\":";
+/// Extracts the ID of the logging host from an event's JSON.
+pub fn event_host(message: &[u8]) -> Option<u32> {
+    const MARK: &[u8] = b",\"host\":";
     let rest = message.strip_prefix(b"{\"seq\":")?;
     let value = &rest[memchr::memmem::find(rest, MARK)? + MARK.len()..];
-    let (node, digits) = stamp::digits(value);
-    (digits > 0).then_some(node)
+    let (host, digits) = stamp::digits(value);
+    (digits > 0).then_some(host)
 }
 
 /// Parses an event as returned by the API, or a JSON log line:
-/// `{"timestamp":"...","level":"INFO","fields":{...},"target":"holdfast_node::control"}`. If a library in the
+/// `{"timestamp":"...","level":"INFO","fields":{...},"target":"holdfast_daemon::control"}`. If a library in the
 /// daemon logged the line, its crate name becomes the program name.
 pub(super) fn json(line: &[u8]) -> Option<Record<'_>> {
     if line.starts_with(b"{\"seq\":") {
@@ -98,7 +98,7 @@ impl Record<'_> {
     }
 }
 
-/// Returns true if the text after the timestamp has the form `LEVEL holdfast_node::control: text`.
+/// Returns true if the text after the timestamp has the form `LEVEL holdfast_daemon::control: text`.
 pub(super) fn is_text(level: &[u8], after: &[u8]) -> bool {
     matches!(level, b"TRACE" | b"DEBUG" | b"INFO" | b"WARN" | b"ERROR") && word(after).0.starts_with(PROGRAM)
 }

@@ -11,7 +11,7 @@ mod journal;
 mod stated;
 mod syslog;
 
-pub use holdfast::{event_node, event_text};
+pub use holdfast::{event_host, event_text};
 pub use journal::{JournalEntry, JournalExport, Part as JournalPart};
 pub use stated::{Level, parse_inner_time, parse_prefixed};
 pub use syslog::repeat_count;

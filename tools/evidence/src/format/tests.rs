@@ -116,20 +116,20 @@ fn the_files_of_daemons_are_read() {
             "2016-01-07 18:13:11||kernel|None|None|Linux version 3.13",
         ),
         (
-            r#"9a583239 {"seq":1,"time_ms":1452161591523,"node":1,"level":"info","kind":"node-started"}"#,
-            r#"2016-01-07 10:13:11||holdfast|None|None|{"seq":1,"time_ms":1452161591523,"node":1,"level":"info","kind":"node-started"}"#,
+            r#"9a583239 {"seq":1,"time_ms":1452161591523,"host":1,"level":"info","kind":"host-started"}"#,
+            r#"2016-01-07 10:13:11||holdfast|None|None|{"seq":1,"time_ms":1452161591523,"host":1,"level":"info","kind":"host-started"}"#,
         ),
         (
-            r#"{"timestamp":"2016-01-07T10:13:11.5Z","level":"WARN","fields":{"message":"x"},"target":"holdfast_node::run"}"#,
-            r#"2016-01-07 10:13:11||holdfast|None|None|{"timestamp":"2016-01-07T10:13:11.5Z","level":"WARN","fields":{"message":"x"},"target":"holdfast_node::run"}"#,
+            r#"{"timestamp":"2016-01-07T10:13:11.5Z","level":"WARN","fields":{"message":"x"},"target":"holdfast_daemon::run"}"#,
+            r#"2016-01-07 10:13:11||holdfast|None|None|{"timestamp":"2016-01-07T10:13:11.5Z","level":"WARN","fields":{"message":"x"},"target":"holdfast_daemon::run"}"#,
         ),
         (
             r#"{"timestamp":"2016-01-07T10:13:11.5Z","level":"INFO","fields":{"message":"x \"target\":\"holdfast"},"target":"openraft::engine"}"#,
             r#"2016-01-07 10:13:11||openraft|None|None|{"timestamp":"2016-01-07T10:13:11.5Z","level":"INFO","fields":{"message":"x \"target\":\"holdfast"},"target":"openraft::engine"}"#,
         ),
         (
-            "2016-01-07T10:13:11.515428Z  INFO holdfast_node::control: started node=1 incarnation=1",
-            "2016-01-07 10:13:11||holdfast|None|None|INFO holdfast_node::control: started node=1 incarnation=1",
+            "2016-01-07T10:13:11.515428Z  INFO holdfast_daemon::control: started host=1 incarnation=1",
+            "2016-01-07 10:13:11||holdfast|None|None|INFO holdfast_daemon::control: started host=1 incarnation=1",
         ),
         (
             " 9月 16 19:31:41 cl4 chronyd[2153]: System clock wrong by 4.0 seconds",
@@ -232,7 +232,7 @@ fn no_prefix_of_any_line_panics() {
         b"Jan  7 18:14:30 cvk1 kernel: [ 1234.567890] o2net: x",
         b"[Thu Jan  7 18:13:11 CST 2016] Linux",
         "9 月 16 日 19:31:41 cl4 a: b".as_bytes(),
-        b"9a583239 {\"seq\":1,\"time_ms\":1795559988523,\"node\":1}",
+        b"9a583239 {\"seq\":1,\"time_ms\":1795559988523,\"host\":1}",
         b"type=SYSTEM_BOOT msg=audit(1452161591.123:45): pid=1",
     ];
     for line in lines {

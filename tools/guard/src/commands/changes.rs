@@ -63,7 +63,7 @@ impl Entry {
     }
 }
 
-/// Reads this node's copy of another host's journal, in the order in which it arrived.
+/// Reads this host's copy of another host's journal, in the order in which it arrived.
 fn witnessed(options: &Options<'_>, host: &str) -> Result<Vec<Entry>, Error> {
     let given = options.path("dir").map(PathBuf::from);
     let data =

@@ -9,7 +9,7 @@ use crate::{output, proc};
 use serde_json::{Value, json};
 
 const ADVICE: &str = "A quarantine buys time, and does not clean a host. If an intruder had root's rights: run \
-                      `holdfast node expel NAME` and `holdfast trust reset` on another host, and reinstall this one. \
+                      `holdfast host expel NAME` and `holdfast trust reset` on another host, and reinstall this one. \
                       See \"After a break-in\" in the manual.";
 
 pub fn run(options: &Options<'_>) -> Result<(), Error> {

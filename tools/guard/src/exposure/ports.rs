@@ -13,7 +13,7 @@ pub fn service(port: u16) -> Option<&'static str> {
         4420 => "NVMe over TCP",
         5900..=5999 => "VNC",
         6640 => "Open vSwitch",
-        7400 | 7401 => "Holdfast's traffic between nodes",
+        7400 | 7401 => "Holdfast's traffic between hosts",
         10809 => "NBD",
         16509 => "libvirt without TLS",
         _ => return None,

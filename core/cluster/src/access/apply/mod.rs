@@ -15,7 +15,7 @@ use holdfast_types::Growing;
 
 /// The actors that events name besides the named tokens. A token must not pass for any of them.
 const RESERVED_NAMES: &[&str] = &[
-    "admin", "operator", "agent", "alarms", "disk", "scrub", "witness", "console", "node", "control",
+    "admin", "operator", "agent", "alarms", "disk", "scrub", "witness", "console", "host", "control",
     "network", "guard",
 ];
 

@@ -3,7 +3,7 @@
 
 use crate::apply::{Changed, Outcome, check_limit};
 use crate::{
-    ClusterMap, CommandError, MAX_TOKENS, NewNode, Node, SingleResult, Token, TokenHash, UnixSeconds, nodes,
+    ClusterMap, CommandError, Host, MAX_TOKENS, NewHost, SingleResult, Token, TokenHash, UnixSeconds, hosts,
 };
 use holdfast_types::ProcessIncarnation;
 
@@ -24,20 +24,20 @@ pub(crate) fn create(map: &mut ClusterMap, hash: TokenHash, expires: UnixSeconds
     Ok((SingleResult::Done, Changed::Yes))
 }
 
-pub(crate) fn spend(map: &mut ClusterMap, hash: TokenHash, now: UnixSeconds, new: NewNode) -> Outcome {
+pub(crate) fn spend(map: &mut ClusterMap, hash: TokenHash, now: UnixSeconds, new: NewHost) -> Outcome {
     let token = map.tokens.get(&hash).ok_or(CommandError::NoSuchToken)?;
     if let Some(by) = token.used {
-        // Accept a spent token again only for the same node, and only until that node first starts. Otherwise
+        // Accept a spent token again only for the same host, and only until that host first starts. Otherwise
         // anyone who finds the token could gain access to the cluster, because the other fields of the
         // request are public.
-        let is_repeat = |n: &&mut Node| {
+        let is_repeat = |n: &&mut Host| {
             (&n.name, &n.address, n.incarnation) == (&new.name, &new.address, ProcessIncarnation(0))
         };
-        return match map.nodes.get_mut(&by).filter(is_repeat) {
-            Some(node) if node.key == new.key => Ok((SingleResult::Node(by), Changed::No)),
-            Some(node) => {
-                node.key = new.key;
-                Ok((SingleResult::Node(by), Changed::Yes))
+        return match map.hosts.get_mut(&by).filter(is_repeat) {
+            Some(host) if host.key == new.key => Ok((SingleResult::Host(by), Changed::No)),
+            Some(host) => {
+                host.key = new.key;
+                Ok((SingleResult::Host(by), Changed::Yes))
             }
             None => Err(CommandError::TokenUsed { by }),
         };
@@ -45,14 +45,14 @@ pub(crate) fn spend(map: &mut ClusterMap, hash: TokenHash, now: UnixSeconds, new
     if token.expires <= now {
         return Err(CommandError::TokenExpired);
     }
-    nodes::check_new(map, &new)?;
-    let node = nodes::admit(map, new);
+    hosts::check_new(map, &new)?;
+    let host = hosts::admit(map, new);
     // Prune expired tokens.
     map.tokens.retain(|h, t| *h == hash || t.expires > now);
     if let Some(token) = map.tokens.get_mut(&hash) {
-        token.used = Some(node);
+        token.used = Some(host);
     }
-    Ok((SingleResult::Node(node), Changed::Yes))
+    Ok((SingleResult::Host(host), Changed::Yes))
 }
 
 /// Replaces the admin token. Also revokes unused join tokens, because any holder of the old admin token may

@@ -128,7 +128,7 @@ fn cpu_and_memory_changes_take_effect_at_the_next_start() {
     ok(&mut map, set(VmSettingsPatch { cpus: Some(2), priority: Some(3), ..Default::default() }));
     assert_eq!((vm(&map).spec.settings.memory_mib(), vm(&map).memory_at_start()), (512, 1024));
     assert_eq!(vm(&map).spec.settings.priority, 3);
-    // Restart the VM on node 2, as after a host failure. The pending CPU and memory changes must take effect.
+    // Restart the VM on host 2, as after a host failure. The pending CPU and memory changes must take effect.
     let first = run_of(&map).process;
     ok(&mut map, start(1, Some(first), 2));
     let spec = &vm(&map).spec;

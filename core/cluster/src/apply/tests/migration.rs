@@ -3,14 +3,14 @@
 use super::vms::{NOW, end, new_vm, run_of, start};
 use super::*;
 
-fn begin(expect: ProcessId, node: u16) -> Command {
+fn begin(expect: ProcessId, host: u16) -> Command {
     let task = NewTask {
         description: "move web".into(),
-        node: NodeId(1),
+        host: HostId(1),
         run: ProcessIncarnation(1),
         ..NewTask::default()
     };
-    Command::Vm(VmCommand::Migrate { vm: VmId(1), expect, node: NodeId(node), task: task.into(), now: NOW })
+    Command::Vm(VmCommand::Migrate { vm: VmId(1), expect, host: HostId(host), task: task.into(), now: NOW })
 }
 
 fn switch(process: ProcessId) -> Command {
@@ -21,7 +21,7 @@ fn loaded(process: ProcessId) -> Command {
     Command::Vm(VmCommand::Loaded { vm: VmId(1), process, now: NOW })
 }
 
-/// Starts migrating a VM from node 1 to node 2. Returns the map, the source and the target.
+/// Starts migrating a VM from host 1 to host 2. Returns the map, the source and the target.
 fn moving() -> (ClusterMap, VmRun, Migration) {
     let mut map = cluster(3);
     ok(&mut map, new_vm("web", &["web", "data"], false));
@@ -58,7 +58,7 @@ fn exactly_one_process_holds_the_disks_at_each_step_of_a_migration() {
     ok(&mut map, switch(target.process));
     assert_eq!(disks(&map), (Some(target.process), None));
     let run = run_of(&map);
-    assert!(run.generation > source.generation && run.loading_memory && run.node == NodeId(2));
+    assert!(run.generation > source.generation && run.loading_memory && run.host == HostId(2));
     let version = map.version;
     ok(&mut map, switch(target.process));
     assert_eq!(map.version, version, "a repeat changes nothing");
@@ -78,7 +78,7 @@ fn a_target_that_ends_before_it_has_the_memory_gives_the_disks_back() {
     let lent = run_of(&map).generation;
     ok(&mut map, end(target.process, VmExitKind::Crashed, 1010));
     let run = run_of(&map);
-    assert_eq!((run.process, run.node, run.loading_memory), (source.process, source.node, false));
+    assert_eq!((run.process, run.host, run.loading_memory), (source.process, source.host, false));
     assert!(run.generation > lent, "W4");
     assert_eq!(disks(&map), (Some(source.process), None));
     assert!(error_of(&map).starts_with("its process on n2 ended before it had the memory"));
@@ -132,7 +132,7 @@ fn a_migration_cannot_be_cancelled_after_the_switch() {
 fn stopping_or_restarting_a_vm_aborts_its_migration() {
     let (mut map, source, target) = moving();
     ok(&mut map, start(1, Some(source.process), 3));
-    assert_eq!((run_of(&map).node, map.vms[&VmId(1)].migration), (NodeId(3), None));
+    assert_eq!((run_of(&map).host, map.vms[&VmId(1)].migration), (HostId(3), None));
     assert_eq!(error_of(&map), "the machine was started anew meanwhile");
     let (mut map, _, _) = moving();
     ok(&mut map, switch(target.process));
@@ -151,12 +151,12 @@ fn stopping_or_restarting_a_vm_aborts_its_migration() {
 }
 
 #[test]
-fn a_node_enters_and_leaves_maintenance() {
+fn a_host_enters_and_leaves_maintenance() {
     let mut map = cluster(2);
-    let maintain = |node, on| Command::Node(NodeCommand::SetMaintenance { node: NodeId(node), on, now: NOW });
-    assert_eq!(refused(&mut map, maintain(7, true)), "there is no node 7");
+    let maintain = |host, on| Command::Host(HostCommand::SetMaintenance { host: HostId(host), on, now: NOW });
+    assert_eq!(refused(&mut map, maintain(7, true)), "there is no host 7");
     ok(&mut map, maintain(2, true));
-    assert_eq!(map.in_maintenance().collect::<Vec<_>>(), [NodeId(2)]);
+    assert_eq!(map.in_maintenance().collect::<Vec<_>>(), [HostId(2)]);
     ok(&mut map, maintain(2, false));
     assert!(map.in_maintenance().next().is_none());
 }

@@ -3,38 +3,38 @@
 
 use super::*;
 
-fn gateway_of(node: u16) -> GatewayId {
-    GatewayId { node: NodeId(node), incarnation: ProcessIncarnation(1) }
+fn gateway_of(host: u16) -> GatewayId {
+    GatewayId { host: HostId(host), incarnation: ProcessIncarnation(1) }
 }
 
 const SESSION: SessionId = SessionId(4);
 
-fn register(node: u16, seen: u64) -> Command {
-    let (nexus, gateway) = ("iqn.x".into(), gateway_of(node));
+fn register(host: u16, seen: u64) -> Command {
+    let (nexus, gateway) = ("iqn.x".into(), gateway_of(host));
     Command::Session(SessionCommand::Register { nexus, gateway, session: SESSION, volume: VolumeId(1), seen })
 }
 
-fn end(node: u16) -> Command {
-    let (nexus, gateway) = ("iqn.x".into(), gateway_of(node));
+fn end(host: u16) -> Command {
+    let (nexus, gateway) = ("iqn.x".into(), gateway_of(host));
     Command::Session(SessionCommand::End { nexus, gateway, session: SESSION, volume: VolumeId(1) })
 }
 
-fn fenced(node: u16) -> Command {
-    let (nexus, gateway) = ("iqn.x".into(), gateway_of(node));
+fn fenced(host: u16) -> Command {
+    let (nexus, gateway) = ("iqn.x".into(), gateway_of(host));
     Command::Session(SessionCommand::Fenced { nexus, gateway, session: SESSION, volume: VolumeId(1) })
 }
 
 /// Registers a login whose gateway knows the latest map. Returns the sessions to fence.
-fn log_in(map: &mut ClusterMap, node: u16) -> Vec<FenceTarget> {
+fn log_in(map: &mut ClusterMap, host: u16) -> Vec<FenceTarget> {
     let seen = map.version;
-    let CommandResult::Fence(targets) = ok(map, register(node, seen)) else {
+    let CommandResult::Fence(targets) = ok(map, register(host, seen)) else {
         panic!("it says what to fence")
     };
     targets
 }
 
-fn target(node: u16) -> FenceTarget {
-    FenceTarget { gateway: gateway_of(node), session: SESSION }
+fn target(host: u16) -> FenceTarget {
+    FenceTarget { gateway: gateway_of(host), session: SESSION }
 }
 
 #[test]
@@ -60,11 +60,11 @@ fn a_delayed_login_does_not_replace_a_newer_one() {
     let mut map = cluster(2);
     ok(&mut map, create("demo", 1 << 30, 2));
     let seen = map.version;
-    // Node 1 freezes between a login and its registration, and the initiator fails over to node 2. The late
-    // registration from node 1 must be rejected.
+    // Host 1 freezes between a login and its registration, and the initiator fails over to host 2. The late
+    // registration from host 1 must be rejected.
     assert_eq!(log_in(&mut map, 2), []);
     assert!(refused(&mut map, register(1, seen)).contains("is not the one registered"));
-    // The late registration from node 1 must still be rejected after the session on node 2 has ended, and
+    // The late registration from host 1 must still be rejected after the session on host 2 has ended, and
     // after it was evicted from the map.
     ok(&mut map, end(2));
     assert!(refused(&mut map, register(1, seen)).contains("is not the one registered"));
@@ -73,9 +73,9 @@ fn a_delayed_login_does_not_replace_a_newer_one() {
     assert_eq!(log_in(&mut map, 1), [], "an initiator that logs in anew is newer");
 }
 
-/// Returns a command that moves node 1's session for `nexus` from gateway incarnation 1 to 2.
+/// Returns a command that moves host 1's session for `nexus` from gateway incarnation 1 to 2.
 fn renew(nexus: &str) -> Command {
-    let gateway = GatewayId { node: NodeId(1), incarnation: ProcessIncarnation(2) };
+    let gateway = GatewayId { host: HostId(1), incarnation: ProcessIncarnation(2) };
     let was = gateway_of(1);
     Command::Session(SessionCommand::Renew {
         nexus: nexus.into(),
@@ -86,8 +86,8 @@ fn renew(nexus: &str) -> Command {
     })
 }
 
-fn log_in_as(map: &mut ClusterMap, nexus: &str, node: u16) {
-    let (nexus, gateway, seen) = (nexus.into(), gateway_of(node), map.version);
+fn log_in_as(map: &mut ClusterMap, nexus: &str, host: u16) {
+    let (nexus, gateway, seen) = (nexus.into(), gateway_of(host), map.version);
     let volume = VolumeId(1);
     ok(map, Command::Session(SessionCommand::Register { nexus, gateway, session: SESSION, volume, seen }));
 }
@@ -108,7 +108,7 @@ fn a_session_is_renewed_under_the_next_gateway_incarnation() {
     let seen = map.version;
     let (nexus, gateway, volume) = ("iqn.a,i,0x1".into(), gateway_of(2), VolumeId(1));
     let later = Command::Session(SessionCommand::Register { nexus, gateway, session: SESSION, volume, seen });
-    let gateway = GatewayId { node: NodeId(1), incarnation: ProcessIncarnation(2) };
+    let gateway = GatewayId { host: HostId(1), incarnation: ProcessIncarnation(2) };
     assert_eq!(ok(&mut map, later), CommandResult::Fence(vec![FenceTarget { gateway, session: SESSION }]));
     assert!(refused(&mut map, renew("iqn.a,i,0x1")).contains("is not the one registered"));
 }
@@ -129,8 +129,8 @@ fn a_session_is_not_renewed_once_its_initiator_had_another_path() {
                 volume: VolumeId(1),
             });
             ok(&mut map, end);
-            // End enough sessions to evict the initiator's ended session on node 2 from the map. The renewal
-            // on node 1 must still fail.
+            // End enough sessions to evict the initiator's ended session on host 2 from the map. The renewal
+            // on host 1 must still fail.
             for n in 0..MAX_ENDED_SESSIONS {
                 let nexus = format!("iqn.{n}");
                 log_in_as(&mut map, &nexus, 2);
@@ -179,14 +179,14 @@ fn sessions_that_ended_are_remembered_up_to_a_bound() {
 }
 
 #[test]
-fn a_node_that_is_declared_down_loses_its_gateway_incarnation() {
+fn a_host_that_is_declared_down_loses_its_gateway_incarnation() {
     let mut map = cluster(1);
-    let (node, incarnation) = (NodeId(1), ProcessIncarnation(1));
-    assert_eq!(map.nodes[&node].highest_incarnation, 1);
-    ok(&mut map, Command::Node(NodeCommand::Down { node, incarnation }));
-    assert_eq!(map.nodes[&node].highest_incarnation, 2, "a request under number 1 is known to be an old one");
-    ok(&mut map, Command::Node(NodeCommand::Up { node, incarnation }));
-    let renewed = ok(&mut map, Command::Node(NodeCommand::GatewayRenewed { node, incarnation }));
+    let (host, incarnation) = (HostId(1), ProcessIncarnation(1));
+    assert_eq!(map.hosts[&host].highest_incarnation, 1);
+    ok(&mut map, Command::Host(HostCommand::Down { host, incarnation }));
+    assert_eq!(map.hosts[&host].highest_incarnation, 2, "a request under number 1 is known to be an old one");
+    ok(&mut map, Command::Host(HostCommand::Up { host, incarnation }));
+    let renewed = ok(&mut map, Command::Host(HostCommand::GatewayRenewed { host, incarnation }));
     assert_eq!(renewed, CommandResult::Incarnation(ProcessIncarnation(3)));
 }
 
@@ -209,7 +209,7 @@ fn an_initiators_other_sessions_are_known_by_its_name() {
         SiblingSessions::default(),
         "it has one session"
     );
-    // The sibling nexus logs in again through node 3. Its session on node 1 is not fenced yet, so both
+    // The sibling nexus logs in again through host 3. Its session on host 1 is not fenced yet, so both
     // sessions must be listed as fence targets.
     log_in_as(&mut map, "iqn.a,i,0x1", 3);
     assert_eq!(beside(&map, seen).open.into_values().collect::<Vec<_>>(), [vec![target(1), target(3)]]);
@@ -223,24 +223,24 @@ fn an_initiators_other_sessions_are_known_by_its_name() {
     assert_eq!(beside(&map, seen), SiblingSessions { open: [].into(), is_overtaken: true });
 }
 
-/// Each node ends its own abandoned sessions. The node with the lowest ID also ends the sessions of removed
-/// nodes.
+/// Each host ends its own abandoned sessions. The host with the lowest ID also ends the sessions of removed
+/// hosts.
 #[test]
-fn an_abandoned_session_is_ended_by_its_node() {
+fn an_abandoned_session_is_ended_by_its_host() {
     let mut map = cluster(3);
     ok(&mut map, create("demo", 1 << 30, 2));
-    let found = |map: &ClusterMap, node: u16, open: &[u64]| {
+    let found = |map: &ClusterMap, host: u16, open: &[u64]| {
         let open = open.iter().map(|s| SessionId(*s)).collect();
-        abandoned_sessions(map, NodeId(node), &open).into_values().collect::<Vec<_>>()
+        abandoned_sessions(map, HostId(host), &open).into_values().collect::<Vec<_>>()
     };
     log_in(&mut map, 2);
     assert_eq!(found(&map, 2, &[SESSION.0]), []);
     assert_eq!(found(&map, 1, &[]), []);
     assert_eq!(found(&map, 2, &[9]), [target(2)]);
     let mut without = map.clone();
-    without.nodes.get_mut(&NodeId(2)).expect("node 2").incarnation.0 += 1;
+    without.hosts.get_mut(&HostId(2)).expect("host 2").incarnation.0 += 1;
     assert_eq!(found(&without, 2, &[SESSION.0]), [target(2)], "another session had that number");
-    without.nodes.remove(&NodeId(2));
+    without.hosts.remove(&HostId(2));
     assert_eq!(found(&without, 1, &[SESSION.0]), [target(2)]);
     assert_eq!(found(&without, 3, &[]), []);
     ok(&mut map, end(2));

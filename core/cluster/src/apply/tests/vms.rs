@@ -11,7 +11,7 @@ fn disk(name: &str) -> NewDisk {
 pub(super) fn new_vm(name: &str, disks: &[&str], has_task: bool) -> Command {
     let task = NewTask {
         description: format!("make {name}"),
-        node: NodeId(1),
+        host: HostId(1),
         run: ProcessIncarnation(1),
         ..NewTask::default()
     };
@@ -28,8 +28,8 @@ pub(super) fn new_vm(name: &str, disks: &[&str], has_task: bool) -> Command {
     Command::Vm(VmCommand::Create(new.into()))
 }
 
-pub(super) fn start(vm: u64, expect: Option<ProcessId>, node: u16) -> Command {
-    Command::Vm(VmCommand::Start { vm: VmId(vm), expect, node: NodeId(node), now: NOW })
+pub(super) fn start(vm: u64, expect: Option<ProcessId>, host: u16) -> Command {
+    Command::Vm(VmCommand::Start { vm: VmId(vm), expect, host: HostId(host), now: NOW })
 }
 
 pub(super) fn run_of(map: &ClusterMap) -> VmRun {
@@ -37,7 +37,7 @@ pub(super) fn run_of(map: &ClusterMap) -> VmRun {
 }
 
 pub(super) fn end(process: ProcessId, ending: VmExitKind, at: u64) -> Command {
-    let ended = VmExit { ending, node: NodeId(1), at: UnixSeconds(at), ..VmExit::default() };
+    let ended = VmExit { ending, host: HostId(1), at: UnixSeconds(at), ..VmExit::default() };
     Command::Vm(VmCommand::Ended { vm: VmId(1), process, ended: ended.into() })
 }
 

@@ -20,7 +20,7 @@ pub enum RehearsalCommand {
     Begin { vm: VmId, target: String, wait_seconds: u64, task: Growing<NewTask>, now: UnixSeconds },
     /// Creates the copy without its interfaces and CD-ROMs. The other fields are those of [`crate::Restored::Vm`].
     Create { task: TaskId, new: Growing<NewVm>, positions: Vec<Option<u16>>, hardware: Option<String> },
-    /// Starts the restored copy on the task's node.
+    /// Starts the restored copy on the task's host.
     Boot { task: TaskId, now: UnixSeconds },
     /// Records the verdict of a task that still runs.
     Record(Growing<Rehearsal>),
@@ -125,7 +125,7 @@ fn create(
 }
 
 fn boot(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) -> Outcome {
-    let node = running(map, task)?.node;
+    let host = running(map, task)?.host;
     let Some(vm) = map.rehearsal_copy(task).filter(|vm| vm.creation_task.is_some()).map(|vm| vm.id) else {
         return Ok((SingleResult::Done, Changed::No));
     };
@@ -133,7 +133,7 @@ fn boot(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) -> Outcome {
     set_volumes(map, task, Vec::new());
     tasks::finish_creation(map, vm);
     vms::change(map, vm, |vm| vm.wanted = DesiredState::Running);
-    vms::start(map, vm, None, node, now).inspect_err(|_| *map = before)
+    vms::start(map, vm, None, host, now).inspect_err(|_| *map = before)
 }
 
 /// Returns the records to which a task belongs. They are gone if the original was deleted.

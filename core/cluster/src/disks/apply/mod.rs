@@ -6,20 +6,20 @@
 pub(crate) mod wear;
 
 use crate::apply::{Changed, Outcome, check_limit, check_path, set};
-use crate::nodes::expel::check_not_expelled;
-use crate::nodes::{count_segments_with_copy, forget_tombstones};
+use crate::hosts::expel::check_not_expelled;
+use crate::hosts::{count_segments_with_copy, forget_tombstones};
 use crate::volumes::apply::space;
 use crate::{
     ClusterMap, CommandError, Disk, DiskState, MAX_DISKS, MAX_RECLAIMABLE, ObjectType, Reclaimable,
     SingleResult,
 };
 use alloc::{string::String, vec::Vec};
-use holdfast_types::{DiskId, DiskIncarnation, NodeId};
+use holdfast_types::{DiskId, DiskIncarnation, HostId};
 
 /// A disk that joins a pool.
 pub(crate) struct NewDisk {
     pub(crate) disk: DiskId,
-    pub(crate) node: NodeId,
+    pub(crate) host: HostId,
     pub(crate) size: u64,
     pub(crate) path: String,
     pub(crate) pool: String,
@@ -28,16 +28,16 @@ pub(crate) struct NewDisk {
 
 pub(crate) fn add(map: &mut ClusterMap, new: NewDisk) -> Outcome {
     if let Some(have) = map.disks.get(&new.disk) {
-        return match have.node == new.node {
+        return match have.host == new.host {
             true => Ok((SingleResult::DiskIncarnation(have.incarnation), Changed::No)),
-            false => Err(CommandError::DiskTaken { disk: new.disk, node: have.node }),
+            false => Err(CommandError::DiskTaken { disk: new.disk, host: have.host }),
         };
     }
-    check_not_expelled(map, new.node)?;
+    check_not_expelled(map, new.host)?;
     check_path("path", &new.path)?;
     check_limit("disks", map.disks.len(), MAX_DISKS)?;
-    if !map.nodes.contains_key(&new.node) {
-        return Err(CommandError::NoSuchNode(new.node));
+    if !map.hosts.contains_key(&new.host) {
+        return Err(CommandError::NoSuchHost(new.host));
     }
     if !map.pools.contains_key(&new.pool) {
         return Err(CommandError::NoSuchName { what: ObjectType::Pool, name: new.pool });
@@ -45,7 +45,7 @@ pub(crate) fn add(map: &mut ClusterMap, new: NewDisk) -> Outcome {
     let incarnation = DiskIncarnation(1);
     let disk = Disk {
         id: new.disk,
-        node: new.node,
+        host: new.host,
         incarnation,
         state: DiskState::Ok,
         size: new.size,
@@ -174,12 +174,12 @@ pub(crate) fn evacuate(map: &mut ClusterMap, disk: DiskId, on: bool) -> Outcome 
     set(&mut d.is_evacuating, on)
 }
 
-/// Removes a disk that holds no copies and is evacuated, failed, missing, or on a node that is down. If the
+/// Removes a disk that holds no copies and is evacuated, failed, missing, or on a host that is down. If the
 /// disk reappears, it must be added as a new disk.
 pub(crate) fn remove(map: &mut ClusterMap, disk: DiskId) -> Outcome {
     let d = map.disks.get(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
     let is_out = matches!(d.state, DiskState::Failed | DiskState::Missing) || d.is_evacuating;
-    if !is_out && map.is_responsive(d.node) {
+    if !is_out && map.is_responsive(d.host) {
         return Err(CommandError::DiskServes { disk });
     }
     match count_segments_with_copy(map, |copy| copy.disk == disk) {
@@ -200,10 +200,10 @@ fn find(map: &mut ClusterMap, disk: DiskId) -> Result<&mut Disk, CommandError> {
     map.disks.get_mut(&disk).ok_or(CommandError::NoSuchDisk(disk))
 }
 
-/// Like `find`, but refuses the disk of an expelled node, which must stay failed.
+/// Like `find`, but refuses the disk of an expelled host, which must stay failed.
 fn find_of_member(map: &mut ClusterMap, disk: DiskId) -> Result<&mut Disk, CommandError> {
-    let node = find(map, disk)?.node;
-    check_not_expelled(map, node)?;
+    let host = find(map, disk)?.host;
+    check_not_expelled(map, host)?;
     find(map, disk)
 }
 
@@ -236,8 +236,8 @@ fn start_next_incarnation(map: &mut ClusterMap, disk: DiskId) {
     d.incarnation.0 += 1;
     d.free = d.size;
     (d.state, d.slow) = (DiskState::Ok, false);
-    let (node, now) = (d.node, d.incarnation);
-    let on_disk = map.segments.on_node(node).filter(|info| info.members.iter().any(|m| m.disk == disk));
+    let (host, now) = (d.host, d.incarnation);
+    let on_disk = map.segments.on_host(host).filter(|info| info.members.iter().any(|m| m.disk == disk));
     for segment in on_disk.map(|info| info.key.segment).collect::<Vec<_>>() {
         map.segments.update(segment, |info| {
             info.members.iter_mut().filter(|m| m.disk == disk).for_each(|m| m.incarnation = now);

@@ -7,7 +7,7 @@ use crate::volumes::apply::space;
 use crate::{ClusterMap, CommandError, Difference, SingleResult};
 use alloc::vec::Vec;
 use holdfast_types::{
-    DiskId, Epoch, Grant, GrantReason, Growing, NodeId, ReplicaRef, SegmentCommand, SegmentId, SegmentKey,
+    DiskId, Epoch, Grant, GrantReason, Growing, HostId, ReplicaRef, SegmentCommand, SegmentId, SegmentKey,
     VolumeId,
 };
 
@@ -40,15 +40,15 @@ pub(crate) fn report_equal(map: &mut ClusterMap, segment: SegmentId, copies: &[R
     Ok((SingleResult::Done, if is_gone { Changed::Yes } else { Changed::No }))
 }
 
-pub(crate) fn resolve(map: &mut ClusterMap, volume: VolumeId, node: NodeId) -> Outcome {
+pub(crate) fn resolve(map: &mut ClusterMap, volume: VolumeId, host: HostId) -> Outcome {
     let name = map.volumes.get(&volume).ok_or(CommandError::NoSuchVolume(volume))?.name.clone();
     if !map.has_difference(volume) {
         return Err(CommandError::CopiesAreEqual { name });
     }
-    let mut result = Err(CommandError::NothingToResolve { name, node });
+    let mut result = Err(CommandError::NothingToResolve { name, host });
     for info in map.segments_of(volume).cloned().collect::<Vec<_>>() {
         let is_chosen = |copy: &&ReplicaRef| {
-            copy.node == node && is_available(map, &info, copy) && info.granted.set.contains(copy)
+            copy.host == host && is_available(map, &info, copy) && info.granted.set.contains(copy)
         };
         let Some(kept) = info.active.set.iter().find(is_chosen) else { continue };
         let Some(difference) = map.differences.get_mut(&info.key.segment) else { continue };

@@ -1,27 +1,27 @@
-//! Handlers for the operator commands that declare a node or disk permanently lost, and that salvage a volume
+//! Handlers for the operator commands that declare a host or disk permanently lost, and that salvage a volume
 //! afterwards.
 
 use crate::apply::{Changed, Outcome};
-use crate::nodes::leases;
+use crate::hosts::leases;
 use crate::segments::damage::copy_to_salvage;
 use crate::segments::loss::{NO_DISKS, Survivors, continue_with, disown, survivors, too_few_survivors};
 use crate::{ClusterMap, CommandError, CopyCondition, DiskState, SingleResult};
 use alloc::{collections::BTreeSet, sync::Arc, vec, vec::Vec};
-use holdfast_types::{DiskId, NodeId, SegmentId, SegmentInfo, VolumeId};
+use holdfast_types::{DiskId, HostId, SegmentId, SegmentInfo, VolumeId};
 
-pub(crate) fn node(map: &mut ClusterMap, node: NodeId, accept_loss: bool) -> Outcome {
-    let state = map.nodes.get(&node).ok_or(CommandError::NoSuchNode(node))?.state;
+pub(crate) fn host(map: &mut ClusterMap, host: HostId, accept_loss: bool) -> Outcome {
+    let state = map.hosts.get(&host).ok_or(CommandError::NoSuchHost(host))?.state;
     if state.is_responsive() {
-        return Err(CommandError::NodeAnswers { node });
+        return Err(CommandError::HostAnswers { host });
     }
-    let disks = map.disks_of(node).map(|d| d.id).collect();
+    let disks = map.disks_of(host).map(|d| d.id).collect();
     declare_lost(map, &disks, accept_loss)
 }
 
 pub(crate) fn disk(map: &mut ClusterMap, disk: DiskId, accept_loss: bool) -> Outcome {
     let d = map.disks.get(&disk).ok_or(CommandError::NoSuchDisk(disk))?;
     let is_damaged = map.copy_reports.keys().any(|s| map.has_condition(*s, disk, CopyCondition::Damaged));
-    if d.serves() && !d.slow && !is_damaged && map.is_responsive(d.node) {
+    if d.serves() && !d.slow && !is_damaged && map.is_responsive(d.host) {
         return Err(CommandError::DiskServes { disk });
     }
     leases::shortening(map, .., leases::may_run_on, |map| {

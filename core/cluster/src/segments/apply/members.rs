@@ -10,7 +10,7 @@ use crate::apply::Changed;
 use crate::pools::balance::may_balance;
 use crate::segments::evacuate::{has_extra_member, is_dispensable};
 use crate::volumes::apply::space;
-use crate::{ClusterMap, DiskState, NodeState, SingleResult};
+use crate::{ClusterMap, DiskState, HostState, SingleResult};
 use holdfast_types::{Epoch, ReplicaRef, SegmentCommandResult, SegmentInfo, SegmentKey};
 
 pub(super) const DONE: (SingleResult, Changed) =
@@ -142,21 +142,21 @@ fn may_leave(info: &SegmentInfo, from: &ReplicaRef) -> bool {
 /// Returns true if the copy `to` may replace `from` as a member of the segment.
 ///
 /// The disk of `to` must be healthy, in the volume's pool, and neither full nor evacuating. It must hold no
-/// unfreed copy of this segment. Its node must be up and have no copy of the segment other than `from`. The
+/// unfreed copy of this segment. Its host must be up and have no copy of the segment other than `from`. The
 /// segment's copies must not differ.
 fn may_enter(map: &ClusterMap, info: &SegmentInfo, from: &ReplicaRef, to: &ReplicaRef) -> bool {
     let Some(volume) = map.volumes.get(&info.key.segment.volume) else { return false };
     let disk = map.disks.get(&to.disk);
     let serves = disk.is_some_and(|d| {
-        d.node == to.node
+        d.host == to.host
             && d.incarnation == to.incarnation
             && d.state == DiskState::Ok
             && d.pool == volume.pool
             && !d.is_evacuating
     });
-    let up = map.nodes.get(&to.node).is_some_and(|n| n.incarnation.0 > 0 && n.state == NodeState::Up);
+    let up = map.hosts.get(&to.host).is_some_and(|n| n.incarnation.0 > 0 && n.state == HostState::Up);
     // The in-sync sets need no check, because they list only disks of members.
-    let apart = info.members.iter().all(|m| m == from || m.node != to.node);
+    let apart = info.members.iter().all(|m| m == from || m.host != to.host);
     let unfreed = map.tombstones.get(&info.key).is_some_and(|t| t.copies.iter().any(|c| c.disk == to.disk));
     serves
         && up

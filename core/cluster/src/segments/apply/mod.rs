@@ -13,7 +13,7 @@ use crate::volumes::apply::copies::update_min_copies;
 use crate::{ClusterMap, SingleResult};
 use alloc::vec::Vec;
 use holdfast_types::{
-    ActiveConfig, Epoch, Grant, GrantReason, NodeId, ReplicaRef, SegmentCommand, SegmentCommandResult,
+    ActiveConfig, Epoch, Grant, GrantReason, HostId, ReplicaRef, SegmentCommand, SegmentCommandResult,
     SegmentInfo,
 };
 
@@ -62,7 +62,7 @@ fn decide(map: &ClusterMap, command: &SegmentCommand) -> Decision {
                 return Decision::Stale(info.granted.epoch);
             }
             let owner_runs =
-                map.nodes.get(owner).is_some_and(|n| n.incarnation == *owner_incarnation && !n.is_expelled);
+                map.hosts.get(owner).is_some_and(|n| n.incarnation == *owner_incarnation && !n.is_expelled);
             match owner_runs && set_allowed(map, info, *owner, set, *reason) {
                 true => Decision::Accept,
                 false => Decision::Refuse,
@@ -86,24 +86,24 @@ fn decide(map: &ClusterMap, command: &SegmentCommand) -> Decision {
 
 /// Returns true if `set` may succeed the active in-sync set S.
 ///
-/// The set must contain a copy on the owner's node and must not list a node or disk twice. Only the active
-/// owner may add copies, and only resynced members that count as reachable. A stuck node may still answer, but the
-/// planner would drop its copy again. An added copy displaces a copy on the same node, which must be moving.
+/// The set must contain a copy on the owner's host and must not list a host or disk twice. Only the active
+/// owner may add copies, and only resynced members that count as reachable. A stuck host may still answer, but the
+/// planner would drop its copy again. An added copy displaces a copy on the same host, which must be moving.
 fn set_allowed(
     map: &ClusterMap,
     info: &SegmentInfo,
-    owner: NodeId,
+    owner: HostId,
     set: &[ReplicaRef],
     reason: GrantReason,
 ) -> bool {
-    let distinct = |r: &ReplicaRef| set.iter().filter(|o| o.node == r.node || o.disk == r.disk).count() == 1;
-    if set.is_empty() || !set.iter().all(distinct) || !set.iter().any(|r| r.node == owner) {
+    let distinct = |r: &ReplicaRef| set.iter().filter(|o| o.host == r.host || o.disk == r.disk).count() == 1;
+    if set.is_empty() || !set.iter().all(distinct) || !set.iter().any(|r| r.host == owner) {
         return false;
     }
     let added: Vec<&ReplicaRef> = set.iter().filter(|r| !info.active.set.contains(r)).collect();
     match reason {
         GrantReason::Add => {
-            // Accept an addition only if the owner has activated its epoch and stays the owner. No other node
+            // Accept an addition only if the owner has activated its epoch and stays the owner. No other host
             // can have resynced the added copies.
             info.granted.epoch == info.active.epoch
                 && owner == info.granted.owner
@@ -111,7 +111,7 @@ fn set_allowed(
                 && added
                     .iter()
                     .all(|r| info.members.contains(r) && map.reachable(r) && may_join(map, info, r))
-                && info.active.set.iter().all(|r| set.iter().any(|new| new.node == r.node))
+                && info.active.set.iter().all(|r| set.iter().any(|new| new.host == r.host))
                 && !added.iter().any(|r| map.has_tombstone(info.key, r))
         }
         GrantReason::FollowIo | GrantReason::Handover | GrantReason::SlowDisk => {

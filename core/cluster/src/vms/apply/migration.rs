@@ -19,13 +19,13 @@ use crate::{
 use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::Vec;
-use holdfast_types::{NodeId, ProcessId, VmId, VolumeId};
+use holdfast_types::{HostId, ProcessId, VmId, VolumeId};
 
 pub(crate) fn begin(
     map: &mut ClusterMap,
     id: VmId,
     expect: ProcessId,
-    (node, task): (NodeId, &NewTask),
+    (host, task): (HostId, &NewTask),
     now: UnixSeconds,
 ) -> Outcome {
     let vm = find(map, id)?;
@@ -33,16 +33,16 @@ pub(crate) fn begin(
         return Err(CommandError::VmMigrates { name: vm.name.clone() });
     }
     let is_current =
-        vm.run.is_some_and(|run| run.process == expect && run.node != node && !run.loading_memory);
+        vm.run.is_some_and(|run| run.process == expect && run.host != host && !run.loading_memory);
     if !is_current || vm.wanted_of_process() != DesiredState::Running {
         return Err(CommandError::StaleVm { name: vm.name.clone() });
     }
-    if !map.nodes.contains_key(&node) {
-        return Err(CommandError::NoSuchNode(node));
+    if !map.hosts.contains_key(&host) {
+        return Err(CommandError::NoSuchHost(host));
     }
     let task = tasks::begin(map, task, TaskWork::Migrate(id), now)?;
     let process = ProcessId(map.version + 1);
-    change(map, id, |vm| vm.migration = Some(Migration { process, node, task, has_exited: false }));
+    change(map, id, |vm| vm.migration = Some(Migration { process, host, task, has_exited: false }));
     allow_reads(map, id, Some(process));
     Ok((SingleResult::Task(task), Changed::Yes))
 }
@@ -73,7 +73,7 @@ pub(crate) fn loaded(map: &mut ClusterMap, id: VmId, process: ProcessId, now: Un
         (vm.migration, vm.migration_failed) = (None, None);
     });
     if let Some(moving) = moving {
-        // Ignore the error: the task may already have ended because its node went down.
+        // Ignore the error: the task may already have ended because its host went down.
         let _ = tasks::end(map, moving.task, None, now);
     }
     Ok((SingleResult::Done, Changed::Yes))
@@ -96,7 +96,7 @@ pub(crate) fn try_roll_back(map: &mut ClusterMap, id: VmId, ended: &VmExit) -> b
         id,
         &format!(
             "its process on {} ended before it had the memory: {}",
-            map.host_name(run.node),
+            map.host_name(run.host),
             ended.reason
         ),
         ended.at,
@@ -117,7 +117,7 @@ pub(crate) fn other_ended(map: &mut ClusterMap, id: VmId, process: ProcessId, en
         false => abort(
             map,
             id,
-            &format!("its process on {} ended: {}", map.host_name(ended.node), ended.reason),
+            &format!("its process on {} ended: {}", map.host_name(ended.host), ended.reason),
             ended.at,
         ),
     }
@@ -138,7 +138,7 @@ pub(crate) fn task_failed(map: &mut ClusterMap, task: TaskId, now: UnixSeconds) 
 pub(crate) fn abort(map: &mut ClusterMap, id: VmId, why: &str, now: UnixSeconds) {
     let Some(moving) = map.vms.get(&id).and_then(|vm| vm.migration) else { return };
     mark_failed(map, id, now);
-    // Ignore the error: the task may already have ended because its node went down.
+    // Ignore the error: the task may already have ended because its host went down.
     let _ = tasks::end(map, moving.task, Some(why.to_string()), now);
 }
 
@@ -154,14 +154,14 @@ fn hand_over(map: &mut ClusterMap, id: VmId, run: VmRun, to: Migration, loads: b
     change(map, id, |vm| {
         vm.run = Some(VmRun {
             process: to.process,
-            node: to.node,
+            host: to.host,
             generation,
             since: run.since,
             loading_memory: loads,
         });
         vm.stall = None;
         vm.migration =
-            Some(Migration { process: run.process, node: run.node, task: to.task, has_exited: false });
+            Some(Migration { process: run.process, host: run.host, task: to.task, has_exited: false });
     });
 }
 

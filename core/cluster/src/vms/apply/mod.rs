@@ -16,7 +16,7 @@ use crate::{
 use crate::{ObjectType, VmResource};
 use alloc::string::String;
 use alloc::vec::Vec;
-use holdfast_types::{DiskRole, Generation, Growing, NodeId, ProcessId, SnapshotId, VmId, VolumeId};
+use holdfast_types::{DiskRole, Generation, Growing, HostId, ProcessId, SnapshotId, VmId, VolumeId};
 
 pub(crate) fn create(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     if let Some(vm) = map.vms.values().find(|vm| vm.uuid == new.uuid) {
@@ -189,7 +189,7 @@ pub(crate) fn start(
     map: &mut ClusterMap,
     id: VmId,
     expect: Option<ProcessId>,
-    node: NodeId,
+    host_id: HostId,
     now: UnixSeconds,
 ) -> Outcome {
     let vm = find(map, id)?;
@@ -200,28 +200,28 @@ pub(crate) fn start(
     {
         return Err(CommandError::StaleVm { name: vm.name.clone() });
     }
-    if !map.nodes.contains_key(&node) {
-        return Err(CommandError::NoSuchNode(node));
+    if !map.hosts.contains_key(&host_id) {
+        return Err(CommandError::NoSuchHost(host_id));
     }
     // An operator may have pinned the VM since the leader planned this start. A leader does not decide without an
-    // indispensable node.
-    if let Some(node) = vm
+    // indispensable host.
+    if let Some(host_id) = vm
         .run
-        .map(|run| run.node)
+        .map(|run| run.host)
         .filter(|old| !map.is_indispensable(*old) && map.may_hold_endless_lease(*old, vm))
     {
-        return Err(CommandError::GuestMayRun { name: vm.name.clone(), node });
+        return Err(CommandError::GuestMayRun { name: vm.name.clone(), host: host_id });
     }
     migration::abort(map, id, "the machine was started anew meanwhile", now);
     devices::apply_pending_changes(map, id);
     let process = ProcessId(map.version + 1);
     let generation = assign_disks(map, id, Some(process));
-    let hardware = map.host(node).map(|host| hardware(&host.qemu));
+    let hardware = map.capabilities(host_id).map(|host| hardware(&host.qemu));
     let settings = find(map, id)?.spec.settings.clone();
-    let cpu = map.assign_cpu(node, &settings.cpu);
+    let cpu = map.assign_cpu(host_id, &settings.cpu);
     change(map, id, |vm| {
         vm.cpu = cpu;
-        vm.run = Some(VmRun { process, node, generation, since: now, loading_memory: false });
+        vm.run = Some(VmRun { process, host: host_id, generation, since: now, loading_memory: false });
         vm.hardware = vm.kept_hardware().map(String::from).or(hardware);
         (vm.is_stopping, vm.stall, vm.upgrades_hardware) = (false, None, false);
     });

@@ -11,7 +11,7 @@ use crate::volumes::space::Room;
 use crate::{ClusterMap, CommandError, SingleResult, Subject, Volume, snapshots};
 use alloc::{collections::BTreeSet, vec, vec::Vec};
 use holdfast_placement::{Candidate, replacement};
-use holdfast_types::{NodeId, ReplicaRef, SegmentInfo, VolumeId, seal_quorum};
+use holdfast_types::{HostId, ReplicaRef, SegmentInfo, VolumeId, seal_quorum};
 
 pub(crate) fn set_copies(map: &mut ClusterMap, subject: Subject, copies: u8, may_lower: bool) -> Outcome {
     check_copies(copies)?;
@@ -94,7 +94,7 @@ fn check_lowering(
     }
 }
 
-/// Adds learners until each segment of the volume has members on `copies` nodes.
+/// Adds learners until each segment of the volume has members on `copies` hosts.
 fn add_members(
     map: &mut ClusterMap,
     room: &mut Room,
@@ -104,15 +104,15 @@ fn add_members(
     let mut disks = candidates(map, &volume.pool);
     for info in map.segments_of(volume.id).cloned().collect::<Vec<_>>() {
         let segment = info.key.segment;
-        let mut nodes: Vec<_> =
-            BTreeSet::from_iter(info.members.iter().map(|m| m.node)).into_iter().collect();
-        while nodes.len() < copies.into() {
-            let to = place(map, room, volume, &info, &disks, &nodes, copies)?;
+        let mut hosts: Vec<_> =
+            BTreeSet::from_iter(info.members.iter().map(|m| m.host)).into_iter().collect();
+        while hosts.len() < copies.into() {
+            let to = place(map, room, volume, &info, &disks, &hosts, copies)?;
             disks.iter_mut().filter(|disk| disk.replica == to).for_each(|disk| disk.copies += 1);
             room.promise(to.disk, map.max_copy_bytes(segment));
             map.segments.update(segment, |info| info.members.push(to));
             space::copy_begun(map, segment, to.disk);
-            nodes.push(to.node);
+            hosts.push(to.host);
         }
     }
     let sizes = (volume.size, inherited_bytes(map, volume.id));
@@ -123,21 +123,21 @@ fn add_members(
     }
 }
 
-/// Chooses the disk for a further copy of a segment that has members on `nodes`.
+/// Chooses the disk for a further copy of a segment that has members on `hosts`.
 fn place(
     map: &ClusterMap,
     room: &Room,
     volume: &Volume,
     info: &SegmentInfo,
     disks: &[Candidate],
-    nodes: &[NodeId],
+    hosts: &[HostId],
     copies: u8,
 ) -> Result<ReplicaRef, CommandError> {
     let bytes = map.max_copy_bytes(info.key.segment);
-    let apart = || disks.iter().filter(|disk| !nodes.contains(&disk.replica.node));
+    let apart = || disks.iter().filter(|disk| !hosts.contains(&disk.replica.host));
     let free = || apart().filter(|disk| disk.up && !map.has_tombstone(info.key, &disk.replica));
     let roomy = free().filter(|disk| room.on(disk.replica.disk) >= bytes);
-    replacement(roomy, &info.members[0], nodes).ok_or_else(|| {
+    replacement(roomy, &info.members[0], hosts).ok_or_else(|| {
         let roomiest = free().map(|disk| disk.replica.disk).max_by_key(|disk| room.on(*disk));
         if let Some(shortage) = roomiest.and_then(|disk| room.shortage(disk, bytes)) {
             return CommandError::NoSpace(shortage.into());
@@ -145,8 +145,8 @@ fn place(
         if apart().any(|disk| disk.up) {
             return CommandError::CopiesAreFreed { name: volume.name.clone() };
         }
-        let down = BTreeSet::from_iter(apart().map(|disk| disk.replica.node)).len();
-        let (pool, need, up) = (volume.pool.clone(), copies.into(), nodes.len());
+        let down = BTreeSet::from_iter(apart().map(|disk| disk.replica.host)).len();
+        let (pool, need, up) = (volume.pool.clone(), copies.into(), hosts.len());
         CommandError::NotEnoughDisks { pool, copies, need, have: up + down, up, need_up: need }
     })
 }

@@ -1,5 +1,5 @@
 //! Command handlers for volumes. Copies are placed when the command is applied, using only the map,
-//! so every node computes the same placement.
+//! so every host computes the same placement.
 
 pub(crate) mod copies;
 pub(crate) mod space;
@@ -171,7 +171,7 @@ pub(crate) fn segment_freed(
             false => Ok((SingleResult::Done, Changed::No)),
         };
     };
-    // The report may concern an earlier copy on this disk. The node reports again once it sees this tombstone.
+    // The report may concern an earlier copy on this disk. The host reports again once it sees this tombstone.
     if map_version < tombstone.since {
         return Ok((SingleResult::Done, Changed::No));
     }
@@ -256,7 +256,7 @@ fn plan_segments(
     first: u32,
     size: u64,
 ) -> Result<Vec<Placement>, CommandError> {
-    let owned = map.owned_by_node();
+    let owned = map.owned_by_host();
     let candidates = candidates(map, pool);
     let room = Room::new(map);
     let lengths =
@@ -276,9 +276,9 @@ fn plan_segments(
 fn add_segments(map: &mut ClusterMap, volume: VolumeId, copies: u8, first: u32, plan: Vec<Placement>) {
     for (index, members) in (first..).zip(plan) {
         let segment = SegmentId { volume, index };
-        let owner = members[0].node;
-        // The lookup cannot panic, because copies are placed only on nodes that are in the map.
-        let owner_incarnation = map.nodes[&owner].incarnation;
+        let owner = members[0].host;
+        // The lookup cannot panic, because copies are placed only on hosts that are in the map.
+        let owner_incarnation = map.hosts[&owner].incarnation;
         let info = SegmentInfo {
             key: SegmentKey { segment, incarnation: SegmentIncarnation(1) },
             active: ActiveConfig { epoch: Epoch(0), set: members.clone(), tail: LogPosition::ZERO },

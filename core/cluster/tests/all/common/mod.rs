@@ -1,4 +1,4 @@
-//! Test fixtures: a cluster map with one disk per node and one volume, and helpers that act as segment
+//! Test fixtures: a cluster map with one disk per host and one volume, and helpers that act as segment
 //! owners.
 #![allow(dead_code, reason = "each test file uses its part")]
 
@@ -8,14 +8,14 @@ use holdfast_types::*;
 pub const DONE: SegmentCommandResult = SegmentCommandResult::Done;
 pub const REFUSED: SegmentCommandResult = SegmentCommandResult::Refused;
 
-pub fn disk_of(node: u16, nth: u16) -> DiskId {
-    DiskId(u128::from(node) * 10 + u128::from(nth))
+pub fn disk_of(host: u16, nth: u16) -> DiskId {
+    DiskId(u128::from(host) * 10 + u128::from(nth))
 }
 
-pub fn add_disk(map: &mut ClusterMap, node: u16, nth: u16) {
+pub fn add_disk(map: &mut ClusterMap, host: u16, nth: u16) {
     let command = Command::Disk(DiskCommand::Add {
-        disk: disk_of(node, nth),
-        node: NodeId(node),
+        disk: disk_of(host, nth),
+        host: HostId(host),
         size: 10 << 30,
         path: format!("/dev/sd{nth}"),
         pool: "default".into(),
@@ -24,25 +24,25 @@ pub fn add_disk(map: &mut ClusterMap, node: u16, nth: u16) {
     apply(map, command).expect("a disk");
 }
 
-pub fn new_node(n: u16) -> NewNode {
-    NewNode { name: format!("n{n}"), address: format!("n{n}"), key: KeyHash([n as u8; 32]) }
+pub fn new_host(n: u16) -> NewHost {
+    NewHost { name: format!("n{n}"), address: format!("n{n}"), key: KeyHash([n as u8; 32]) }
 }
 
-/// Returns a map with `nodes` nodes, one disk per node, and a volume of `segments` activated segments.
-pub fn cluster(nodes: u16, copies: u8, segments: u64) -> ClusterMap {
+/// Returns a map with `hosts` hosts, one disk per host, and a volume of `segments` activated segments.
+pub fn cluster(hosts: u16, copies: u8, segments: u64) -> ClusterMap {
     let mut map = ClusterMap::default();
     let name = |n: u16| format!("n{n}");
-    let first = Command::Bootstrap { cluster: ClusterId(7), name: "c".into(), first: new_node(1) };
+    let first = Command::Bootstrap { cluster: ClusterId(7), name: "c".into(), first: new_host(1) };
     apply(&mut map, first).expect("a cluster");
-    for n in 1..=nodes {
+    for n in 1..=hosts {
         if n > 1 {
-            apply(&mut map, Command::Node(NodeCommand::Add(new_node(n)))).expect("a node");
+            apply(&mut map, Command::Host(HostCommand::Add(new_host(n)))).expect("a host");
         }
         let started =
-            Command::Node(NodeCommand::Started { node: NodeId(n), boot_nonce: 5, address: name(n) });
+            Command::Host(HostCommand::Started { host: HostId(n), boot_nonce: 5, address: name(n) });
         apply(&mut map, started).expect("it runs");
     }
-    for n in 1..=nodes {
+    for n in 1..=hosts {
         add_disk(&mut map, n, 0);
     }
     let create = Command::Volume(VolumeCommand::Create {
@@ -82,15 +82,15 @@ pub fn info(map: &ClusterMap, index: u32) -> SegmentInfo {
     (*map.segments[&SegmentId { volume: VolumeId(1), index }]).clone()
 }
 
-pub fn down(map: &mut ClusterMap, node: u16) {
-    let command = Command::Node(NodeCommand::Down { node: NodeId(node), incarnation: ProcessIncarnation(1) });
+pub fn down(map: &mut ClusterMap, host: u16) {
+    let command = Command::Host(HostCommand::Down { host: HostId(host), incarnation: ProcessIncarnation(1) });
     apply(map, command).expect("it is down");
 }
 
 /// Proposes what the owner proposes when a learner is complete.
 pub fn add(map: &mut ClusterMap, info: &SegmentInfo, copy: ReplicaRef) -> SegmentCommandResult {
     let Grant { epoch: expect, owner, owner_incarnation, set } = info.granted.clone();
-    let set = set.into_iter().filter(|r| r.node != copy.node).chain([copy]).collect();
+    let set = set.into_iter().filter(|r| r.host != copy.host).chain([copy]).collect();
     let reason = GrantReason::Add;
     segment(map, SegmentCommand::Grant { segment: info.key, expect, owner, owner_incarnation, set, reason })
 }

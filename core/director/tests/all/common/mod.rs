@@ -4,13 +4,13 @@
 #[path = "../../../../cluster/tests/all/common/mod.rs"]
 mod clusters;
 
-pub use clusters::{add_disk, cluster, disk_of, finish_moves, free_tombstones, new_node, set_size, set_used};
+pub use clusters::{add_disk, cluster, disk_of, finish_moves, free_tombstones, new_host, set_size, set_used};
 use holdfast_cluster::*;
 use holdfast_director::{
-    ACTIVATION_TIMEOUT, BALANCE_PAUSE, Decision, DecisionOutcome, LeaderTimeouts, NodeObservation,
+    ACTIVATION_TIMEOUT, BALANCE_PAUSE, Decision, DecisionOutcome, HostObservation, LeaderTimeouts,
 };
 use holdfast_liveness::Liveness;
-use holdfast_types::{Duration, NodeId, Time};
+use holdfast_types::{Duration, HostId, Time};
 use std::collections::BTreeMap;
 
 pub const TERMS: LeaderTimeouts = LeaderTimeouts {
@@ -26,10 +26,10 @@ pub fn at(seconds: u64) -> Time {
     Time(seconds * 1_000_000_000)
 }
 
-/// Returns observations in which every node is alive and supports the format `knows`.
-pub fn all_alive(map: &ClusterMap) -> BTreeMap<NodeId, NodeObservation> {
-    let alive = |run| NodeObservation::new(Liveness::Alive, run);
-    map.nodes.values().map(|n| (n.id, alive(n.incarnation))).collect()
+/// Returns observations in which every host is alive and supports the format `knows`.
+pub fn all_alive(map: &ClusterMap) -> BTreeMap<HostId, HostObservation> {
+    let alive = |run| HostObservation::new(Liveness::Alive, run);
+    map.hosts.values().map(|n| (n.id, alive(n.incarnation))).collect()
 }
 
 pub fn apply_decision(map: &mut ClusterMap, decision: &Decision) -> DecisionOutcome {
@@ -45,8 +45,8 @@ pub fn vms(map: &mut ClusterMap, names: &[&str], memory_mib: u32) {
 pub fn vms_with_copies(map: &mut ClusterMap, names: &[&str], memory_mib: u32, copies: u8) {
     let facts =
         HostCapabilities { cpus: 4, memory_mib: 2600, qemu: "7.2".into(), ..HostCapabilities::default() };
-    for node in map.nodes.keys().copied().collect::<Vec<_>>() {
-        must_apply(map, Command::Node(NodeCommand::SetCapabilities { node, facts: facts.clone().into() }));
+    for host in map.hosts.keys().copied().collect::<Vec<_>>() {
+        must_apply(map, Command::Host(HostCommand::SetCapabilities { host, facts: facts.clone().into() }));
     }
     for name in names {
         let disk = NewDisk {
@@ -72,8 +72,8 @@ pub fn must_apply(map: &mut ClusterMap, command: Command) {
     apply(map, command).expect("it is allowed");
 }
 
-/// Returns the view of a node that hears these others, in a cluster whose first nodes vote.
+/// Returns the view of a host that hears these others, in a cluster whose first hosts vote.
 pub fn contact(voters: u16, heard: impl IntoIterator<Item = u16>) -> holdfast_director::ha::Contact {
-    let heard = heard.into_iter().map(|node| (NodeId(node), true)).collect();
-    holdfast_director::ha::Contact { voter_sets: vec![(1..=voters).map(NodeId).collect()], heard }
+    let heard = heard.into_iter().map(|host| (HostId(host), true)).collect();
+    holdfast_director::ha::Contact { voter_sets: vec![(1..=voters).map(HostId).collect()], heard }
 }

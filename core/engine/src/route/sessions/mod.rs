@@ -20,7 +20,7 @@ use holdfast_types::{
     ProcessId, SegmentKey, SessionId, SessionLogin, SessionOutput, SnapshotId, Time, VolumeId,
 };
 
-/// The sessions of this node, by connection. A session's ID equals its connection's ID.
+/// The sessions of this host, by connection. A session's ID equals its connection's ID.
 #[derive(Default)]
 pub struct Sessions {
     open: BTreeMap<ConnectionId, Session>,
@@ -135,7 +135,7 @@ impl FrontEnd {
 /// A session as an operator sees it.
 #[derive(Clone, Debug)]
 pub struct SessionStatus {
-    /// The session's ID on this node.
+    /// The session's ID on this host.
     pub session: SessionId,
     pub kind: FrontEndKind,
     /// The initiator's name, if it has one.
@@ -486,7 +486,7 @@ impl Engine {
     }
 
     /// Registers a session with the control plane, and holds its requests until that completes. NBD clients
-    /// have no identity (nexus), so they are not registered. They are fenced only when their node's whole
+    /// have no identity (nexus), so they are not registered. They are fenced only when their host's whole
     /// gateway is fenced.
     fn register(&mut self, connection: ConnectionId, out: &mut Outputs) {
         let (gateway, started) = self.gateway.id();
@@ -510,7 +510,7 @@ impl Engine {
     /// Registers all sessions under the gateway's new incarnation.
     ///
     /// Sessions registered under an earlier incarnation must renew their registration. Their initiators may
-    /// have failed over while this node was considered down, which only the control plane can tell.
+    /// have failed over while this host was considered down, which only the control plane can tell.
     ///
     /// Sessions whose registration was still in flight are closed, and their initiators log in again. They
     /// are closed last, because closing a session makes the gateway send the other sessions' queued requests.

@@ -6,13 +6,13 @@ use crate::io::Input;
 use crate::shards::{Content, Dispatcher, ShardId, ShardMessage};
 use alloc::sync::Arc;
 use alloc::{format, vec};
-use holdfast_cluster::{ClusterMap, Node, NodeState, UnixSeconds, Vm, VmDisk, VmRun, Volume, VolumeWriter};
+use holdfast_cluster::{ClusterMap, Host, HostState, UnixSeconds, Vm, VmDisk, VmRun, Volume, VolumeWriter};
 use holdfast_replication::{Message, wire};
 use holdfast_types::{
-    Epoch, Grant, KeyHash, NodeId, ProcessIncarnation, SegmentId, SegmentIncarnation, SegmentInfo, VolumeId,
+    Epoch, Grant, HostId, KeyHash, ProcessIncarnation, SegmentId, SegmentIncarnation, SegmentInfo, VolumeId,
 };
 
-const NODE: NodeId = NodeId(1);
+const HOST: HostId = HostId(1);
 
 /// Returns an engine with a single-segment volume whose owner is unreachable.
 fn engine() -> Engine {
@@ -28,13 +28,13 @@ fn engine() -> Engine {
         former_name: None,
         space: Default::default(),
     };
-    // List this node in the map; otherwise it serves no client.
-    let node = Node {
-        id: NODE,
+    // List this host in the map; otherwise it serves no client.
+    let host = Host {
+        id: HOST,
         name: String::new(),
         address: String::new(),
         incarnation: ProcessIncarnation(1),
-        state: NodeState::Up,
+        state: HostState::Up,
         boot_nonce: 0,
         highest_incarnation: 1,
         service: Default::default(),
@@ -50,10 +50,10 @@ fn engine() -> Engine {
         guard: None,
         witness: Default::default(),
     };
-    map.nodes.insert(node.id, node);
+    map.hosts.insert(host.id, host);
     let segment = SegmentId { volume: volume.id, index: 0 };
     let key = SegmentKey { segment, incarnation: SegmentIncarnation(1) };
-    let granted = Grant { epoch: Epoch(1), owner: NodeId(2), ..Grant::default() };
+    let granted = Grant { epoch: Epoch(1), owner: HostId(2), ..Grant::default() };
     map.volumes.insert(volume.id, volume);
     map.segments.insert(SegmentInfo { key, granted, ..SegmentInfo::default() });
     let mut engine = crate::route::early::tests::engine();
@@ -177,7 +177,7 @@ fn set_writer(engine: &mut Engine, process: Option<ProcessId>, generation: u64) 
         VolumeWriter { generation: Generation(generation), process, ..VolumeWriter::default() }.into(),
     );
     map.version += 1;
-    handle(engine, Input::LinkUp(NodeId(2)));
+    handle(engine, Input::LinkUp(HostId(2)));
     handle(engine, Input::Map(Arc::new(map)));
 }
 
@@ -246,7 +246,7 @@ fn a_login_moves_to_a_shard_without_a_map_and_a_delayed_one_does_not_replace_it(
     let Engine { config, map, .. } = engine();
     let [mut serving, mut accepting] =
         [0, 1].map(|shard| Engine::new(EngineConfig { shards: 2, ..config.clone() }, ShardId(shard)));
-    let (_, map) = Dispatcher::new(NODE, 2).dispatch(Input::Map(map)).remove(1);
+    let (_, map) = Dispatcher::new(HOST, 2).dispatch(Input::Map(map)).remove(1);
     handle(&mut accepting, map);
     handle(&mut accepting, Input::Started(ProcessIncarnation(1)));
     let [delayed, retried] = [1, 2].map(|number| {

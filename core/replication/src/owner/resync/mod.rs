@@ -15,9 +15,9 @@
 //! A learner keeps its installed images if a restart, a lost connection or an owner change interrupts it. The
 //! next attempt compares the extents first and copies only the differences.
 //!
-//! Client I/O has priority. While this node receives requests, a resync runs one image or comparison at a
-//! time and pauses for a few write latencies. A node-wide limit also applies, because all resyncs share the
-//! node's disks.
+//! Client I/O has priority. While this host receives requests, a resync runs one image or comparison at a
+//! time and pauses for a few write latencies. A host-wide limit also applies, because all resyncs share the
+//! host's disks.
 
 mod compare;
 mod digests;
@@ -168,7 +168,7 @@ impl Resync {
         self.note_progress(now);
     }
     /// Returns true if the next extent transfer or comparison may start. `window` limits this resync's
-    /// operations in flight, and `is_free` is false if the node-wide limit is reached. Time spent throttled
+    /// operations in flight, and `is_free` is false if the host-wide limit is reached. Time spent throttled
     /// does not count towards the step timeout.
     fn may_start_next(&mut self, now: Time, window: usize, is_free: bool) -> bool {
         if !is_free && self.not_before <= now {
@@ -347,7 +347,7 @@ impl Owner {
     }
 
     /// Sets the number of resync operations (extent transfers and comparisons) that the other owners on this
-    /// node have in flight.
+    /// host have in flight.
     pub fn note_other_resync_ops(&mut self, others: usize) {
         self.other_resync_ops = others;
     }
@@ -533,11 +533,11 @@ impl Owner {
         if !self.active() {
             return;
         }
-        // A learner takes the place of an in-sync copy on its node, because S never lists a node twice. The
+        // A learner takes the place of an in-sync copy on its host, because S never lists a host twice. The
         // control plane accepts this only if that copy is moving (decision 0050).
-        let set = self.set.iter().filter(|r| r.node != copy.node).copied().chain([copy]).collect();
-        let (node, incarnation) = (self.node, self.incarnation);
-        self.propose_grant(now, node, incarnation, set, GrantReason::Add, out);
+        let set = self.set.iter().filter(|r| r.host != copy.host).copied().chain([copy]).collect();
+        let (host, incarnation) = (self.host, self.incarnation);
+        self.propose_grant(now, host, incarnation, set, GrantReason::Add, out);
     }
 
     /// Handles a learner's acknowledgement. A learner in the `Tail` stage moves on once it has caught up.

@@ -1,5 +1,5 @@
-//! A test harness that runs a Raft group in one process. Each node has its own runtime, so dropping the
-//! runtime kills the node. The harness also provides an in-memory network that can be partitioned, and a
+//! A test harness that runs a Raft group in one process. Each host has its own runtime, so dropping the
+//! runtime kills the host. The harness also provides an in-memory network that can be partitioned, and a
 //! clock for the directors.
 //!
 //! A failure with `[timeout]` in its message can be caused by a busy host, and permits a retry (decision 0035).
@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
-use holdfast_cluster::{ClusterMap, Command, CommandResult, DiskCommand, Format, NewNode, NodeCommand};
+use holdfast_cluster::{ClusterMap, Command, CommandResult, DiskCommand, Format, HostCommand, NewHost};
 use holdfast_consensus::*;
 use holdfast_director::LeaderTimeouts;
 use holdfast_liveness::{DetectorConfig, PathConfig};
@@ -28,17 +28,17 @@ struct Line {
     beats: Beats,
 }
 
-/// The in-memory network: the running nodes, and the links that are cut.
+/// The in-memory network: the running hosts, and the links that are cut.
 #[derive(Default)]
 pub struct Net {
-    lines: Mutex<BTreeMap<NodeId, Line>>,
-    cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
-    /// Nodes that receive only the responses to their own requests.
-    deaf: Mutex<BTreeSet<NodeId>>,
+    lines: Mutex<BTreeMap<HostId, Line>>,
+    cut: Mutex<BTreeSet<(HostId, HostId)>>,
+    /// Hosts that receive only the responses to their own requests.
+    deaf: Mutex<BTreeSet<HostId>>,
 }
 
 impl Net {
-    fn open(&self, from: NodeId, to: NodeId) -> bool {
+    fn open(&self, from: HostId, to: HostId) -> bool {
         !self.cut.lock().unwrap().contains(&(from.min(to), from.max(to)))
             && !self.deaf.lock().unwrap().contains(&to)
     }
@@ -46,17 +46,17 @@ impl Net {
 
 struct Wire {
     net: Arc<Net>,
-    me: NodeId,
+    me: HostId,
     heard: tokio::sync::Mutex<mpsc::UnboundedReceiver<HeartbeatEvent>>,
     beats: Beats,
-    /// Nodes whose heartbeat was accepted since this set was last cleared.
-    believed: Mutex<BTreeSet<NodeId>>,
+    /// Hosts whose heartbeat was accepted since this set was last cleared.
+    believed: Mutex<BTreeSet<HostId>>,
 }
 
 impl Transport for Wire {
     fn call(
         &self,
-        to: NodeId,
+        to: HostId,
         _: String,
         request: Bytes,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
@@ -69,34 +69,34 @@ impl Transport for Wire {
             }
             let line = net.lines.lock().unwrap().get(&to).map(|l| (l.control.clone(), l.handle.clone()));
             let Some((control, handle)) = line else {
-                return Err(TransportError { node: to, fault: fault("refused") });
+                return Err(TransportError { host: to, fault: fault("refused") });
             };
             // Serve the request in the receiver's runtime, so that killing the receiver aborts it.
             let served = handle.spawn(async move { control.serve(me, request).await }).await;
             let lost = TransportFault::NoAnswer { why: "connection lost".into() };
-            served.map_err(|_| TransportError { node: to, fault: lost })
+            served.map_err(|_| TransportError { host: to, fault: lost })
         }
         .boxed()
     }
 }
 
 impl HeartbeatNetwork for Wire {
-    fn send(&self, to: NodeId, _: &str, path: PeerPath, beat: Bytes) {
+    fn send(&self, to: HostId, _: &str, path: PeerPath, beat: Bytes) {
         // The test network has no relays.
         if path == PeerPath::Relayed || !self.net.open(self.me, to) {
             return;
         }
         let _ = match self.net.lines.lock().unwrap().get(&to) {
             Some(line) => line.beats.send(HeartbeatEvent::Beat { from: self.me, path, beat }),
-            None => self.beats.send(HeartbeatEvent::Refused { node: to }),
+            None => self.beats.send(HeartbeatEvent::Refused { host: to }),
         };
     }
-    fn keep_paths(&self, _: &BTreeSet<NodeId>) {}
-    fn use_path(&self, _: NodeId, _: Option<PeerPath>) {}
-    fn broken(&self) -> Vec<NodeId> {
+    fn keep_paths(&self, _: &BTreeSet<HostId>) {}
+    fn use_path(&self, _: HostId, _: Option<PeerPath>) {}
+    fn broken(&self) -> Vec<HostId> {
         Vec::new()
     }
-    fn record_status(&self, from: NodeId, _: HeartbeatStatus) {
+    fn record_status(&self, from: HostId, _: HeartbeatStatus) {
         self.believed.lock().unwrap().insert(from);
     }
     fn receive(&self) -> BoxFuture<'_, HeartbeatEvent> {
@@ -110,7 +110,7 @@ impl HeartbeatNetwork for Wire {
     }
 }
 
-pub struct Node {
+pub struct Host {
     pub control: Control,
     pub runtime: Runtime,
     wire: Arc<Wire>,
@@ -119,9 +119,9 @@ pub struct Node {
 pub struct Cluster {
     pub net: Arc<Net>,
     pub dir: tempfile::TempDir,
-    pub nodes: BTreeMap<NodeId, Node>,
+    pub hosts: BTreeMap<HostId, Host>,
     pub timings: Timings,
-    /// Nodes that have been started before.
+    /// Hosts that have been started before.
     ran: BTreeSet<u16>,
 }
 
@@ -141,85 +141,85 @@ fn now() -> Time {
     Time(START.get_or_init(Instant::now).elapsed().as_nanos() as u64 + 1)
 }
 
-pub fn new_node(n: u16) -> NewNode {
-    NewNode { name: format!("n{n}"), address: format!("10.0.0.{n}"), key: KeyHash([n as u8; 32]) }
+pub fn new_host(n: u16) -> NewHost {
+    NewHost { name: format!("n{n}"), address: format!("10.0.0.{n}"), key: KeyHash([n as u8; 32]) }
 }
 
 impl Cluster {
-    /// Starts `count` nodes, bootstraps node 1, and adds the others to its Raft group.
+    /// Starts `count` hosts, bootstraps host 1, and adds the others to its Raft group.
     pub fn new(count: u16, timings: Timings) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut cluster =
-            Cluster { net: Arc::default(), dir, nodes: BTreeMap::new(), timings, ran: BTreeSet::new() };
+            Cluster { net: Arc::default(), dir, hosts: BTreeMap::new(), timings, ran: BTreeSet::new() };
         cluster.start(1);
-        let command = Command::Bootstrap { cluster: ClusterId(7), name: "test".into(), first: new_node(1) };
-        let first = &cluster.nodes[&NodeId(1)];
+        let command = Command::Bootstrap { cluster: ClusterId(7), name: "test".into(), first: new_host(1) };
+        let first = &cluster.hosts[&HostId(1)];
         let admitted = first.runtime.block_on(first.control.bootstrap(command));
-        assert_eq!(admitted, Ok(CommandResult::Node(NodeId(1))));
+        assert_eq!(admitted, Ok(CommandResult::Host(HostId(1))));
         for n in 2..=count {
-            let add = Command::Node(NodeCommand::Add(new_node(n)));
-            assert_eq!(cluster.propose(1, add), Ok(CommandResult::Node(NodeId(n))));
+            let add = Command::Host(HostCommand::Add(new_host(n)));
+            assert_eq!(cluster.propose(1, add), Ok(CommandResult::Host(HostId(n))));
             cluster.start(n);
-            let first = &cluster.nodes[&NodeId(1)];
-            first.runtime.block_on(first.control.add_voter(NodeId(n), format!("10.0.0.{n}"))).unwrap();
+            let first = &cluster.hosts[&HostId(1)];
+            first.runtime.block_on(first.control.add_voter(HostId(n), format!("10.0.0.{n}"))).unwrap();
         }
         cluster
     }
 
     pub fn start(&mut self, n: u16) {
-        let node = NodeId(n);
+        let host = HostId(n);
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let (beats, heard) = mpsc::unbounded_channel();
         let net = Arc::clone(&self.net);
         let heard = tokio::sync::Mutex::new(heard);
-        let wire = Arc::new(Wire { net, me: node, heard, beats: beats.clone(), believed: Mutex::default() });
-        let dir = self.node_dir(n);
+        let wire = Arc::new(Wire { net, me: host, heard, beats: beats.clone(), believed: Mutex::default() });
+        let dir = self.host_dir(n);
         let returning = (!self.ran.insert(n)).then(|| now().0);
-        let config = ControlConfig { node, dir, timings: self.timings, returning };
+        let config = ControlConfig { host, dir, timings: self.timings, returning };
         let control = runtime.block_on(Control::start(config, wire.clone()));
-        let control = control.unwrap_or_else(|e| panic!("node {n}: {e}"));
+        let control = control.unwrap_or_else(|e| panic!("host {n}: {e}"));
         let line = Line { control: control.clone(), handle: runtime.handle().clone(), beats };
-        self.net.lines.lock().unwrap().insert(node, line);
-        self.nodes.insert(node, Node { control, runtime, wire });
+        self.net.lines.lock().unwrap().insert(host, line);
+        self.hosts.insert(host, Host { control, runtime, wire });
     }
 
-    /// Returns the directory of a node's database.
-    pub fn node_dir(&self, n: u16) -> PathBuf {
-        self.dir.path().join(format!("node{n}"))
+    /// Returns the directory of a host's database.
+    pub fn host_dir(&self, n: u16) -> PathBuf {
+        self.dir.path().join(format!("host{n}"))
     }
 
-    /// Returns the paths of a node's two database files. The first is the main file, which is closed last.
+    /// Returns the paths of a host's two database files. The first is the main file, which is closed last.
     pub fn database(&self, n: u16) -> [PathBuf; 2] {
-        ["control.redb", "control.copy.redb"].map(|file| self.node_dir(n).join(file))
+        ["control.redb", "control.copy.redb"].map(|file| self.host_dir(n).join(file))
     }
 
-    /// Kills the node without notifying its peers, and waits until its database is closed.
+    /// Kills the host without notifying its peers, and waits until its database is closed.
     pub fn kill(&mut self, n: u16) {
-        self.net.lines.lock().unwrap().remove(&NodeId(n));
-        let node = self.nodes.remove(&NodeId(n)).unwrap();
-        drop(node.control);
-        drop(node.wire);
-        node.runtime.shutdown_timeout(Duration::from_secs(2));
-        // The writer thread holds the file lock until the node's last task is dropped.
+        self.net.lines.lock().unwrap().remove(&HostId(n));
+        let host = self.hosts.remove(&HostId(n)).unwrap();
+        drop(host.control);
+        drop(host.wire);
+        host.runtime.shutdown_timeout(Duration::from_secs(2));
+        // The writer thread holds the file lock until the host's last task is dropped.
         File::open(&self.database(n)[0])
             .and_then(|file| file.lock())
             .expect("the database can be waited for");
     }
 
-    /// Waits until node `n` accepts a new heartbeat from node `from`.
+    /// Waits until host `n` accepts a new heartbeat from host `from`.
     pub fn wait_beat(&self, n: u16, from: u16) {
-        let believed = &self.nodes[&NodeId(n)].wire.believed;
+        let believed = &self.hosts[&HostId(n)].wire.believed;
         believed.lock().unwrap().clear();
-        self.wait("a beat", |_| believed.lock().unwrap().contains(&NodeId(from)).then_some(()));
+        self.wait("a beat", |_| believed.lock().unwrap().contains(&HostId(from)).then_some(()));
     }
 
     pub fn cut(&self, a: u16, b: u16) {
-        self.net.cut.lock().unwrap().insert((NodeId(a.min(b)), NodeId(a.max(b))));
+        self.net.cut.lock().unwrap().insert((HostId(a.min(b)), HostId(a.max(b))));
     }
 
     pub fn deafen(&self, n: u16) {
-        self.net.deaf.lock().unwrap().insert(NodeId(n));
+        self.net.deaf.lock().unwrap().insert(HostId(n));
     }
 
     pub fn heal(&self) {
@@ -228,18 +228,18 @@ impl Cluster {
     }
 
     pub fn propose(&self, n: u16, command: Command) -> Result<CommandResult, ProposeError> {
-        let node = &self.nodes[&NodeId(n)];
-        node.runtime.block_on(node.control.propose(command))
+        let host = &self.hosts[&HostId(n)];
+        host.runtime.block_on(host.control.propose(command))
     }
 
     pub fn map(&self, n: u16) -> Arc<ClusterMap> {
-        self.nodes[&NodeId(n)].control.map().borrow().clone()
+        self.hosts[&HostId(n)].control.map().borrow().clone()
     }
 
     /// Returns a map that holds every change that was answered before the call.
     pub fn linearizable_map(&self, n: u16) -> Arc<ClusterMap> {
-        let node = &self.nodes[&NodeId(n)];
-        self.wait("a linearizable read", |_| node.runtime.block_on(node.control.linearizable_map()))
+        let host = &self.hosts[&HostId(n)];
+        self.wait("a linearizable read", |_| host.runtime.block_on(host.control.linearizable_map()))
     }
 
     /// Polls `seen` until it returns `Some`. Panics on timeout.
@@ -250,42 +250,42 @@ impl Cluster {
                 return found;
             }
             if Instant::now() > deadline {
-                let state = |n: &Node| format!("{:?}", n.control.metrics());
+                let state = |n: &Host| format!("{:?}", n.control.metrics());
                 panic!(
                     "[timeout] {what} is not seen: {:#?}",
-                    self.nodes.values().map(state).collect::<Vec<_>>()
+                    self.hosts.values().map(state).collect::<Vec<_>>()
                 );
             }
             std::thread::sleep(Duration::from_millis(5));
         }
     }
 
-    /// Waits for a node that considers itself the leader and is recognised by a majority. Returns its ID.
+    /// Waits for a host that considers itself the leader and is recognised by a majority. Returns its ID.
     pub fn leader(&self) -> u16 {
         self.wait("a leader", |c| {
-            let sure = c.nodes.values().find(|n| n.control.is_leader())?;
-            let node = sure.control.node();
-            let agree = c.nodes.values().filter(|n| n.control.leader() == Some(node)).count();
-            (agree * 2 > sure.control.metrics().voters.len()).then_some(node.0)
+            let sure = c.hosts.values().find(|n| n.control.is_leader())?;
+            let host = sure.control.host();
+            let agree = c.hosts.values().filter(|n| n.control.leader() == Some(host)).count();
+            (agree * 2 > sure.control.metrics().voters.len()).then_some(host.0)
         })
     }
 
-    /// Registers a new daemon incarnation and a disk for node `n`, and starts its director.
-    pub fn run_node(&mut self, n: u16, nonce: u64) -> mpsc::Receiver<DirectorEvent> {
+    /// Registers a new daemon incarnation and a disk for host `n`, and starts its director.
+    pub fn run_host(&mut self, n: u16, nonce: u64) -> mpsc::Receiver<DirectorEvent> {
         self.run_build(n, nonce, Format::KNOWN)
     }
 
-    /// Works like `run_node`, but simulates a build that supports formats only up to `knows`.
+    /// Works like `run_host`, but simulates a build that supports formats only up to `knows`.
     pub fn run_build(&mut self, n: u16, nonce: u64, knows: Format) -> mpsc::Receiver<DirectorEvent> {
-        let node = NodeId(n);
+        let host = HostId(n);
         let started =
-            Command::Node(NodeCommand::Started { node, boot_nonce: nonce, address: format!("10.0.0.{n}") });
+            Command::Host(HostCommand::Started { host, boot_nonce: nonce, address: format!("10.0.0.{n}") });
         let CommandResult::Incarnation(incarnation) = self.propose(n, started).unwrap() else {
-            panic!("node {n} is not started");
+            panic!("host {n} is not started");
         };
         let disk = Command::Disk(DiskCommand::Add {
             disk: DiskId(u128::from(n)),
-            node,
+            host,
             size: 6 << 30,
             path: format!("/disks/{n}"),
             pool: "default".into(),
@@ -293,7 +293,7 @@ impl Cluster {
         });
         self.propose(n, disk).unwrap();
         let (events, taken) = mpsc::channel(1024);
-        let running = &self.nodes[&node];
+        let running = &self.hosts[&host];
         let config = DirectorConfig {
             clients: tokio::sync::watch::channel(Default::default()).1,
             detector: DetectorConfig::default(),

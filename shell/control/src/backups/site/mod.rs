@@ -89,7 +89,7 @@ pub fn with_earlier_choices(map: &ClusterMap, request: RestoreSite) -> RestoreSi
     }
 }
 
-/// Stores the descriptions that have changed between two backups, until the node stops.
+/// Stores the descriptions that have changed between two backups, until the host stops.
 pub async fn keep_described(services: Arc<Services>) -> anyhow::Result<()> {
     // Each target has its own job, so that a hung one delays no other.
     let mut jobs = BTreeMap::<String, tokio::task::JoinHandle<_>>::new();
@@ -97,7 +97,7 @@ pub async fn keep_described(services: Arc<Services>) -> anyhow::Result<()> {
         tokio::time::sleep(LOOK_INTERVAL).await;
         jobs.retain(|_, job| !job.is_finished());
         let map = services.map();
-        for name in due_descriptions(&map, services.node, unix_seconds(), |name| current(&map, name).1) {
+        for name in due_descriptions(&map, services.host, unix_seconds(), |name| current(&map, name).1) {
             let (services, map, name) = (services.clone(), map.clone(), name.to_owned());
             jobs.entry(name.clone()).or_insert_with(|| {
                 tokio::spawn(async move { Repository::find(&services, &map, &name)?.describe_site().await })

@@ -273,7 +273,7 @@ impl Planner<'_> {
             }
         }
         // A pool without disks is one obstacle, and not one for each of its volumes.
-        if disks.iter().any(|(disk, at)| at.is_some() && self.map.room_by_node(&disk.pool).is_empty()) {
+        if disks.iter().any(|(disk, at)| at.is_some() && self.map.room_by_host(&disk.pool).is_empty()) {
             return Ok(());
         }
         after_restore(&self.map, self.target, new).map(drop)
@@ -288,7 +288,7 @@ impl Planner<'_> {
             ));
         }
         for (pool, (one_copy, needed_bytes)) in bytes {
-            let room = self.map.room_by_node(&pool);
+            let room = self.map.room_by_host(&pool);
             // A host holds at most one copy of anything.
             let usable: u64 = room.values().map(|free| one_copy.min(*free)).sum();
             if room.is_empty() {
@@ -310,7 +310,7 @@ impl Planner<'_> {
             self.refuse(format!("The restore of {} would fail: {error}.", some_names(names)))
         });
         warnings.iter().for_each(|(warning, names)| self.warn(format!("{warning}: {}.", some_names(names))));
-        let hosts_mib: u64 = self.map.hosts().map(|(_, host)| usable_mib(host)).sum();
+        let hosts_mib: u64 = self.map.all_capabilities().map(|(_, host)| usable_mib(host)).sum();
         if memory_mib > hosts_mib {
             let [needed, there] = [memory_mib, hosts_mib].map(|mib| show(mib << 20));
             self.warn(format!(

@@ -1,4 +1,4 @@
-//! The task that restores a site. It starts an ordinary restore for each object, and spreads these over the nodes.
+//! The task that restores a site. It starts an ordinary restore for each object, and spreads these over the hosts.
 //!
 //! The task keeps no state of its own. After a move to another daemon, it plans again and finds its restores in the map.
 
@@ -17,18 +17,18 @@ use holdfast_api::size::show;
 use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    BackupCommand, ClusterMap, Command, CommandResult, DesiredState, NewTask, NodeState, SiteCommand,
+    BackupCommand, ClusterMap, Command, CommandResult, DesiredState, HostState, NewTask, SiteCommand,
     SnapshotCommand, Subject, TaskCommand, TaskId, UnixSeconds, VmCommand,
 };
-use holdfast_types::NodeId;
+use holdfast_types::HostId;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// Limits for the restores that run at once. More would only delay the VMs with the highest priority.
-const MAX_PARTS_PER_NODE: usize = 2;
+const MAX_PARTS_PER_HOST: usize = 2;
 const MAX_PARTS: usize = 8;
-/// Time for the other nodes to show that they reach the target.
+/// Time for the other hosts to show that they reach the target.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Limits that keep the report within the result of a task.
 const MAX_REPORTED: usize = 20;
@@ -53,7 +53,7 @@ impl Repository<'_> {
         request: &str,
     ) -> Result<SiteReport, ApiError> {
         let request: RestoreSite = serde_json::from_str(request).map_err(|error| {
-            ApiError::new(ErrorKind::Refused, format!("this node cannot read the request: {error}"))
+            ApiError::new(ErrorKind::Refused, format!("this host cannot read the request: {error}"))
         })?;
         let inventory =
             self.persist(task, |map, _| Ok(self.inventory_operation(map, request.before_ms))).await?;
@@ -137,8 +137,8 @@ impl Run<'_> {
             if waiting.is_empty() && self.running.is_empty() {
                 return Ok(());
             }
-            match self.free_node(&map, &unable).and_then(|node| Some((node, waiting.pop_front()?))) {
-                Some((node, part)) => match self.begin(&map, node, &part).await {
+            match self.free_host(&map, &unable).and_then(|host| Some((host, waiting.pop_front()?))) {
+                Some((host, part)) => match self.begin(&map, host, &part).await {
                     Ok(Some(task)) => _ = self.running.insert(task, part),
                     ended => self.end(part, ended.map(drop)).await,
                 },
@@ -147,21 +147,21 @@ impl Run<'_> {
         }
     }
 
-    /// Returns the node with the fewest restores, if it may take another. `unable` has those that miss the target.
-    fn free_node(&self, map: &ClusterMap, unable: &BTreeMap<String, String>) -> Option<NodeId> {
-        let load = |node| {
-            self.running.keys().filter(|id| map.tasks.get(id).is_some_and(|it| it.node == node)).count()
+    /// Returns the host with the fewest restores, if it may take another. `unable` has those that miss the target.
+    fn free_host(&self, map: &ClusterMap, unable: &BTreeMap<String, String>) -> Option<HostId> {
+        let load = |host| {
+            self.running.keys().filter(|id| map.tasks.get(id).is_some_and(|it| it.host == host)).count()
         };
-        let able = map.nodes.values().filter(|node| {
-            node.id == self.repository.services.node
-                || node.state == NodeState::Up && !unable.contains_key(&node.name)
+        let able = map.hosts.values().filter(|host| {
+            host.id == self.repository.services.host
+                || host.state == HostState::Up && !unable.contains_key(&host.name)
         });
-        let (load, node) = able.map(|node| (load(node.id), node.id)).min()?;
-        (load < MAX_PARTS_PER_NODE && self.running.len() < MAX_PARTS).then_some(node)
+        let (load, host) = able.map(|host| (load(host.id), host.id)).min()?;
+        (load < MAX_PARTS_PER_HOST && self.running.len() < MAX_PARTS).then_some(host)
     }
 
     /// Starts the restore of an object. Returns its task, or `None` if an operator has restored it meanwhile.
-    async fn begin(&self, map: &ClusterMap, node: NodeId, part: &Part) -> Result<Option<TaskId>, ApiError> {
+    async fn begin(&self, map: &ClusterMap, host: HostId, part: &Part) -> Result<Option<TaskId>, ApiError> {
         let (Repository { services, name: target, .. }, owners) =
             (self.repository, part.object.owners.clone());
         if let Some(subject) = Successors::new(map).of_any(&owners) {
@@ -175,7 +175,7 @@ impl Run<'_> {
         let task = NewTask {
             actor: map.tasks.get(&self.task).and_then(|site| site.actor.clone()),
             is_by_admin: true,
-            ..local_task(node, None, map, format!("restore backup {backup:.8} as {}", part.object.name))
+            ..local_task(host, None, map, format!("restore backup {backup:.8} as {}", part.object.name))
         };
         let (site, accept_loss, now) = (self.task, self.request.accept_loss, unix_seconds());
         let command = SiteCommand::Restore {

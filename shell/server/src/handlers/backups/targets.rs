@@ -15,19 +15,19 @@ use holdfast_events::BackupAction;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// Age of a request at which it stops waiting for other nodes. A client that times out would lose a new password.
+/// Age of a request at which it stops waiting for other hosts. A client that times out would lose a new password.
 const SURVEY_DEADLINE: Duration = Duration::from_secs(40);
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&CHANGE_BACKUP_TARGET, |ask| ask.node.change_backup_target(ask.path, ask.body))
-        .on(&SHOW_BACKUP_PASSWORD, |ask| ask.node.show_backup_password(ask.path))
-        .on(&CONFIRM_BACKUP_PASSWORD, |ask| ask.node.confirm_backup_password(ask.path))
-        .on(&PRUNE_BACKUP_TARGET, |ask| ask.node.prune_backup_target(ask.path, ask.body))
+        .on(&CHANGE_BACKUP_TARGET, |ask| ask.host.change_backup_target(ask.path, ask.body))
+        .on(&SHOW_BACKUP_PASSWORD, |ask| ask.host.show_backup_password(ask.path))
+        .on(&CONFIRM_BACKUP_PASSWORD, |ask| ask.host.confirm_backup_password(ask.path))
+        .on(&PRUNE_BACKUP_TARGET, |ask| ask.host.prune_backup_target(ask.path, ask.body))
 }
 
 impl Context {
-    /// Returns the nodes that cannot open a target. A new repository gets its reserve meanwhile.
+    /// Returns the hosts that cannot open a target. A new repository gets its reserve meanwhile.
     pub(super) async fn survey_backup_target(
         &self,
         name: &str,
@@ -75,12 +75,12 @@ impl Context {
         let command = BackupCommand::SetTarget { name: name.clone(), new: new.clone().into() };
         let losses = self.change_backups(command).await?;
         self.audit(BackupAction::TargetChanged { name: name.clone(), location: new.location.clone() });
-        let failed_nodes = match self.caller().dry_run {
+        let failed_hosts = match self.caller().dry_run {
             true => BTreeMap::new(),
             false => self.survey_backup_target(&name, &new, false, began).await,
         };
         let target = super::target(&name, self.services.map().backup_targets.get(&name).unwrap_or(old));
-        Ok(ChangedBackupTarget { target, failed_nodes, losses })
+        Ok(ChangedBackupTarget { target, failed_hosts, losses })
     }
 
     async fn show_backup_password(self, name: String) -> Result<BackupPassword, ApiError> {

@@ -9,7 +9,7 @@ use holdfast_api::vms::{CreateDisk, CreateVm, MigrateVm, VmAction, VmSettingsPat
 use holdfast_cluster::{Subject, TaskId, Vm};
 use holdfast_control::measurements::{has_test_data, write_test_data};
 use holdfast_director::rehearsals::BOOT_BYTES;
-use holdfast_types::{EXTENT_BYTES, Growing, NodeId};
+use holdfast_types::{EXTENT_BYTES, Growing, HostId};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -38,19 +38,19 @@ impl Test {
             &image,
             Finding::ok(format!("runs on {} as {model}, and reads its disk", map.host_name(first))),
         );
-        let others = map.members().filter(|node| {
-            node.id != first && node.capabilities.as_ref().is_none_or(|host| !host.qemu.is_empty())
+        let others = map.members().filter(|member| {
+            member.id != first && member.capabilities.as_ref().is_none_or(|host| !host.qemu.is_empty())
         });
         let mut from = first;
-        for to in Vec::from_iter(others.map(|node| node.id).chain([first])) {
+        for to in Vec::from_iter(others.map(|member| member.id).chain([first])) {
             if from == to {
                 continue;
             }
             let way = format!("{} to {}", map.host_name(from), map.host_name(to));
             let map = self.begin(&format!("migrating from {way}")).await;
             let vendors = map
-                .host(from)
-                .zip(map.host(to))
+                .capabilities(from)
+                .zip(map.capabilities(to))
                 .filter(|(a, b)| a.kvm && b.kvm && a.cpu.vendor != b.cpu.vendor);
             let finding = if map.is_in_maintenance(to) {
                 Finding::new(Skipped, "the host is in maintenance", "repeat the test afterwards")
@@ -72,28 +72,28 @@ impl Test {
 
     /// Returns the temporary VM. Another VM may have taken its name, if an operator has deleted it.
     async fn vm(&self) -> Result<Growing<Vm>, Finding> {
-        let vm = self.node.newest_map().await.vm_named(&self.name()).filter(|vm| vm.is_temporary).cloned();
+        let vm = self.host.newest_map().await.vm_named(&self.name()).filter(|vm| vm.is_temporary).cloned();
         vm.ok_or_else(|| Finding::new(Failed, "somebody deleted the VM", "repeat the test"))
     }
 
     async fn finish(&self, task: Task) -> Result<(), Finding> {
-        self.node.end_of_task(TaskId(task.id)).await.map_or(Ok(()), |error| Err(Finding::failed(error)))
+        self.host.end_of_task(TaskId(task.id)).await.map_or(Ok(()), |error| Err(Finding::failed(error)))
     }
 
     /// Waits until the guest runs, and returns its host. A guest that had to be started again has failed.
-    async fn wait_until_running(&self) -> Result<NodeId, Finding> {
+    async fn wait_until_running(&self) -> Result<HostId, Finding> {
         loop {
             let name = self.vm().await?.name.clone();
-            let vm = self.node.show_vm(&self.node.services.map(), &name).await?;
-            match (vm.state, vm.node, &vm.ended) {
+            let vm = self.host.show_vm(&self.host.services.map(), &name).await?;
+            match (vm.state, vm.host, &vm.ended) {
                 (.., Some(ended)) => {
                     return Err(Finding::failed(format!(
                         "the guest has ended ({}): {}",
                         ended.cause, ended.reason
                     )));
                 }
-                (VmState::Running, Some(node), _) => return Ok(NodeId(node)),
-                (_, Some(node), _) if !self.node.services.map().is_responsive(NodeId(node)) => {
+                (VmState::Running, Some(host), _) => return Ok(HostId(host)),
+                (_, Some(host), _) if !self.host.services.map().is_responsive(HostId(host)) => {
                     return Err(Finding::silent());
                 }
                 _ if vm.is_blocked() || vm.state == VmState::Stopped => {
@@ -105,8 +105,8 @@ impl Test {
     }
 
     /// Returns the VM's host and CPU model once its guest loads a system.
-    async fn start(&self) -> Result<(NodeId, String), Finding> {
-        let map = self.node.services.map();
+    async fn start(&self) -> Result<(HostId, String), Finding> {
+        let map = self.host.services.map();
         let source = map.images.get(&self.guest.image).and_then(|image| map.volumes.get(&image.volume));
         let (memory, uefi) = (self.guest.memory, Some(self.guest.uefi));
         let request = CreateVm {
@@ -125,13 +125,13 @@ impl Test {
             interfaces: Some(Vec::new()),
             ..CreateVm::default()
         };
-        self.finish(self.node.clone().create_vm(request, Some(self.task)).await?).await?;
+        self.finish(self.host.clone().create_vm(request, Some(self.task)).await?).await?;
         let deadline = Instant::now() + BOOT_TIMEOUT;
         loop {
-            let (node, vm) = (self.wait_until_running().await?, self.vm().await?);
-            let counters = self.counters([node].into(), vm.spec.volumes().next()).await;
+            let (host, vm) = (self.wait_until_running().await?, self.vm().await?);
+            let counters = self.counters([host].into(), vm.spec.volumes().next()).await;
             if counters.values().any(|it| it.read_bytes >= BOOT_BYTES) {
-                return Ok((node, vm.cpu.name().into()));
+                return Ok((host, vm.cpu.name().into()));
             } else if Instant::now() >= deadline {
                 return Err(Finding::new(
                     Failed,
@@ -143,11 +143,11 @@ impl Test {
         }
     }
 
-    async fn migrate(&self, to: NodeId) -> Result<Finding, Finding> {
-        let (began, request) = (Instant::now(), MigrateVm { node: Some(to.to_string()) });
+    async fn migrate(&self, to: HostId) -> Result<Finding, Finding> {
+        let (began, request) = (Instant::now(), MigrateVm { host: Some(to.to_string()) });
         // The request's own hint is about the options of `vm migrate`.
         let task = self
-            .node
+            .host
             .migrate(&self.vm().await?.name, request)
             .await
             .map_err(|error| Finding::failed(error.message))?;
@@ -160,19 +160,19 @@ impl Test {
 
     /// Takes a snapshot of the running VM, changes its empty second disk, and checks that a rollback undoes that.
     async fn roll_back(&self) -> Result<Finding, Finding> {
-        let (vm, node) = (self.vm().await?, &self.node);
+        let (vm, host) = (self.vm().await?, &self.host);
         let own = vm.spec.disks.iter().find(|disk| disk.slot == 1 && !disk.outlives_vm);
         let disk = own.ok_or_else(|| Finding::failed("somebody removed the VM's second disk"))?.volume;
         let snapshot = CreateSnapshot { name: Some(SNAPSHOT.into()), description: None };
-        node.clone().create_snapshot(SubjectType::Vm, vm.name.clone(), snapshot).await?;
-        node.act(vm.name.clone(), VmAction::Stop).await?;
-        node.wait_for_exit(vm.id, "stopped by the test").await?;
-        write_test_data(&node.services, &[disk]).await?;
-        let was_written = has_test_data(&node.services, disk).await?;
+        host.clone().create_snapshot(SubjectType::Vm, vm.name.clone(), snapshot).await?;
+        host.act(vm.name.clone(), VmAction::Stop).await?;
+        host.wait_for_exit(vm.id, "stopped by the test").await?;
+        write_test_data(&host.services, &[disk]).await?;
+        let was_written = has_test_data(&host.services, disk).await?;
         // The sessions of the test itself may not have ended yet, and no other client needs these disks.
         let request = Rollback { force: true, ..Rollback::default() };
-        self.finish(node.begin_rollback(Subject::Vm(vm.id), SNAPSHOT, request).await?).await?;
-        match was_written && !has_test_data(&node.services, disk).await? {
+        self.finish(host.begin_rollback(Subject::Vm(vm.id), SNAPSHOT, request).await?).await?;
+        match was_written && !has_test_data(&host.services, disk).await? {
             true => Ok(Finding::ok("the disk returned to its snapshot")),
             false => Err(Finding::new(
                 Failed,

@@ -4,13 +4,13 @@ use super::{Finding, POLL_INTERVAL, Test, in_time};
 use holdfast_alarm::{Code, Problem};
 use holdfast_api::cluster_test::Verdict::{Failed, Skipped, Warning};
 use holdfast_api::network_check::NetworkState;
-use holdfast_cluster::{ClusterMap, Command, CommandResult, Disk, DiskState, NewDisk, Node, TaskCommand};
+use holdfast_cluster::{ClusterMap, Command, CommandResult, Disk, DiskState, Host, NewDisk, TaskCommand};
+use holdfast_control::host_requests::{HostAnswer, HostRequest};
 use holdfast_control::measurements::{self, Counters, LINK_TIMEOUT, Link};
 use holdfast_control::network_check::fetch_table;
-use holdfast_control::node_requests::{NodeAnswer, NodeRequest};
 use holdfast_control::rejection::unexpected_result;
 use holdfast_control::{alarms, unix_seconds};
-use holdfast_types::{EXTENT_BYTES, NodeId, VolumeId};
+use holdfast_types::{EXTENT_BYTES, HostId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -30,24 +30,25 @@ const NETWORK_WAIT: Duration = Duration::from_secs(45);
 impl Test {
     pub(super) async fn check_hosts(&mut self) {
         let map = self.begin("checking KVM and the clocks").await;
-        let hosts = alarms::ask_hosts(&self.node.services, &map).await.answered;
+        let hosts = alarms::ask_hosts(&self.host.services, &map).await.answered;
         let mut problems =
             holdfast_health::host_problems(&Vec::from_iter(hosts.values().cloned()), unix_seconds());
         problems.extend(holdfast_health::unfit_hosts(&map));
-        let problem = |node: &Node, codes: &[Code]| {
-            problems.iter().find(|it| codes.contains(&it.code) && it.subject.nodes().eq([node.id]))
+        let problem = |member: &Host, codes: &[Code]| {
+            problems.iter().find(|it| codes.contains(&it.code) && it.subject.hosts().eq([member.id]))
         };
-        for node in map.members() {
-            let found = problem(node, &[Code::HostUnusable, Code::HostWithoutKvm, Code::CpuBelowBaseline]);
+        for member in map.members() {
+            let found = problem(member, &[Code::HostUnusable, Code::HostWithoutKvm, Code::CpuBelowBaseline]);
             self.add(
                 "kvm",
-                &node.name,
-                if hosts.contains_key(&node.id) { judge_kvm(node, found) } else { Finding::silent() },
+                &member.name,
+                if hosts.contains_key(&member.id) { judge_kvm(member, found) } else { Finding::silent() },
             );
         }
-        for node in map.members() {
+        for member in map.members() {
             let finding =
-                match (hosts.get(&node.id), problem(node, &[Code::ClockSkew, Code::ClockUnsynchronised])) {
+                match (hosts.get(&member.id), problem(member, &[Code::ClockSkew, Code::ClockUnsynchronised]))
+                {
                     (None, _) => Finding::silent(),
                     (_, Some(problem)) => Finding::of_problem(
                         if problem.code == Code::ClockSkew { Failed } else { Warning },
@@ -55,48 +56,48 @@ impl Test {
                     ),
                     (Some(host), None) => Finding::ok(format!("{:+} ms", host.clock_ms)),
                 };
-            self.add("clock", &node.name, finding);
+            self.add("clock", &member.name, finding);
         }
     }
 
     pub(super) async fn counters(
         &self,
-        nodes: BTreeSet<NodeId>,
+        hosts: BTreeSet<HostId>,
         volume: Option<VolumeId>,
-    ) -> BTreeMap<NodeId, Counters> {
-        let read = |_, answer| if let NodeAnswer::Counters(counters) = answer { counters } else { None };
-        let services = &self.node.services;
+    ) -> BTreeMap<HostId, Counters> {
+        let read = |_, answer| if let HostAnswer::Counters(counters) = answer { counters } else { None };
+        let services = &self.host.services;
         services
             .peers
-            .ask_nodes(&services.map(), nodes, COUNTERS_TIMEOUT, |_| NodeRequest::Counters { volume }, read)
+            .ask_hosts(&services.map(), hosts, COUNTERS_TIMEOUT, |_| HostRequest::Counters { volume }, read)
             .await
             .answered
     }
 
     pub(super) async fn check_disks(&mut self) {
         let map = self.begin("measuring the disks").await;
-        let nodes = BTreeSet::from_iter(map.members().map(|node| node.id));
-        let before = self.counters(nodes.clone(), None).await;
+        let hosts = BTreeSet::from_iter(map.members().map(|host| host.id));
+        let before = self.counters(hosts.clone(), None).await;
         for pool in map.pools.keys() {
             if let Err(finding) = in_time(self.write_to_pool(&map, pool)).await {
                 self.add("disk", &format!("pool {pool}"), finding);
             }
         }
-        let after = self.counters(nodes, None).await;
+        let after = self.counters(hosts, None).await;
         let mut disks = Vec::from_iter(map.disks.values());
-        disks.sort_by_key(|disk| (disk.node, &disk.path));
+        disks.sort_by_key(|disk| (disk.host, &disk.path));
         for disk in disks {
-            let of = |all: &BTreeMap<NodeId, Counters>| {
-                all.get(&disk.node)?.flushes.get(&disk.id.to_string()).copied()
+            let of = |all: &BTreeMap<HostId, Counters>| {
+                all.get(&disk.host)?.flushes.get(&disk.id.to_string()).copied()
             };
             let mean = |(then, now): ((u64, u64), (u64, u64))| {
                 now.1.checked_sub(then.1)?.checked_div(now.0.checked_sub(then.0)?)
             };
-            let finding = match after.contains_key(&disk.node) {
+            let finding = match after.contains_key(&disk.host) {
                 true => judge_disk(&map, disk, of(&before).zip(of(&after)).and_then(mean)),
                 false => Finding::silent(),
             };
-            self.add("disk", &format!("{} {}", map.host_name(disk.node), disk.path), finding);
+            self.add("disk", &format!("{} {}", map.host_name(disk.host), disk.path), finding);
         }
     }
 
@@ -110,11 +111,11 @@ impl Test {
                 NewDisk { name, size: EXTENT_BYTES as u64, copies, pool: pool.into(), ..NewDisk::default() }
                     .into();
             let created = self
-                .node
+                .host
                 .propose(Command::Task(TaskCommand::CreateVolume { task: self.task, volume }))
                 .await?;
             let CommandResult::Volume(volume) = created else { return Err(unexpected_result().into()) };
-            let (map, before) = (self.node.newest_map().await, left.len());
+            let (map, before) = (self.host.newest_map().await, left.len());
             left.retain(|disk| {
                 map.segments_of(volume).all(|it| it.members.iter().all(|copy| copy.disk != disk.id))
             });
@@ -123,24 +124,24 @@ impl Test {
                 break;
             }
         }
-        Ok(measurements::write_test_data(&self.node.services, &volumes).await?)
+        Ok(measurements::write_test_data(&self.host.services, &volumes).await?)
     }
 
     /// Measures a ring of links, one at a time, so that each host sends once and receives once.
     pub(super) async fn check_links(&mut self) {
         let map = self.begin("measuring the links").await;
-        let nodes = Vec::from_iter(map.members().filter(|node| node.state.is_responsive()));
-        if nodes.len() < 2 {
+        let hosts = Vec::from_iter(map.members().filter(|host| host.state.is_responsive()));
+        if hosts.len() < 2 {
             return;
         }
-        for (from, to) in nodes.iter().zip(nodes.iter().cycle().skip(1)) {
-            let read = |_, answer| if let NodeAnswer::Link(link) = answer { Some(link) } else { None };
-            let request = |_| NodeRequest::MeasureLink { to: to.id };
+        for (from, to) in hosts.iter().zip(hosts.iter().cycle().skip(1)) {
+            let read = |_, answer| if let HostAnswer::Link(link) = answer { Some(link) } else { None };
+            let request = |_| HostRequest::MeasureLink { to: to.id };
             let mut asked = self
-                .node
+                .host
                 .services
                 .peers
-                .ask_nodes(&map, [from.id].into(), 2 * LINK_TIMEOUT, request, read)
+                .ask_hosts(&map, [from.id].into(), 2 * LINK_TIMEOUT, request, read)
                 .await;
             let finding = match asked.answered.remove(&from.id) {
                 Some(Ok(link)) => judge_link(link),
@@ -156,7 +157,7 @@ impl Test {
     async fn check_networks(&mut self) {
         let deadline = Instant::now() + NETWORK_WAIT;
         let check = loop {
-            let check = fetch_table(&self.node.services)
+            let check = fetch_table(&self.host.services)
                 .await
                 .filter(|check| check.round > 0 && !check.has(NetworkState::Checking));
             if check.is_some() || Instant::now() >= deadline {
@@ -186,21 +187,21 @@ fn disks_for_new_data<'a>(map: &'a ClusterMap, pool: &str) -> impl Iterator<Item
         disk.pool == pool
             && disk.state == DiskState::Ok
             && !disk.is_evacuating
-            && map.is_responsive(disk.node)
+            && map.is_responsive(disk.host)
     })
 }
 
 /// Returns the usual number of copies, or as many as the pool can take now.
 pub(super) fn copies_in(map: &ClusterMap, pool: &str) -> u8 {
-    let hosts = BTreeSet::from_iter(disks_for_new_data(map, pool).map(|disk| disk.node)).len();
+    let hosts = BTreeSet::from_iter(disks_for_new_data(map, pool).map(|disk| disk.host)).len();
     hosts.clamp(1, holdfast_control::volume_defaults::default_copies(map).into()) as u8
 }
 
-fn judge_kvm(node: &Node, problem: Option<&Problem>) -> Finding {
-    match (&node.capabilities, problem) {
+fn judge_kvm(host_id: &Host, problem: Option<&Problem>) -> Finding {
+    match (&host_id.capabilities, problem) {
         (_, Some(problem)) => Finding::of_problem(Failed, problem),
         (None, _) => {
-            Finding::new(Failed, "the node is still preparing its disks", "repeat the test in a minute")
+            Finding::new(Failed, "the host is still preparing its disks", "repeat the test in a minute")
         }
         (Some(host), _) if host.qemu.is_empty() => Finding::new(
             Skipped,

@@ -35,8 +35,8 @@ const SAFE_HOSTS: usize = 3;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&TEST_CLUSTER, |ask| ask.node.test_cluster(ask.body))
-        .on(&CLUSTER_TEST, |ask| ask.node.last_cluster_test())
+        .on(&TEST_CLUSTER, |ask| ask.host.test_cluster(ask.body))
+        .on(&CLUSTER_TEST, |ask| ask.host.last_cluster_test())
 }
 
 impl Context {
@@ -66,8 +66,8 @@ impl Context {
         while let Ok(Some((task, who, guest))) =
             maps.wait_for(|map| own_test(map).is_some()).await.map(|map| own_test(&map))
         {
-            let node = self.with_caller(Caller { who, role: Role::Admin, ..Caller::default() });
-            Test { node, task, guest, rows: Vec::new(), reported: Vec::new() }.run().await;
+            let host = self.with_caller(Caller { who, role: Role::Admin, ..Caller::default() });
+            Test { host, task, guest, rows: Vec::new(), reported: Vec::new() }.run().await;
             self.end_of_task(task).await;
         }
     }
@@ -84,7 +84,7 @@ impl Context {
             let map = self.services.map();
             let hosts = std::cell::LazyCell::new(|| HostIndex::new(&map));
             let vms = map.vms.values().filter(|vm| vm.wanted == DesiredState::Running && !vm.is_temporary);
-            let vms = vms.filter(|vm| vm.run.is_none_or(|run| !map.is_responsive(run.node)));
+            let vms = vms.filter(|vm| vm.run.is_none_or(|run| !map.is_responsive(run.host)));
             let vms =
                 vms.filter(|vm| matches!(hosts.place(vm, unix_seconds()), Err(PendingReason::NoHost { .. })));
             BTreeSet::from_iter(vms.map(|vm| vm.name.clone()))
@@ -160,7 +160,7 @@ async fn in_time<T>(step: impl Future<Output = Result<T, Finding>>) -> Result<T,
 
 /// A running test.
 struct Test {
-    node: Context,
+    host: Context,
     task: TaskId,
     guest: TestGuest,
     rows: Vec<TestRow>,
@@ -170,7 +170,7 @@ struct Test {
 
 impl Test {
     async fn run(mut self) {
-        let (node, task) = (self.node.clone(), self.task);
+        let (host, task) = (self.host.clone(), self.task);
         let steps = async {
             self.check_hosts().await;
             self.check_disks().await;
@@ -180,15 +180,15 @@ impl Test {
             self.check_health().await;
         };
         let error = tokio::select! {
-            _ = node.end_of_task(task) => return,
-            name = node.vm_without_memory() => Some(format!("it has made room for virtual machine {name}")),
+            _ = host.end_of_task(task) => return,
+            name = host.vm_without_memory() => Some(format!("it has made room for virtual machine {name}")),
             () = Box::pin(steps) => None,
         };
         let done = match error {
             None => TaskCommand::Done { task, result: encode(None, self.rows), now: unix_seconds() },
             error => TaskCommand::End { task, error, now: unix_seconds() },
         };
-        if let Err(error) = node.services.propose_until_done(Command::Task(done)).await {
+        if let Err(error) = host.services.propose_until_done(Command::Task(done)).await {
             tracing::warn!(%error, task = task.0, "cannot report a finished test to the control plane");
         }
     }
@@ -197,8 +197,8 @@ impl Test {
     async fn begin(&self, step: &str) -> Arc<ClusterMap> {
         let result = encode(Some(step.into()), self.rows.clone());
         // The next report repeats these results.
-        let _ = self.node.propose(Command::Task(TaskCommand::Report { task: self.task, result })).await;
-        self.node.newest_map().await
+        let _ = self.host.propose(Command::Task(TaskCommand::Report { task: self.task, result })).await;
+        self.host.newest_map().await
     }
 
     fn add(&mut self, check: &str, subject: &str, Finding { verdict, result, advice, problem }: Finding) {
@@ -223,8 +223,8 @@ impl Test {
             );
         }
         for target in targets {
-            let sent = self.node.clone().test_alarm_target(target.clone()).await;
-            let host = map.host_name(self.node.services.node);
+            let sent = self.host.clone().test_alarm_target(target.clone()).await;
+            let host = map.host_name(self.host.services.host);
             self.add(
                 "notification",
                 target,
@@ -236,7 +236,7 @@ impl Test {
     /// Adds the cluster's problems that have no row yet.
     async fn check_health(&mut self) {
         let hosts = self.begin("checking the health").await.members().count();
-        let problems = match self.node.clone().status().await {
+        let problems = match self.host.clone().status().await {
             Ok(status) => status.whole.problems,
             Err(error) => return self.add("health", "cluster", error.into()),
         };

@@ -1,0 +1,126 @@
+//! The commands for hosts.
+
+use super::leases;
+use crate::access::apply::tokens;
+use crate::apply::{Outcome, set};
+use crate::segments::apply::lost;
+use crate::{ClusterMap, HostCapabilities, HostService, TokenHash, hosts};
+use alloc::string::String;
+use holdfast_alarm::{GuardSummary, WitnessReport};
+use holdfast_types::{Growing, HostId, KeyHash, ProcessIncarnation, UnixSeconds};
+use serde::{Deserialize, Serialize};
+
+/// A host to be admitted to the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewHost {
+    pub name: String,
+    pub address: String,
+    pub key: KeyHash,
+}
+
+/// A change to hosts. The order of variants is part of the log format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HostCommand {
+    /// Admits a host without a token. A retry with the same name, address and key gets the same host. Returns
+    /// `Host`.
+    Add(NewHost),
+    /// Admits a host with a join token. Until the host first starts, a retry with the same name and address
+    /// gets the same host. A retried join may present a new key. Returns `Host`.
+    Join { hash: TokenHash, now: UnixSeconds, host: NewHost },
+    /// Registers a new daemon incarnation. A retry with the same nonce gets the same incarnation. Returns
+    /// `Incarnation`.
+    Started { host: HostId, boot_nonce: u64, address: String },
+    /// Assigns a new incarnation to a host's gateway after the previous one was fenced. Returns
+    /// `Incarnation`.
+    GatewayRenewed { host: HostId, incarnation: ProcessIncarnation },
+    /// Reports that this daemon incarnation is unresponsive or is about to exit.
+    Down { host: HostId, incarnation: ProcessIncarnation },
+    /// Reports that this daemon incarnation responds again.
+    Up { host: HostId, incarnation: ProcessIncarnation },
+    /// Reports that this daemon incarnation is shutting down.
+    Stopping { host: HostId, incarnation: ProcessIncarnation },
+    /// Records the leader's verdict on this daemon incarnation.
+    SetService { host: HostId, incarnation: ProcessIncarnation, service: HostService },
+    /// Reports a host's capabilities for running VMs.
+    SetCapabilities { host: HostId, facts: Growing<HostCapabilities> },
+    /// Changes a host's name. Everything else refers to a host by its ID.
+    Rename { host: HostId, name: String },
+    /// Puts a host into a failure domain. `None` takes it out.
+    SetFailureDomain { host: HostId, name: Option<String> },
+    /// Turns maintenance mode on or off. A host in maintenance should run no VMs.
+    SetMaintenance { host: HostId, on: bool, now: UnixSeconds },
+    /// Replaces the summary of a host's guard.
+    ReportGuard { host: HostId, summary: Growing<GuardSummary> },
+    /// Replaces a host's report as a witness of other hosts.
+    ReportWitness { host: HostId, report: Growing<WitnessReport> },
+    /// Declares a host permanently lost and marks its disks as failed. Fails while the host responds. Without
+    /// `accept_loss`, also fails if a segment would keep too few in-sync copies. A retry succeeds.
+    Lost { host: HostId, accept_loss: bool },
+    /// Removes a host permanently. Fails while the host responds or its disks hold copies. A retry succeeds.
+    Remove { host: HostId },
+    /// Revokes a host's key, whether it responds or not, and fails its disks as `Lost` does. Also revokes every token
+    /// that can change the cluster. A retry succeeds.
+    Expel { host: HostId, accept_loss: bool, now: UnixSeconds },
+    /// Reports that the host's watchdog has no longer leases than this version of the map allows.
+    ConfirmLeases { host: HostId, map_version: u64 },
+    /// Records an operator's word that the host is off, so that its VMs need not wait. Fails while the host responds.
+    ConfirmOff { host: HostId },
+    /// Lets the host's resets so far count no more.
+    EndQuarantine { host: HostId },
+    /// Sets the CPU baselines to the best that all hosts can run now.
+    UpdateCpuBaselines,
+}
+
+impl HostCommand {
+    pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
+        match self {
+            Self::Add(host_id) => hosts::add(map, host_id),
+            Self::Join { hash, now, host: host_id } => tokens::spend(map, hash, now, host_id),
+            Self::Started { host: host_id, boot_nonce, address } => {
+                leases::shortening(map, .., ClusterMap::allows_endless_lease, |map| {
+                    hosts::started(map, host_id, boot_nonce, address)
+                })
+            }
+            Self::GatewayRenewed { host: host_id, incarnation } => {
+                hosts::gateway_renewed(map, host_id, incarnation)
+            }
+            Self::Down { host: host_id, incarnation } => hosts::down(map, host_id, incarnation),
+            Self::Up { host: host_id, incarnation } => hosts::up(map, host_id, incarnation),
+            Self::Stopping { host: host_id, incarnation } => hosts::stopping(map, host_id, incarnation),
+            Self::SetService { host: host_id, incarnation, service } => {
+                hosts::set_service(map, host_id, incarnation, service)
+            }
+            Self::SetCapabilities { host: host_id, facts } => {
+                set(&mut hosts::find(map, host_id)?.capabilities, Some(facts))
+            }
+            Self::Rename { host: host_id, name } => hosts::rename(map, host_id, name),
+            Self::SetFailureDomain { host: host_id, name } => hosts::set_failure_domain(map, host_id, name),
+            Self::SetMaintenance { host: host_id, on, now } => hosts::maintain(map, host_id, on, now),
+            Self::ReportGuard { host: host_id, summary } => {
+                set(&mut hosts::find(map, host_id)?.guard, Some(summary))
+            }
+            Self::ReportWitness { host: host_id, report } => {
+                set(&mut hosts::find(map, host_id)?.witness, report)
+            }
+            Self::Lost { host: host_id, accept_loss } => {
+                leases::shortening(map, .., leases::may_run_on, |map| lost::host(map, host_id, accept_loss))
+            }
+            Self::Expel { host: host_id, accept_loss, now } => {
+                leases::shortening(map, .., leases::may_run_on, |map| {
+                    hosts::expel::expel(map, host_id, accept_loss, now)
+                })
+            }
+            Self::ConfirmLeases { host: host_id, map_version } => leases::confirm(map, host_id, map_version),
+            Self::ConfirmOff { host: host_id } => leases::confirm_off(map, host_id),
+            Self::EndQuarantine { host: host_id } => {
+                let resets = map.capabilities(host_id).map(|host| host.resets.clone()).unwrap_or_default();
+                set(&mut hosts::find(map, host_id)?.forgiven_resets, resets)
+            }
+            Self::UpdateCpuBaselines => {
+                let common = map.common_cpus();
+                set(&mut map.cpu_baselines, common)
+            }
+            Self::Remove { host: host_id } => hosts::remove(map, host_id),
+        }
+    }
+}

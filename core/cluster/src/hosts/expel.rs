@@ -1,0 +1,54 @@
+//! Expels a host whose host may be in an intruder's hands (docs/decisions/0083).
+
+use crate::apply::{Changed, Outcome};
+use crate::segments::apply::lost::declare_lost;
+use crate::{
+    ApiToken, ClusterMap, CommandError, HostService, Role, SingleResult, TokenHash, UnixSeconds, hosts,
+};
+use alloc::{format, string::String};
+use holdfast_types::HostId;
+
+impl TokenHash {
+    /// The hash of a revoked token. No known secret has it.
+    pub const REVOKED: Self = Self([0; 32]);
+}
+
+impl ApiToken {
+    /// Returns true if an expulsion revokes this token. Viewers keep theirs, so that monitoring goes on.
+    pub fn ends_with_expulsion(&self) -> bool {
+        self.role != Role::Viewer && self.hash != TokenHash::REVOKED
+    }
+}
+
+pub(crate) fn expel(map: &mut ClusterMap, host: HostId, accept_loss: bool, now: UnixSeconds) -> Outcome {
+    if map.is_former_member(host) {
+        return Ok((SingleResult::Done, Changed::No));
+    }
+    let incarnation = hosts::find(map, host)?.incarnation;
+    let disks = map.disks_of(host).map(|disk| disk.id).collect();
+    declare_lost(map, &disks, accept_loss)?;
+    hosts::down(map, host, incarnation)?;
+    let entry = hosts::find(map, host)?;
+    (entry.is_expelled, entry.maintenance_since, entry.service) = (true, None, HostService::default());
+    // This command may still reach the expelled host, so the new admin token needs a later one.
+    map.admin_token = Some(TokenHash::REVOKED);
+    map.tokens.clear();
+    // The entries stay, because they may show what the intruder did.
+    for token in map.api_tokens.values_mut().filter(|token| token.ends_with_expulsion()) {
+        let token = token.make_mut();
+        (token.hash, token.expires) = (TokenHash::REVOKED, Some(token.expires.map_or(now, |at| at.min(now))));
+    }
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+/// Refuses a command of an expelled host, which may have been on its way during the expulsion.
+pub(crate) fn check_not_expelled(map: &ClusterMap, host: HostId) -> Result<(), CommandError> {
+    if map.is_expelled(host) { Err(CommandError::HostExpelled(host)) } else { Ok(()) }
+}
+
+/// Returns the expelled host that has `name`, and the name that it takes when a new host joins under the old one.
+pub(crate) fn yielding_name(map: &ClusterMap, name: &str) -> Option<(HostId, String)> {
+    let host = map.host_named(name).filter(|host| host.is_expelled)?.id;
+    let other = format!("expelled-{host}");
+    map.host_named(&other).is_none().then_some((host, other))
+}

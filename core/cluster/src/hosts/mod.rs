@@ -1,0 +1,11 @@
+//! Hosts: their life cycle, and the reports of their hosts.
+
+pub(crate) mod apply;
+pub(crate) mod command;
+pub(crate) mod cpu;
+pub(crate) mod expel;
+pub(crate) mod leases;
+pub(crate) mod record;
+pub(crate) mod service;
+
+pub(crate) use apply::*;

@@ -1,0 +1,265 @@
+//! An index of the hosts and their free memory, from which VMs are placed.
+//!
+//! Building the index reads every VM once. Build it once per map, never once per VM or host. A plan records
+//! its own placements in the index, so that later VMs see the remaining memory.
+
+use crate::migration::has_hardware;
+use crate::network_faults::NetworkFaults;
+use crate::vms::{PendingReason, restart_delay};
+use alloc::vec;
+use alloc::vec::Vec;
+use holdfast_cluster::{ClusterMap, HostCapabilities, HostState, UnixSeconds, Vm, VmExitKind};
+use holdfast_types::HostId;
+
+/// Share of a host's memory that is left to its kernel, its daemon and its other programs.
+pub const HOST_RESERVE_PER_CENT: u64 = 10;
+/// The least memory that is left to a host, unless that is more than half of its memory.
+const MIN_HOST_RESERVE_MIB: u64 = 2048;
+/// Memory of a QEMU process besides its guest's. Page tables and similar structures add 1 % of the guest's memory.
+const QEMU_MIB: u64 = 128;
+
+/// The hosts of one cluster map.
+#[derive(Clone, Debug)]
+pub struct HostIndex<'a> {
+    pub(crate) map: &'a ClusterMap,
+    /// The hosts, ordered by host ID.
+    hosts: Vec<HostLoad<'a>>,
+    /// A host that counts as down, whatever the map says.
+    failed: Option<HostId>,
+    /// True if some host has KVM. Hosts without it then start no VMs.
+    requires_kvm: bool,
+    pub(crate) network_faults: NetworkFaults<'a>,
+}
+
+/// A host and the memory that its VMs use.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HostLoad<'a> {
+    pub host: HostId,
+    pub capabilities: &'a HostCapabilities,
+    /// True if the host is up and not in maintenance.
+    is_available: bool,
+    is_quarantined: bool,
+    meets_cpu_baseline: bool,
+    /// Memory of the VMs that run on this host or are migrating to it.
+    assigned_mib: u64,
+}
+
+impl HostLoad<'_> {
+    pub fn free_mib(&self) -> u64 {
+        usable_mib(self.capabilities).saturating_sub(self.assigned_mib)
+    }
+}
+
+impl<'a> HostIndex<'a> {
+    pub fn new(map: &'a ClusterMap) -> Self {
+        let mut index = Self {
+            map,
+            hosts: Vec::new(),
+            failed: None,
+            requires_kvm: has_kvm(map),
+            network_faults: NetworkFaults::new(map),
+        };
+        let hosts = map.all_capabilities().map(|(host, capabilities)| HostLoad {
+            host: *host,
+            capabilities,
+            is_available: index.is_available(*host),
+            is_quarantined: map.quarantine_reason(*host).is_some(),
+            meets_cpu_baseline: map.meets_cpu_baseline(&capabilities.cpu).is_ok(),
+            assigned_mib: 0,
+        });
+        index.hosts = hosts.collect();
+        for vm in map.real_vms() {
+            vm.hosts().for_each(|host| index.assign(host, vm.spec.settings.memory_mib()));
+        }
+        index
+    }
+
+    /// Chooses a host for a VM that has no live process, or returns the reason why the VM is pending.
+    pub fn place(&self, vm: &Vm, clock: UnixSeconds) -> Result<HostId, PendingReason> {
+        if let Some(task) = vm.creation_task {
+            return Err(PendingReason::Task(task));
+        }
+        if let Some(rollback) = self.map.rollback_of(vm) {
+            return Err(PendingReason::Rollback(rollback.task));
+        }
+        if let Some(delay) = restart_delay(vm, clock) {
+            return Err(delay);
+        }
+        let home = vm.run.map(|run| run.host).or(vm.ended.as_ref().map(|ended| ended.host));
+        // Without high availability, a VM starts only on its previous host, unless that host has left the cluster.
+        if let Some(home) =
+            home.filter(|home| !vm.spec.settings.high_availability && !self.map.is_former_member(*home))
+        {
+            let missing = || self.host(home).and_then(|host| self.obstacle_to_start(vm, host));
+            return match self.map.is_in_maintenance(home) {
+                true => Err(PendingReason::Maintenance(home)),
+                false if self.is_available(home) => missing().map_or(Ok(home), Err),
+                false => Err(PendingReason::HostDown(home)),
+            };
+        }
+        let refused =
+            vm.ended.as_ref().filter(|ended| ended.ending == VmExitKind::Refused).map(|ended| ended.host);
+        let needed_mib = needed_mib(vm.memory_at_start());
+        let is_eligible = |host: &HostLoad| self.obstacle_to_start(vm, host).is_none();
+        let roomy = self.usable().filter(|host| host.free_mib() >= needed_mib);
+        self.best(vm, roomy, refused, is_eligible).ok_or_else(|| self.why_no_host(vm))
+    }
+
+    /// Returns the best of the `candidates` that is eligible. Avoids the host on which the last start was
+    /// `refused`. Then prefers a sound network, a host that is not quarantined, one that runs the CPU baseline, the most
+    /// copies of the VM's disks, and the most free memory.
+    pub(crate) fn best<'b>(
+        &self,
+        vm: &Vm,
+        candidates: impl Iterator<Item = &'b HostLoad<'b>>,
+        refused: Option<HostId>,
+        is_eligible: impl Fn(&HostLoad) -> bool,
+    ) -> Option<HostId> {
+        let mut copies = None;
+        let mut best = None;
+        let network = self.network_faults.ranking(self.map, vm);
+        for host in candidates {
+            let copies = copies.get_or_insert_with(|| self.copies_by_host(vm))[usize::from(host.host.0)];
+            let rank = Some((
+                Some(host.host) != refused,
+                network(host.host),
+                !host.is_quarantined,
+                host.meets_cpu_baseline,
+                copies,
+                host.free_mib(),
+                host.host,
+            ));
+            // Eligibility is the expensive check, so only a host that would win gets it.
+            if rank > best && is_eligible(host) {
+                best = rank;
+            }
+        }
+        best.map(|(.., host_id)| host_id)
+    }
+
+    pub(crate) fn why_no_host(&self, vm: &Vm) -> PendingReason {
+        let missing = || self.usable().map(|host| self.obstacle_to_start(vm, host));
+        let first_missing = missing().flatten().next();
+        let requirement = first_missing.as_ref().map(|missing| match missing {
+            PendingReason::Uefi { .. } => "UEFI",
+            PendingReason::NoKvm { .. } => "KVM",
+            PendingReason::OldQemu { .. } => "its virtual hardware",
+            PendingReason::CpuModel { .. } => "its CPU model",
+            _ => "its networks",
+        });
+        if let Some(requirement) = first_missing.filter(|_| missing().all(|missing| missing.is_some())) {
+            return requirement;
+        }
+        let first =
+            self.hosts.iter().find(|host| host.is_available).filter(|_| self.usable().next().is_none());
+        let lacks = first.map(|host| host.capabilities.lacks.clone());
+        PendingReason::NoHost { memory_mib: needed_mib(vm.memory_at_start()), requirement, lacks }
+    }
+
+    /// Returns the first reason, other than memory, why the VM cannot start on the host.
+    pub(crate) fn obstacle_to_start(&self, vm: &Vm, host: &HostLoad) -> Option<PendingReason> {
+        let host_id = host.host;
+        if self.requires_kvm && !host.capabilities.kvm {
+            return Some(PendingReason::NoKvm { host: host_id });
+        }
+        if let Some(needs) = vm.kept_hardware().filter(|kept| !has_hardware(host.capabilities, kept)) {
+            return Some(PendingReason::OldQemu { host: host_id, needs: needs.into() });
+        }
+        let model = &vm.settings_at_start().cpu;
+        if !host.capabilities.cpu.offers(model) {
+            return Some(PendingReason::CpuModel { host: host_id, model: model.clone() });
+        }
+        self.missing_requirement(vm, host)
+    }
+
+    /// Checks the host for the UEFI firmware and networks that the VM needs. Returns the first missing
+    /// requirement.
+    pub(crate) fn missing_requirement(&self, vm: &Vm, host: &HostLoad) -> Option<PendingReason> {
+        let (host_id, high_availability) = (host.host, vm.spec.settings.high_availability);
+        if (vm.spec.settings.uefi || vm.settings_at_start().uefi) && !host.capabilities.uefi {
+            return Some(PendingReason::Uefi { high_availability, host: host_id });
+        }
+        let mut networks = vm.spec.interfaces.iter().filter_map(|i| self.map.networks.get(&i.network));
+        networks.find_map(|network| {
+            let why = host.capabilities.lacks_network(network)?;
+            Some(PendingReason::Network { name: network.name.clone(), high_availability, host: host_id, why })
+        })
+    }
+
+    /// Counts the segments of the VM's disks that have a copy on each host. The result is indexed by host ID.
+    fn copies_by_host(&self, vm: &Vm) -> Vec<u32> {
+        let mut copies = vec![0; self.hosts.last().map_or(0, |last| usize::from(last.host.0) + 1)];
+        for disk in &vm.spec.disks {
+            self.map.segments.hosts_of_volume(disk.volume).for_each(|host| {
+                copies.get_mut(usize::from(host.0)).into_iter().for_each(|count| *count += 1);
+            });
+        }
+        copies
+    }
+
+    /// Records that the VM starts on `host`, which frees the memory of its earlier processes.
+    pub(crate) fn start(&mut self, vm: &Vm, host_id: HostId) {
+        for earlier in vm.hosts() {
+            if let Some(host) = self.host_mut(earlier) {
+                host.assigned_mib -= needed_mib(vm.spec.settings.memory_mib());
+            }
+        }
+        self.assign(host_id, vm.memory_at_start());
+    }
+
+    pub(crate) fn assign(&mut self, host_id: HostId, memory_mib: u32) {
+        if let Some(host) = self.host_mut(host_id) {
+            host.assigned_mib += needed_mib(memory_mib);
+        }
+    }
+
+    /// Returns the index as it would be if `host` were down.
+    pub(crate) fn without(&self, host_id: HostId) -> Self {
+        let mut index = Self { failed: Some(host_id), ..self.clone() };
+        index.host_mut(host_id).into_iter().for_each(|host| host.is_available = false);
+        index
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = &HostLoad<'a>> {
+        self.hosts.iter()
+    }
+
+    /// Returns the hosts that can start VMs now.
+    pub(crate) fn usable(&self) -> impl Iterator<Item = &HostLoad<'a>> {
+        self.all().filter(|host| host.is_available && host.capabilities.lacks.is_empty())
+    }
+
+    pub(crate) fn host(&self, host: HostId) -> Option<&HostLoad<'a>> {
+        self.hosts.get(self.position(host)?)
+    }
+
+    fn host_mut(&mut self, host: HostId) -> Option<&mut HostLoad<'a>> {
+        self.position(host).map(|at| &mut self.hosts[at])
+    }
+
+    fn position(&self, host_id: HostId) -> Option<usize> {
+        self.hosts.binary_search_by_key(&host_id, |host| host.host).ok()
+    }
+
+    fn is_available(&self, host: HostId) -> bool {
+        let is_up =
+            self.map.hosts.get(&host).is_some_and(|n| n.state == HostState::Up && n.service.fault.is_none());
+        is_up && self.failed != Some(host) && !self.map.is_in_maintenance(host)
+    }
+}
+
+/// Returns the total memory that VMs may use on the host.
+pub fn usable_mib(host: &HostCapabilities) -> u64 {
+    let total = u64::from(host.memory_mib);
+    total - (total * HOST_RESERVE_PER_CENT / 100).max(MIN_HOST_RESERVE_MIB.min(total / 2))
+}
+
+/// Returns the host memory that a guest of this size needs together with its QEMU.
+pub fn needed_mib(guest_mib: u32) -> u64 {
+    u64::from(guest_mib) + u64::from(guest_mib) / 100 + QEMU_MIB
+}
+
+/// Returns true if some host runs VMs with KVM.
+pub fn has_kvm(map: &ClusterMap) -> bool {
+    map.all_capabilities().any(|(_, host)| host.kvm && !host.qemu.is_empty())
+}

@@ -1,0 +1,112 @@
+//! Explains why a host was down, whether it is up again, and what its guard has found.
+
+use crate::answer::{Claim, Evidence, Explanation, Source, Verdict, format_utc};
+use crate::facts::{AccountFacts, HostNow, Record};
+use crate::fate::fate;
+use crate::outages;
+use alloc::format;
+
+/// Time span before a host's start, stop or failure that is searched for a failure detector event about that
+/// host.
+const LIVENESS_LOOKBACK_MS: u64 = 60_000;
+
+/// Returns the start of the outage at the asked time. Otherwise, returns the latest event in which the host went out or
+/// was expelled, or its daemon started or stopped.
+fn last<'a>(facts: &'a AccountFacts, host: &HostNow) -> Option<&'a Record> {
+    let (is_down, host) = (!host.is_up && facts.at_ms.is_none(), host.host);
+    let mut outages = outages::find(facts);
+    outages.retain(|outage| outage.host == host);
+    if let Some(outage) = outages.iter().find(|outage| facts.at_ms.is_some_and(|at| outage.covers(at))) {
+        return Some(outage.event);
+    }
+    facts.latest(|event| {
+        event.is_death_of(host) && (is_down || outages.iter().any(|outage| outage.covers(event.at_ms)))
+            || event.is_expulsion_of(host)
+            || event.is_start_of(host)
+            || event.is_stop_of(host)
+    })
+}
+
+pub(crate) fn incident_time(facts: &AccountFacts, host: &HostNow) -> Option<u64> {
+    last(facts, host).map(|event| event.at_ms)
+}
+
+pub(crate) fn account(facts: &AccountFacts, host: &HostNow) -> Explanation {
+    let mut account = match last(facts, host) {
+        Some(event) => outage(facts, host, event),
+        None => Explanation::nothing(&format!("host {}", facts.name(host.host))),
+    };
+    for (at_ms, text) in host.findings.iter().cloned() {
+        let claim = format!("The guard reports: {text}");
+        let evidence = Evidence {
+            host: host.host,
+            host_name: facts.name(host.host),
+            at_ms,
+            source: Source::Map,
+            text: "an open finding".into(),
+        };
+        account.timeline.push(Claim::new(claim, [evidence].into()));
+    }
+    match host.findings.len() {
+        0 => {}
+        1 => account.headline += " Its guard has an open finding.",
+        _ => account.headline += " Its guard has open findings.",
+    }
+    account
+}
+
+/// Explains the outage that `event` belongs to.
+pub(crate) fn outage(facts: &AccountFacts, host: &HostNow, event: &Record) -> Explanation {
+    let (number, name) = (host.host, facts.name(host.host));
+    let is_start = |event: &Record| event.is_start_of(number);
+    // Find the daemon start that ended the outage. A host can provide its records of a failure only once its
+    // daemon runs again.
+    let start = if is_start(event) { Some(event) } else { facts.after(event.at_ms, u64::MAX, is_start) };
+    let is_first = |start: &Record| {
+        facts.before(start.at_ms.saturating_sub(1), u64::MAX, |e| e.host == number).is_none()
+    };
+    if start.is_some_and(|start| start.at_ms == event.at_ms && is_first(start)) {
+        return Explanation {
+            verdict: Verdict::CauseFound,
+            headline: format!(
+                "Host {name} started at {}; there are no earlier records.",
+                format_utc(event.at_ms)
+            ),
+            at_ms: Some(event.at_ms),
+            timeline: [facts.claim(event)].into(),
+            ..Explanation::default()
+        };
+    }
+    let fate = fate(facts, number, event.at_ms);
+    let now = match start.and(facts.before(u64::MAX, u64::MAX, is_start)) {
+        Some(start) => format!("its daemon has been running since {}", format_utc(start.at_ms)),
+        None if host.is_up => "it is up now".into(),
+        None if facts.latest(|event| event.is_expulsion_of(number)).is_some() => {
+            "it can return only as a new host".into()
+        }
+        None if !facts.answers(number) && facts.return_ms(number, event.at_ms).is_some() => {
+            "it came back, but does not answer now".into()
+        }
+        None if !fate.is_known() && facts.is_minority_view() => {
+            format!(
+                "it is still down, or {} is itself cut off, so ask another host too",
+                facts.name(facts.asked.0)
+            )
+        }
+        None => "it is still down".into(),
+    };
+    let is_told = |other: &Record| other.liveness_of(number).is_some();
+    let lost = facts.before(event.at_ms, LIVENESS_LOOKBACK_MS, is_told);
+    let mut timeline = fate.claims.clone();
+    timeline.extend(lost.into_iter().chain([event]).chain(start).map(|event| facts.claim(event)));
+    Explanation {
+        verdict: if fate.is_known() { Verdict::CauseFound } else { Verdict::NothingConclusive },
+        headline: format!("Host {name} {}; {now}.", fate.text),
+        at_ms: Some(event.at_ms),
+        timeline,
+        causes: fate.claims,
+        contradictions: fate.contradictions,
+        missing_evidence: fate.missing,
+        ..Explanation::default()
+    }
+}

@@ -1,0 +1,268 @@
+//! The control thread. It runs the API, alarms and the VM agent, opens disks, and handles the engine's requests
+//! to the control plane.
+//!
+//! All tasks share one current-thread runtime. None of them is on the I/O path, and none proves this host alive
+//! (see [`holdfast_control::liveness`]). A slow task still delays new maps for the engine, and with them a takeover.
+
+use crate::stop;
+use anyhow::Context;
+use holdfast_cluster::{
+    AccessCommand, ClusterMap, Command, CommandResult, Format, NewHost, TokenHash, UnixSeconds,
+};
+use holdfast_consensus::{Director, DirectorConfig};
+use holdfast_control::config::{Bootstrap, BootstrapMode};
+use holdfast_control::data_thread::{forward_maps, handle_reports};
+use holdfast_control::disks::{add_first_disks, fresh_nonce, open_disks};
+use holdfast_control::host_requests::{self, work_for_peers};
+use holdfast_control::liveness::Liveness;
+use holdfast_control::liveness::probes::Probed;
+use holdfast_control::members::{self, renew_certificate};
+use holdfast_control::peers::OwnRequest;
+use holdfast_control::services::Services;
+use holdfast_control::{
+    Shared, admin, alarms, disk_reports, group, guard, network_check, proposals, recorder, refusals, scrub,
+    sessions, snapshots, usage, vms,
+};
+use holdfast_data::{Report, boot_time};
+use holdfast_director::{ACTIVATION_TIMEOUT, BALANCE_PAUSE, LeaderTimeouts};
+use holdfast_engine::Input;
+use holdfast_events::{HostEvent, MemberEvent};
+use holdfast_net::Listener;
+use holdfast_server::listen;
+use holdfast_types::ProcessIncarnation;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::sync::mpsc;
+
+/// Maximum number of director events queued for logging.
+const DIRECTOR_EVENTS: usize = 256;
+/// Maximum number of requests and connections from other hosts that wait for the control thread.
+const PEER_WORK_QUEUE: usize = 256;
+
+/// Starts all tasks of the control thread and runs until the host stops.
+pub async fn run(
+    services: Arc<Services>,
+    reports: mpsc::UnboundedReceiver<Report>,
+    own_requests: mpsc::Receiver<OwnRequest>,
+    listener: Listener,
+    liveness: Liveness,
+) -> anyhow::Result<()> {
+    let (record, to_record) = std::sync::mpsc::sync_channel(usage::QUEUE_LEN);
+    let _recorder = recorder::start(&services, to_record);
+    // Check for lost Raft state before accepting connections. After that, other hosts may readmit this host,
+    // which clears the flag.
+    let had_forgotten = services.control.has_lost_state();
+    let mut tasks = tokio::task::JoinSet::new();
+    let (work, to_do) = mpsc::channel(PEER_WORK_QUEUE);
+    tasks.spawn(liveness.clone().serve_peers(
+        listener,
+        services.control.clone(),
+        services.peers.heartbeats().clone(),
+        work,
+    ));
+    tasks.spawn(host_requests::answer_own(services.clone(), own_requests));
+    tasks.spawn(work_for_peers(services.clone(), to_do));
+    // The two unbounded channels below cannot grow without limit. Each segment owner has at most one proposal
+    // (grant or activation) in flight, and a host can free only the copies that it holds.
+    let (propose, to_propose) = mpsc::unbounded_channel();
+    tasks.spawn(proposals::run(services.shared(), to_propose));
+    let (free, to_free) = mpsc::unbounded_channel();
+    tasks.spawn(proposals::run_freed(services.shared(), to_free));
+    tasks.spawn(handle_reports(services.clone(), reports, propose, free));
+    tasks.spawn(forward_maps(services.shared()));
+    tasks.spawn(admin::sync_admin_token(services.clone()));
+    tasks.spawn(admin::sync_named_tokens(services.clone()));
+    tasks.spawn(holdfast_control::trust::run(services.clone()));
+    tasks.spawn(alarms::run(services.clone()));
+    tasks.spawn(holdfast_control::health::watch_clients(services.clone()));
+    tasks.spawn(guard::run(services.clone()));
+    tasks.spawn(network_check::run(services.clone()));
+    tasks.spawn(members::follow_map(services.shared()));
+    tasks.spawn(members::refresh_on_unknown_peer(services.shared()));
+    tasks.spawn(group::reconcile(services.shared()));
+    tasks.spawn(group::notice_removal(services.shared()));
+    tasks.spawn(group::report_reversions(services.shared()));
+    tasks.spawn(group::report_write_failures(services.shared()));
+    let control = services.control.clone();
+    tasks.spawn(async move {
+        control.follow_while_stalled().await;
+        Ok(())
+    });
+    tasks.spawn(renew_certificate(services.shared()));
+    tasks.spawn(disk_reports::report(services.clone()));
+    tasks.spawn(holdfast_control::smart::report(services.shared()));
+    tasks.spawn(usage::record(services.clone(), record));
+    tasks.spawn(refusals::report(services.shared()));
+    tasks.spawn(refusals::report_browsers(services.clone()));
+    tasks.spawn(services.events.clone().log_repeats());
+    tasks.spawn(services.events.clone().log_continuations());
+    tasks.spawn(scrub::run(services.clone()));
+    tasks.spawn(holdfast_control::backups::pictures::sweep_regularly(services.shared()));
+    tasks.spawn(snapshots::schedules::take_snapshots(services.shared()));
+    tasks.spawn(holdfast_control::backups::site::keep_described(services.clone()));
+    tasks.spawn(snapshots::schedules::start_backup_jobs(services.shared()));
+    tasks.spawn(snapshots::shortage::report(services.shared()));
+    tasks.spawn(listen::serve(services.clone()));
+    let (leases, renewals) = vms::leases::start(services.clone())?;
+    tasks.spawn(renewals);
+    tasks.spawn(vms::run(services.clone()));
+    tasks.spawn(vms::networks::maintain_bridges(services.clone()));
+    tasks.spawn(start_up(services.clone(), liveness, had_forgotten));
+    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+    let mut interrupt = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::interrupt())?;
+    let result = loop {
+        tokio::select! {
+            _ = terminate.recv() => break Ok(()),
+            _ = interrupt.recv() => break Ok(()),
+            () = services.stop_requested() => break Ok(()),
+            Some(ended) = tasks.join_next() => {
+                // Stop the daemon if a task fails. The fault must be local, because no task fails on a loss
+                // of peers or quorum.
+                match ended {
+                    Ok(Ok(())) => {}
+                    Ok(Err(error)) => break Err(error),
+                    Err(error) => break Err(error.into()),
+                }
+            }
+        }
+    };
+    if result.is_ok() {
+        services.network_check.stop().await;
+        stop::stop(&services, &leases).await;
+    }
+    result
+}
+
+/// Registers this daemon incarnation, and then takes part in failure detection and opens the disks.
+async fn start_up(services: Arc<Services>, liveness: Liveness, had_forgotten: bool) -> anyhow::Result<()> {
+    let bootstrap = services.with_dir(|dir| dir.load_bootstrap()).await?;
+    match &bootstrap {
+        Some(bootstrap) if matches!(bootstrap.start, BootstrapMode::Init { .. }) => {
+            first_run(&services, bootstrap).await?
+        }
+        // Make the engine reject logins while a new host waits to be admitted. Do not do this for a former
+        // member that rejoins after `holdfast recover --follow`, because its initiators must keep waiting.
+        Some(_) if !services.control.has_joined().await => services.data.input(Input::NotJoined),
+        _ => {}
+    }
+    let announcement = members::Announcement {
+        host: services.host,
+        boot_nonce: fresh_nonce(),
+        address: services.config.host_address().to_string(),
+    };
+    let registered = tokio::select! {
+        registered = services.propose_until_done(announcement.command()) => registered?,
+        never = members::announce_through_members(&services, &announcement) => match never {},
+    };
+    let CommandResult::Incarnation(incarnation) = registered else {
+        anyhow::bail!("unexpected response from the control plane: expected a process incarnation");
+    };
+    services.incarnation.send_replace(Some(incarnation));
+    let (started, has_started) = tokio::sync::watch::channel(false);
+    let storage = async {
+        // Give the engine the latest map before opening the disks, because opening needs the cluster ID. With a
+        // stale map, the engine would refuse recently created volumes.
+        let map = services.wait_for_newest_map().await;
+        services.data.input(Input::Map(map.clone()));
+        services.data.input(Input::Started(incarnation));
+        tracing::info!(host = services.host.0, incarnation = incarnation.0, "started");
+        services.events.record(HostEvent::Started { run: incarnation.0 });
+        if had_forgotten {
+            services.events.record(MemberEvent::Readmitted);
+        }
+        open_disks(&services, bootstrap.as_ref(), &map).await?;
+        add_first_disks(&services, bootstrap.as_ref()).await?;
+        let opened = async {
+            disk_reports::wait_until_opened(&services).await;
+            started.send_replace(true);
+            services.is_new.store(false, Ordering::Relaxed);
+        };
+        tokio::join!(opened, sessions::end_abandoned_sessions(services.shared()));
+        Ok(())
+    };
+    // Other hosts expect heartbeats from now on, however long the disks take.
+    tokio::try_join!(
+        direct(&services, liveness, incarnation, has_started),
+        storage,
+        fail_if_superseded(&services, incarnation)
+    )?;
+    Ok(())
+}
+
+/// Ends this daemon when the map has a later one. Other hosts ignore it from then on, and only a new start helps.
+async fn fail_if_superseded(shared: &Shared, incarnation: ProcessIncarnation) -> anyhow::Result<()> {
+    let is_later = |map: &Arc<ClusterMap>| {
+        map.hosts.get(&shared.host).is_some_and(|host| host.incarnation > incarnation)
+    };
+    drop(shared.control.map().wait_for(is_later).await.context("consensus has ended")?);
+    anyhow::bail!(
+        "another daemon has registered as this host: either an earlier daemon's request came late, or a copy \
+         of this host is running; stop any copy, and start this daemon again"
+    )
+}
+
+/// Runs the director on the liveness thread, and logs its events.
+async fn direct(
+    services: &Services,
+    liveness: Liveness,
+    incarnation: ProcessIncarnation,
+    has_started: tokio::sync::watch::Receiver<bool>,
+) -> anyhow::Result<()> {
+    let (events, mut directed) = mpsc::channel(DIRECTOR_EVENTS);
+    let config = DirectorConfig {
+        detector: holdfast_liveness::DetectorConfig::default(),
+        paths: holdfast_liveness::PathConfig::default(),
+        incarnation,
+        max_format: Format::KNOWN,
+        terms: LeaderTimeouts {
+            stuck_after: ACTIVATION_TIMEOUT,
+            replace_after: holdfast_types::Duration(services.options.replace_after.as_nanos() as u64),
+            balance_pause: Some(BALANCE_PAUSE),
+            evacuate_after: (!services.options.evacuate_after.is_zero())
+                .then_some(holdfast_types::Duration(services.options.evacuate_after.as_nanos() as u64)),
+        },
+        service: liveness.probe(Probed {
+            data: services.data.clone(),
+            control_thread: tokio::runtime::Handle::current(),
+            control: services.control.clone(),
+            renewals: services.vms.renewals(),
+            has_started,
+            follows_clean_stop: services.vms.follows_clean_stop(),
+        }),
+        clients: services.clients.subscribe(),
+        now: boot_time,
+    };
+    let director =
+        Director::new(services.control.clone(), services.peers.heartbeats().clone(), config, events);
+    let log = async {
+        while let Some(event) = directed.recv().await {
+            services.events.director(&services.map(), &event);
+        }
+        Ok(())
+    };
+    tokio::try_join!(liveness.run_director(director), log)?;
+    Ok(())
+}
+
+/// Creates the cluster that `init` prepared. Does nothing on a joining host, which waits to be admitted to
+/// the Raft group.
+async fn first_run(shared: &Shared, bootstrap: &Bootstrap) -> anyhow::Result<()> {
+    let BootstrapMode::Init { host_name, token_hash, token_expires_ms } = &bootstrap.start else {
+        return Ok(());
+    };
+    let command = Command::Bootstrap {
+        cluster: bootstrap.cluster,
+        name: bootstrap.cluster_name.clone(),
+        first: NewHost {
+            name: host_name.clone(),
+            address: shared.config.host_address().to_string(),
+            key: shared.identity.key(),
+        },
+    };
+    shared.control.bootstrap(command).await.context("cannot create the cluster")?;
+    let hash = holdfast_api::token::from_hex(token_hash).and_then(|h| h.try_into().ok());
+    let hash = TokenHash(hash.context("bootstrap.json: invalid token hash")?);
+    let expires = UnixSeconds(token_expires_ms / 1000);
+    shared.propose_until_done(Command::Access(AccessCommand::CreateJoinToken { hash, expires })).await?;
+    Ok(())
+}

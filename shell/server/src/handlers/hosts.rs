@@ -1,0 +1,163 @@
+//! API handlers for hosts.
+
+use crate::context::Context;
+use crate::routes::Routes;
+use holdfast_api::hosts::{
+    CHANGE_HOST, CONFIRM_OFF, ChangeHost, DeclareLost, END_QUARANTINE, HOST, HOSTS, Host, HostDetail,
+    LOSE_HOST, REMOVE_HOST, RENAME_HOST, STOP_HOST,
+};
+use holdfast_api::list::{List, ListQuery};
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{Command, HostCommand, ObjectType};
+use holdfast_control::host_requests::HostRequest;
+use holdfast_control::view;
+use holdfast_events::ClusterAction;
+use holdfast_types::HostId;
+use std::time::Duration;
+
+/// Maximum time to wait for a removed host to leave the Raft group.
+const VOTER_REMOVAL_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes
+        .on(&HOSTS, |ask| ask.host.hosts(ask.query))
+        .on(&HOST, |ask| ask.host.host(ask.path))
+        .on(&STOP_HOST, |ask| ask.host.stop_host(ask.path))
+        .on(&CHANGE_HOST, |ask| ask.host.change_host(ask.path, ask.body))
+        .on(&RENAME_HOST, |ask| ask.host.rename_host(ask.path, ask.body.name))
+        .on(&CONFIRM_OFF, |ask| ask.host.confirm_off(ask.path))
+        .on(&END_QUARANTINE, |ask| ask.host.end_quarantine(ask.path))
+        .on(&LOSE_HOST, |ask| ask.host.lose_host(ask.path, ask.body))
+        .on(&REMOVE_HOST, |ask| ask.host.remove_host(ask.path))
+}
+
+impl Context {
+    pub(super) fn find_host(&self, text: &str) -> Result<HostId, ApiError> {
+        let map = self.services.map();
+        let by_id = text.parse().ok().map(HostId).filter(|n| map.hosts.contains_key(n));
+        by_id
+            .or_else(|| map.host_named(text).map(|n| n.id))
+            .ok_or_else(|| ApiError::not_found(ObjectType::Host, text))
+    }
+
+    async fn take_host_out(&self, text: &str) -> Result<(), ApiError> {
+        let services = &self.services;
+        let host = self.find_host(text)?;
+        let name = services.map().hosts.get(&host).map(|n| n.name.clone()).unwrap_or_default();
+        let removed = self.propose(Command::Host(HostCommand::Remove { host })).await;
+        removed.map_err(|error| match services.map().volume_needing_host(host) {
+            Some(volume) if error.kind == ErrorKind::Refused => error.hint(format!(
+                "it cannot be removed yet, because no other host can take its copies of volume '{}' \
+                 (copies: {}, each on a different host); first add a host with a disk in pool '{}'",
+                volume.name, volume.copies, volume.pool
+            )),
+            _ => error,
+        })?;
+        self.audit(ClusterAction::HostRemoved { host, name: name.clone() });
+        if services.control.has_left(host, VOTER_REMOVAL_TIMEOUT).await {
+            return Ok(());
+        }
+        let what = format!("host {host} was removed, but is still a voter in the control plane");
+        Err(ApiError::new(ErrorKind::Unknown, what).hint(
+            "the leader retries automatically; `holdfast status` reports the voter until it is removed",
+        ))
+    }
+
+    async fn hosts(self, query: ListQuery) -> Result<List<Host>, ApiError> {
+        let map = view::observed_map(&self.services);
+        // Sort by host ID.
+        query.page(
+            view::hosts(&map, self.services.control.leader(), &self.services.control.metrics().voters),
+            map.version,
+            |host| format!("{:05}", host.id),
+        )
+    }
+
+    /// Returns a host by ID or name.
+    async fn host(self, host: String) -> Result<HostDetail, ApiError> {
+        let id = self.find_host(&host)?;
+        let map = view::observed_map(&self.services);
+        let entry = map.hosts.get(&id).ok_or_else(|| ApiError::not_found(ObjectType::Host, &host))?;
+        let report = self.services.peers.ask_for_reports(&map, [id].into()).await.answered.remove(&id);
+        let (api, sessions) = report.map(|r| (r.api, r.sessions)).unwrap_or_default();
+        let here = (id == self.services.host).then_some(&self.services.config);
+        Ok(HostDetail {
+            host: view::host(
+                &map,
+                entry,
+                self.services.control.leader(),
+                &self.services.control.metrics().voters,
+                &map.owned_by_host(),
+            ),
+            api,
+            iscsi: here.map(|c| c.iscsi_address()),
+            nbd: here.map(|c| c.nbd_address()),
+            hardware: super::cpu::hardware(&map, entry),
+            attached: view::disks(&map, map.disks_of(id)).collect(),
+            sessions,
+        })
+    }
+
+    /// Changes a host's settings. `host` is an ID or a name.
+    async fn change_host(self, host: String, request: ChangeHost) -> Result<(), ApiError> {
+        let (host, name) = (self.find_host(&host)?, request.failure_domain);
+        self.propose(Command::Host(HostCommand::SetFailureDomain {
+            host,
+            name: Some(name.clone()).filter(|name| !name.is_empty()),
+        }))
+        .await?;
+        self.audit(ClusterAction::FailureDomainSet { host, name });
+        Ok(())
+    }
+
+    async fn confirm_off(self, host: String) -> Result<(), ApiError> {
+        let host = self.find_host(&host)?;
+        self.propose(Command::Host(HostCommand::ConfirmOff { host })).await?;
+        self.audit(ClusterAction::HostConfirmedOff { host });
+        Ok(())
+    }
+
+    async fn end_quarantine(self, name: String) -> Result<(), ApiError> {
+        let (map, host) = (self.confirmed_map().await?, self.find_host(&name)?);
+        if map.quarantine_reason(host).is_none() {
+            return Err(ApiError::new(ErrorKind::Refused, format!("host {name} is not quarantined"))
+                .hint("`holdfast host ls` shows the state of each host"));
+        }
+        self.propose(Command::Host(HostCommand::EndQuarantine { host })).await?;
+        self.audit(ClusterAction::QuarantineEnded { host });
+        self.newest_map().await;
+        Ok(())
+    }
+
+    async fn rename_host(self, host: String, to: String) -> Result<(), ApiError> {
+        // Wait for the latest map, because the given name may have passed to another host.
+        let map = self.confirmed_map().await?;
+        let id = self.find_host(&host)?;
+        let from =
+            map.hosts.get(&id).ok_or_else(|| ApiError::not_found(ObjectType::Host, &host))?.name.clone();
+        self.propose(Command::Host(HostCommand::Rename { host: id, name: to.clone() })).await?;
+        self.audit(ClusterAction::HostRenamed { host: id, from, to });
+        self.newest_map().await;
+        Ok(())
+    }
+
+    /// Hands over a host's segments, then stops its daemon. `host` is an ID or a name.
+    async fn stop_host(self, host: String) -> Result<(), ApiError> {
+        let id = self.find_host(&host)?;
+        self.services.peers.call_host(id, &HostRequest::Stop).await.map(drop)
+    }
+
+    /// Declares an unreachable host and its disks permanently lost. `host` is an ID or a name.
+    async fn lose_host(self, host: String, request: DeclareLost) -> Result<(), ApiError> {
+        let (host, accept_loss) = (self.find_host(&host)?, request.accept_loss);
+        self.propose(Command::Host(HostCommand::Lost { host, accept_loss })).await?;
+        self.audit(ClusterAction::HostLost { host, accept_loss: request.accept_loss });
+        Ok(())
+    }
+
+    /// Permanently removes an unreachable host that holds no copies, including its disks and its control
+    /// plane vote. `host` is an ID or a name.
+    async fn remove_host(self, host: String) -> Result<(), ApiError> {
+        self.take_host_out(&host).await
+    }
+}
