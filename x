@@ -361,7 +361,7 @@ may_be_root() { [ "$(id -u)" = 0 ] || { command -v sudo >/dev/null && { sudo -n 
 # Prints the words that give a command a network of its own, so that it sees no port and no traffic of this machine.
 apart() { if as_root unshare --net true 2>/dev/null; then echo unshare --net; fi; }
 
-# Makes the tree that stands for host 1's host. Like a real one it belongs to root, or the guard would report that.
+# Makes the tree that stands for host 1's system. Like a real one it belongs to root, or the guard would report that.
 make_host_tree() {
     as_root sh -ec 'umask 022; mkdir -p "$0/etc/cron.d" "$0/var/lib/dpkg"; cd "$0"
         echo host-1 >etc/hostname

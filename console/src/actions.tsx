@@ -397,7 +397,7 @@ export const actions: { [N in ObjectType]?: Action<Objects[N]>[] } = {
       label: "Remove…", role: "admin", isDangerous: true, fits: (host) => (host.state === "down" || host.state === "expelled") && host.copies === 0,
       run: (host) =>
         openDialog({
-          title: `Remove ${host.name}?`, about: "The host leaves the cluster permanently. Its host can join again as a new host.", typed: host.name, verb: "Remove", isDangerous: true,
+          title: `Remove ${host.name}?`, about: "The host leaves the cluster permanently. It can join again as a new member.", typed: host.name, verb: "Remove", isDangerous: true,
           act: async () => void (await callApi("DELETE", `/hosts/${host.id}`)),
         }),
     },

@@ -231,7 +231,7 @@ impl Cluster {
         self.hosts.as_ref().expect("the options asked for hosts")
     }
 
-    /// Adds a host without a host, and returns its number. Panics unless `Options::hosts` was set.
+    /// Adds a namespace without a daemon, and returns its number. Panics unless `Options::hosts` was set.
     pub(crate) fn add_namespace(&mut self) -> usize {
         self.hosts.as_mut().expect("the options asked for hosts").add()
     }

@@ -33,7 +33,7 @@ const IN_GROUP: &str = r#"echo $$ >"$0/cgroup.procs" &&
 
 /// A booted container with a host of the cluster. Killed when dropped.
 pub struct SystemdHost {
-    /// The number of the host and of its host. The methods of [`Cluster`] cannot address this host.
+    /// The number of the host. The methods of [`Cluster`] cannot address this host.
     pub host: usize,
     folder: PathBuf,
     group: PathBuf,

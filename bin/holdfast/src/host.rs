@@ -152,7 +152,7 @@ its segments.")]
   holdfast host rm 3
 
 The host must be down and its copies must already be on other hosts, so no data is lost. If its
-daemon starts again, it learns that it was removed. The host can join again as a new host.
+daemon starts again, it learns that it was removed. The host can join again as a new member.
 
 Unless it was expelled, the host still has the admin token. Replace it with `holdfast token rotate`.
 Expel a host that you do not know instead, then run `holdfast trust reset` again.")]
@@ -165,7 +165,7 @@ Expel a host that you do not know instead, then run `holdfast trust reset` again
   holdfast host rename beta rack2-a
   holdfast host rename 3 gamma
 
-Nothing restarts, and the host may be down. Its ID and the host's own name stay as they are.")]
+Nothing restarts, and the host may be down. Its ID and the system's hostname stay as they are.")]
     Rename {
         /// Host ID or name
         name: String,
@@ -247,7 +247,7 @@ impl Host {
             Host::Rm { name } => {
                 let done = context.ask(&REMOVE_HOST, &name)?;
                 let said = format!(
-                    "Host {name} is removed. Unless it was expelled, its host still has the admin token; \
+                    "Host {name} is removed. Unless it was expelled, it still has the admin token; \
                      `holdfast token rotate` replaces it.\n\
                      If you did not add this host, run `holdfast trust reset` now, even if you have run it before."
                 );
@@ -284,14 +284,14 @@ impl Host {
 }
 
 fn confirm_off(context: &Context, name: &str, yes: bool) -> Result<(), Failure> {
-    let risk = format!("If the host of host {name} still runs, its VMs may be on the network twice.");
+    let risk = format!("If host {name} still runs, its VMs may be on the network twice.");
     crate::volume::require_confirmation(yes, name, &risk)?;
     let done = context.ask(&hosts::CONFIRM_OFF, name)?;
     output::done(
         context.json(),
         &done,
         &format!(
-            "The host of host {name} counts as off until its daemon is heard again. `holdfast vm ls` shows which VMs still wait."
+            "Host {name} counts as off until its daemon is heard again. `holdfast vm ls` shows which VMs still wait."
         ),
     )
 }

@@ -27,7 +27,7 @@ pub struct SetupArguments {
     /// Destroy any existing data on the disks
     #[arg(long)]
     pub wipe_disk: bool,
-    /// The name of this host [default: the name of the host]
+    /// The name of this host in the cluster [default: its hostname]
     #[arg(long, value_name = "NAME", value_parser = value::name)]
     pub host_name: Option<String>,
 }
@@ -52,8 +52,8 @@ fn disk(text: &str) -> Result<DiskSpec, String> {
     text.parse().map_err(|e: DiskSpecError| e.to_string())
 }
 
-/// Returns the default host name: the host name, reduced to the allowed characters. For an IPv4 loopback
-/// address, derives the name from the address instead, because several hosts may share the host.
+/// Returns the default name of this host: its hostname, reduced to the allowed characters. For an IPv4 loopback
+/// address, derives the name from the address instead, because several daemons may share one machine.
 fn default_name(address: IpAddr) -> String {
     if let (true, IpAddr::V4(v4)) = (address.is_loopback(), address) {
         return format!("host-{}", v4.octets()[3]);
@@ -72,7 +72,7 @@ pub fn join_command(token: &JoinToken) -> String {
     format!("holdfast join {token} --addr ADDRESS --disk PATH")
 }
 
-/// Create a cluster with this host as its first host
+/// Create a cluster with this host as its first member
 #[derive(Args)]
 #[command(after_help = "Examples:
   holdfast init --addr 192.0.2.1 --disk /dev/sdb --name lab

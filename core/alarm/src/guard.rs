@@ -1,4 +1,4 @@
-//! The summary that a host's guard gives to its host, and that the host stores in the cluster map.
+//! The summary that a host's guard gives to its daemon, and that the daemon stores in the cluster map.
 //!
 //! A summary holds no file content, because a command line may contain a secret.
 

@@ -72,7 +72,7 @@ codes! {
         title: "A host does not answer",
         impact: "Its segments and VMs fail over to other hosts. Its copies are unavailable, so another fault \
             may block writes.",
-        advice: "check its host; if it is permanently lost, `holdfast host lost HOST` starts rebuilding its \
+        advice: "check the host; if it is permanently lost, `holdfast host lost HOST` starts rebuilding its \
             copies immediately",
         family: Presence,
         explains: [HOST_EFFECTS],
@@ -496,7 +496,7 @@ codes! {
     }
     HostExpelled = "host-expelled", Warning after 0 s, Healthy {
         title: "A host was expelled",
-        impact: "Its copies are rebuilt on other hosts, and its VMs restart there. Its host knows every \
+        impact: "Its copies are rebuilt on other hosts, and its VMs restart there. It knows every \
             secret that the cluster had at that time.",
         advice: "follow \"After a break-in\" in the manual",
         explains: [&[CopiesMissing, PathBroken, PacketsLost]],

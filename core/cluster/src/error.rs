@@ -60,7 +60,7 @@ pub enum CommandError {
     HostInUse { host: HostId, copies: usize },
     #[error("host {host} is still running")]
     HostAnswers { host: HostId },
-    #[error("host {host} answers, so its host is not off")]
+    #[error("host {host} answers, so it is not off")]
     HostIsOn { host: HostId },
     #[error("virtual machine {name} may still run on host {host}")]
     GuestMayRun { name: String, host: HostId },

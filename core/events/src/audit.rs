@@ -104,8 +104,7 @@ impl ClusterAction {
                 info("ha-changed", format!("the takeover time is now {seconds} s"))
             }
             Self::HostConfirmedOff { host } => {
-                info("host-confirmed-off", format!("the host of host {host} was confirmed to be off"))
-                    .about("host", host)
+                info("host-confirmed-off", format!("host {host} was confirmed to be off")).about("host", host)
             }
             Self::QuarantineEnded { host } => {
                 info("host-changed", format!("the quarantine of host {host} was ended")).about("host", host)

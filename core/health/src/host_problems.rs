@@ -24,7 +24,7 @@ const FULL_WITHIN_SECONDS: u64 = 7 * DAY_SECONDS;
 const OBSERVED_SECONDS: u64 = 6 * 3600;
 const DAY_SECONDS: u64 = 86_400;
 
-/// The state of a host, as its host reports it on request.
+/// The state of a host, as its daemon reports it on request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HostFacts {
     pub host: HostId,

@@ -82,7 +82,7 @@ pub(crate) fn outage(facts: &AccountFacts, host: &HostNow, event: &Record) -> Ex
         Some(start) => format!("its daemon has been running since {}", format_utc(start.at_ms)),
         None if host.is_up => "it is up now".into(),
         None if facts.latest(|event| event.is_expulsion_of(number)).is_some() => {
-            "it can return only as a new host".into()
+            "it can return only as a new member".into()
         }
         None if !facts.answers(number) && facts.return_ms(number, event.at_ms).is_some() => {
             "it came back, but does not answer now".into()

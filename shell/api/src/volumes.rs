@@ -43,7 +43,7 @@ pub struct VolumeDetail {
     #[serde(flatten)]
     pub volume: Volume,
     /// The volume's `iscsi://…` and `nbd://…` URLs for each host. They use loopback addresses, so each works
-    /// only on that host's own host.
+    /// only on that host.
     pub urls: Vec<VolumeUrls>,
     /// The volume's segments, in order.
     pub segments: Vec<Segment>,

@@ -269,7 +269,7 @@ pub enum ConfigError {
     )]
     UnknownAccount { account: String },
     #[error(
-        "this host lacks {address}, the host's address in holdfast.toml, without which the daemon serves nothing; \
+        "this host lacks {address}, its address in holdfast.toml, without which the daemon serves nothing; \
          bring the network up, or correct the file and restart the daemon"
     )]
     MissingAddress { address: IpAddr },
@@ -347,7 +347,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// Returns the number of data threads with which a host that has so many disks starts on this host.
+    /// Returns the number of data threads with which this host starts if it has so many disks.
     pub fn shards_for(&self, disks: usize) -> u8 {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         self.shards.unwrap_or(holdfast_engine::shards::default_count(disks, processors))
@@ -406,7 +406,7 @@ impl Config {
         let unknown = accounts.find(|account| holdfast_net::local_users::user_id(account).is_none());
         unknown.map_or(Ok(()), |account| Err(ConfigError::UnknownAccount { account: account.clone() }))
     }
-    /// Fails if this host lacks the host's address.
+    /// Fails if this host lacks its configured address.
     pub fn check_address(&self) -> Result<(), ConfigError> {
         match holdfast_net::listen::host_lacks(self.address) {
             true => Err(ConfigError::MissingAddress { address: self.address }),
@@ -427,7 +427,7 @@ impl Config {
 }
 
 /// Returns the listen address for host-local services. A host with a loopback address uses that address, so
-/// that several hosts can share a host.
+/// that several daemons can share one machine.
 fn local_address(address: IpAddr) -> IpAddr {
     if address.is_loopback() { address } else { IpAddr::V4(Ipv4Addr::LOCALHOST) }
 }

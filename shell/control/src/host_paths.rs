@@ -141,7 +141,7 @@ pub(crate) fn open_file(path: &str, place: Option<&Place>) -> Result<File, ApiEr
     };
     let opened = open().map_err(|error| {
         ApiError::new(ErrorKind::Invalid, format!("{path}: {error}"))
-            .hint("the file must be on the host of the host that receives the request")
+            .hint("the file must be on the host that receives the request")
     })?;
     opened.ok_or_else(|| only_at_socket(format!("read {path}, which leads out of its folder")))
 }

@@ -25,7 +25,7 @@ impl Listeners {
     /// Returns the addresses on which the host cannot listen now, each with the reason.
     pub fn error(&self, config: &Config) -> Option<String> {
         let missing = config.missing_listen_addresses();
-        let missing = missing.iter().map(|address| format!("{address}, because its host lacks this address"));
+        let missing = missing.iter().map(|address| format!("{address}, because it lacks this address"));
         missing.chain(self.errors().values().cloned()).reduce(|all, next| format!("{all}, and on {next}"))
     }
 

@@ -48,7 +48,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::TooLong { .. } => (Invalid, "use a shorter value"),
         E::NameTaken { what: ObjectType::Host, .. } => (
             Conflict,
-            "choose another name with --host-name; hosts cloned from one image often share a host name",
+            "choose another name with --host-name; hosts cloned from one image often share a hostname",
         ),
         E::NameTaken { .. } => (Conflict, "choose another name"),
         E::UuidTaken { .. } => (Conflict, "delete that virtual machine first"),
@@ -101,12 +101,12 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
             (Refused, "power the host off, and wait until `holdfast host ls` shows it as down")
         }
         E::GuestMayRun { host, .. } => {
-            return (Refused, format!("power its host off, then run `holdfast host confirm-off {host}`"));
+            return (Refused, format!("power the host off, then run `holdfast host confirm-off {host}`"));
         }
         E::BadTakeoverTime { .. } => {
             (Invalid, "choose a time that is longer than your network takes to recover")
         }
-        E::HostExpelled(_) => (Refused, "reinstall its host, and join it as a new host"),
+        E::HostExpelled(_) => (Refused, "reinstall it, and join it as a new member"),
         E::HostInUse { .. } => (
             Refused,
             "its copies are rebuilt once it has been down for a while, if hosts without a copy have space; \

@@ -277,7 +277,7 @@ fn volume_with_health(
 }
 
 /// Returns the iSCSI and NBD URLs of a volume for each host. The URLs contain a loopback address, so they
-/// work only on that host's own host.
+/// work only on that host.
 pub fn urls(map: &ClusterMap, name: &str, ports: Ports) -> Vec<VolumeUrls> {
     let host = |address: &str| {
         let ip = address.parse::<SocketAddr>().map(|a| a.ip()).ok();

@@ -140,7 +140,7 @@ async fn run_host(
     control::run(services, reports, own_requests, listener, liveness).await
 }
 
-/// Waits until the host has the host's address. A late bond or switch must not end the daemon. Until then the daemon
+/// Waits until the host has its configured address. A late bond or switch must not end the daemon. Until then the daemon
 /// talks to no other host: nobody could reach it, and it may run on a copy of the real host.
 async fn wait_for_address(config: &Config) {
     if let Err(error) = config.check_address() {
@@ -151,12 +151,12 @@ async fn wait_for_address(config: &Config) {
     }
 }
 
-/// Never returns if the host runs elsewhere. After an exit or with retries, a copy of a host would take the real
+/// Never returns if a daemon with this identity runs elsewhere. After an exit or with retries, a copy of a host would take the real
 /// one's place at its next restart.
 async fn stay_out_if_duplicate(dir: &DataDir, liveness: &Liveness) {
     if let Some(member) = members::find_duplicate(dir, liveness).await {
         tracing::error!(
-            "host {member} reaches another daemon of this host, so this host is a copy and serves nothing; to move \
+            "host {member} reaches another daemon with this identity, so this host is a copy and serves nothing; to move \
              the host here, stop the other daemon and restart this one"
         );
         std::future::pending().await

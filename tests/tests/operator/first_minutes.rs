@@ -351,7 +351,7 @@ fn one_host_and_seven() {
     }
 }
 
-/// Runs the `vm run` command that `./x up` printed. Returns the host that hosts the VM.
+/// Runs the `vm run` command that `./x up` printed. Returns the host that runs the VM.
 fn run_a_machine(said: &str, folder: &std::path::Path, dir: &str) -> String {
     let line = said.lines().find(|line| line.contains(" vm run tiny web ")).expect("it is printed");
     shell(&line.replace("--memory 256M --console", "--memory 128M"), folder);

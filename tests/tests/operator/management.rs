@@ -159,7 +159,7 @@ fn a_missing_management_address_is_an_alarm_until_it_appears() {
         cluster.kill(1);
         cluster.start_host(1);
         let code = "address-unusable";
-        cluster.wait_alarm(1, code, "host 1 cannot listen on 192.0.2.1, because its host lacks");
+        cluster.wait_alarm(1, code, "host 1 cannot listen on 192.0.2.1, because it lacks");
         cluster.namespaces().ip(1, &["address", "add", "192.0.2.1/24", "dev", "net"]);
         cluster.wait_healthy();
     });
@@ -177,7 +177,7 @@ fn the_status_names_a_mistyped_address_for_clients_and_a_taken_port_for_pings() 
     until("the status has both problems", LIMIT, || {
         let status = cluster.try_json(1, &["status"]).unwrap_or_default();
         let problems = status["problems"].to_string();
-        problems.contains("cannot listen on 192.0.2.99, because its host lacks")
+        problems.contains("cannot listen on 192.0.2.99, because it lacks")
             && problems.contains(&format!("on {pings}"))
     });
 }

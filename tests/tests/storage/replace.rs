@@ -172,7 +172,7 @@ fn a_host_that_was_removed_has_no_vote_and_changes_nothing_when_it_is_back() {
             .as_str()
             .is_some_and(|p| p.contains("this host was removed from the cluster"))
     });
-    // Stop the removed host and verify the written data. Then check that a host can still join as a new host.
+    // Stop the removed host and verify the written data. Then check that a host can still join as a new member.
     cluster.kill(lost);
     writer.wait_more(500, LIMIT);
     let report = writer.stop();

@@ -343,7 +343,7 @@ fn uefi_variables_follow_a_vm_and_its_screen_is_visible() {
         Some((first.generation, 0))
     );
 
-    // Open the screen through a host that does not host the VM.
+    // Open the screen through a host that does not run the VM.
     let mut viewer = Command::new(binary());
     viewer.args(["vm", "screen", "web", "--dir"]).arg(cluster.dir(home)).stdout(Stdio::piped());
     let mut viewer = ChildGuard(viewer.spawn().expect("it runs"));

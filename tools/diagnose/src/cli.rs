@@ -58,7 +58,7 @@ fn print(text: &str) {
 fn refuse_connect_options(matches: &ArgMatches, options: &[(&str, &str)]) -> Result<(), String> {
     match holdfast_grammar::given_option(matches, options) {
         Some(long) => {
-            Err(format!("--{long} is for commands that ask a host; this one reads logs and asks none"))
+            Err(format!("--{long} is for commands that ask a daemon; this one reads logs and asks none"))
         }
         None => Ok(()),
     }

@@ -191,7 +191,7 @@ pub fn collect_command() -> Command {
                 .long("dir")
                 .value_name("DIR")
                 .value_parser(value_parser!(PathBuf))
-                .help("The data directory of a host on this host, for its events [default: ROOT/var/lib/holdfast]"),
+                .help("The data directory of this host's daemon, for its events [default: ROOT/var/lib/holdfast]"),
         )
 }
 

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 /// A failure, worded for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("--{0} is for commands that ask a host; run the guard's commands on the host itself")]
+    #[error("--{0} is for commands that ask a daemon; run the guard's commands on the host itself")]
     ConnectOption(&'static str),
     #[error("cannot open {root}: {source}; give a folder that contains etc")]
     Root { root: PathBuf, source: io::Error },
@@ -67,7 +67,9 @@ pub enum Error {
     Installing,
     #[error("{0} is not damaged, and an old version may give access back; edit it, or choose a --version")]
     MayGiveAccess(HostPath),
-    #[error("the host in {data} keeps no journal of {host}; `holdfast host show {host}` names its witnesses")]
+    #[error(
+        "the daemon in {data} keeps no journal of {host}; `holdfast host show {host}` names its witnesses"
+    )]
     NotWitnessed { host: String, data: PathBuf },
     #[error("{id} cannot be quarantined: {why}")]
     NoQuarantine { id: String, why: String },

@@ -69,7 +69,7 @@ fn next_steps(Expulsion { id, name, .. }: &Expulsion) -> String {
     format!(
         "Next (\"After a break-in\" in the manual):
   1. Disconnect {name} from all networks. Its old guests may still run.
-  2. Run `holdfast trust reset` on a host that you trust. Until then, {name} can pose as a host to clients.
+  2. Run `holdfast trust reset` on a host that you trust. Until then, {name} can pose as a member to clients.
   3. Reinstall the host, and join it again.
   4. Run `holdfast host rm {id}` once the copies are rebuilt."
     )

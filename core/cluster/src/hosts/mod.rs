@@ -1,4 +1,4 @@
-//! Hosts: their life cycle, and the reports of their hosts.
+//! Hosts: their life cycle, and their reports.
 
 pub(crate) mod apply;
 pub(crate) mod command;

@@ -194,7 +194,7 @@ impl ClusterMap {
         self.hosts.get(&host).map_or_else(|| alloc::format!("host {host}"), |host| host.name.clone())
     }
 
-    /// Returns the reason why a running host is the last choice for VMs after repeated resets of its host.
+    /// Returns the reason why a running host is the last choice for VMs after repeated resets.
     pub fn quarantine_reason(&self, host: HostId) -> Option<String> {
         let host = self.hosts.get(&host).filter(|n| n.state.is_responsive())?;
         let resets =

@@ -68,7 +68,7 @@ impl MapDiff {
         // may be used and where requests may go.
         let of_disk = |d: &Disk| (d.id, d.incarnation, d.boot_nonce, d.state);
         let disks = |map: &ClusterMap| map.disks_of(host).map(of_disk).collect::<Vec<_>>();
-        // A host's name and its host's reports do not concern the engine.
+        // A host's name and its reports do not concern the engine.
         let of_host = |n: &Host| (n.id, n.incarnation, n.highest_incarnation, n.state, n.service, n.outages);
         match before.hosts.values().map(of_host).eq(map.hosts.values().map(of_host))
             && disks(before) == disks(map)

@@ -126,7 +126,7 @@ impl Context {
             }
             Some(_) => {
                 return Err(ApiError::new(ErrorKind::Refused, "the token belongs to another cluster")
-                    .hint("create one on a host of this host's cluster"));
+                    .hint("create one on another host of this cluster"));
             }
         };
         let CommandResult::Host(host) = self.propose(command).await? else { return Err(unexpected_result()) };

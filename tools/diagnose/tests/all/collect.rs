@@ -42,7 +42,7 @@ fn a_folder_without_a_hosts_events_is_named_and_the_rest_is_collected() {
         "{said}"
     );
     assert_eq!((output.status.code(), made), (Some(0), true));
-    // Without `--dir`, a missing Holdfast event log must not be reported, because most hosts run no host.
+    // Without `--dir`, a missing Holdfast event log must not be reported, because most hosts run no Holdfast.
     std::fs::remove_file(dir.path().join("b.tar.gz")).expect("removed");
     let (output, _) = collect(dir.path(), &["--root", "tree"]);
     assert!(!String::from_utf8_lossy(&output.stdout).contains("left out"));
