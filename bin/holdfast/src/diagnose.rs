@@ -9,7 +9,7 @@ use futures::StreamExt;
 use holdfast_api::diagnosis::{IncidentQuery, LOGS};
 use holdfast_api::hosts::HOSTS;
 use holdfast_api::why::{ClusterWhyQuery, WHY_CLUSTER};
-use holdfast_control::diagnose::{ClusterLogs, time_argument};
+use holdfast_control::system::programs::{ClusterLogs, time_argument};
 use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;

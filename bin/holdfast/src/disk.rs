@@ -9,7 +9,7 @@ use holdfast_api::disks::{
 };
 use holdfast_api::hosts::DeclareLost;
 use holdfast_api::size::show;
-use holdfast_control::new_disk::{DiskSpec, DiskSpecError};
+use holdfast_control::disks::new_disk::{DiskSpec, DiskSpecError};
 
 /// Add, remove and inspect disks
 #[derive(Subcommand)]

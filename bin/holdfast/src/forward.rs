@@ -2,7 +2,7 @@
 //! link their parsers. This process execs the program with the full command line, so the exit code passes through.
 
 use crate::failure::Failure;
-use holdfast_control::diagnose::sibling_program;
+use holdfast_control::system::programs::sibling_program;
 use std::io::ErrorKind;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;

@@ -8,7 +8,7 @@ use clap::Args;
 use holdfast_api::joining::{InitReport, Token};
 use holdfast_api::token::{JOIN_TOKEN_HOURS, JoinToken};
 use holdfast_control::config::Ports;
-use holdfast_control::new_disk::{DiskSpec, DiskSpecError};
+use holdfast_control::disks::new_disk::{DiskSpec, DiskSpecError};
 use holdfast_daemon::setup::{self, SetupOptions};
 use std::net::IpAddr;
 

@@ -241,7 +241,9 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
             let _log = log::start(log::LogFormat::Text)?;
             holdfast_control::watchdog::run(&folder).map_err(|error| Failure::Daemon(error.into()))
         }
-        Command::PathJob => holdfast_control::path_job::run().map_err(|error| Failure::Daemon(error.into())),
+        Command::PathJob => {
+            holdfast_control::system::path_job::run().map_err(|error| Failure::Daemon(error.into()))
+        }
         Command::Worker => holdfast_worker::run(holdfast_worker::execute_on_volumes)
             .map_err(|error| Failure::Daemon(error.into())),
         Command::Completions { shell } => {

@@ -5,59 +5,26 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
-pub mod admin;
-pub mod alarms;
 pub mod backups;
-pub mod check;
+pub mod callers;
 pub mod config;
-pub mod curl;
-pub mod data_thread;
-pub mod diagnose;
-pub mod diagnosis;
-pub mod disk_reports;
-mod disk_search;
 pub mod disks;
-pub mod event_log;
+pub mod dispatch;
 pub mod events;
-pub mod fences;
-pub mod group;
-pub mod guard;
-pub mod health;
-pub mod host_paths;
-pub mod host_requests;
-mod listeners;
 pub mod liveness;
-pub mod login_links;
-pub mod measurements;
-pub mod members;
-pub mod network_check;
-pub mod new_disk;
-pub mod path_job;
-pub mod peers;
-pub mod preparing;
+pub mod membership;
+pub mod observe;
 pub mod procedures;
-pub mod proposals;
-pub mod recorder;
-pub mod refusals;
 pub mod rejection;
-mod repeats;
-mod replies;
-pub mod schedules;
-pub mod scrub;
+pub mod rpc;
 pub mod services;
-pub mod sessions;
-pub mod smart;
 pub mod snapshots;
-mod space;
-pub mod trust;
-pub mod unit;
-pub mod usage;
+pub mod system;
+pub mod tasks;
 pub mod view;
 pub mod vms;
-pub mod volume_defaults;
+pub mod volumes;
 pub mod watchdog;
-pub mod why;
-pub mod worker;
 
 pub use holdfast_cluster::copies_text;
 
@@ -70,7 +37,7 @@ use holdfast_data::DataHandle;
 use holdfast_engine::EngineConfig;
 use holdfast_net::Identity;
 use holdfast_types::HostId;
-use peers::PeerClient;
+use rpc::peers::PeerClient;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -92,7 +59,7 @@ pub struct Shared {
     pub peers: PeerClient,
     /// Handle to the data thread, which runs the engine.
     pub data: DataHandle,
-    pub replies: replies::EngineReplies,
+    pub replies: rpc::engine_replies::EngineReplies,
     pub events: Events,
 }
 
@@ -149,7 +116,7 @@ impl Shared {
 
     /// Fails with an explanation if this host is no longer a cluster member.
     pub fn check_membership(&self) -> Result<(), ApiError> {
-        match group::exclusion(*self.control.membership_status().borrow()) {
+        match membership::raft_group::exclusion(*self.control.membership_status().borrow()) {
             Some(exclusion) => Err(ApiError::new(ErrorKind::Refused, exclusion.advice())),
             None => Ok(()),
         }

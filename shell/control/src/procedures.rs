@@ -1,6 +1,7 @@
 //! Drives the state machines of `holdfast-procedures` with the real clock, consensus and peers.
 
-use crate::{Shared, host_requests};
+use crate::Shared;
+use crate::dispatch::host_requests;
 use futures::future::{BoxFuture, OptionFuture, abortable};
 use futures::stream::{FuturesUnordered, StreamExt};
 use holdfast_data::boot_time;

@@ -1,11 +1,15 @@
 //! Lists the services that have state. Each keeps its fields private, and offers methods.
 
-use crate::access::AcceptedTokens;
+use crate::access::login_links::Links;
+use crate::callers::AcceptedTokens;
 use crate::disks::LocalDisks;
-use crate::guard::witness::Witnesses;
-use crate::listeners::Listeners;
-use crate::login_links::Links;
-use crate::{Shared, alarms, disk_reports, disk_search, guard, network_check, preparing, scrub, vms, worker};
+use crate::disks::{preparing, reports, search};
+use crate::observe::guard::witness::Witnesses;
+use crate::observe::listeners::Listeners;
+use crate::observe::{alarms, guard, network_check};
+use crate::tasks::worker;
+use crate::volumes::scrub;
+use crate::{Shared, vms};
 use std::sync::Arc;
 use tokio::sync::Notify;
 
@@ -43,8 +47,8 @@ pub struct Services {
     pub network_check: network_check::NetworkChecker,
     pub adding: preparing::AddedDisk,
     pub guard: guard::LocalGuard,
-    pub(crate) disk_reports: disk_reports::DiskReports,
-    pub(crate) disk_search: disk_search::DiskSearch,
+    pub(crate) disk_reports: reports::DiskReports,
+    pub(crate) disk_search: search::DiskSearch,
     pub(crate) backup_program: worker::BackupProgram,
 }
 

@@ -10,19 +10,23 @@ use holdfast_cluster::{
     AccessCommand, ClusterMap, Command, CommandResult, Format, NewHost, TokenHash, UnixSeconds,
 };
 use holdfast_consensus::{Director, DirectorConfig};
+use holdfast_control::access::token_sync;
 use holdfast_control::config::{Bootstrap, BootstrapMode};
-use holdfast_control::data_thread::{forward_maps, handle_reports};
+use holdfast_control::disks::reports;
 use holdfast_control::disks::{add_first_disks, fresh_nonce, open_disks};
-use holdfast_control::host_requests::{self, work_for_peers};
+use holdfast_control::dispatch::data_thread::{forward_maps, handle_reports};
+use holdfast_control::dispatch::host_requests::{self, work_for_peers};
+use holdfast_control::dispatch::scheduler;
+use holdfast_control::events::refused_connections;
 use holdfast_control::liveness::Liveness;
 use holdfast_control::liveness::probes::Probed;
-use holdfast_control::members::{self, renew_certificate};
-use holdfast_control::peers::OwnRequest;
+use holdfast_control::membership::members::{self, renew_certificate};
+use holdfast_control::membership::raft_group;
+use holdfast_control::observe::{alarms, guard, network_check, recorder, usage};
+use holdfast_control::rpc::peers::OwnRequest;
 use holdfast_control::services::Services;
-use holdfast_control::{
-    Shared, admin, alarms, disk_reports, group, guard, network_check, proposals, recorder, refusals, scrub,
-    sessions, snapshots, usage, vms,
-};
+use holdfast_control::volumes::{proposals, scrub, sessions};
+use holdfast_control::{Shared, snapshots, vms};
 use holdfast_data::{Report, boot_time};
 use holdfast_director::{ACTIVATION_TIMEOUT, BALANCE_PAUSE, LeaderTimeouts};
 use holdfast_engine::Input;
@@ -70,37 +74,37 @@ pub async fn run(
     tasks.spawn(proposals::run_freed(services.shared(), to_free));
     tasks.spawn(handle_reports(services.clone(), reports, propose, free));
     tasks.spawn(forward_maps(services.shared()));
-    tasks.spawn(admin::sync_admin_token(services.clone()));
-    tasks.spawn(admin::sync_named_tokens(services.clone()));
-    tasks.spawn(holdfast_control::trust::run(services.clone()));
+    tasks.spawn(token_sync::sync_admin_token(services.clone()));
+    tasks.spawn(token_sync::sync_named_tokens(services.clone()));
+    tasks.spawn(holdfast_control::access::trust::run(services.clone()));
     tasks.spawn(alarms::run(services.clone()));
-    tasks.spawn(holdfast_control::health::watch_clients(services.clone()));
+    tasks.spawn(holdfast_control::observe::health::watch_clients(services.clone()));
     tasks.spawn(guard::run(services.clone()));
     tasks.spawn(network_check::run(services.clone()));
     tasks.spawn(members::follow_map(services.shared()));
     tasks.spawn(members::refresh_on_unknown_peer(services.shared()));
-    tasks.spawn(group::reconcile(services.shared()));
-    tasks.spawn(group::notice_removal(services.shared()));
-    tasks.spawn(group::report_reversions(services.shared()));
-    tasks.spawn(group::report_write_failures(services.shared()));
+    tasks.spawn(raft_group::reconcile(services.shared()));
+    tasks.spawn(raft_group::notice_removal(services.shared()));
+    tasks.spawn(raft_group::report_reversions(services.shared()));
+    tasks.spawn(raft_group::report_write_failures(services.shared()));
     let control = services.control.clone();
     tasks.spawn(async move {
         control.follow_while_stalled().await;
         Ok(())
     });
     tasks.spawn(renew_certificate(services.shared()));
-    tasks.spawn(disk_reports::report(services.clone()));
-    tasks.spawn(holdfast_control::smart::report(services.shared()));
+    tasks.spawn(reports::report(services.clone()));
+    tasks.spawn(holdfast_control::disks::smart::report(services.shared()));
     tasks.spawn(usage::record(services.clone(), record));
-    tasks.spawn(refusals::report(services.shared()));
-    tasks.spawn(refusals::report_browsers(services.clone()));
+    tasks.spawn(refused_connections::report(services.shared()));
+    tasks.spawn(refused_connections::report_browsers(services.clone()));
     tasks.spawn(services.events.clone().log_repeats());
     tasks.spawn(services.events.clone().log_continuations());
     tasks.spawn(scrub::run(services.clone()));
     tasks.spawn(holdfast_control::backups::pictures::sweep_regularly(services.shared()));
-    tasks.spawn(snapshots::schedules::take_snapshots(services.shared()));
+    tasks.spawn(scheduler::take_snapshots(services.shared()));
     tasks.spawn(holdfast_control::backups::site::keep_described(services.clone()));
-    tasks.spawn(snapshots::schedules::start_backup_jobs(services.shared()));
+    tasks.spawn(scheduler::start_backup_jobs(services.shared()));
     tasks.spawn(snapshots::shortage::report(services.shared()));
     tasks.spawn(listen::serve(services.clone()));
     let (leases, renewals) = vms::leases::start(services.clone())?;
@@ -173,7 +177,7 @@ async fn start_up(services: Arc<Services>, liveness: Liveness, had_forgotten: bo
         open_disks(&services, bootstrap.as_ref(), &map).await?;
         add_first_disks(&services, bootstrap.as_ref()).await?;
         let opened = async {
-            disk_reports::wait_until_opened(&services).await;
+            reports::wait_until_opened(&services).await;
             started.send_replace(true);
             services.is_new.store(false, Ordering::Relaxed);
         };

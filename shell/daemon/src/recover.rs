@@ -11,8 +11,8 @@
 use holdfast_cluster::{ClusterMap, losses_without};
 use holdfast_consensus::{StoppedControl, StoreError};
 use holdfast_control::config::{ConfigError, DataDir};
-use holdfast_control::event_log::{EventLog, EventLogError};
 use holdfast_control::events::Events;
+use holdfast_control::events::log::{EventLog, EventLogError};
 use holdfast_events::MemberEvent;
 use holdfast_net::{Identity, IdentityError, pin};
 use holdfast_types::HostId;

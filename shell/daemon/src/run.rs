@@ -7,17 +7,18 @@
 use crate::{control, files};
 use anyhow::Context;
 use holdfast_consensus::{Control, ControlConfig, Timings};
-use holdfast_control::access::AcceptedTokens;
+use holdfast_control::Shared;
+use holdfast_control::callers::AcceptedTokens;
 use holdfast_control::config::{Config, DataDir, RunOptions};
 use holdfast_control::disks::{LocalDisks, fresh_nonce};
-use holdfast_control::event_log::EventLog;
 use holdfast_control::events::Events;
+use holdfast_control::events::log::EventLog;
 use holdfast_control::liveness::heartbeat::Heartbeats;
 use holdfast_control::liveness::rpc::RpcClient;
 use holdfast_control::liveness::{Liveness, LivenessThread};
-use holdfast_control::peers::PeerClient;
+use holdfast_control::membership::members;
+use holdfast_control::rpc::peers::PeerClient;
 use holdfast_control::services::Services;
-use holdfast_control::{Shared, members};
 use holdfast_data::{DataHandle, DataOptions, Portal, PortalSocket};
 use holdfast_disk::Backend;
 use holdfast_engine::{EngineConfig, FrontEndKind};
@@ -65,7 +66,7 @@ async fn run_host(
     let host = identity.host();
     let accepted = AcceptedTokens::new(dir.load_admin_token()?);
     let accepted = match Authority::load(&dir.identity()) {
-        Ok(authority) => accepted.with_sessions(holdfast_control::trust::session_secret(&authority)),
+        Ok(authority) => accepted.with_sessions(holdfast_control::access::trust::session_secret(&authority)),
         Err(error) => {
             tracing::warn!(%error, "cannot accept web console sessions that were started on other hosts");
             accepted

@@ -18,7 +18,7 @@ use holdfast_control::config::{
     Bootstrap, BootstrapMode, Config, ConfigError, DataDir, LocalDisk, MAX_NAME, Ports, is_valid_name,
     names_one_host, render,
 };
-use holdfast_control::new_disk::{ClaimedDisk, DiskRefused, DiskSpec, new_disk_id, random_u128};
+use holdfast_control::disks::new_disk::{ClaimedDisk, DiskRefused, DiskSpec, new_disk_id, random_u128};
 use holdfast_net::ca::AuthorityPemError;
 use holdfast_net::{Authority, CaPin, HostKey, Identity, IdentityError, Member, PkiError, Roster};
 use holdfast_types::{ClusterId, HostId};

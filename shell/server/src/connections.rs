@@ -9,7 +9,7 @@ use crate::lifetime::Lifetime;
 use axum::Router;
 use axum::http::Request;
 use holdfast_api::endpoint::Role;
-use holdfast_control::access::Caller;
+use holdfast_control::callers::Caller;
 use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;

@@ -11,7 +11,7 @@ use holdfast_cluster::{
     ClusterMap, Command, CommandError, CommandResult, ResultOf, SingleCommand, SingleResult, apply,
 };
 use holdfast_consensus::ProposeError;
-use holdfast_control::access::Caller;
+use holdfast_control::callers::Caller;
 use holdfast_control::rejection::{api_error, rejected, unexpected_result};
 use holdfast_control::services::Services;
 use std::sync::{Arc, Mutex};

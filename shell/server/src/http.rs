@@ -23,7 +23,7 @@ use axum::routing::get;
 use futures::stream::{self, StreamExt};
 use holdfast_api::error::CONTENT_TYPE as PROBLEM;
 use holdfast_api::{ApiError, ErrorKind, joining};
-use holdfast_control::access::{AcceptedTokens, Caller};
+use holdfast_control::callers::{AcceptedTokens, Caller};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls::ServerConfig;
 use std::io;

@@ -1,7 +1,7 @@
 //! Ends a stream or WebSocket when the token or console session that opened it is no longer valid.
 
 use holdfast_cluster::ConsoleSession;
-use holdfast_control::access::{AcceptedTokens, Caller, now_seconds};
+use holdfast_control::callers::{AcceptedTokens, Caller, now_seconds};
 use std::time::Duration;
 use tokio::time::timeout;
 

@@ -7,7 +7,7 @@ use crate::routes::Work;
 use bytes::Bytes;
 use holdfast_api::endpoint::Role;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_control::access::Caller;
+use holdfast_control::callers::Caller;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, PoisonError};

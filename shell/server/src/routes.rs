@@ -21,7 +21,7 @@ use holdfast_api::console::Console;
 use holdfast_api::endpoint::{Empty, Endpoint, PathParams, Role, Verb};
 use holdfast_api::tasks::TASK;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_control::access::Caller;
+use holdfast_control::callers::Caller;
 use schemars::JsonSchema;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

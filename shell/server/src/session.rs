@@ -16,8 +16,8 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use holdfast_api::endpoint::Role;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_control::access::{AcceptedTokens, Caller, SessionRejection, now_seconds};
-use holdfast_control::login_links::ConsoleUser;
+use holdfast_control::access::login_links::ConsoleUser;
+use holdfast_control::callers::{AcceptedTokens, Caller, SessionRejection, now_seconds};
 use holdfast_net::pin::{hmac_sha256, random, same_secret};
 use serde::Deserialize;
 use std::net::IpAddr;
@@ -197,7 +197,7 @@ mod tests {
     use super::*;
     use axum::body::Body;
     use holdfast_api::token::{AdminToken, Secret};
-    use holdfast_control::access::NamedToken;
+    use holdfast_control::callers::NamedToken;
     use holdfast_net::CaPin;
 
     fn accepted(sessions: u8) -> AcceptedTokens {

@@ -403,7 +403,7 @@ fn the_files_of_a_data_folder_are_as_documented() {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../shell/control/src/");
         std::fs::read_to_string(format!("{folder}{name}")).expect("the code is there")
     };
-    let (folder, disks) = (source("config.rs"), source("disks.rs"));
+    let (folder, disks) = (source("config/mod.rs"), source("disks/mod.rs"));
     let folder = folder.split("self.0.join(\"").skip(1);
     let disks = disks.split("dir.path().join(\"").skip(1);
     let copies = source("../../journal/src/copy.rs");

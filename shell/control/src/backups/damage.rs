@@ -3,8 +3,8 @@
 use super::Repository;
 use super::listing::Listing;
 use super::store::{moment, owner};
+use crate::tasks::worker;
 use crate::unix_seconds;
-use crate::worker;
 use holdfast_api::ApiError;
 use holdfast_api::backups::TargetReport;
 use holdfast_backup_core::{Backup, Error, ErrorKind, Findings, Reading};

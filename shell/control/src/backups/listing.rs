@@ -1,7 +1,7 @@
 //! The list of a target that may withhold some snapshot files (docs/decisions/0111).
 
 use super::Repository;
-use crate::worker;
+use crate::tasks::worker;
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::{ApiError, backups as api};
 use holdfast_backup_core::{Backup, Error};

@@ -17,9 +17,9 @@ pub mod targets;
 mod turns;
 
 use crate::services::Services;
+use crate::tasks::local_task;
+use crate::tasks::worker::{self, deleted, snapshot_export};
 use crate::vms::blueprint::Blueprint;
-use crate::vms::tasks::local_task;
-use crate::worker::{self, deleted, snapshot_export};
 use crate::{Shared, unix_seconds};
 use holdfast_api::backups::{Backup, VerifyReport};
 use holdfast_api::snapshots::SubjectType;
@@ -86,7 +86,7 @@ fn subject_type_of(owner: &str) -> SubjectType {
 /// Returns the command that starts `job` as a task of this host.
 pub fn begin_command(
     shared: &Shared,
-    caller: Option<&crate::access::Caller>,
+    caller: Option<&crate::callers::Caller>,
     job: BackupJob,
 ) -> BackupCommand {
     let map = shared.map();

@@ -3,7 +3,7 @@
 use super::Description;
 use super::networks::{self, MissingNetworks};
 use crate::vms::blueprint::{DiskSource, Identity};
-use crate::volume_defaults::pool_and_copies;
+use crate::volumes::defaults::pool_and_copies;
 use holdfast_api::backups::RestoreBackup;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::Manifest;

@@ -2,7 +2,7 @@
 //! picture and their sum have a limit.
 
 use crate::Shared;
-use crate::host_requests::{HostAnswer, HostRequest};
+use crate::dispatch::host_requests::{HostAnswer, HostRequest};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use holdfast_api::rehearsals::RehearsalScreen;
 use holdfast_api::{ApiError, ErrorKind};

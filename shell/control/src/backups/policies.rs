@@ -1,6 +1,6 @@
 //! Converts backup policies between the API, which has names, and the map, which has IDs.
 
-use crate::schedules::{api_schedule, cluster_schedule};
+use crate::view::schedules::{api_schedule, cluster_schedule};
 use holdfast_api::backup_policies::BackupPolicy;
 use holdfast_api::rehearsals::RehearsalPlan;
 use holdfast_api::{ApiError, ErrorKind};

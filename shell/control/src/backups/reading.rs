@@ -1,7 +1,7 @@
 //! Connects a client to a worker that serves one backup. The worker ends with the connection (docs/decisions/0089).
 
 use super::{REQUEST_TIMEOUT, Repository};
-use crate::worker;
+use crate::tasks::worker;
 use holdfast_api::console::Console;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::{Error, ErrorKind as BackupError};

@@ -2,11 +2,11 @@
 //! (docs/decisions/0114). The map deletes the copy when the task ends, so nothing here cleans up.
 
 use super::{Description, Repository, pictures};
-use crate::host_requests::{HostAnswer, HostRequest};
+use crate::dispatch::host_requests::{HostAnswer, HostRequest};
 use crate::services::Services;
+use crate::tasks::worker::{api_error, deleted};
 use crate::unix_seconds;
 use crate::vms::blueprint::{DiskSource, Identity, new_uuid};
-use crate::worker::{api_error, deleted};
 use holdfast_api::{ApiError, ErrorKind, rehearsals as api};
 use holdfast_backup_core::{ErrorKind as Kind, Manifest};
 use holdfast_cluster::{

@@ -3,9 +3,9 @@
 use super::{Description, Repository};
 use crate::services::Services;
 use crate::snapshots::{take, timed_name};
-use crate::space;
+use crate::tasks::space;
+use crate::tasks::worker::{api_error, deleted, task_export};
 use crate::vms::images;
-use crate::worker::{api_error, deleted, task_export};
 use holdfast_api::backups::{LostRange, RestoreReport};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::ErrorKind as Kind;

@@ -4,8 +4,8 @@
 
 use super::{Description, Repository, SCHEDULED_SOURCE, VM_OWNER};
 use crate::snapshots::{self, queries, timed_name};
+use crate::tasks::worker::{self, deleted, snapshot_export};
 use crate::vms::blueprint::Blueprint;
-use crate::worker::{self, deleted, snapshot_export};
 use holdfast_api::backups::BackupReport;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::{Backup, Statistics};

@@ -1,7 +1,7 @@
 //! Opens, measures and prunes backup targets (docs/decisions/0086).
 
 use super::Repository;
-use crate::host_requests::{HostAnswer, HostRequest};
+use crate::dispatch::host_requests::{HostAnswer, HostRequest};
 use crate::services::Services;
 use holdfast_api::backups::PruneReport;
 use holdfast_api::{ApiError, ErrorKind};

@@ -1,7 +1,7 @@
 //! Parses, validates and renders `holdfast.toml`.
 
 use super::{BUSY_POLL, Config, Ports, local_address};
-use crate::host_paths::HostPaths;
+use crate::system::host_paths::HostPaths;
 use holdfast_data::MAX_BUSY_POLL;
 use holdfast_engine::shards::MAX_SHARDS;
 use holdfast_net::hello::DATA_PORT_OFFSET;

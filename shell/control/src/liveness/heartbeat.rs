@@ -4,7 +4,7 @@
 //! request, it also sends them through a relay host.
 
 use crate::events::Events;
-use crate::refusals::ConnectFailureLog;
+use crate::events::refused_connections::ConnectFailureLog;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use holdfast_consensus::{HeartbeatEvent, HeartbeatNetwork, HeartbeatStatus};

@@ -3,10 +3,11 @@
 //! The task keeps no state. It asks which blocks are still inherited, so another run continues where one has ended.
 
 use super::queries::blocks;
+use crate::Shared;
 use crate::rejection::{rejected, unexpected_result};
 use crate::services::Services;
-use crate::worker::{self, deleted, volume_export};
-use crate::{Shared, space};
+use crate::tasks::space;
+use crate::tasks::worker::{self, deleted, volume_export};
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};

@@ -3,10 +3,9 @@
 pub(super) mod flatten;
 pub mod queries;
 pub mod rollback;
-pub mod schedules;
 pub mod shortage;
 
-use crate::host_requests::{HostAnswer, HostRequest};
+use crate::dispatch::host_requests::{HostAnswer, HostRequest};
 use crate::procedures::drive;
 use crate::rejection::{api_error, unexpected_result};
 use crate::services::Services;

@@ -1,7 +1,7 @@
 //! Asks the copies of segments what snapshots contain.
 
 use crate::Shared;
-use crate::worker::deleted;
+use crate::tasks::worker::deleted;
 use futures::{StreamExt, stream};
 use holdfast_api::snapshots::SpaceUsage;
 use holdfast_api::{ApiError, ErrorKind};

@@ -5,7 +5,7 @@ use crate::Shared;
 use crate::procedures::drive;
 use crate::rejection::{api_error, rejected, unexpected_result};
 use crate::services::Services;
-use crate::worker::{self, deleted, snapshot_export, task_export};
+use crate::tasks::worker::{self, deleted, snapshot_export, task_export};
 use holdfast_api::ApiError;
 use holdfast_cluster::{ClusterMap, Command, CommandError, SnapshotCommand, SpaceNeed, Subject, TaskId};
 use holdfast_engine::SnapshotQuery;

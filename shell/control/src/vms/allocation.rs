@@ -3,8 +3,9 @@
 use super::image_file::ImageFile;
 use super::qemu_img::{self, Medium, PROGRAM, RAW};
 use super::sources::RequestSources;
+use crate::Shared;
 use crate::rejection::rejected;
-use crate::{Shared, space};
+use crate::tasks::space;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, CommandError, SpaceNeed, TaskId};
 use holdfast_types::{EXTENT_BYTES, VolumeId};

@@ -4,8 +4,8 @@
 
 use super::image_file::check_not_foreign;
 use super::images::{last_line, last_stderr_line};
-use crate::curl::{Curl, without_secrets};
-use crate::host_paths::only_at_socket;
+use crate::system::curl::{Curl, without_secrets};
+use crate::system::host_paths::only_at_socket;
 use holdfast_api::size::show;
 use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
@@ -315,7 +315,8 @@ pub(super) async fn verify(path: &str, checksum: Option<&str>) -> Result<(), Str
     };
     let mut command = Command::new(program);
     command.args(["--", path]).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let run = async { crate::unit::spawn_job("import", &mut command).await?.wait_with_output().await };
+    let run =
+        async { crate::system::unit::spawn_job("import", &mut command).await?.wait_with_output().await };
     let output = run.await.map_err(|e| format!("cannot run {program}: {e}"))?;
     if !output.status.success() {
         return Err(format!("cannot read the image: {}", last_line(&output.stderr)));

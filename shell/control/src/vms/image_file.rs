@@ -2,7 +2,7 @@
 
 use super::qemu_img::{self, Medium, PROGRAM, RAW};
 use crate::Shared;
-use crate::path_job::HeldFile;
+use crate::system::path_job::HeldFile;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_consensus::blocking;
 use holdfast_vm::ForeignFile;

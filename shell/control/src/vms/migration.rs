@@ -30,7 +30,7 @@ use tokio::time::{sleep, timeout};
 const TARGET_START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Migrates a VM away from this host. On failure, the VM continues to run here.
-pub(super) async fn send(services: &Arc<Services>, migration: &OutgoingMigration) -> Result<(), String> {
+pub(crate) async fn send(services: &Arc<Services>, migration: &OutgoingMigration) -> Result<(), String> {
     let process = services.vms.process(migration.source).ok_or("the VM has no process on this host yet")?;
     let events = Mutex::new(process.events());
     let source =

@@ -21,7 +21,6 @@ mod qemu_img;
 mod remote;
 pub mod sources;
 mod steps;
-pub mod tasks;
 pub mod view;
 
 use crate::services::Services;
@@ -59,7 +58,7 @@ pub struct LocalVms {
     /// Unset until the daemon has scanned the host for running VMs at startup.
     driver: OnceLock<Arc<Driver>>,
     /// Progress of this host's running tasks, by task ID.
-    progress: Mutex<BTreeMap<u64, Option<Progress>>>,
+    pub(crate) progress: Mutex<BTreeMap<u64, Option<Progress>>>,
     /// Signal that wakes the VM agent after local changes that do not appear in the cluster map.
     changed: Notify,
     /// Timers that thaw frozen guest file systems, by process ID.
@@ -164,7 +163,7 @@ impl LocalVms {
     }
 
     /// Marks a task as running. Returns false if it is already running.
-    fn begin_task(&self, task: TaskId) -> bool {
+    pub(crate) fn begin_task(&self, task: TaskId) -> bool {
         let mut under_way = self.progress.lock().unwrap_or_else(|e| e.into_inner());
         let is_new = !under_way.contains_key(&task.0);
         under_way.entry(task.0).or_default();
@@ -308,7 +307,9 @@ pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
         let facts =
             host_capabilities(&services, &driver.processes.host(), &resets, addresses.borrow().clone(), &map);
         // A new host gets no VMs before its vote, because the leases of a cluster of two rest on both votes.
-        if known.map_or_else(|| !crate::group::awaits_vote(&services), |known| **known != facts) {
+        if known
+            .map_or_else(|| !crate::membership::raft_group::awaits_vote(&services), |known| **known != facts)
+        {
             let command =
                 Command::Host(HostCommand::SetCapabilities { host: services.host, facts: facts.into() });
             if let Err(error) = services.control.propose(command).await {
@@ -317,7 +318,7 @@ pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
             }
         }
         driver.plan(&services);
-        tasks::start_assigned(&services, &map);
+        crate::dispatch::tasks::start_assigned(&services, &map);
         tokio::select! {
             changed = maps.changed() => changed?,
             () = services.vms.changed.notified() => {}

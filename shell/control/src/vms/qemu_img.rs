@@ -5,8 +5,8 @@
 
 use super::images::{last_line, last_stderr_line};
 use crate::Shared;
-use crate::host_paths::descriptor_path;
-use crate::new_disk::random_u128;
+use crate::disks::new_disk::random_u128;
+use crate::system::host_paths::descriptor_path;
 use holdfast_bridges::program;
 use holdfast_consensus::blocking;
 use holdfast_disk::confine;
@@ -264,7 +264,7 @@ fn has_parser_id(uid_map: &str) -> bool {
 /// Starts a command, and closes the daemon's copies of its connections.
 async fn spawn(mut command: Command) -> Result<Child, String> {
     let name = command.as_std().get_program().display().to_string();
-    crate::unit::spawn_job("import", &mut command)
+    crate::system::unit::spawn_job("import", &mut command)
         .await
         .map_err(|error| not_installed(&format!("{name}: {error}")))
 }

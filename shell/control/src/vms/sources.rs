@@ -5,9 +5,9 @@
 
 use super::fetch;
 use super::image_file::ImageFile;
-use crate::access::Caller;
-use crate::curl::without_secrets;
+use crate::callers::Caller;
 use crate::services::Services;
+use crate::system::curl::without_secrets;
 use holdfast_api::ApiError;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -63,7 +63,7 @@ pub struct RequestSources<'a> {
 
 impl<'a> RequestSources<'a> {
     pub fn new(services: &'a Services, caller: &'a Caller) -> Self {
-        Self { services, caller, id: crate::new_disk::random_u128(), files: Vec::new() }
+        Self { services, caller, id: crate::disks::new_disk::random_u128(), files: Vec::new() }
     }
 
     /// Opens and checks the file for a volume, and returns its virtual size and format. A dry run permits a file that

@@ -246,7 +246,7 @@ pub fn image(map: &ClusterMap, image: &holdfast_cluster::Image) -> Image {
         name: image.name.clone(),
         size: volume.map_or(0, |v| v.size),
         volume: volume.map(|v| v.name.clone()).unwrap_or_default(),
-        source: crate::curl::without_secrets(&image.source),
+        source: crate::system::curl::without_secrets(&image.source),
         checksum: image.checksum.clone(),
         task: image.creation_task.map(|task| task.0),
         created_ms: image.created.as_millis(),

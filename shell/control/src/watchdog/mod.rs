@@ -120,7 +120,7 @@ impl Watchdog {
         };
         // An upgrade may have replaced this program's file.
         let program = std::env::current_exe().ok().filter(|own| own.exists());
-        command.arg(program.unwrap_or_else(|| crate::diagnose::sibling_program("holdfast")));
+        command.arg(program.unwrap_or_else(|| crate::system::programs::sibling_program("holdfast")));
         command.arg("watchdog").arg(std::path::absolute(&self.folder)?).current_dir("/");
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let status = holdfast_bridges::program::spawn(&mut command).await?.wait().await?;

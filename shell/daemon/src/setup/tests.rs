@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::testing::TestHost;
-use holdfast_control::new_disk::{DiskSpecError, MIN_DISK_BYTES};
+use holdfast_control::disks::new_disk::{DiskSpecError, MIN_DISK_BYTES};
 use std::fs;
 use std::os::unix::fs::{FileExt, PermissionsExt};
 

@@ -51,7 +51,7 @@ impl Context {
 
     async fn create_api_token(self, request: CreateApiToken) -> Result<NewApiToken, ApiError> {
         let CreateApiToken { name, role, days } = request;
-        let pin = holdfast_control::trust::pin(&self.services).await;
+        let pin = holdfast_control::access::trust::pin(&self.services).await;
         let (secret, now) = (Secret::generate(), unix_seconds());
         let new = holdfast_cluster::ApiToken {
             name: name.clone(),
@@ -78,7 +78,7 @@ impl Context {
     /// Replaces the admin token on every host.
     async fn rotate_admin_token(self, request: RotateTokens) -> Result<Rotation, ApiError> {
         let services = &self.services;
-        let pin = holdfast_control::trust::pin(services).await;
+        let pin = holdfast_control::access::trust::pin(services).await;
         let token = AdminToken { pin, secret: Secret::generate() };
         let before = self.newest_map().await;
         // Both changes share a log entry, so that neither kind of token can renew the other in between.

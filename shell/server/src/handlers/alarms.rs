@@ -11,7 +11,7 @@ use holdfast_api::cluster::Severity;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Command, ObjectType};
-use holdfast_control::alarms::{alarm, send, shown_target};
+use holdfast_control::observe::alarms::{alarm, send, shown_target};
 use holdfast_control::{unix_seconds, view};
 use holdfast_events::AlarmEvent;
 use holdfast_types::{Growing, UnixSeconds};

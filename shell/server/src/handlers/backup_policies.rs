@@ -16,8 +16,8 @@ use holdfast_cluster::{self as cluster, BackupCommand, ClusterMap, Command, Mome
 use holdfast_control::backups::losses;
 use holdfast_control::backups::policies::{api_policy, cluster_policy};
 use holdfast_control::rejection::rejected;
-use holdfast_control::schedules::{api_schedule, cluster_schedule};
 use holdfast_control::unix_seconds;
+use holdfast_control::view::schedules::{api_schedule, cluster_schedule};
 use holdfast_events::BackupAction;
 use std::collections::BTreeSet;
 

@@ -9,7 +9,7 @@ use holdfast_api::why::format_utc;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{AccessCommand, Command, ConsoleCertificate, UnixSeconds};
 use holdfast_control::Shared;
-use holdfast_control::access::now_seconds;
+use holdfast_control::callers::now_seconds;
 use holdfast_control::view::console_url;
 use holdfast_events::AccessAction;
 use holdfast_net::console_certificate::{CertificateError, Validated, validate};

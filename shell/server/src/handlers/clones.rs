@@ -12,8 +12,8 @@ use holdfast_cluster::{
 };
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::snapshots::take;
+use holdfast_control::tasks::worker::deleted;
 use holdfast_control::vms::blueprint::{Blueprint, DiskSource, Identity};
-use holdfast_control::worker::deleted;
 use holdfast_control::{unix_seconds, view};
 use holdfast_events::{VmEvent, VolumeAction};
 use holdfast_types::{SnapshotId, SnapshotKind};

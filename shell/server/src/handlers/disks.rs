@@ -13,10 +13,11 @@ use holdfast_cluster::{
     ClusterMap, Command, DEFAULT_POOL, DiskCommand, DiskState, ObjectType, segments_needing_disk,
 };
 use holdfast_control::config::LocalDisk;
-use holdfast_control::new_disk::{DiskRefused, DiskSpec, RefusedReason, new_disk_id};
-use holdfast_control::preparing::PreparingDisk;
+use holdfast_control::disks::new_disk::{DiskRefused, DiskSpec, RefusedReason, new_disk_id};
+use holdfast_control::disks::preparing::PreparingDisk;
 use holdfast_control::rejection::unexpected_result;
-use holdfast_control::{path_job, view};
+use holdfast_control::system::path_job;
+use holdfast_control::view;
 use holdfast_events::ClusterAction;
 use holdfast_store::DiskIdentity;
 use holdfast_types::DiskId;

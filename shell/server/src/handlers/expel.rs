@@ -8,11 +8,12 @@ use holdfast_api::hosts::{EXPEL_HOST, Expulsion};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Command, CommandError, DesiredState, HostCommand, apply, losses};
 use holdfast_consensus::MembershipStatus;
-use holdfast_control::host_requests::{HostAnswer, HostRequest};
-use holdfast_control::peers::REPORT_TIMEOUT;
+use holdfast_control::access::token_sync;
+use holdfast_control::dispatch::host_requests::{HostAnswer, HostRequest};
 use holdfast_control::rejection::rejected;
+use holdfast_control::rpc::peers::REPORT_TIMEOUT;
 use holdfast_control::view::{Connectivity, map_with_silent_down};
-use holdfast_control::{RETRY_DELAY, admin, unix_seconds};
+use holdfast_control::{RETRY_DELAY, unix_seconds};
 use holdfast_director::outage::{has_majority_without, hosts_needed_without, volumes_blocked_without};
 use holdfast_events::ClusterAction;
 use holdfast_types::HostId;
@@ -133,7 +134,7 @@ impl Context {
         let services = &self.services;
         while !services.map().is_former_member(host)
             || services.control.metrics().voters.contains(&host)
-            || admin::current(services).await.is_none()
+            || token_sync::current(services).await.is_none()
         {
             if Instant::now() >= deadline {
                 let what = format!(

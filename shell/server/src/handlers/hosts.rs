@@ -9,7 +9,7 @@ use holdfast_api::hosts::{
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Command, HostCommand, ObjectType};
-use holdfast_control::host_requests::HostRequest;
+use holdfast_control::dispatch::host_requests::HostRequest;
 use holdfast_control::view;
 use holdfast_events::ClusterAction;
 use holdfast_types::HostId;

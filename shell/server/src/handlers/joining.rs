@@ -10,8 +10,9 @@ use holdfast_cluster::{
     AccessCommand, ClusterMap, Command, CommandError, CommandResult, DiskState, Host, HostCommand, NewHost,
     TokenHash, TrustCommand, UnixSeconds,
 };
+use holdfast_control::access::token_sync;
 use holdfast_control::rejection::{rejected, unexpected_result};
-use holdfast_control::{RETRY_DELAY, admin, unix_seconds};
+use holdfast_control::{RETRY_DELAY, unix_seconds};
 use holdfast_events::{AccessAction, ClusterAction};
 use holdfast_net::Authority;
 use holdfast_net::roster::key_hash;
@@ -101,7 +102,7 @@ impl Context {
         })?;
         let hash = TokenHash(secret.hash());
         let before = self.check_token(hash).await?;
-        let admin = admin::current(services).await.ok_or_else(|| {
+        let admin = token_sync::current(services).await.ok_or_else(|| {
             let what = "this host does not have the cluster's admin token yet, which was just replaced";
             ApiError::new(ErrorKind::Unavailable, what).hint("try again in a moment")
         })?;
@@ -160,7 +161,7 @@ impl Context {
             expires,
         }))
         .await?;
-        let pin = holdfast_control::trust::pin(&self.services).await;
+        let pin = holdfast_control::access::trust::pin(&self.services).await;
         let token = JoinToken { address: self.services.config.join_address(), pin, secret }.to_string();
         self.audit(AccessAction::JoinTokenCreated);
         let command = format!("holdfast join {token} --addr ADDRESS --disk PATH");

@@ -4,7 +4,7 @@ use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::network_check::{NETWORK_CHECK, NetworkCheck};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_control::network_check::fetch_table;
+use holdfast_control::observe::network_check::fetch_table;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes.on(&NETWORK_CHECK, |ask| ask.host.network_check())

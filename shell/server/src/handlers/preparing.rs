@@ -6,7 +6,7 @@ use holdfast_api::client::ANSWER_TIMEOUT;
 use holdfast_api::disks::{Disk, DiskState};
 use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, Host};
 use holdfast_consensus::ProposeError;
-use holdfast_control::preparing::PreparingDisk;
+use holdfast_control::disks::preparing::PreparingDisk;
 use holdfast_control::rejection::api_error;
 use holdfast_control::view;
 use holdfast_types::HostId;

@@ -16,10 +16,10 @@ use holdfast_cluster::{
 };
 use holdfast_control::events::object_of;
 use holdfast_control::rejection::{rejected, unexpected_result};
-use holdfast_control::schedules::{api_schedule, cluster_schedule};
 use holdfast_control::snapshots::rollback::check_before_stop;
 use holdfast_control::snapshots::{queries, take_new, timed_name};
 use holdfast_control::unix_seconds;
+use holdfast_control::view::schedules::{api_schedule, cluster_schedule};
 use holdfast_events::SnapshotAction;
 use holdfast_procedures::snapshot::run_of;
 use holdfast_types::{SnapshotId, SnapshotKind, VolumeId};

@@ -10,7 +10,7 @@ use holdfast_cluster::{
     ClusterMap, Command, CommandResult, NewTask, ObjectType, TaskCommand, TaskId, TaskWork,
 };
 use holdfast_control::rejection::unexpected_result;
-use holdfast_control::vms::tasks::local_task;
+use holdfast_control::tasks::local_task;
 use holdfast_control::vms::view;
 use holdfast_control::{unix_seconds, view as cluster_view};
 use holdfast_events::ClusterAction;

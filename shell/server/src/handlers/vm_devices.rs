@@ -18,7 +18,7 @@ use holdfast_control::rejection::unexpected_result;
 use holdfast_control::unix_seconds;
 use holdfast_control::vms::blueprint::new_mac;
 use holdfast_control::vms::view;
-use holdfast_control::volume_defaults::pool_and_copies;
+use holdfast_control::volumes::defaults::pool_and_copies;
 use holdfast_events::{VmEvent, VolumeAction};
 use holdfast_network::{PortSettings, Rate, mac_text};
 use holdfast_types::VmId;

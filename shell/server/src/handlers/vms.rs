@@ -19,14 +19,14 @@ use holdfast_cluster::{
     NewDisk, NewVm, ObjectType, SingleCommand, Subject, TaskCommand, TaskId, USER_NETWORK, VmCommand, VmExit,
     VmExitKind, VmSettings, VmSettingsPatch, VmSpec, VmStall,
 };
-use holdfast_control::host_requests::{HostAnswer, HostRequest};
+use holdfast_control::dispatch::host_requests::{HostAnswer, HostRequest};
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::vms::allocation;
 use holdfast_control::vms::blueprint::{new_uuid, seed};
 use holdfast_control::vms::guest_agent::MAX_FREEZE;
 use holdfast_control::vms::sources::RequestSources;
 use holdfast_control::vms::view::{self, Reports};
-use holdfast_control::volume_defaults::default_copies;
+use holdfast_control::volumes::defaults::default_copies;
 use holdfast_control::{unix_seconds, view as cluster_view};
 use holdfast_director::ha::has_failover_capacity_for;
 use holdfast_director::{HostIndex, migration, needed_mib, usable_mib};

@@ -18,10 +18,10 @@ use holdfast_cluster::{
     ClusterMap, Command, CommandError, CommandResult, DEFAULT_POOL, ObjectType, SingleCommand, Subject,
     TaskCommand, TaskWork, VolumeCommand,
 };
-use holdfast_control::host_requests::HostReport;
-use holdfast_control::peers::Answers;
+use holdfast_control::dispatch::host_requests::HostReport;
 use holdfast_control::rejection::{rejected, unexpected_result};
-use holdfast_control::volume_defaults::default_copies;
+use holdfast_control::rpc::peers::Answers;
+use holdfast_control::volumes::defaults::default_copies;
 use holdfast_control::{snapshots, unix_seconds, view};
 use holdfast_events::VolumeAction;
 use holdfast_health::SegmentHealth;

@@ -10,9 +10,10 @@ use holdfast_api::vms::VmState;
 use holdfast_api::why::{ClusterWhyQuery, Explanation, WHY, WHY_CLUSTER, WhyQuery};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::ClusterMap;
-use holdfast_control::host_requests::{HostAnswer, HostRequest};
-use holdfast_control::why::{HistoryReply, HistoryRequest};
-use holdfast_control::{health, unix_ms, unix_seconds, view};
+use holdfast_control::dispatch::host_requests::{HostAnswer, HostRequest};
+use holdfast_control::observe::health;
+use holdfast_control::observe::why::{HistoryReply, HistoryRequest};
+use holdfast_control::{unix_ms, unix_seconds, view};
 use holdfast_health::SegmentHealth;
 use holdfast_types::HostId;
 use holdfast_why::{

@@ -8,7 +8,7 @@ use holdfast_api::console::Console;
 use holdfast_api::endpoint::Role;
 use holdfast_api::token::{AdminToken, Secret};
 use holdfast_api::vms::VM_CONSOLE;
-use holdfast_control::access::NamedToken;
+use holdfast_control::callers::NamedToken;
 use holdfast_net::{Authority, CaPin, Identity};
 use holdfast_types::{ClusterId, HostId};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

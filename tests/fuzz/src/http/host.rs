@@ -13,7 +13,7 @@ use holdfast_api::vms::{CREATE_VM, CreateDisk, CreateVm, VmSettingsPatch};
 use holdfast_api::volumes::{CREATE_VOLUME, CreateVolume};
 use holdfast_api::{ApiError, Client};
 use holdfast_control::config::{DataDir, Ports, RunOptions};
-use holdfast_control::new_disk::DiskSpec;
+use holdfast_control::disks::new_disk::DiskSpec;
 use holdfast_daemon::setup::{self, SetupOptions};
 use http_body_util::Full;
 use hyper::client::conn::http1::{SendRequest, handshake};

@@ -6,7 +6,7 @@
 use super::settings::Settings;
 use crate::backups::policies::api_policy;
 use crate::backups::store::owner;
-use crate::schedules::api_schedule;
+use crate::view::schedules::api_schedule;
 use crate::vms::blueprint::Blueprint;
 use holdfast_api::backup_policies::BackupPolicy;
 use holdfast_api::snapshots::{Schedule, SubjectType};

@@ -39,8 +39,8 @@ impl Part {
 
     /// Returns the backup, and the object that it becomes.
     pub fn restored(&self, map: &ClusterMap, request: &RestoreSite) -> Result<(&Backup, Restored), ApiError> {
-        let latest = self.latest.as_ref().ok_or_else(crate::worker::deleted)?;
-        let manifest = latest.manifest.clone().map_err(crate::worker::api_error)?;
+        let latest = self.latest.as_ref().ok_or_else(crate::tasks::worker::deleted)?;
+        let manifest = latest.manifest.clone().map_err(crate::tasks::worker::api_error)?;
         let (vm, mut networks) = (self.description().and_then(|it| it.vm), request.networks.clone());
         networks.retain(|old, _| vm.as_ref().is_some_and(|vm| networks::names(vm).contains(old.as_str())));
         let single = RestoreBackup {

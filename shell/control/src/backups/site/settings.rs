@@ -5,8 +5,8 @@
 
 use super::plan::Planner;
 use super::some_names;
-use crate::alarms::shown_target;
-use crate::curl::without_secrets;
+use crate::observe::alarms::shown_target;
+use crate::system::curl::without_secrets;
 use crate::vms::network_definitions::{create_command, definition};
 use holdfast_alarm::DeliveryMethod;
 use holdfast_api::alarms::AlarmTarget;

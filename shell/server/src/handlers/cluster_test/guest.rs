@@ -7,7 +7,7 @@ use holdfast_api::snapshots::{CreateSnapshot, Rollback, SubjectType};
 use holdfast_api::tasks::Task;
 use holdfast_api::vms::{CreateDisk, CreateVm, MigrateVm, VmAction, VmSettingsPatch, VmState};
 use holdfast_cluster::{Subject, TaskId, Vm};
-use holdfast_control::measurements::{has_test_data, write_test_data};
+use holdfast_control::observe::measurements::{has_test_data, write_test_data};
 use holdfast_director::rehearsals::BOOT_BYTES;
 use holdfast_types::{EXTENT_BYTES, Growing, HostId};
 use std::time::Duration;

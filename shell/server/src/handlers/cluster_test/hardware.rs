@@ -5,11 +5,12 @@ use holdfast_alarm::{Code, Problem};
 use holdfast_api::cluster_test::Verdict::{Failed, Skipped, Warning};
 use holdfast_api::network_check::NetworkState;
 use holdfast_cluster::{ClusterMap, Command, CommandResult, Disk, DiskState, Host, NewDisk, TaskCommand};
-use holdfast_control::host_requests::{HostAnswer, HostRequest};
-use holdfast_control::measurements::{self, Counters, LINK_TIMEOUT, Link};
-use holdfast_control::network_check::fetch_table;
+use holdfast_control::dispatch::host_requests::{HostAnswer, HostRequest};
+use holdfast_control::observe::alarms;
+use holdfast_control::observe::measurements::{self, Counters, LINK_TIMEOUT, Link};
+use holdfast_control::observe::network_check::fetch_table;
 use holdfast_control::rejection::unexpected_result;
-use holdfast_control::{alarms, unix_seconds};
+use holdfast_control::unix_seconds;
 use holdfast_types::{EXTENT_BYTES, HostId, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -194,7 +195,7 @@ fn disks_for_new_data<'a>(map: &'a ClusterMap, pool: &str) -> impl Iterator<Item
 /// Returns the usual number of copies, or as many as the pool can take now.
 pub(super) fn copies_in(map: &ClusterMap, pool: &str) -> u8 {
     let hosts = BTreeSet::from_iter(disks_for_new_data(map, pool).map(|disk| disk.host)).len();
-    hosts.clamp(1, holdfast_control::volume_defaults::default_copies(map).into()) as u8
+    hosts.clamp(1, holdfast_control::volumes::defaults::default_copies(map).into()) as u8
 }
 
 fn judge_kvm(host_id: &Host, problem: Option<&Problem>) -> Finding {

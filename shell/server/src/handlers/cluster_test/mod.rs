@@ -16,7 +16,7 @@ use holdfast_cluster::{
     ClusterMap, Command, CommandResult, DesiredState, MAX_ANSWER_BYTES, TaskCommand, TaskId, TaskWork,
     TestGuest,
 };
-use holdfast_control::access::Caller;
+use holdfast_control::callers::Caller;
 use holdfast_control::rejection::unexpected_result;
 use holdfast_control::unix_seconds;
 use holdfast_director::HostIndex;

@@ -1,0 +1,5 @@
+//! Keeps the credentials of this host current: API tokens, login links and the certificate authority.
+
+pub mod login_links;
+pub mod token_sync;
+pub mod trust;

@@ -1,0 +1,169 @@
+//! Executes this host's steps of a trust reset. [`TrustFacts::next_step`] decides them.
+
+use crate::Shared;
+use crate::access::token_sync;
+use crate::dispatch::host_requests::{HostAnswer, HostRequest};
+use crate::membership::members;
+use crate::rpc::peers::REPORT_TIMEOUT;
+use crate::services::Services;
+use anyhow::Context;
+use holdfast_api::token::{AdminToken, Secret};
+use holdfast_cluster::{AccessCommand, ClusterMap, Command, TokenHash, TrustCommand, TrustFacts, TrustStep};
+use holdfast_consensus::blocking;
+use holdfast_net::{Authority, CaPin, replacement};
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Delay before a host that waits, or whose step has failed, looks again.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// An authority on its way to another host. `Debug` hides it.
+#[derive(Serialize, Deserialize)]
+pub struct AuthorityPem {
+    certificate: String,
+    key: String,
+}
+
+impl fmt::Debug for AuthorityPem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("AuthorityPem(..)")
+    }
+}
+
+/// Returns the hash of the authority for a new token. This host may not have fetched that authority yet.
+pub async fn pin(shared: &Shared) -> CaPin {
+    shared.newest_map().await.trust.authority.map_or_else(|| shared.identity.pin(), CaPin)
+}
+
+/// Returns the secret with which all hosts sign the sessions of the web console.
+pub fn session_secret(authority: &Authority) -> String {
+    authority.secret_for("sessions of the web console")
+}
+
+/// Returns the authority for a peer, if it is the current one and no old key can receive it.
+pub(crate) async fn share_authority(shared: &Shared) -> Option<AuthorityPem> {
+    let authority = shared.with_dir(|dir| Authority::load(&dir.identity())).await.ok()?;
+    (shared.map().trust.authority == Some(authority.pin().0) && members::has_current_keys(shared))
+        .then(|| AuthorityPem { certificate: authority.certificate_pem().into(), key: authority.key_pem() })
+}
+
+/// Takes part in trust resets until the host stops.
+pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
+    let mut maps = services.control.map();
+    let has_work = |map: &Arc<ClusterMap>| {
+        map.trust.reset.is_some() || map.trust.authority.is_some_and(|it| it != services.identity.pin().0)
+    };
+    let (mut seen, mut since, mut has_failed) = (None, Instant::now(), false);
+    loop {
+        drop(maps.wait_for(has_work).await.context("consensus has ended")?);
+        let Some(map) = services.control.linearizable_map().await else {
+            // Time without a majority counts against no host.
+            seen = None;
+            sleep(POLL_INTERVAL).await;
+            continue;
+        };
+        let state = Some((map.trust.reset.as_ref().map(|reset| reset.stage), map.trust.authority));
+        if seen != state {
+            (seen, since) = (state, Instant::now());
+        }
+        let stepped = step(&services, map, since.elapsed()).await;
+        if let (Err(error), false) = (&stepped, has_failed) {
+            tracing::warn!(
+                error = format!("{error:#}"),
+                "a step of the trust reset has failed, and is retried"
+            );
+        }
+        has_failed = stepped.is_err();
+        if !stepped.unwrap_or(false) {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+async fn read_facts(shared: &Shared, map: &ClusterMap, waited: Duration) -> anyhow::Result<TrustFacts> {
+    let next_key = match &map.trust.reset {
+        Some(reset) => {
+            let reset = reset.stage.reset;
+            shared.with_dir(move |dir| replacement::next_key(&dir.identity(), reset)).await?
+        }
+        None => None,
+    };
+    let (stored, group) =
+        (shared.with_dir(|dir| dir.load_members()).await.ok().flatten(), shared.control.metrics());
+    Ok(TrustFacts {
+        host: shared.host,
+        key: shared.identity.key(),
+        next_key: next_key.map(|key| key.hash()),
+        has_stored_roster: stored.is_some_and(|stored| stored.members == members::roster(map).members),
+        authority: shared.identity.pin().0,
+        has_admin_token: token_sync::current(shared).await.is_some(),
+        leads: (group.is_leader && !group.joint).then_some(group.voters),
+        waited_seconds: waited.as_secs(),
+    })
+}
+
+/// Executes the next step. Returns false if the host has to wait.
+async fn step(services: &Services, map: Arc<ClusterMap>, waited: Duration) -> anyhow::Result<bool> {
+    let Some(step) = read_facts(services, &map, waited).await?.next_step(&map) else {
+        return Ok(false);
+    };
+    tracing::debug!(?step, "trust reset");
+    let identity = services.identity.clone();
+    match step {
+        TrustStep::CreateKey { reset } => {
+            // A starting daemon accepts the stored token until it has read the map.
+            store_new_token(services).await?;
+            services.with_dir(move |dir| replacement::create_next_key(&dir.identity(), reset)).await?;
+        }
+        // `members::follow_map` is the only writer of that file, and retries by itself.
+        TrustStep::StoreRoster => return Ok(false),
+        TrustStep::SwitchKey { reset } => {
+            let key = services.with_dir(move |dir| replacement::next_key(&dir.identity(), reset)).await?;
+            let key = key.context("the new key has vanished")?;
+            blocking(move || identity.replace_key(&key)).await?;
+        }
+        TrustStep::CreateAuthority { stage } => {
+            install(services, Authority::create(identity.cluster())?).await?;
+            let (token, replaces) = (store_new_token(services).await?, map.trust.authority);
+            propose(services, TrustCommand::Issue { stage, replaces, authority: identity.pin().0, token })
+                .await?;
+        }
+        TrustStep::FetchAuthority => install(services, fetch_authority(services, &map).await?).await?,
+        TrustStep::Propose(command) => propose(services, command).await?,
+    }
+    Ok(true)
+}
+
+async fn propose(shared: &Shared, command: TrustCommand) -> anyhow::Result<()> {
+    shared.control.propose(Command::Access(AccessCommand::Trust(command))).await?;
+    Ok(())
+}
+
+async fn store_new_token(shared: &Shared) -> anyhow::Result<TokenHash> {
+    let token = AdminToken { pin: shared.identity.pin(), secret: Secret::generate() };
+    shared.with_dir(move |dir| dir.save_admin_token(&token)).await?;
+    Ok(TokenHash(token.secret.hash()))
+}
+
+async fn install(services: &Services, authority: Authority) -> anyhow::Result<()> {
+    let (identity, secret) = (services.identity.clone(), session_secret(&authority));
+    blocking(move || identity.replace_authority(&authority)).await?;
+    services.accepted.set_session_secret(secret);
+    tracing::info!(authority = %services.identity.pin(), key = %services.identity.key(), "this host has a new authority");
+    Ok(())
+}
+
+async fn fetch_authority(shared: &Shared, map: &ClusterMap) -> anyhow::Result<Authority> {
+    let read = |_, answer| match answer {
+        HostAnswer::Authority(pem) => pem,
+        _ => None,
+    };
+    let others = map.trusted_hosts().filter(|host| *host != shared.host).collect();
+    let answers = shared.peers.ask_hosts(map, others, REPORT_TIMEOUT, |_| HostRequest::Authority, read).await;
+    let mut parsed =
+        answers.answered.into_values().filter_map(|pem| Authority::from_pem(&pem.certificate, &pem.key).ok());
+    parsed.find(|it| Some(it.pin().0) == map.trust.authority).context("no host has sent the new authority")
+}

@@ -1,0 +1,493 @@
+//! Opens this host's disks, and drives the procedure that accepts or reformats them.
+//!
+//! A disk that cannot be opened is retried for as long as the daemon runs. A device may appear late at boot,
+//! or space may be freed in a full data directory. A failed disk may be reformatted once its data is no
+//! longer needed.
+
+pub mod new_disk;
+pub mod preparing;
+pub mod reports;
+pub(crate) mod search;
+pub mod smart;
+
+use crate::Shared;
+use crate::config::{Bootstrap, DataDir, LocalDisk};
+use crate::disks::new_disk::check_still_unused;
+use crate::procedures::drive;
+use crate::services::Services;
+use anyhow::Context;
+use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, Disk, DiskCommand, DiskState};
+use holdfast_data::boot_time;
+use holdfast_disk::{LengthWatch, OpenDisk};
+use holdfast_engine::{DiskOpen, EngineEvent};
+use holdfast_events::DiskEvent;
+use holdfast_procedures::Answer;
+use holdfast_procedures::disk::{
+    AcceptDisk, DiskAction, OPEN_RETRY_DELAY, Obstacle, OpenNonces, OpenOutcome,
+};
+use holdfast_store::format::superblock::{SUPERBLOCK_OFFSETS, Superblock};
+use holdfast_store::{DiskIdentity, OpenError, OpenReport, SILENT_AFTER, StoreEvent};
+use holdfast_types::{BLOCK_BYTES, DiskId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::AsyncSeekExt;
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+/// Number of retries to open a disk before the failure is reported.
+const ATTACH_TRIES: u32 = 10;
+const ATTACH_RETRY_DELAY: Duration = Duration::from_millis(300);
+/// Interval between two looks at the length of a disk file.
+const LENGTH_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The control thread's state for this host's disks.
+#[derive(Default)]
+pub struct LocalDisks {
+    /// The disks that a task keeps trying to open.
+    wanted: BTreeSet<DiskId>,
+    openings: BTreeMap<String, OpenNonces>,
+}
+
+/// Returns an unpredictable, non-zero nonce for a disk opening or a daemon incarnation.
+pub fn fresh_nonce() -> u64 {
+    let mut bytes = [0; 8];
+    holdfast_net::pin::random(&mut bytes);
+    // Zero is reserved for "no nonce".
+    u64::from_le_bytes(bytes).max(1)
+}
+
+async fn disk_size(path: &Path) -> anyhow::Result<u64> {
+    let mut file = tokio::fs::File::open(path).await.with_context(|| format!("disk {}", path.display()))?;
+    Ok(file.seek(std::io::SeekFrom::End(0)).await?)
+}
+
+/// Failure to write `openings.json`. The disk itself may be healthy.
+#[derive(Debug, thiserror::Error)]
+#[error("{} cannot be replaced", .0.display())]
+struct NonceFileError(PathBuf);
+
+/// Returns true if `error` means that a failed disk may hold the only copy of acknowledged writes.
+pub(crate) fn would_lose_data(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(CommandError::WouldLose { .. }))
+}
+
+fn openings_file(shared: &Shared) -> PathBuf {
+    shared.dir.path().join("openings.json")
+}
+
+impl LocalDisks {
+    /// Loads the nonces of earlier openings from `openings.json`.
+    pub fn load(services: &Services) -> anyhow::Result<Self> {
+        let openings = match holdfast_atomic::read_checked(&openings_file(services)) {
+            Ok(checked) => serde_json::from_str(&checked.content)?,
+            Err(holdfast_atomic::CheckedError::Missing { .. }) => BTreeMap::new(),
+            Err(error) => return Err(error.into()),
+        };
+        Ok(Self { wanted: BTreeSet::new(), openings })
+    }
+
+    /// Persists a disk's nonces. Updates the in-memory state only on success, so that a retry writes the file
+    /// again.
+    async fn save_nonces(
+        &mut self,
+        services: &Services,
+        disk: DiskId,
+        openings: OpenNonces,
+    ) -> anyhow::Result<()> {
+        let mut all = self.openings.clone();
+        all.insert(disk.to_string(), openings);
+        let text = serde_json::to_string_pretty(&all)?;
+        let file = openings_file(services);
+        spawn_blocking(move || {
+            holdfast_atomic::write_checked(&file, &text, holdfast_atomic::PRIVATE)
+                .with_context(|| NonceFileError(file))
+        })
+        .await??;
+        self.openings = all;
+        Ok(())
+    }
+
+    fn nonces(&self, disk: DiskId) -> OpenNonces {
+        self.openings.get(&disk.to_string()).cloned().unwrap_or_default()
+    }
+
+    /// Starts a task that opens a listed disk, unless one is trying already. `hold` is dropped when the disk is
+    /// attached, hangs or was reported as missing.
+    fn start_opening(&mut self, services: &Arc<Services>, disk: DiskId, hold: Option<mpsc::Sender<()>>) {
+        if self.wanted.insert(disk) {
+            tokio::spawn(keep_opening(services.clone(), disk, hold));
+        }
+    }
+
+    /// Lists one of this host's disks at the path that an operator has named, and tries to open it there.
+    pub async fn adopt(
+        &mut self,
+        services: &Arc<Services>,
+        found: &DiskIdentity,
+        path: &Path,
+    ) -> anyhow::Result<()> {
+        let (map, disk) = (services.map(), locate(found.disk, path.into()).await?);
+        map.check_may_open(disk.id)?;
+        anyhow::ensure!(
+            !self.nonces(disk.id).is_old_image(&map, found),
+            "{} holds an older state of disk {}, and was left unchanged; name the disk itself",
+            path.display(),
+            disk.id
+        );
+        self.list(services, &disk).await?;
+        if !self.wanted.contains(&disk.id) {
+            services.data.detach(disk.id).await;
+        }
+        self.start_opening(services, disk.id, None);
+        Ok(())
+    }
+
+    /// Records a disk and its path in `disks.json`.
+    async fn list(&mut self, services: &Services, disk: &LocalDisk) -> anyhow::Result<()> {
+        let mut listed = services.with_dir(DataDir::load_disks).await?;
+        match listed.iter_mut().find(|known| known.id == disk.id) {
+            Some(known) => known.clone_from(disk),
+            None => listed.push(disk.clone()),
+        }
+        Ok(services.with_dir(move |dir| dir.save_disks(&listed)).await?)
+    }
+
+    /// Fills parts of a new file-backed disk with zeros, so that later writes there change no file system
+    /// metadata. This step is slow and can run out of space, so call it before registering the disk with the
+    /// control plane.
+    pub async fn prewrite(&self, services: &Services, disk: &LocalDisk) -> anyhow::Result<()> {
+        let layout = holdfast_store::layout(disk_size(&disk.path).await?, &services.engine.store)?;
+        let (path, ranges) = (disk.path.clone(), layout.prewrite());
+        Ok(tokio::task::spawn_blocking(move || holdfast_disk::prewrite(&path, &ranges, &mut |_| {}))
+            .await??)
+    }
+
+    /// Registers a new disk with the control plane, formats it with the assigned incarnation, and lists it.
+    pub async fn add(&mut self, services: &Services, disk: &LocalDisk, pool: &str) -> anyhow::Result<()> {
+        let nonce = fresh_nonce();
+        let size = disk_size(&disk.path).await?;
+        let path = disk.path.display().to_string();
+        let command = Command::Disk(DiskCommand::Add {
+            disk: disk.id,
+            host: services.host,
+            size,
+            path,
+            pool: pool.into(),
+            boot_nonce: nonce,
+        });
+        let CommandResult::DiskIncarnation(incarnation) = services.propose_until_done(command).await? else {
+            anyhow::bail!("unexpected response from the control plane: expected a disk incarnation");
+        };
+        // After a crash, the disk may already be registered with an earlier nonce. Use the nonce from the
+        // map.
+        let known = services
+            .control
+            .linearizable_map()
+            .await
+            .and_then(|m| m.disks.get(&disk.id).map(|d| d.boot_nonce));
+        let (cluster, host, boot_nonce) = (services.map().cluster, services.host, known.unwrap_or(nonce));
+        self.save_nonces(services, disk.id, OpenNonces::accepted(boot_nonce)).await?;
+        let identity = DiskIdentity { cluster, host, disk: disk.id, incarnation, boot_nonce };
+        attach(services, disk.id, open_exclusively(&disk.path).await?, DiskOpen::Format(identity));
+        self.list(services, &locate(disk.id, disk.path.clone()).await?).await
+    }
+
+    /// Detaches and unregisters a disk after adding it has failed.
+    pub async fn abort_add(&mut self, services: &Services, disk: &LocalDisk, why: &str) {
+        services.data.detach(disk.id).await;
+        if !services.wait_for_newest_map().await.disks.contains_key(&disk.id) {
+            return;
+        }
+        refuse_disk(services, disk.id, why).await;
+        // Removal is rejected if copies were already placed on the disk. They are rebuilt elsewhere, and an
+        // operator must remove the disk.
+        if let Err(error) =
+            services.propose_until_done(Command::Disk(DiskCommand::Remove { disk: disk.id })).await
+        {
+            tracing::warn!(%error, disk = %disk.id, "cannot remove a partially added disk");
+        }
+    }
+
+    /// Reports as missing the disks that seem to serve at the path of `new`. Their files have been deleted.
+    pub async fn supersede(&mut self, services: &Services, new: &LocalDisk) {
+        let path = new.path.display().to_string();
+        let map = services.map();
+        for disk in map.disks_of(services.host).filter(|d| d.path == path && d.id != new.id && d.serves()) {
+            refuse_disk(services, disk.id, &format!("disk {} was added at its path", new.id)).await;
+        }
+    }
+}
+
+fn attach(services: &Services, disk: DiskId, file: OpenDisk, open: DiskOpen) {
+    if let Some(length) = file.watch_length() {
+        tokio::spawn(refuse_if_cut(services.shared(), disk, length));
+    }
+    services.data.attach(disk, file, open);
+}
+
+/// Takes a disk out of service if its file gets shorter. Otherwise only a read of the lost data would reveal that.
+async fn refuse_if_cut(shared: Arc<Shared>, disk: DiskId, length: LengthWatch) {
+    loop {
+        sleep(LENGTH_INTERVAL).await;
+        let length = length.clone();
+        let Ok(Some(lost)) = spawn_blocking(move || length.lost_bytes()).await else { return };
+        if lost > 0 && shared.map().disks.get(&disk).is_some_and(|it| it.serves()) {
+            let why = format!(
+                "another program has cut {lost} bytes off its file; stop that program, run `holdfast disk lost {disk}`, \
+                 and add a new disk"
+            );
+            refuse_disk(&shared, disk, &why).await;
+        }
+    }
+}
+
+async fn open_exclusively(path: &Path) -> anyhow::Result<OpenDisk> {
+    let path = path.to_owned();
+    Ok(spawn_blocking(move || OpenDisk::open(&path)).await??)
+}
+
+/// Returns the entry of `disks.json` for a disk that is at `path` now.
+async fn locate(id: DiskId, path: PathBuf) -> anyhow::Result<LocalDisk> {
+    Ok(spawn_blocking(move || LocalDisk { id, medium: Some(holdfast_disk::medium_ids(&path)), path }).await?)
+}
+
+/// Finds a listed disk, and takes it. Returns its new entry in `disks.json`, and the former one.
+async fn find(
+    services: &Services,
+    id: DiskId,
+    nonces: &OpenNonces,
+) -> anyhow::Result<(LocalDisk, LocalDisk, OpenDisk)> {
+    let listed = services.with_dir(DataDir::load_disks).await?;
+    let hint = listed.iter().find(|disk| disk.id == id).context("the disk is not listed in disks.json")?;
+    let path = services.disk_search.find(&services.map(), hint, nonces, &listed).await?;
+    let file = open_exclusively(&path).await?;
+    Ok((locate(id, path).await?, hint.clone(), file))
+}
+
+/// Makes one attempt to open a listed disk. If the disk hangs, reports it as silent and drops `hold`.
+async fn open(services: &Services, id: DiskId, hold: &mut Option<mpsc::Sender<()>>) -> anyhow::Result<()> {
+    services.map().check_may_open(id)?;
+    let nonces = services.disks.lock().await.nonces(id);
+    let (since, mut finding) = (boot_time(), pin!(find(services, id, &nonces)));
+    let (disk, former, file) = match timeout(Duration::from_nanos(SILENT_AFTER.0), &mut finding).await {
+        Ok(found) => found,
+        Err(_) => {
+            *hold = None;
+            services.events.engine(&EngineEvent::Store { disk: id, event: StoreEvent::DiskSilent { since } });
+            tokio::join!(report_silent(services, id), finding).1
+        }
+    }?;
+    let (boot_nonce, path) = (fresh_nonce(), disk.path.display().to_string());
+    let mut disks = services.disks.lock().await;
+    let mut openings = disks.nonces(id);
+    openings.begin_opening(&services.map(), id, boot_nonce)?;
+    disks.save_nonces(services, id, openings).await?;
+    if disk != former {
+        disks.list(services, &disk).await?;
+    }
+    if disk.path != former.path {
+        services.events.record(DiskEvent::Moved {
+            disk: id,
+            from: former.path.display().to_string(),
+            to: path.clone(),
+        });
+    }
+    drop(disks);
+    if services
+        .map()
+        .disks
+        .get(&id)
+        .is_some_and(|known| known.path != path || known.state == DiskState::Missing)
+    {
+        services.propose_until_done(Command::Disk(DiskCommand::Found { disk: id, path })).await?;
+    }
+    attach(services, id, file, DiskOpen::Existing { boot_nonce });
+    Ok(())
+}
+
+/// Tries to open a disk until it is attached or removed, and reports why it cannot be opened.
+async fn keep_opening(services: Arc<Services>, disk: DiskId, mut hold: Option<mpsc::Sender<()>>) {
+    let (mut tries, mut said) = (0, String::new());
+    while services.map().disks.contains_key(&disk)
+        && let Err(error) = open(&services, disk, &mut hold).await
+    {
+        tries += 1;
+        // A daemon that was just killed may still hold the disk's lock, and a device may be about to appear.
+        if tries <= ATTACH_TRIES && !would_lose_data(&error) {
+            sleep(ATTACH_RETRY_DELAY).await;
+            continue;
+        }
+        let why = describe_open_failure(&error);
+        if why != said {
+            report_open_failure(&services, disk, &error, &why).await;
+            said = why;
+        }
+        hold = None;
+        sleep(Duration::from_nanos(OPEN_RETRY_DELAY.0)).await;
+    }
+    services.disks.lock().await.wanted.remove(&disk);
+}
+
+/// Closes a disk's old incarnation, and formats the new one.
+async fn reformat(services: &Services, identity: DiskIdentity) -> anyhow::Result<()> {
+    services.data.detach(identity.disk).await;
+    let nonces = services.disks.lock().await.nonces(identity.disk);
+    let (.., file) = find(services, identity.disk, &nonces).await?;
+    // The path may have passed to another device since the search.
+    let (head, file) =
+        spawn_blocking(move || (file.read_head(SUPERBLOCK_OFFSETS[1] as usize + BLOCK_BYTES), file)).await?;
+    let head = head?;
+    let found = Superblock::newest(&SUPERBLOCK_OFFSETS.map(|at| &head[at as usize..][..BLOCK_BYTES]));
+    anyhow::ensure!(
+        found.is_ok_and(|it| it.identity.disk == identity.disk),
+        "its device was exchanged, and is left unchanged"
+    );
+    attach(services, identity.disk, file, DiskOpen::Format(identity));
+    Ok(())
+}
+
+async fn report_silent(shared: &Shared, disk: DiskId) {
+    let Some(incarnation) = shared.map().disks.get(&disk).map(|d| d.incarnation) else { return };
+    let command = Command::Disk(DiskCommand::Silent { disk, incarnation, silent: true });
+    if let Err(error) = shared.propose_until_done(command).await {
+        tracing::warn!(%error, "cannot report a silent disk to the control plane");
+    }
+}
+
+async fn report_open_failure(shared: &Shared, disk: DiskId, error: &anyhow::Error, why: &str) {
+    if !error.is::<NonceFileError>() {
+        return refuse_disk(shared, disk, why).await;
+    }
+    // Only writing `openings.json` failed, so the disk itself may be healthy. Report it as silent
+    // (unresponsive) rather than missing, so that its copies are not rebuilt immediately.
+    tracing::error!(%disk, why, "a disk is not used yet");
+    shared.events.record(DiskEvent::Refused { disk, reason: why.into() });
+    report_silent(shared, disk).await;
+}
+
+fn describe_open_failure(error: &anyhow::Error) -> String {
+    match would_lose_data(error) {
+        true => format!(
+            "the disk has failed, and {error}: it is left unchanged, and is reused as an empty disk once \
+             no volume needs its data; `holdfast status` names the volumes and the next step"
+        ),
+        false => format!("{error:#}; the daemon retries automatically"),
+    }
+}
+
+/// Validates a newly opened disk with the control plane, retrying after temporary errors.
+pub(crate) async fn disk_opened(services: Arc<Services>, disk: DiskId, report: OpenReport) {
+    let procedure = AcceptDisk::new(&report, services.disks.lock().await.nonces(disk));
+    match drive(&services, procedure, |action| Box::pin(act(&services, disk, action))).await {
+        Ok(outcome) => services.events.disk_opened(disk, &report, outcome == OpenOutcome::Regressed),
+        Err(error) => refuse_disk(&services, disk, &error.to_string()).await,
+    }
+}
+
+/// Reports a disk that the store has refused, unless its reformatting only has to be repeated.
+pub(crate) async fn disk_refused(services: Arc<Services>, disk: DiskId, error: OpenError) {
+    let nonces = services.disks.lock().await.nonces(disk);
+    let Some(procedure) = AcceptDisk::after_refusal(&services.map(), disk, &error, nonces) else {
+        return refuse_disk(&services, disk, &error.to_string()).await;
+    };
+    tracing::warn!(%disk, "the reformatting of a disk was interrupted, and is repeated");
+    if let Err(error) = drive(&services, procedure, |action| Box::pin(act(&services, disk, action))).await {
+        refuse_disk(&services, disk, &error.to_string()).await;
+    }
+}
+
+async fn act(services: &Services, disk: DiskId, action: DiskAction) -> Answer {
+    match action {
+        DiskAction::SaveNonces(disk, nonces) => {
+            services.disks.lock().await.save_nonces(services, disk, nonces).await.into()
+        }
+        DiskAction::Format(identity) => reformat(services, identity).await.into(),
+        DiskAction::Report(Obstacle::StillNeeded(error)) => {
+            refuse_disk(services, disk, &describe_open_failure(&error.into())).await;
+            Answer::Done
+        }
+        // Only warn, because the control plane has accepted the disk and it is in use.
+        DiskAction::Report(Obstacle::NoncesNotSaved(why)) => {
+            tracing::warn!(%disk, "cannot record yet that a disk was opened: {why}");
+            Answer::Done
+        }
+    }
+}
+
+/// Opens the disks listed in `disks.json`.
+///
+/// A disk is registered with the control plane before it is listed. A listed disk that is absent from `map`
+/// was therefore removed, and is not opened.
+pub async fn open_disks(
+    services: &Arc<Services>,
+    bootstrap: Option<&Bootstrap>,
+    map: &ClusterMap,
+) -> anyhow::Result<()> {
+    let (listed, removed): (Vec<_>, Vec<_>) = services
+        .with_dir(DataDir::load_disks)
+        .await?
+        .into_iter()
+        .partition(|d| map.disks.contains_key(&d.id));
+    removed.iter().for_each(|disk| {
+        services.events.record(DiskEvent::Skipped { disk: disk.id, path: disk.path.display().to_string() })
+    });
+    let (hold, mut holds) = mpsc::channel(1);
+    let mut disks = services.disks.lock().await;
+    listed.iter().for_each(|disk| disks.start_opening(services, disk.id, Some(hold.clone())));
+    drop((disks, hold));
+    holds.recv().await;
+    // Report this host's disks as missing if they are in the cluster map but not in `disks.json`.
+    let first = bootstrap.map_or(&[][..], |b| &b.disks);
+    let is_unknown = |d: &&Disk| !listed.iter().chain(first).any(|of| of.id == d.id);
+    let serves = |d: &&Disk| !matches!(d.state, DiskState::Failed | DiskState::Missing);
+    for disk in map.disks_of(services.host).filter(is_unknown).filter(serves) {
+        let why = format!(
+            "{} is not listed in this host's disks.json: `holdfast disk add` was \
+            interrupted, or disks.json was lost; `holdfast disk add PATH` takes the disk back",
+            disk.path
+        );
+        refuse_disk(services, disk.id, &why).await;
+    }
+    Ok(())
+}
+
+/// Formats the disks that were given to `init` or `join`, which completes the first start.
+pub async fn add_first_disks(services: &Services, bootstrap: Option<&Bootstrap>) -> anyhow::Result<()> {
+    let Some(bootstrap) = bootstrap else { return Ok(()) };
+    let mut disks = services.disks.lock().await;
+    let listed = services.with_dir(DataDir::load_disks).await?;
+    for disk in &bootstrap.disks {
+        if listed.iter().any(|d| d.id == disk.id) {
+            continue;
+        }
+        let (first, resumes) = (disk.clone(), services.map().disks.contains_key(&disk.id));
+        tokio::task::spawn_blocking(move || check_still_unused(&first, resumes)).await??;
+        disks.prewrite(services, disk).await?;
+        disks.add(services, disk, &bootstrap.pool).await?;
+    }
+    Ok(services.with_dir(DataDir::remove_bootstrap).await?)
+}
+
+pub(crate) async fn refuse_disk(shared: &Shared, disk: DiskId, why: &str) {
+    tracing::error!(%disk, why, "a disk is not used");
+    shared.events.record(DiskEvent::Refused { disk, reason: why.into() });
+    if let Some(entry) = shared.map().disks.get(&disk) {
+        let command = Command::Disk(DiskCommand::Missing { disk, incarnation: entry.incarnation });
+        if let Err(error) = shared.propose_until_done(command).await {
+            tracing::warn!(%error, "cannot report a missing disk to the control plane");
+        }
+    }
+}
+
+pub(crate) async fn disk_failed(shared: Arc<Shared>, disk: DiskId) {
+    if let Some(entry) = shared.map().disks.get(&disk) {
+        let command = Command::Disk(DiskCommand::Failed { disk, incarnation: entry.incarnation });
+        if let Err(error) = shared.propose_until_done(command).await {
+            tracing::warn!(%error, "cannot report a failed disk to the control plane");
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Tracks disks that are being prepared and are not in the cluster map yet.
+//!
+//! A host fills parts of a new disk file with zeros before registering it, which can take up to a minute.
+//! Volume creation waits for these disks if it needs them, so operators can ignore this step. Only the host
+//! itself knows which disks it is preparing, so all running hosts are queried.
+
+use crate::services::Services;
+use holdfast_types::HostId;
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, Weak};
+
+/// A disk that a host is preparing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PreparingDisk {
+    pub host: HostId,
+    /// Path of the disk on its host.
+    pub path: PathBuf,
+    /// The pool to which the disk will be added.
+    pub pool: String,
+}
+
+/// The disk that is being added through the API, if any.
+#[derive(Default)]
+pub struct AddedDisk(Mutex<Weak<PreparingDisk>>);
+
+impl AddedDisk {
+    /// Lists `disk` as being prepared until it is dropped.
+    pub fn announce(&self, disk: &Arc<PreparingDisk>) {
+        *self.0.lock().unwrap_or_else(|e| e.into_inner()) = Arc::downgrade(disk);
+    }
+}
+
+/// Returns the disks that this host is preparing, for `disk add` or for its first start.
+pub(crate) async fn local_disks(services: &Services) -> Vec<PreparingDisk> {
+    let added = services.adding.0.lock().unwrap_or_else(|e| e.into_inner()).upgrade();
+    let map = services.map();
+    // A report must not wait for a disk that hangs, so a host looks only while it may be adding its first disks.
+    let first = match map.disks_of(services.host).next().is_none() || services.disks.try_lock().is_err() {
+        true => services.with_dir(|dir| dir.load_bootstrap()).await.ok().flatten(),
+        false => None,
+    };
+    let of_first = first.iter().flat_map(|first| {
+        let disks = first.disks.iter().filter(|d| !map.disks.contains_key(&d.id));
+        disks.map(|d| PreparingDisk { host: services.host, path: d.path.clone(), pool: first.pool.clone() })
+    });
+    added.as_deref().cloned().into_iter().chain(of_first).collect()
+}

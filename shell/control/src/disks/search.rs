@@ -1,0 +1,171 @@
+//! Finds a disk by the identity in its superblock, because device names can change at every boot
+//! (docs/decisions/0099). The path at which the disk was last found is only a hint.
+
+use crate::config::LocalDisk;
+use crate::disks::new_disk::MIN_DISK_BYTES;
+use futures::future::{BoxFuture, FutureExt, Shared, join_all};
+use holdfast_cluster::{ClusterMap, segments_needing_disk};
+use holdfast_procedures::disk::OpenNonces;
+use holdfast_store::DiskIdentity;
+use holdfast_store::format::superblock::{SUPERBLOCK_OFFSETS, Superblock, SuperblockError};
+use holdfast_types::BLOCK_BYTES;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, timeout_at};
+
+/// Time after which a search goes on without a device that does not answer.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The content of a device or file.
+#[derive(Clone, Debug)]
+enum Content {
+    /// A disk, with the marks of its medium.
+    Disk(DiskIdentity, Vec<String>),
+    NoSuperblock(SuperblockError),
+    /// The device cannot be used, for this reason.
+    Unknown(String),
+}
+
+type Probe = Shared<BoxFuture<'static, Content>>;
+
+/// The probes that have not ended, each with its start. A device that hangs thus blocks only one thread.
+#[derive(Default)]
+pub struct DiskSearch(Mutex<BTreeMap<PathBuf, (Instant, Probe)>>);
+
+impl DiskSearch {
+    /// Returns the path of a disk. It looks at the disk's hint, then at the hints of the `listed` disks and at all
+    /// block devices. Waits for as long as the hint's device hangs, unless the disk appears elsewhere.
+    ///
+    /// An old image of the disk is emptied when it is opened, and the real disk is then outdated. It is therefore
+    /// taken only at the hint, and only if the other disks have all data. An image that was made since the last opening
+    /// differs from the disk only by its medium, and is never taken.
+    pub(crate) async fn find(
+        &self,
+        map: &ClusterMap,
+        disk: &LocalDisk,
+        nonces: &OpenNonces,
+        listed: &[LocalDisk],
+    ) -> anyhow::Result<PathBuf> {
+        let is_current = |content: &Content| match content {
+            Content::Disk(found, medium) => {
+                found.disk == disk.id && !nonces.is_old_image(map, found) && is_same_medium(disk, medium)
+            }
+            _ => false,
+        };
+        loop {
+            let (_, hint) = self.probe(&disk.path);
+            let at_hint = timeout_at(Instant::now() + PROBE_TIMEOUT, hint).await.ok();
+            if at_hint.as_ref().is_some_and(is_current) {
+                return Ok(disk.path.clone());
+            }
+            let path = disk.path.display();
+            let at_hint = match (&self.search(listed, is_current).await?[..], at_hint) {
+                ([found], _) => return Ok(found.clone()),
+                ([first, second, ..], _) => anyhow::bail!(
+                    "both {} and {} hold this disk; set up multipathd if they are paths to one device, or choose \
+                     with `holdfast disk add PATH`",
+                    first.display(),
+                    second.display()
+                ),
+                ([], None) => continue,
+                ([], Some(content)) => content,
+            };
+            let there = match at_hint {
+                Content::Disk(copy, _) if copy.disk == disk.id && !nonces.is_old_image(map, &copy) => {
+                    anyhow::bail!(
+                        "{path} is not the device or file that held this disk, and may lack its last writes; connect the \
+                     disk itself, or run `holdfast disk add {path}` if this is a complete copy of it"
+                    )
+                }
+                Content::Disk(old, _) if old.disk == disk.id => match segments_needing_disk(map, disk.id) {
+                    0 => return Ok(disk.path.clone()),
+                    _ => format!("{path} holds an older state of it, which is left unchanged"),
+                },
+                Content::Disk(DiskIdentity { disk, host, cluster, .. }, _) => {
+                    format!("{path} holds disk {disk} of host {host} in cluster {cluster}")
+                }
+                // The store explains what to do with a disk of another format.
+                Content::NoSuperblock(SuperblockError::Version(_)) => return Ok(disk.path.clone()),
+                Content::NoSuperblock(SuperblockError::Blank) => format!("{path} is blank"),
+                Content::NoSuperblock(SuperblockError::Damaged) => {
+                    format!("{path} holds other data or is damaged")
+                }
+                Content::Unknown(why) => why,
+            };
+            anyhow::bail!(
+                "no device holds this disk, and {there}; connect the disk, or name its new place with `holdfast disk add \
+                 PATH`; if it is gone, run `holdfast disk lost {}`",
+                disk.id
+            );
+        }
+    }
+
+    /// Returns one path for each device or file whose content is wanted.
+    async fn search(
+        &self,
+        listed: &[LocalDisk],
+        is_wanted: impl Fn(&Content) -> bool,
+    ) -> anyhow::Result<Vec<PathBuf>> {
+        let devices = spawn_blocking(|| holdfast_disk::block_devices(MIN_DISK_BYTES)).await?;
+        let answer = |path: PathBuf| {
+            let (began, probe) = self.probe(&path);
+            timeout_at(began + PROBE_TIMEOUT, probe)
+                .map(|content| content.ok().map(|content| (path, content)))
+        };
+        let paths = listed.iter().map(|disk| disk.path.clone()).chain(devices);
+        let answers = join_all(paths.map(answer)).await.into_iter().flatten();
+        let mut found: Vec<_> =
+            answers.filter(|(_, content)| is_wanted(content)).map(|(path, _)| path).collect();
+        let without_aliases = move || {
+            let mut seen = BTreeSet::new();
+            found.retain(|path| seen.insert(path.canonicalize().ok()));
+            found
+        };
+        Ok(spawn_blocking(without_aliases).await?)
+    }
+
+    /// Starts to read a device's superblocks, unless an earlier probe still does or its result was never taken.
+    fn probe(&self, path: &Path) -> (Instant, Probe) {
+        let mut probes = self.0.lock().unwrap_or_else(|e| e.into_inner());
+        probes.retain(|_, (_, probe)| probe.peek().is_none());
+        let start = || {
+            let path = path.to_owned();
+            let content = spawn_blocking(move || read_content(&path));
+            let content =
+                content.map(|read| read.unwrap_or_else(|error| Content::Unknown(error.to_string())));
+            (Instant::now(), content.boxed().shared())
+        };
+        probes.entry(path.to_owned()).or_insert_with(start).clone()
+    }
+}
+
+/// Returns true if the marks belong to the medium that held the disk last. A single match is enough, because a new
+/// kernel or controller may change one kind of mark on all hosts.
+fn is_same_medium(disk: &LocalDisk, marks: &[String]) -> bool {
+    disk.medium.as_ref().is_none_or(|known| known == marks || known.iter().any(|mark| marks.contains(mark)))
+}
+
+fn read_content(path: &Path) -> Content {
+    match holdfast_disk::peek(path, &SUPERBLOCK_OFFSETS).map(|blocks| Superblock::newest(&blocks)) {
+        Ok(Ok(superblock)) => match foreign_signature(path) {
+            Some(kind) => {
+                Content::Unknown(format!("{} has been given to another use ({kind})", path.display()))
+            }
+            None => Content::Disk(superblock.identity, holdfast_disk::medium_ids(path)),
+        },
+        Ok(Err(error)) => Content::NoSuperblock(error),
+        Err(error) => Content::Unknown(error.to_string()),
+    }
+}
+
+/// Returns the type of a partition table or a similar label that was written over a disk, and has spared a superblock.
+///
+/// A guest's data can look like a signature too. Signatures therefore count only if the first two blocks have changed.
+fn foreign_signature(path: &Path) -> Option<String> {
+    let [first, second] = &holdfast_disk::peek(path, &[0, BLOCK_BYTES as u64]).ok()?[..] else { return None };
+    let is_untouched = Superblock::decode(first).is_ok() && second.iter().all(|byte| *byte == 0);
+    if is_untouched { None } else { holdfast_disk::signatures(path).ok()?.into_iter().next() }
+}

@@ -1,0 +1,67 @@
+//! Starts the scheduled snapshots and backup jobs that fall to this host (holdfast-director).
+
+use crate::backups::begin_command;
+use crate::events::object_of;
+use crate::snapshots::{take, timed_name};
+use crate::{Shared, unix_seconds};
+use futures::{StreamExt, stream};
+use holdfast_cluster::{Command, Subject};
+use holdfast_director::schedules::{due_backup_job, due_snapshots};
+use holdfast_events::AlarmEvent;
+use holdfast_types::SnapshotKind;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_CONCURRENT_SNAPSHOTS: usize = 4;
+/// Pause before a failed snapshot is tried again, unless its schedule is faster.
+const RETRY_SECONDS: u64 = 60;
+
+/// Takes scheduled snapshots until the host stops.
+pub async fn take_snapshots(shared: Arc<Shared>) -> anyhow::Result<()> {
+    let mut paused: BTreeMap<Subject, Instant> = BTreeMap::new();
+    loop {
+        sleep(TICK_INTERVAL).await;
+        paused.retain(|_, until| Instant::now() < *until);
+        if due_snapshots(&shared.map(), shared.host, unix_seconds()).is_empty() {
+            continue;
+        }
+        let map = shared.wait_for_newest_map().await;
+        let mut due = due_snapshots(&map, shared.host, unix_seconds());
+        due.retain(|subject| !paused.contains_key(subject));
+        let take = |subject| {
+            let (shared, name) = (shared.clone(), timed_name(&map, subject, "auto-"));
+            async move { (subject, take(&shared, subject, name, SnapshotKind::Scheduled).await) }
+        };
+        let results: Vec<_> =
+            stream::iter(due).map(take).buffer_unordered(MAX_CONCURRENT_SNAPSHOTS).collect().await;
+        for (subject, error) in
+            results.into_iter().filter_map(|(subject, result)| Some((subject, result.err()?)))
+        {
+            shared.events.record(AlarmEvent::SnapshotFailed {
+                of: object_of(&map, subject),
+                reason: error.to_string(),
+            });
+            let every = map.snapshot_schedules.get(&subject).map_or(0, |schedule| schedule.every_seconds);
+            paused.insert(subject, Instant::now() + Duration::from_secs(every.min(RETRY_SECONDS)));
+        }
+    }
+}
+
+/// Starts scheduled backups, verifications and prunings until the host stops.
+pub async fn start_backup_jobs(shared: Arc<Shared>) -> anyhow::Result<()> {
+    loop {
+        sleep(TICK_INTERVAL).await;
+        if due_backup_job(&shared.map(), shared.host, unix_seconds()).is_none() {
+            continue;
+        }
+        if let Some(job) = due_backup_job(&*shared.wait_for_newest_map().await, shared.host, unix_seconds())
+            && let Err(error) =
+                shared.control.propose(Command::Backup(begin_command(&shared, None, job))).await
+        {
+            tracing::debug!(%error, "cannot start a scheduled backup job yet");
+        }
+    }
+}

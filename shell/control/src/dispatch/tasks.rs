@@ -1,0 +1,89 @@
+//! Executes long-running tasks.
+
+use crate::services::Services;
+use crate::snapshots::{flatten, rollback};
+use crate::tasks::space;
+use crate::vms::{images, migration};
+use crate::volumes::check;
+use crate::{Shared, backups, unix_seconds};
+use holdfast_api::ApiError;
+use holdfast_cluster::{ClusterMap, Command, TaskCommand, TaskId, TaskWork};
+use std::sync::Arc;
+
+/// Starts each task that the map assigns to this daemon incarnation, exactly once.
+pub(crate) fn start_assigned(services: &Arc<Services>, map: &Arc<ClusterMap>) {
+    for task in map.tasks.values().filter(|task| services.executes(task)) {
+        // The API's server executes a test, because the test makes the requests that an operator would.
+        if task.work.test_guest().is_none() && services.vms.begin_task(task.id) {
+            tokio::spawn(execute(services.clone(), map.clone(), task.id, task.work.clone()));
+        }
+    }
+}
+
+async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, work: TaskWork) {
+    let logs_success = matches!(work, TaskWork::Rollback(_) | TaskWork::Backup(_));
+    let done = match work {
+        TaskWork::TestCluster(_) => return,
+        TaskWork::Check(volume) => check::volume(&services, volume, task).await,
+        TaskWork::Rollback(subject) => {
+            until_ended(&services, task, rollback::execute(&services, subject, task))
+                .await
+                .map(|()| String::new())
+        }
+        TaskWork::Flatten(volume) => until_ended(&services, task, flatten::execute(&services, volume, task))
+            .await
+            .map(|()| String::new()),
+        TaskWork::Backup(_) => until_ended(&services, task, backups::execute(&services, &map, task)).await,
+        TaskWork::Migrate(_) => match holdfast_agent::OutgoingMigration::of_task(&map, task) {
+            Some(outgoing) => migration::send(&services, &outgoing).await.map(|()| String::new()),
+            None => Err("the virtual machine is no longer migrating".into()),
+        },
+        TaskWork::CreateVm(_) | TaskWork::CreateImage => {
+            images::fill(&services, &map, task).await.map(|()| String::new())
+        }
+    };
+    if map.restore_state(task).is_some()
+        && services.wait_for_newest_map().await.tasks.get(&task).is_some_and(|now| now.host != services.host)
+    {
+        // Another host continues the restore.
+        services.vms.progress.lock().unwrap_or_else(|e| e.into_inner()).remove(&task.0);
+        return;
+    }
+    let now = unix_seconds();
+    let command = match done {
+        Ok(result) if result.is_empty() => Command::Task(TaskCommand::End { task, error: None, now }),
+        Ok(result) => Command::Task(TaskCommand::Done { task, result, now }),
+        Err(error) => {
+            // If the cluster has ended the task, the map has the cause and `error` is only its effect.
+            let cause = services.map().tasks.get(&task).and_then(|task| task.error.clone());
+            services.events.task_failed(&map, task, cause.as_ref().unwrap_or(&error));
+            Command::Task(TaskCommand::End { task, error: Some(error), now })
+        }
+    };
+    if let Err(error) = services.propose_until_done(command).await {
+        tracing::warn!(%error, task = task.0, "cannot report a finished task to the control plane");
+    }
+    // Wait until the local map shows that the task has ended. With a stale map, `start_assigned` would start
+    // it again.
+    services.wait_for_newest_map().await;
+    if logs_success
+        && services.map().tasks.get(&task).is_some_and(|task| task.ended.is_some() && task.error.is_none())
+    {
+        services.events.task_succeeded(&map, task);
+    }
+    services.vms.progress.lock().unwrap_or_else(|e| e.into_inner()).remove(&task.0);
+}
+
+/// Runs `work`, and drops it if the task is cancelled or its space runs out.
+async fn until_ended<T>(
+    shared: &Shared,
+    task: TaskId,
+    work: impl Future<Output = Result<T, ApiError>>,
+) -> Result<T, String> {
+    let mut maps = shared.control.map();
+    tokio::select! {
+        done = work => done.map_err(|error| error.to_string()),
+        error = space::exhausted(shared, task) => Err(error.to_string()),
+        _ = maps.wait_for(|map| map.tasks.get(&task).is_none_or(|task| task.ended.is_some())) => Err("cancelled".into()),
+    }
+}

@@ -1,0 +1,390 @@
+//! Raises alarms and sends notifications.
+//!
+//! The leader checks for problems every second, updates the alarm registry and notifies the targets. Alarms
+//! matter most when quorum is lost. In that case, the host with the lowest ID in each partition sends
+//! notifications on its own.
+//!
+//! `core/alarm` decides when alarms begin and end, and how they are grouped into messages.
+
+pub mod send;
+mod text;
+
+use crate::dispatch::host_requests::{HostAnswer, HostRequest};
+use crate::observe::health;
+use crate::services::Services;
+use crate::system::curl::without_secrets;
+use crate::{Shared, unix_ms, unix_seconds, view};
+use futures::future::join_all;
+use holdfast_alarm::{
+    Alarm, AlarmChange, AlarmRegistry, Causes, Debouncer, DeliveryMethod, Message, MessageKind,
+    NotificationTarget, PartitionAlarms, Problem, due_messages,
+};
+use holdfast_api::alarms::{Acknowledged, AlarmTarget};
+use holdfast_cluster::{ClusterMap, Command, HostFault};
+use holdfast_events::AlarmEvent;
+use holdfast_health::{HostFacts, SegmentHealth, SpaceHistory};
+use holdfast_types::{Growing, HostId, UnixSeconds};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for which the list of problems is cached while the cluster map is unchanged. Computing the list is
+/// expensive, because it simulates a VM failover for every host.
+const PROBLEM_CACHE_TTL: Duration = Duration::from_secs(5);
+/// Time without quorum after which a host evaluates alarms on its own. The first notification follows after
+/// the alarm's hold time and `COLLECT_SECONDS`.
+const NO_QUORUM_GRACE: Duration = Duration::from_secs(20);
+/// Interval between queries for each host's clock and certificate expiry.
+const HOST_POLL_INTERVAL: Duration = Duration::from_secs(30);
+const HOST_POLL_TIMEOUT: Duration = Duration::from_secs(3);
+/// Initial retry delay for an undelivered message. The delay doubles after each failure.
+const RETRY_DELAY: Duration = Duration::from_secs(15);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(3600);
+
+/// Returns a notification target without its secrets.
+pub fn shown_target(target: &NotificationTarget) -> AlarmTarget {
+    // Show only the host, because the path of a webhook often contains a secret.
+    let host = |url: &str| without_secrets(url).splitn(4, '/').take(3).collect::<Vec<_>>().join("/");
+    let (kind, to) = match &target.kind {
+        DeliveryMethod::Mail { to, .. } => ("mail", to.join(", ")),
+        DeliveryMethod::Webhook { url, .. } => ("webhook", host(url)),
+        DeliveryMethod::Chat { url } => ("chat", host(url)),
+        DeliveryMethod::Alertmanager { url } => ("alertmanager", without_secrets(url)),
+    };
+    AlarmTarget { name: target.name.clone(), kind: kind.into(), to, min_severity: target.min_severity }
+}
+
+/// Alarm state of this host that is not in the cluster map.
+#[derive(Default)]
+pub struct LocalAlarmState {
+    /// The clock offset and certificate expiry of each host. Only the leader polls the hosts for them.
+    hosts: Mutex<Vec<HostFacts>>,
+    /// History of the free space on each disk.
+    space_history: Mutex<SpaceHistory>,
+    /// The last delivery error of each failing notification target, by target name.
+    delivery_errors: Mutex<BTreeMap<String, String>>,
+}
+
+impl LocalAlarmState {
+    pub(crate) fn hosts(&self) -> Vec<HostFacts> {
+        self.hosts.lock().unwrap_or_else(|e| e.into_inner()).clone()
+    }
+
+    pub(crate) fn space_history(&self) -> SpaceHistory {
+        self.space_history.lock().unwrap_or_else(|e| e.into_inner()).clone()
+    }
+
+    pub(crate) fn delivery_errors(&self) -> BTreeMap<String, String> {
+        self.delivery_errors.lock().unwrap_or_else(|e| e.into_inner()).clone()
+    }
+}
+
+/// An undelivered message that is queued for retry.
+struct Undelivered {
+    target: String,
+    message: Message,
+    wait: Duration,
+    next: Instant,
+}
+
+/// State of the task that raises alarms and sends notifications.
+struct Notifier {
+    services: Arc<Services>,
+    debouncer: Debouncer,
+    undelivered: Vec<Undelivered>,
+    own: PartitionAlarms,
+    /// The last time at which a leader could record alarms, as far as this host knows.
+    registry_worked_at: Instant,
+    /// True if the last tick could not update the registry.
+    has_failed: bool,
+    hosts_polled_at: Option<Instant>,
+    /// Cached problems, with the map they were computed from and the time of computation.
+    cached_problems: Option<(Arc<ClusterMap>, Instant, Vec<Problem>)>,
+}
+
+/// Raises alarms and sends notifications until the host stops.
+pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
+    let mut notifier = Notifier {
+        services,
+        debouncer: Debouncer::default(),
+        undelivered: Vec::new(),
+        own: PartitionAlarms::default(),
+        registry_worked_at: Instant::now(),
+        has_failed: false,
+        hosts_polled_at: None,
+        cached_problems: None,
+    };
+    loop {
+        sleep(TICK_INTERVAL).await;
+        notifier.tick().await;
+    }
+}
+
+impl Notifier {
+    async fn tick(&mut self) {
+        let services = self.services.clone();
+        let (alone, now) = (view::Connectivity::now(&services), unix_seconds());
+        let (map, said) = (services.map(), services.peers.heartbeats().statuses());
+        let has_leader =
+            services.control.is_leader() || said.values().any(|it| it.lead.is_some() && !it.write_stalled);
+        let is_overdue = self.registry_worked_at.elapsed() >= NO_QUORUM_GRACE;
+        // After a power cut, a host may never have had a majority.
+        if alone.lost_majority() || !has_leader {
+            self.debouncer = Debouncer::default();
+            let is_stuck = |host| {
+                said.get(host).is_some_and(|it| it.service.fault == Some(HostFault::ControlThreadStuck))
+            };
+            let heard = map.hosts.keys().find(|host| !alone.silent.contains(host) && !is_stuck(*host));
+            let speaks = heard == Some(&services.host) && is_overdue;
+            let has_own_alarms = speaks || self.own.registry().active().next().is_some();
+            // No alarm of the cluster dates the problems now, so every host keeps looking.
+            if has_own_alarms || health::first_seen(&services).is_due(now) {
+                let map = view::map_with_silent_down(&services, &alone);
+                let problems =
+                    health::problems(&services, &map, &SegmentHealth::new(&map), Some(&alone), Vec::new());
+                if has_own_alarms {
+                    self.tick_own(problems, false, now).await;
+                }
+            }
+            return;
+        }
+        // A leader cannot commit while most data directories are full, although it hears their hosts.
+        let cannot_commit = is_overdue && self.has_failed && services.control.is_leader();
+        let problems = if cannot_commit || self.own.is_busy() { self.problems(&map) } else { Vec::new() };
+        self.tick_own(problems, !cannot_commit, now).await;
+        if !std::mem::take(&mut self.has_failed) {
+            self.registry_worked_at = Instant::now();
+        }
+        services.alarms.space_history.lock().unwrap_or_else(|e| e.into_inner()).sample(now, &map);
+        if !services.control.is_leader() {
+            self.debouncer = Debouncer::default();
+            return;
+        }
+        self.poll_hosts().await;
+        let problems = self.problems(&map);
+        let book = map.alarms.clone().unwrap_or_default();
+        if let Some(change) = self.debouncer.evaluate(now, &problems, &book) {
+            self.has_failed = !self.propose(change.clone()).await;
+            if self.has_failed {
+                return;
+            }
+            log(&services, &book, &change);
+        }
+        let book = services.map().alarms.clone().unwrap_or_default();
+        for message in due_messages(&book, now) {
+            if let Some(told) = self.notify_targets(&book, &message).await {
+                self.propose(told).await;
+            }
+        }
+    }
+
+    fn problems(&mut self, map: &Arc<ClusterMap>) -> Vec<Problem> {
+        match &self.cached_problems {
+            Some((known, at, problems)) if Arc::ptr_eq(known, map) && at.elapsed() < PROBLEM_CACHE_TTL => {
+                problems.clone()
+            }
+            _ => {
+                let problems =
+                    health::problems(&self.services, map, &SegmentHealth::new(map), None, Vec::new());
+                self.cached_problems = Some((map.clone(), Instant::now(), problems.clone()));
+                problems
+            }
+        }
+    }
+
+    async fn tick_own(&mut self, problems: Vec<Problem>, has_quorum: bool, now: UnixSeconds) {
+        let cluster = self.services.map().alarms.clone().unwrap_or_default();
+        if let Some(change) = self.own.evaluate(now, problems, &cluster, has_quorum) {
+            log(&self.services, self.own.registry(), &change);
+        }
+        // A former leader leaves its messages to the new one.
+        if self.own.is_busy() || self.services.control.is_leader() {
+            self.retry_undelivered().await;
+        }
+        for message in due_messages(self.own.registry(), now) {
+            if let Some(told) = self.notify_targets(&cluster, &message).await {
+                self.own.apply(told);
+            }
+        }
+    }
+
+    /// Returns false on failure. The next tick then produces the same change.
+    async fn propose(&self, change: AlarmChange) -> bool {
+        let result = self.services.control.propose(Command::Alarm(change.into())).await;
+        result
+            .inspect_err(|error| tracing::debug!(%error, "cannot update the alarm registry; will retry"))
+            .is_ok()
+    }
+
+    /// Sends `message` to all matching targets. Returns the change that records the delivery, or `None` if no
+    /// target received the message.
+    async fn notify_targets(&mut self, book: &AlarmRegistry, message: &Message) -> Option<AlarmChange> {
+        let mut is_told = false;
+        for target in book.targets.values() {
+            let Some(message) = for_target(message, target.min_severity) else { continue };
+            if self.undelivered.iter().any(|late| late.target == target.name && late.message == message) {
+                continue;
+            }
+            match self.send(target, &message).await {
+                true => is_told = true,
+                false => {
+                    let (target, wait) = (target.name.clone(), RETRY_DELAY);
+                    self.undelivered.push(Undelivered {
+                        target,
+                        message,
+                        wait,
+                        next: Instant::now() + RETRY_DELAY,
+                    });
+                }
+            }
+        }
+        let alarms = message.alarms.iter().map(|alarm| alarm.id).collect();
+        is_told.then(|| AlarmChange::Notified { alarms, now: unix_seconds() })
+    }
+
+    async fn retry_undelivered(&mut self) {
+        let map = self.services.map();
+        let targets = map.alarms.as_ref().map(|book| book.targets.clone()).unwrap_or_default();
+        // Drop messages for deleted targets.
+        self.undelivered.retain(|late| targets.contains_key(&late.target));
+        let (due, rest) = std::mem::take(&mut self.undelivered)
+            .into_iter()
+            .partition(|late: &Undelivered| late.next <= Instant::now());
+        self.undelivered = rest;
+        for mut late in due {
+            let Some(target) = targets.get(&late.target) else { continue };
+            if !self.send(target, &late.message).await {
+                late.wait = (late.wait * 2).min(MAX_RETRY_DELAY);
+                late.next = Instant::now() + late.wait;
+                self.undelivered.push(late);
+            }
+        }
+        let mut untold = self.services.alarms.delivery_errors.lock().unwrap_or_else(|e| e.into_inner());
+        untold.retain(|target, _| self.undelivered.iter().any(|late| late.target == *target));
+    }
+
+    async fn send(&self, target: &Growing<NotificationTarget>, message: &Message) -> bool {
+        let sent = send::send(&self.services, &target.kind, message).await;
+        if let Err(why) = &sent {
+            tracing::warn!(target = target.name, why, "cannot deliver an alarm notification");
+            let mut untold = self.services.alarms.delivery_errors.lock().unwrap_or_else(|e| e.into_inner());
+            untold.insert(target.name.clone(), why.clone());
+        }
+        sent.is_ok()
+    }
+
+    /// Queries each host's clock and certificate expiry, at most once per `HOST_POLL_INTERVAL`.
+    async fn poll_hosts(&mut self) {
+        if self.hosts_polled_at.is_some_and(|asked| asked.elapsed() < HOST_POLL_INTERVAL) {
+            return;
+        }
+        self.hosts_polled_at = Some(Instant::now());
+        let map = self.services.map();
+        let asked = ask_hosts(&self.services, &map).await;
+        // Keep the last facts about a host that is up but late. Its alarms would otherwise end and begin again.
+        let is_up = |host_id: &HostId| map.is_responsive(*host_id);
+        let mut hosts = self.services.alarms.hosts.lock().unwrap_or_else(|e| e.into_inner());
+        hosts.retain(|host| asked.silent.get(&host.host).is_some_and(is_up));
+        hosts.extend(asked.answered.into_values());
+    }
+}
+
+/// Sends a witness's notice to the targets that are not in `told`, whatever the registry says, and adds those that take
+/// it. Returns true if all have it now.
+pub(crate) async fn send_notice(
+    shared: &Shared,
+    targets: &[NotificationTarget],
+    problem: &Problem,
+    told: &mut BTreeSet<String>,
+) -> bool {
+    let alarms = vec![Alarm::new(0, problem.clone(), unix_seconds())];
+    let message = Message { kind: MessageKind::Notice, alarms, effects: Vec::new() };
+    let send = async |target: &NotificationTarget| {
+        let sent = send::send(shared, &target.kind, &message).await;
+        sent.inspect_err(|why| tracing::warn!(target = target.name, why, "cannot deliver a notice")).ok()?;
+        Some(target.name.clone())
+    };
+    let due = targets
+        .iter()
+        .filter(|target| problem.severity >= target.min_severity && !told.contains(&target.name));
+    let sent = join_all(due.map(send)).await;
+    told.extend(sent.iter().flatten().cloned());
+    !sent.contains(&None)
+}
+
+/// Filters `message` to the alarms of at least `min_severity`. Returns `None` if nothing remains to be
+/// sent.
+fn for_target(message: &Message, min_severity: holdfast_alarm::Severity) -> Option<Message> {
+    let alarms: Vec<_> =
+        message.alarms.iter().filter(|alarm| alarm.severity >= min_severity).cloned().collect();
+    (!alarms.is_empty() || message.kind == MessageKind::Test).then(|| Message { alarms, ..message.clone() })
+}
+
+/// Asks each host for the state of its clock, its certificate and its threads.
+pub async fn ask_hosts(
+    shared: &Shared,
+    map: &holdfast_cluster::ClusterMap,
+) -> crate::rpc::peers::Answers<HostFacts> {
+    let (hosts, begun) = (map.hosts.keys().copied().collect(), unix_ms());
+    let read = |host, answer| host_facts(host, answer, begun);
+    shared.peers.ask_hosts(map, hosts, HOST_POLL_TIMEOUT, |_| HostRequest::Host, read).await
+}
+
+/// Reads a host's answer, which has just arrived, to a request that was sent at `begun`.
+fn host_facts(host: HostId, answer: HostAnswer, begun: u64) -> Option<HostFacts> {
+    let HostAnswer::Host { clock_ms, certificate_ends, listen_error, lacks_time_server, missing_shards } =
+        answer
+    else {
+        return None;
+    };
+    // Assume that the host read its clock halfway through the round trip.
+    let between = begun.midpoint(unix_ms());
+    let clock_ms = i64::try_from(clock_ms).ok()?.checked_sub(i64::try_from(between).ok()?)?;
+    Some(HostFacts {
+        host,
+        clock_ms,
+        certificate_ends: UnixSeconds(certificate_ends),
+        listen_error,
+        lacks_time_server,
+        missing_shards,
+    })
+}
+
+fn log(shared: &Shared, book: &AlarmRegistry, change: &AlarmChange) {
+    let AlarmChange::Evaluated { raised, ended, .. } = change else { return };
+    raised.iter().for_each(|problem| shared.events.record(AlarmEvent::Raised { problem: problem.clone() }));
+    let over = ended.iter().filter_map(|id| book.alarms.get(id));
+    over.for_each(|alarm| {
+        shared.events.record(AlarmEvent::Ended {
+            code: alarm.code,
+            subject: alarm.subject.clone(),
+            summary: alarm.summary.clone(),
+        })
+    });
+}
+
+/// Converts an alarm to its API representation.
+pub fn alarm(
+    alarm: &holdfast_alarm::Alarm,
+    muted_until: Option<UnixSeconds>,
+    causes: &Causes,
+) -> holdfast_api::alarms::Alarm {
+    let who = Some(alarm.acknowledged_by.clone()).filter(|who| !who.is_empty());
+    holdfast_api::alarms::Alarm {
+        id: alarm.id,
+        code: alarm.code,
+        severity: alarm.severity,
+        subject: alarm.subject.clone(),
+        summary: alarm.summary.clone(),
+        impact: alarm.code.entry().impact.into(),
+        advice: alarm.advice.clone(),
+        since_ms: alarm.since.as_millis(),
+        ended_ms: alarm.ended.map(UnixSeconds::as_millis),
+        acknowledged: who.map(|who| Acknowledged { actor: who, at_ms: alarm.acknowledged.as_millis() }),
+        muted_until_ms: muted_until.map(UnixSeconds::as_millis),
+        notified_ms: Some(alarm.notified.as_millis()).filter(|at| *at > 0),
+        caused_by: causes.of(alarm),
+    }
+}

@@ -1,0 +1,123 @@
+//! Reads the summary of this host's guard, logs its changes, and stores it in the cluster map
+//! (docs/decisions/0068). It also witnesses the guards of two other hosts. The daemon never waits for the guard,
+//! and works without it.
+
+mod notices;
+pub(crate) mod witness;
+
+use crate::services::Services;
+use crate::{Shared, unix_seconds};
+use holdfast_alarm::{GuardFinding, GuardSummary};
+use holdfast_cluster::{Command, HostCommand};
+use holdfast_events::AlarmEvent;
+use holdfast_guard_core::{Entry, GuardRequest, RaisedLink, SharedApprovals};
+use serde::de::DeserializeOwned;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Time without an answer after which the guard counts as stopped. It outlasts a restart.
+const STOPPED_AFTER: Duration = Duration::from_secs(10);
+const MAX_ANSWER_BYTES: u64 = 1 << 20;
+
+/// The last summary of this host's guard. Unlike the map's copy, it is current without a quorum.
+#[derive(Default)]
+pub struct LocalGuard(watch::Sender<Option<GuardSummary>>);
+
+impl LocalGuard {
+    pub fn summary(&self) -> Option<GuardSummary> {
+        self.0.borrow().clone()
+    }
+}
+
+/// Follows the guard until the host stops.
+pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
+    // Separate loops, because each may wait: for a quorum, for a disk, or for a notification target.
+    tokio::join!(
+        follow(&services, &services.guard.0),
+        publish(&services, services.guard.0.subscribe()),
+        witness::fetch(&services),
+        witness::store(&services),
+        witness::publish(&services),
+        notices::deliver(&services),
+        notices::announce_overrulings(&services),
+    );
+    Ok(())
+}
+
+async fn follow(shared: &Shared, latest: &watch::Sender<Option<GuardSummary>>) {
+    let mut answered = Instant::now();
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let in_map = || shared.map().guard(shared.host).map(|summary| GuardSummary::clone(summary));
+        let known = latest.borrow().clone().or_else(in_map);
+        if let Some(summary) =
+            ask(shared, GuardRequest::Exchange(approvals(shared))).await.map(GuardSummary::bounded)
+        {
+            answered = Instant::now();
+            log_changes(shared, &known.unwrap_or_default(), &summary);
+            latest.send_replace(Some(summary));
+        } else if answered.elapsed() >= STOPPED_AFTER {
+            // Silence does not close a finding.
+            latest.send_replace(known.map(|known| GuardSummary { is_running: false, ..known }));
+        }
+    }
+}
+
+fn approvals(shared: &Shared) -> SharedApprovals {
+    let map = shared.map();
+    let guards = map.guards().map(|(host, summary)| (*host, map.is_responsive(*host), &**summary));
+    SharedApprovals::collect(unix_seconds(), shared.host, &Vec::from_iter(guards))
+}
+
+async fn publish(shared: &Shared, mut latest: watch::Receiver<Option<GuardSummary>>) {
+    while latest.changed().await.is_ok() {
+        let Some(summary) = latest.borrow_and_update().clone() else { continue };
+        if shared.map().guard(shared.host).is_none_or(|stored| **stored != summary) {
+            // The next poll repeats a proposal that fails.
+            let command =
+                Command::Host(HostCommand::ReportGuard { host: shared.host, summary: summary.into() });
+            if let Err(error) = shared.control.propose(command).await {
+                tracing::debug!(%error, "cannot store the guard's summary; will retry");
+            }
+        }
+    }
+}
+
+/// Returns a page of this host's journal, if the guard answers.
+pub(crate) async fn journal(shared: &Shared, from: u64) -> Option<Vec<Entry>> {
+    ask(shared, GuardRequest::Journal { from }).await
+}
+
+/// Returns the authors of this host's raised interfaces, if the guard answers.
+pub(crate) async fn raised_links(shared: &Shared) -> Vec<RaisedLink> {
+    ask(shared, GuardRequest::RaisedLinks).await.unwrap_or_default()
+}
+
+async fn ask<T: DeserializeOwned>(shared: &Shared, request: GuardRequest) -> Option<T> {
+    let exchange = async {
+        let (mut stream, mut bytes) =
+            (UnixStream::connect(&shared.options.guard_socket).await.ok()?, Vec::new());
+        stream.write_all(format!("{}\n", serde_json::to_string(&request).ok()?).as_bytes()).await.ok()?;
+        stream.take(MAX_ANSWER_BYTES).read_to_end(&mut bytes).await.ok()?;
+        serde_json::from_slice(&bytes).ok()
+    };
+    timeout(POLL_INTERVAL, exchange).await.ok()?
+}
+
+fn log_changes(shared: &Shared, before: &GuardSummary, now: &GuardSummary) {
+    let is_known = |new: &GuardFinding| {
+        before.unlisted.contains(&new.id)
+            || before.findings.iter().any(|old| old.id == new.id && old.severity >= new.severity)
+    };
+    for new in now.findings.iter().filter(|finding| !is_known(finding)) {
+        shared.events.record(AlarmEvent::FindingOpened { finding: GuardFinding::clone(new) });
+    }
+    for old in before.findings.iter().filter(|old| now.ids().all(|id| *id != old.id)) {
+        shared.events.record(AlarmEvent::FindingClosed { finding: GuardFinding::clone(old) });
+    }
+}

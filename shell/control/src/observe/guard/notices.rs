@@ -1,0 +1,126 @@
+//! Sends a witness's notices. They need neither the leader nor a quorum, and no mute applies to them, because the
+//! intruder may be on the leader.
+
+use super::witness::{TICK_INTERVAL, running_witnesses};
+use crate::dispatch::host_requests::{HostAnswer, HostRequest};
+use crate::observe::alarms;
+use crate::services::Services;
+use crate::{Shared, unix_seconds};
+use holdfast_alarm::NotificationTarget;
+use holdfast_events::AlarmEvent;
+use holdfast_guard_core::{Notice, WITNESSES, approving_host, overrulings};
+use holdfast_types::HostId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Time that the second witness leaves to the first, so that operators get one message.
+const FIRST_WITNESS_TIME: Duration = Duration::from_secs(15);
+/// Time within which the witnesses of another host have fetched an approval that is already in use.
+const APPROVAL_TIME: Duration = Duration::from_secs(20);
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_secs(60);
+/// Number of attempts to reach a target while another one has the notice, or after the target was removed.
+const MAX_TRIES: usize = 5;
+
+/// The progress of one notice.
+struct Delivery {
+    next_try: Instant,
+    tries: usize,
+    /// The names of the targets that have it.
+    told: BTreeSet<String>,
+}
+
+pub(super) async fn deliver(services: &Arc<Services>) {
+    // All silences of a guard have the same keys, and two of them may wait for a target that is down.
+    let identity = |notice: &Notice| (notice.keys.clone(), notice.problem.since_ms);
+    let mut deliveries: BTreeMap<_, Delivery> = BTreeMap::new();
+    loop {
+        sleep(TICK_INTERVAL).await;
+        let notices = services.witnesses.undelivered();
+        deliveries.retain(|known, _| notices.iter().any(|(_, notice)| identity(notice) == *known));
+        for (host, notice) in notices {
+            if is_approved(services, host, &notice).await {
+                services.witnesses.delivered(host, &notice);
+                continue;
+            }
+            let map = services.map();
+            let witnesses = running_witnesses(&map, host);
+            let delivery = deliveries.entry(identity(&notice)).or_insert_with(|| {
+                let delay = if witnesses.first() == Some(&services.host) {
+                    Duration::ZERO
+                } else {
+                    FIRST_WITNESS_TIME
+                };
+                let delay = delay + notice.approval.as_ref().map_or(Duration::ZERO, |_| APPROVAL_TIME);
+                Delivery { next_try: Instant::now() + delay, tries: 0, told: BTreeSet::new() }
+            });
+            if Instant::now() < delivery.next_try {
+                continue;
+            } else if delivery.tries == 0 {
+                services.events.record(AlarmEvent::Witnessed { host, problem: notice.problem.clone() });
+            }
+            let targets = map.alarms.iter().flat_map(|registry| registry.targets.values());
+            let targets = Vec::from_iter(targets.map(|target| NotificationTarget::clone(target)));
+            let is_done = has_delivered(services, witnesses, host, &notice).await
+                || alarms::send_notice(services, &targets, &notice.problem, &mut delivery.told).await;
+            (delivery.next_try, delivery.tries) = (Instant::now() + RETRY_DELAY, delivery.tries + 1);
+            if is_done || delivery.tries >= MAX_TRIES && !delivery.told.is_empty() {
+                services.witnesses.delivered(host, &notice);
+            }
+        }
+    }
+}
+
+/// Returns true if a notice is about acceptances under an approval that has its own notice. The word of `host` does not
+/// count, because its root may be the intruder.
+async fn is_approved(services: &Arc<Services>, host: HostId, notice: &Notice) -> bool {
+    let Some(key) = &notice.approval else { return false };
+    let map = services.map();
+    let guards = map.guards().map(|(host_id, summary)| (*host_id, &**summary));
+    let Some(origin) = approving_host(unix_seconds(), key, host, guards) else { return false };
+    let mut witnesses = BTreeSet::from_iter(running_witnesses(&map, origin));
+    // An approval of this host may have no other witness that is up.
+    if origin != services.host || witnesses.len() > 1 {
+        witnesses.remove(&host);
+    }
+    let request = |_| HostRequest::HasWitnessed { host: origin, approval: key.clone() };
+    let read = |_, answer| matches!(answer, HostAnswer::HasWitnessed(true)).then_some(());
+    !services.peers.ask_hosts(&map, witnesses, ASK_TIMEOUT, request, read).await.answered.is_empty()
+}
+
+/// Returns true if one of the other witnesses has delivered a notice.
+async fn has_delivered(shared: &Arc<Shared>, witnesses: Vec<HostId>, host: HostId, notice: &Notice) -> bool {
+    let others = witnesses.into_iter().filter(|host_id| *host_id != shared.host).collect();
+    let request = |_| HostRequest::HasDelivered { host, keys: notice.keys.clone() };
+    let read = |_, answer| matches!(answer, HostAnswer::HasDelivered(true)).then_some(());
+    !shared.peers.ask_hosts(&shared.map(), others, ASK_TIMEOUT, request, read).await.answered.is_empty()
+}
+
+/// Tells the targets when somebody removes or mutes them. Two hosts do so, because one of them may be the intruder's.
+pub(super) async fn announce_overrulings(shared: &Arc<Shared>) {
+    // A starting host replays changes that were announced long ago.
+    let mut before = shared.wait_for_newest_map().await.alarms.clone().unwrap_or_default();
+    let mut maps = shared.control.map();
+    while maps.changed().await.is_ok() {
+        let map = maps.borrow_and_update().clone();
+        let after = map.alarms.clone().unwrap_or_default();
+        let running = map.hosts.values().filter(|host| host.state.is_responsive());
+        if running.take(WITNESSES).any(|host| host.id == shared.host) {
+            for (problem, targets) in overrulings(&before, &after) {
+                let shared = shared.clone();
+                tokio::spawn(async move {
+                    let mut told = BTreeSet::new();
+                    for _ in 0..MAX_TRIES {
+                        if alarms::send_notice(&shared, &targets, &problem, &mut told).await {
+                            return;
+                        }
+                        sleep(RETRY_DELAY).await;
+                    }
+                });
+            }
+        }
+        before = after;
+    }
+}

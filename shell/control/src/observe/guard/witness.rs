@@ -1,0 +1,191 @@
+//! Fetches the journals of the hosts that this host witnesses, keeps them, and reports what is wrong with them.
+//! `core/guard` decides (docs/decisions/0070).
+
+use crate::dispatch::host_requests::{HostAnswer, HostRequest};
+use crate::services::Services;
+use crate::{unix_seconds, view};
+use holdfast_alarm::WitnessReport;
+use holdfast_cluster::{ClusterMap, Command, HostCommand};
+use holdfast_consensus::blocking;
+use holdfast_data::boot_time;
+use holdfast_guard_core::{
+    Entry, Fingerprint, JournalReply, Notice, PAGE_ENTRIES, WITNESSES, Witness, WitnessMemory, witnesses_of,
+};
+use holdfast_journal::JournalCopy;
+use holdfast_types::HostId;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+const FETCH_INTERVAL: Duration = Duration::from_secs(5);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
+/// Interval at which the other loops look for work.
+pub(super) const TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of a host's entries that wait for a disk which takes no writes. The oldest ones stay.
+const MAX_UNSAVED: usize = 10_000;
+
+struct Witnessed {
+    witness: Witness,
+    unsaved: Vec<Entry>,
+    saved: WitnessMemory,
+    /// The name under which `holdfast guard` finds the copy. `None` until there is a copy.
+    saved_name: Option<String>,
+    write_error: Option<String>,
+}
+
+/// The hosts that this host witnesses.
+#[derive(Default)]
+pub struct Witnesses {
+    hosts: Mutex<BTreeMap<HostId, Witnessed>>,
+    /// False until the stored findings are loaded. An empty report would end their alarms.
+    is_loaded: AtomicBool,
+}
+
+impl Witnesses {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<HostId, Witnessed>> {
+        self.hosts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn undelivered(&self) -> Vec<(HostId, Notice)> {
+        let hosts = self.lock();
+        hosts
+            .iter()
+            .flat_map(|(host, it)| it.witness.undelivered().iter().map(|notice| (*host, notice.clone())))
+            .collect()
+    }
+
+    pub(super) fn delivered(&self, host: HostId, notice: &Notice) {
+        self.lock().entry(host).and_modify(|it| it.witness.delivered(notice));
+    }
+
+    pub(crate) fn has_delivered(&self, host: HostId, keys: &[Fingerprint]) -> bool {
+        self.lock().get(&host).is_some_and(|it| it.witness.has_delivered(keys))
+    }
+
+    pub(crate) fn has_witnessed(&self, host: HostId, approval: &Fingerprint) -> bool {
+        self.lock().get(&host).is_some_and(|it| it.witness.has_witnessed(approval))
+    }
+}
+
+fn members(map: &ClusterMap) -> Vec<(HostId, bool)> {
+    map.hosts.values().map(|host| (host.id, host.state.is_responsive())).collect()
+}
+
+/// Returns the hosts that witness a host and are up.
+pub(crate) fn running_witnesses(map: &ClusterMap, host: HostId) -> Vec<HostId> {
+    let hosts = members(map);
+    witnesses_of(host, &hosts).into_iter().filter(|host_id| hosts.contains(&(*host_id, true))).collect()
+}
+
+pub(super) async fn fetch(services: &Arc<Services>) {
+    let mut ticks = interval(FETCH_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let map = view::observed_map(services);
+        let wanted = choose_hosts(services, &map).await;
+        let request = |host| HostRequest::Journal { from: wanted.get(&host).copied().unwrap_or(0) };
+        let read = |_, answer| if let HostAnswer::Journal(page) = answer { Some(page) } else { None };
+        let hosts = wanted.keys().copied().collect();
+        let mut pages = services.peers.ask_hosts(&map, hosts, FETCH_TIMEOUT, request, read).await.answered;
+        let has_majority = !view::Connectivity::now(services).lost_majority();
+        for (host, it) in services.witnesses.lock().iter_mut() {
+            let is_up = has_majority && map.is_responsive(*host);
+            let reply = match pages.remove(host) {
+                Some(Some(page)) => JournalReply::Page(page),
+                None if !is_up => JournalReply::HostAway,
+                _ => JournalReply::Silent,
+            };
+            map.alarms.iter().for_each(|registry| it.witness.follow_alarms(registry));
+            let new = it.witness.observe(boot_time(), unix_seconds(), map.guard(*host).is_some(), reply);
+            if new.len() + 1 >= PAGE_ENTRIES {
+                ticks.reset_immediately();
+            }
+            it.unsaved.extend(new);
+            it.unsaved.truncate(MAX_UNSAVED);
+        }
+    }
+}
+
+/// Follows the changes of the cluster's members. Returns each host with the first entry to ask for.
+async fn choose_hosts(services: &Services, map: &ClusterMap) -> BTreeMap<HostId, u64> {
+    let members = members(map);
+    let rank = |host| witnesses_of(host, &members).iter().position(|host_id| *host_id == services.host);
+    let hosts = BTreeMap::from_iter(members.iter().filter_map(|(host, _)| Some((*host, rank(*host)?))));
+    services.witnesses.lock().retain(|host, it| {
+        hosts.contains_key(host)
+            || !it.unsaved.is_empty()
+            || it.witness.is_busy() && map.hosts.contains_key(host)
+    });
+    for (host, rank) in hosts {
+        if !services.witnesses.lock().contains_key(&host) {
+            let loaded = services.with_dir(move |dir| JournalCopy::new(dir.path(), host).load()).await;
+            let loaded = loaded.inspect_err(
+                |error| tracing::warn!(%host, %error, "cannot read the state of a witness; it starts anew"),
+            );
+            let (name, saved) = loaded.unwrap_or_default();
+            let saved_name = Some(name).filter(|name| !name.is_empty());
+            let witness =
+                if rank < WITNESSES { Witness::new } else { Witness::substitute }(host, saved.clone());
+            services.witnesses.lock().insert(
+                host,
+                Witnessed { witness, unsaved: Vec::new(), saved, saved_name, write_error: None },
+            );
+        }
+    }
+    services.witnesses.is_loaded.store(true, Ordering::Relaxed);
+    services.witnesses.lock().iter().map(|(host, it)| (*host, it.witness.wanted())).collect()
+}
+
+pub(super) async fn store(services: &Services) {
+    loop {
+        sleep(TICK_INTERVAL).await;
+        let map = services.map();
+        let work = Vec::from_iter(services.witnesses.lock().iter().filter_map(|(host, it)| {
+            let name = map.hosts.get(host).map(|member| &member.name).or(it.saved_name.as_ref());
+            let is_renamed = it.saved_name.is_some() && it.saved_name.as_ref() != name;
+            let is_due = is_renamed || !it.unsaved.is_empty() || *it.witness.memory() != it.saved;
+            is_due.then(|| {
+                (*host, name.cloned().unwrap_or_default(), it.unsaved.clone(), it.witness.memory().clone())
+            })
+        }));
+        for (host, name, entries, memory) in work {
+            let (copy, count) = (JournalCopy::new(services.dir.path(), host), entries.len());
+            let stored =
+                blocking(move || copy.store(&name, &entries, &memory).map(|()| (name, memory))).await;
+            services.witnesses.lock().entry(host).and_modify(|it| match stored {
+                Ok((name, memory)) => {
+                    it.unsaved.drain(..count.min(it.unsaved.len()));
+                    (it.saved, it.saved_name, it.write_error) = (memory, Some(name), None);
+                }
+                Err(error) => {
+                    it.write_error =
+                        Some(format!("host {} cannot store this host's journal: {error}", services.host))
+                }
+            });
+        }
+    }
+}
+
+pub(super) async fn publish(services: &Services) {
+    loop {
+        sleep(TICK_INTERVAL).await;
+        let (mut report, is_loaded) =
+            (WitnessReport::default(), services.witnesses.is_loaded.load(Ordering::Relaxed));
+        services
+            .witnesses
+            .lock()
+            .values()
+            .for_each(|it| it.witness.report(&mut report, it.write_error.as_deref()));
+        if is_loaded && services.map().hosts.get(&services.host).is_some_and(|host| *host.witness != report) {
+            // The next tick repeats a proposal that fails.
+            let command =
+                Command::Host(HostCommand::ReportWitness { host: services.host, report: report.into() });
+            if let Err(error) = services.control.propose(command).await {
+                tracing::debug!(%error, "cannot store the report of a witness; will retry");
+            }
+        }
+    }
+}

@@ -1,0 +1,12 @@
+//! Watches the cluster: finds its problems, raises alarms, and records load and history.
+
+pub mod alarms;
+pub mod guard;
+pub mod health;
+pub(crate) mod listeners;
+pub mod log_bundles;
+pub mod measurements;
+pub mod network_check;
+pub mod recorder;
+pub mod usage;
+pub mod why;

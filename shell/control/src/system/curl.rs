@@ -1,0 +1,78 @@
+//! Runs curl(1), which knows this host's proxies and certificate authorities (docs/decisions/0044).
+//!
+//! URLs can contain passwords and signatures, and every user of the host can read a command line. curl therefore
+//! reads its options from a pipe.
+
+use holdfast_bridges::program;
+use std::io;
+use std::process::Stdio;
+use tokio::io::AsyncWriteExt;
+use tokio::process::{Child, Command};
+
+/// The options of one run of curl, in the syntax of its configuration file.
+#[derive(Default)]
+pub(crate) struct Curl(String);
+
+impl Curl {
+    pub(crate) fn set(&mut self, name: &str, value: &str) -> &mut Self {
+        let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace(['\n', '\r'], " ");
+        self.0 += &format!("{name} = \"{value}\"\n");
+        self
+    }
+
+    pub(crate) fn flag(&mut self, name: &str) -> &mut Self {
+        self.0 += &format!("{name}\n");
+        self
+    }
+
+    /// Starts curl, with its error messages in a pipe. Dropping the child kills it.
+    pub(crate) async fn spawn(&self, stdout: Stdio) -> io::Result<Child> {
+        let mut curl = Command::new("curl");
+        // `-q` ignores `.curlrc`, and must come first. `-g` keeps `[1-9]` in a URL from becoming many requests.
+        curl.args(["-q", "-g", "-fsS", "-K", "-"])
+            .stdin(Stdio::piped())
+            .stdout(stdout)
+            .stderr(Stdio::piped());
+        let mut child = program::spawn(&mut curl).await?;
+        if let Some(mut stdin) = child.stdin.take() {
+            // Ignore write errors. If curl has already exited, its stderr gives the reason.
+            let _ = stdin.write_all(self.0.as_bytes()).await;
+        }
+        Ok(child)
+    }
+}
+
+/// Returns a URL without its user name, password and query, for messages and viewers. Returns a file's path
+/// unchanged.
+pub fn without_secrets(url: &str) -> String {
+    let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
+    let (authority, rest) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+    // A password that contains one of these characters looks like a port and a path.
+    if authority.contains(':') && rest.contains('@') {
+        return format!("{scheme}://(hidden)");
+    }
+    let path = rest.split(['?', '#']).next().unwrap_or_default();
+    format!("{scheme}://{}{path}", authority.rsplit('@').next().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn credentials_and_signatures_are_removed_from_a_url() {
+        for (url, shown) in [
+            (
+                "https://me:p@ss@example.org:8443/a/disk.raw?signature=1#x",
+                "https://example.org:8443/a/disk.raw",
+            ),
+            ("http://me:secret@example.org?token=1", "http://example.org"),
+            ("https://example.org/a@b/disk.raw", "https://example.org/a@b/disk.raw"),
+            ("https://me:12/34@example.org/disk.raw", "https://(hidden)"),
+            ("https://me:p@s?s@example.org/disk.raw", "https://(hidden)"),
+            ("/srv/what?.raw", "/srv/what?.raw"),
+        ] {
+            assert_eq!(without_secrets(url), shown);
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! Opens and reads the files that a request names, in a child process (docs/decisions/0105).
+//!
+//! A thread that waits for a share may not end even on SIGKILL, and the daemon could then not be restarted. Closing a
+//! file waits too, so the daemon never has a descriptor of such a file.
+//!
+//! A job reads one question and writes one answer, each as a line of JSON. It exits when its input closes.
+
+use crate::system::host_paths::{self, Place, descriptor_path};
+use crate::vms::allocation::{self, Run};
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_consensus::blocking;
+use holdfast_vm::ForeignFile;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::fs::File;
+use std::io::{self, Read, Seek, Write};
+use std::os::unix::fs::FileTypeExt;
+use std::process::Stdio;
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::process::Child;
+
+/// Time for which a share may wake its disks, or be mounted on demand.
+const SHARE_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Serialize, Deserialize)]
+enum Question {
+    Open { path: String, place: Option<Place> },
+    IsProtected(Place),
+    TryDisk(String),
+    WithoutZeros { path: String, runs: Vec<Run> },
+}
+
+/// The description of a file that a job has opened.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Opened {
+    /// The path by which other jobs reach the file, whatever has become of its name.
+    pub(crate) path: String,
+    pub(crate) is_device: bool,
+    pub(crate) length: u64,
+    /// The first bytes.
+    pub(crate) head: Vec<u8>,
+}
+
+impl Opened {
+    fn of(mut file: &File) -> io::Result<Self> {
+        let mut head = Vec::new();
+        file.take(ForeignFile::HEAD_BYTES as u64).read_to_end(&mut head)?;
+        let is_device = file.metadata()?.file_type().is_block_device();
+        // The metadata of a block device has no length.
+        let length = file.seek(io::SeekFrom::End(0))?;
+        Ok(Self { path: descriptor_path(file), is_device, length, head })
+    }
+}
+
+/// A file or a block device that a job keeps open until this value is dropped.
+pub(crate) struct HeldFile {
+    pub(crate) opened: Opened,
+    /// The job. Nobody waits for it, so no other process can get the ID in the file's path.
+    _job: Child,
+}
+
+impl HeldFile {
+    /// Opens `path` for reading. With a `place`, the path must not lead out of that folder.
+    pub(crate) async fn open(path: &str, place: Option<Place>) -> Result<Self, ApiError> {
+        let (opened, job) = in_time(path, ask(path, Question::Open { path: path.into(), place })).await?;
+        Ok(Self { opened, _job: job })
+    }
+
+    /// Runs [`allocation::without_zeros`] in a job. It may read the whole file, so it has no time limit.
+    pub(crate) async fn without_zeros(&self, runs: Vec<Run>) -> Result<Vec<Run>, ApiError> {
+        Ok(ask("the image", Question::WithoutZeros { path: self.opened.path.clone(), runs }).await?.0)
+    }
+}
+
+/// Runs [`host_paths::is_protected`] in a job.
+pub(crate) async fn is_protected(path: &str, place: Place) -> Result<bool, ApiError> {
+    Ok(in_time(path, ask(path, Question::IsProtected(place))).await?.0)
+}
+
+/// Fails if a new disk's path or first block hangs. The daemon has to open a disk itself, so a job tries that first.
+pub async fn check_disk_answers(path: &str) -> Result<(), ApiError> {
+    in_time(path, ask::<()>(path, Question::TryDisk(path.into()))).await.map(drop)
+}
+
+async fn in_time<T>(path: &str, answer: impl Future<Output = Result<T, ApiError>>) -> Result<T, ApiError> {
+    tokio::time::timeout(SHARE_TIMEOUT, answer).await.map_err(|_| {
+        ApiError::new(ErrorKind::Refused, format!("the file system of {path} does not answer"))
+            .hint("check that device or the server of that share, and try again")
+    })?
+}
+
+/// Returns a new job's answer about the file `name`, and the job. Dropping the future or the job kills it.
+async fn ask<T: DeserializeOwned + Send + 'static>(
+    name: &str,
+    question: Question,
+) -> Result<(T, Child), ApiError> {
+    let converse = async {
+        let mut command = crate::tasks::worker::own_command("path-job");
+        let mut job =
+            crate::system::unit::spawn_job("path", command.stdin(Stdio::piped()).stdout(Stdio::piped()))
+                .await?;
+        let (input, output) = job.stdin.as_mut().zip(job.stdout.take()).ok_or(io::ErrorKind::BrokenPipe)?;
+        // A fragmented image has millions of runs, which must not hold up the control thread.
+        input.write_all(&blocking(move || json_line(&question)).await?).await?;
+        let line =
+            BufReader::new(output).split(b'\n').next_segment().await?.ok_or(io::ErrorKind::UnexpectedEof)?;
+        let answer: Result<T, ApiError> = blocking(move || serde_json::from_slice(&line)).await?;
+        io::Result::Ok(answer.map(|answer| (answer, job)))
+    };
+    converse.await.map_err(|error| {
+        ApiError::new(ErrorKind::Refused, format!("the process that reads {name} failed: {error}"))
+            .hint("see this host's log, and try again")
+    })?
+}
+
+/// Runs the job's side.
+pub fn run() -> io::Result<()> {
+    let mut line = String::new();
+    io::stdin().read_line(&mut line)?;
+    let unreadable = |name: &str, error: io::Error| {
+        ApiError::new(ErrorKind::Invalid, format!("cannot read {name}: {error}"))
+    };
+    match serde_json::from_str(&line).map_err(|_| io::Error::other("only the daemon runs this command"))? {
+        Question::Open { path, place } => match host_paths::open_file(&path, place.as_ref()) {
+            Ok(file) => answer_and_wait(Opened::of(&file).map_err(|error| unreadable(&path, error))),
+            Err(error) => answer_and_wait::<Opened>(Err(error)),
+        },
+        Question::IsProtected(Place { folder, rest }) => {
+            answer_and_wait(Ok(host_paths::is_protected(&folder, &rest)))
+        }
+        Question::TryDisk(path) => {
+            // An error is an answer too. The daemon explains it when it claims the disk.
+            _ = holdfast_disk::peek(path.as_ref(), &[0]);
+            answer_and_wait(Ok(()))
+        }
+        Question::WithoutZeros { path, runs } => answer_and_wait(
+            allocation::without_zeros(&path, runs).map_err(|error| unreadable("the image", error)),
+        ),
+    }
+}
+
+fn answer_and_wait<T: Serialize>(answer: Result<T, ApiError>) -> io::Result<()> {
+    io::stdout().write_all(&json_line(&answer)?)?;
+    io::stdout().flush()?;
+    io::copy(&mut io::stdin(), &mut io::sink()).map(drop)
+}
+
+fn json_line(value: &impl Serialize) -> io::Result<Vec<u8>> {
+    let mut line = serde_json::to_vec(value)?;
+    line.push(b'\n');
+    Ok(line)
+}

@@ -1,0 +1,369 @@
+//! Implements `volume check` by checking each segment of the volume on its owner.
+//!
+//! The check waits for copies whose host has only just restarted. The report lists any copy that was still
+//! skipped, with advice for the operator.
+
+use crate::Shared;
+use crate::disks::reports;
+use crate::dispatch::host_requests::{HostAnswer, HostRequest};
+use crate::services::Services;
+use holdfast_api::checks::{CheckFinding, CheckReport};
+use holdfast_api::tasks::Progress;
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::{ClusterMap, Command, CommandResult, CopyCommand, Difference, HostState, TaskId};
+use holdfast_engine::Input;
+use holdfast_replication::{CheckReport as Comparison, Verdict};
+use holdfast_types::{
+    BLOCK_BYTES, BlockContent, Duration as Pace, HostId, ReplicaRef, SEGMENT_BYTES, SegmentCommandResult,
+    SegmentInfo, SegmentKey, SnapshotNumber, VolumeId,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Maximum number of findings listed in a report. Further findings are only counted. The longest report must fit
+/// into a task's result.
+const MAX_FINDINGS: usize = 150;
+/// Total time that a volume check spends retrying copies that could not be compared although their hosts are
+/// up.
+const WAIT_FOR_COPIES: Duration = Duration::from_secs(30);
+/// Delay before a segment is checked again because some of its copies could not be compared.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Maximum number of attempts to reach a segment's owner while ownership is changing.
+const MAX_OWNER_ATTEMPTS: u32 = 5;
+const OWNER_RETRY_DELAY: Duration = Duration::from_millis(200);
+const NOT_CHECKED: &str = "no copy could be checked; see `holdfast status`";
+const IN_DOUBT: &str =
+    "differs from the other copies, and none is proved right; see `holdfast volume resolve --help`";
+const STILL_IN_DOUBT: &str =
+    "a check or a resync found that this copy differs from one that could not be compared now";
+const NOT_ACTIVE: &str = "the segment serves no I/O, and this copy may be outdated; see `holdfast events`";
+
+/// The result of checking one segment.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SegmentCheckResult {
+    pub bytes: u64,
+    /// Hosts whose copies were not compared.
+    skipped: BTreeSet<HostId>,
+    /// Number of blocks that could not be compared because writes kept changing them.
+    unsettled: u64,
+    pub findings: Vec<CheckFinding>,
+    /// Number of further differing blocks that did not fit into `findings`.
+    pub(crate) unlisted: u64,
+}
+
+/// Compares the copies of a segment, pausing for at least `pace` between extents. Returns `None` if this host
+/// does not own the segment.
+pub(crate) async fn check_local(
+    shared: &Shared,
+    segment: SegmentKey,
+    pace: Pace,
+) -> Option<SegmentCheckResult> {
+    let mut findings = Vec::new();
+    let report = loop {
+        let (number, wait) = shared.replies.checks.expect();
+        shared.data.input(Input::Check { number, segment, pace });
+        let report = wait.await.ok()??;
+        findings = merge(findings, block_findings(&shared.map(), segment, &report));
+        let Some(command) = verdict_command(&shared.map(), segment, &report) else { break report };
+        // The in-sync set has changed during the check, so a copy that was not compared may be wrong too.
+        let result = shared.propose_until_done(Command::Copy(command)).await;
+        if !matches!(result, Ok(CommandResult::Segment(SegmentCommandResult::Stale { .. }))) {
+            break report;
+        }
+        sleep(RETRY_DELAY).await;
+    };
+    if let Some(unreadable) = report.has_unreadable_block() {
+        reports::report_unreadable(shared, segment.segment, unreadable).await;
+    }
+    let skipped = report.skipped.iter().map(|r| r.host).collect();
+    let (unsettled, unlisted) = (report.unsettled, report.unlisted());
+    Some(SegmentCheckResult { bytes: report.bytes, skipped, unsettled, findings, unlisted })
+}
+
+/// Returns a finding for each copy of a block that is damaged, or differs from the others.
+fn block_findings(map: &ClusterMap, segment: SegmentKey, report: &Comparison) -> Vec<CheckFinding> {
+    let start = u64::from(segment.segment.index) * SEGMENT_BYTES;
+    let mut findings = Vec::new();
+    for difference in &report.differences {
+        let wrong = difference.wrong_copies();
+        let place = difference
+            .snapshots
+            .as_ref()
+            .map(|range| in_snapshots(map, segment.segment.volume, range))
+            .unwrap_or_default();
+        for (replica, digest) in &difference.copies {
+            let what = match digest.content {
+                BlockContent::Bad(_) => "wrong checksum",
+                _ if wrong
+                    .as_ref()
+                    .map_or(difference.has_majority(digest), |wrong| !wrong.contains(replica)) =>
+                {
+                    continue;
+                }
+                _ if report.verdict == Verdict::InDoubt => IN_DOUBT,
+                _ => "holds an older write than the other copies, and is being rebuilt from them",
+            };
+            findings.push(CheckFinding {
+                segment: segment.segment.index,
+                offset: start + difference.block.byte_offset(),
+                len: BLOCK_BYTES as u64,
+                host: replica.host.0,
+                disk: replica.disk.to_string(),
+                description: format!("{what}{place}"),
+                repaired: difference.healed.contains(replica),
+            });
+        }
+    }
+    findings
+}
+
+/// Merges the findings of two passes over one segment. The later pass no longer sees what the earlier one has repaired,
+/// or has had rebuilt. Where it still finds a fault, its finding replaces the earlier one.
+fn merge(mut earlier: Vec<CheckFinding>, later: Vec<CheckFinding>) -> Vec<CheckFinding> {
+    earlier.retain(|old| {
+        !later.iter().any(|new| new.offset == old.offset && (new.disk == old.disk || !old.repaired))
+    });
+    earlier.extend(later);
+    earlier.sort_by_key(|finding| finding.offset);
+    earlier
+}
+
+/// Returns the command that tells the control plane whether the copies differ, unless that changes nothing.
+fn verdict_command(map: &ClusterMap, segment: SegmentKey, report: &Comparison) -> Option<CopyCommand> {
+    let copies = report.compared.clone();
+    let wrong = match &report.verdict {
+        Verdict::Equal => {
+            let ends_doubt = report.unsettled == 0 && map.differences.contains_key(&segment.segment);
+            return ends_doubt.then_some(CopyCommand::ReportEqual { segment: segment.segment, copies });
+        }
+        Verdict::Wrong(wrong) => Some(wrong.iter().map(|copy| copy.disk).collect()),
+        Verdict::InDoubt => None,
+    };
+    // A copy that fell silent later may be the one that differs.
+    let seen = report.differences.iter().flat_map(|difference| &difference.copies).map(|(copy, _)| *copy);
+    let copies = BTreeSet::from_iter(seen.chain(copies)).into_iter().collect();
+    let difference = Difference { copies, wrong }.into();
+    Some(CopyCommand::ReportDifference { segment, expect: report.epoch, difference })
+}
+
+/// Records that a learner differs from the in-sync copies. It may join them meanwhile, which changes the epoch.
+pub(crate) async fn report_conflict(shared: Arc<Shared>, segment: SegmentKey, learner: ReplicaRef) {
+    for _ in 0..MAX_OWNER_ATTEMPTS {
+        let map = shared.map();
+        let is_new = !map.differences.contains_key(&segment.segment) && !map.has_tombstone(segment, &learner);
+        let Some(info) = map.segments.get(&segment.segment).filter(|_| is_new) else { return };
+        let copies = info.active.set.iter().copied().chain([learner]).collect();
+        let (expect, difference) = (info.granted.epoch, Difference { copies, wrong: None }.into());
+        let command = Command::Copy(CopyCommand::ReportDifference { segment, expect, difference });
+        if let Ok(CommandResult::Segment(SegmentCommandResult::Done)) = shared.control.propose(command).await
+        {
+            return;
+        }
+        sleep(OWNER_RETRY_DELAY).await;
+    }
+}
+
+/// Names the snapshots that read a version, as a suffix of a finding.
+fn in_snapshots(map: &ClusterMap, volume: VolumeId, range: &RangeInclusive<SnapshotNumber>) -> String {
+    let all = map.lineages.get(&volume).into_iter().flat_map(|lineage| &lineage.snapshots);
+    let mut names = all.filter(|snapshot| range.contains(&snapshot.number)).map(|snapshot| &snapshot.name);
+    match (names.next(), names.next_back()) {
+        (Some(first), Some(last)) => format!(" (in snapshots {first} to {last})"),
+        (Some(only), None) => format!(" (in snapshot {only})"),
+        (None, _) => " (in a deleted snapshot)".into(),
+    }
+}
+
+/// Checks all segments of a volume sequentially. Returns the report as JSON, or an error message.
+pub(crate) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId) -> Result<String, String> {
+    let map = services.map();
+    let volume = map.volumes.get(&id).ok_or("the volume was deleted during the check")?;
+    let mut segments: VecDeque<_> = map.segments_of(id).cloned().collect();
+    let total = segments.len() as u32;
+    let mut report = CheckReport { volume: volume.name.clone(), segments: total, ..Default::default() };
+    let (mut skipped, mut behind, mut until) = (BTreeSet::new(), BTreeSet::new(), None);
+    let mut earlier = Vec::new();
+    while let Some(info) = segments.front() {
+        if services.map().tasks.get(&task).is_none_or(|task| task.ended.is_some()) {
+            return Err("cancelled".into());
+        }
+        let mut checked = check_segment(services, info).await.map_err(|e| e.to_string())?;
+        checked.findings = merge(std::mem::take(&mut earlier), checked.findings);
+        // Fetch the latest map the first time that a host's copy is skipped, to decide whether to wait for
+        // it. The local map may still show the host as down, although the user has already seen it come back.
+        let map = match checked.skipped.is_subset(&skipped) {
+            true => services.map(),
+            false => services.newest_map().await,
+        };
+        let current = map.segments.get(&info.key.segment).unwrap_or(info);
+        // Equal copies prove nothing if they cannot be activated, because all of them may be outdated.
+        let is_stuck = checked.skipped.is_empty() && current.active.epoch < info.granted.epoch;
+        let deadline = || Instant::now() + WAIT_FOR_COPIES;
+        let is_worth_waiting = is_stuck || !worth_waiting(&map, &checked.skipped).is_empty();
+        if is_worth_waiting && Instant::now() < *until.get_or_insert_with(deadline) {
+            earlier = checked.findings;
+            sleep(RETRY_DELAY).await;
+            continue;
+        }
+        let is_unchecked = current.active.set.iter().all(|copy| checked.skipped.contains(&copy.host));
+        if is_stuck || is_unchecked {
+            let problem = if is_stuck { NOT_ACTIVE } else { NOT_CHECKED };
+            report.segments -= 1;
+            checked.findings.splice(..0, segment_findings(current, volume.size, problem));
+        }
+        let is_in_doubt = |map: &ClusterMap| map.differences.contains_key(&info.key.segment);
+        if checked.findings.iter().all(|it| it.repaired)
+            && is_in_doubt(&map)
+            && is_in_doubt(&*services.newest_map().await)
+        {
+            checked.findings.splice(..0, segment_findings(current, volume.size, STILL_IN_DOUBT));
+        }
+        behind.extend(current.members.iter().filter(|m| !current.active.set.contains(m)).map(|m| m.host));
+        segments.pop_front();
+        report.bytes += checked.bytes;
+        report.busy_blocks += checked.unsettled;
+        report.omitted_blocks += checked.unlisted;
+        let room = MAX_FINDINGS.saturating_sub(report.findings.len()).min(checked.findings.len());
+        report.omitted_blocks += (checked.findings.len() - room) as u64;
+        report.findings.extend(checked.findings.into_iter().take(room));
+        skipped.extend(checked.skipped);
+        let done = u64::from(total) - segments.len() as u64;
+        let progress =
+            Progress { done_bytes: done * SEGMENT_BYTES, total_bytes: u64::from(total) * SEGMENT_BYTES };
+        services.vms.set_progress(task, progress);
+    }
+    let map = services.map();
+    report.skipped = skipped.iter().map(|host| why_skipped(&map, *host)).collect();
+    report
+        .skipped
+        .extend(behind.difference(&skipped).map(|host| format!("a copy on host {host} is not in sync")));
+    report.skipped_hosts = skipped.union(&behind).map(|host| host.0).collect();
+    Ok(json!(report).to_string())
+}
+
+/// Returns a finding for each in-sync copy of a whole segment, so that the check fails.
+fn segment_findings(info: &SegmentInfo, volume_bytes: u64, problem: &str) -> Vec<CheckFinding> {
+    let segment = info.key.segment.index;
+    let offset = u64::from(segment) * SEGMENT_BYTES;
+    let finding = |copy: &ReplicaRef| CheckFinding {
+        segment,
+        offset,
+        len: volume_bytes.saturating_sub(offset).min(SEGMENT_BYTES),
+        host: copy.host.0,
+        disk: copy.disk.to_string(),
+        description: problem.into(),
+        repaired: false,
+    };
+    info.active.set.iter().map(finding).collect()
+}
+
+/// Checks one segment on its owner, retrying a few times if the owner changes.
+async fn check_segment(shared: &Shared, info: &SegmentInfo) -> Result<SegmentCheckResult, ApiError> {
+    for _ in 0..MAX_OWNER_ATTEMPTS {
+        let owner = shared.map().segments.get(&info.key.segment).map(|s| s.granted.owner);
+        let owner = owner
+            .ok_or_else(|| ApiError::new(ErrorKind::NotFound, "the volume was deleted during the check"))?;
+        match shared.peers.call_host(owner, &HostRequest::Check(info.key)).await? {
+            HostAnswer::Checked(Some(checked)) => return Ok(checked),
+            _ => sleep(OWNER_RETRY_DELAY).await,
+        }
+    }
+    let what = format!("segment {} has no owner that can check it now", info.key.segment.index);
+    Err(ApiError::new(ErrorKind::Unavailable, what)
+        .hint("`holdfast status` shows which hosts or disks are unavailable"))
+}
+
+/// Returns the hosts in `skipped` that are up. A check waits for these hosts, because their copies should be
+/// available soon.
+fn worth_waiting(map: &ClusterMap, skipped: &BTreeSet<HostId>) -> Vec<u16> {
+    let up = |n: &&HostId| map.hosts.get(n).is_some_and(|host| host.state == HostState::Up);
+    skipped.iter().filter(up).map(|n| n.0).collect()
+}
+
+fn why_skipped(map: &ClusterMap, host: HostId) -> String {
+    let Some(entry) = map.hosts.get(&host) else { return format!("host {host} was removed") };
+    let who = format!("host {host} ({})", entry.name);
+    match entry.state {
+        HostState::Down => format!("{who} does not answer; start its daemon and check again"),
+        HostState::Stopping | HostState::Stopped => {
+            format!("{who} is stopped; start its daemon and check again")
+        }
+        HostState::Up => format!(
+            "the copy on {who} was incomplete or silent for {} s; inspect its disks with `holdfast host show {}`, \
+             then check again",
+            WAIT_FOR_COPIES.as_secs(),
+            entry.name
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_types::{KeyHash, ProcessIncarnation};
+
+    fn map(states: &[HostState]) -> ClusterMap {
+        let mut map = ClusterMap::default();
+        for (i, state) in states.iter().enumerate() {
+            let id = HostId(i as u16 + 1);
+            let host = holdfast_cluster::Host {
+                id,
+                name: format!("n{}", i + 1),
+                address: String::new(),
+                incarnation: ProcessIncarnation(1),
+                state: *state,
+                boot_nonce: 1,
+                highest_incarnation: 1,
+                service: Default::default(),
+                outages: 0,
+                failure_domain: Default::default(),
+                key: KeyHash::default(),
+                maintenance_since: None,
+                is_expelled: false,
+                former_leases: None,
+                is_confirmed_off: false,
+                forgiven_resets: Vec::new(),
+                capabilities: None,
+                guard: None,
+                witness: Default::default(),
+            };
+            map.hosts.insert(id, host);
+        }
+        map
+    }
+
+    #[test]
+    fn a_second_pass_hides_nothing_that_the_first_has_mended() {
+        let at = |offset, disk: &str, repaired| CheckFinding {
+            offset,
+            disk: disk.into(),
+            repaired,
+            ..Default::default()
+        };
+        let (rebuilt, repaired, minority) = (at(0, "a", false), at(4096, "a", true), at(4096, "c", false));
+        let first = vec![rebuilt.clone(), repaired.clone(), at(4096, "b", false), minority.clone()];
+        assert_eq!(merge(first, vec![minority.clone()]), [rebuilt, repaired, minority]);
+    }
+
+    #[test]
+    fn only_a_copy_whose_host_is_up_is_waited_for() {
+        let map = map(&[HostState::Up, HostState::Down, HostState::Stopping, HostState::Stopped]);
+        let all = map.hosts.keys().copied().collect();
+        assert_eq!(worth_waiting(&map, &all), [1]);
+    }
+
+    #[test]
+    fn a_copy_that_was_left_out_is_named_with_what_to_do() {
+        let map = map(&[HostState::Up, HostState::Down, HostState::Stopped]);
+        let said = [1, 2, 3, 4].map(|n| why_skipped(&map, HostId(n)));
+        assert!(said[0].contains("n1") && said[0].contains("`holdfast host show n1`"), "{}", said[0]);
+        assert_eq!(said[1], "host 2 (n2) does not answer; start its daemon and check again");
+        assert_eq!(said[2], "host 3 (n3) is stopped; start its daemon and check again");
+        assert_eq!(said[3], "host 4 was removed");
+    }
+}

@@ -1,0 +1,7 @@
+//! The services of volumes: sessions, checks, scrubs, and the proposals of segment owners.
+
+pub mod check;
+pub mod defaults;
+pub mod proposals;
+pub mod scrub;
+pub mod sessions;
