@@ -7,6 +7,7 @@ import { urgentAlarms } from "./alarms.js";
 import { Dialog, Notes } from "./dialog.js";
 import { count, now, span } from "./format.js";
 import { Icon } from "./icons.js";
+import { isIncomplete } from "./lazy.js";
 import { Palette, palette } from "./palette.js";
 import { Text } from "./parts.js";
 import { place } from "./place.js";
@@ -17,7 +18,7 @@ export function Frame({ children }) {
         addEventListener("keydown", shortcut);
         return () => removeEventListener("keydown", shortcut);
     }, []);
-    return (_jsxs("div", { class: link.value === "live" ? "frame" : "frame stale", children: [_jsxs("nav", { "aria-label": "Pages", children: [_jsxs("a", { class: "brand", href: "/", children: [_jsx("b", { children: "Holdfast" }), " ", _jsx("span", { children: cluster.value?.name })] }), PLACES.map(({ path, name, icon }) => (_jsxs("a", { href: path, "aria-current": isHere(path) ? "page" : undefined, children: [_jsx(Icon, { of: icon }), _jsx("span", { children: name }), _jsx(Count, { of: path })] }, path))), _jsxs("button", { class: "bare search", onClick: () => (palette.value = "all"), children: [_jsx(Icon, { of: "search" }), _jsx("span", { children: "Go to\u2026" }), _jsx("kbd", { children: "Ctrl K" })] }), _jsx(CurrentUser, {})] }), _jsxs("main", { children: [_jsx(Banner, {}), children] }), _jsx(Running, {}), _jsx(Notes, {}), _jsx(Palette, {}), _jsx(Dialog, {})] }));
+    return (_jsxs("div", { class: link.value === "live" ? "frame" : "frame stale", children: [_jsxs("nav", { "aria-label": "Pages", children: [_jsxs("a", { class: "brand", href: "/", children: [_jsx("b", { children: "Holdfast" }), " ", _jsx("span", { children: cluster.value?.name })] }), PLACES.map(({ path, name, icon }) => (_jsxs("a", { href: path, "aria-current": isHere(path) ? "page" : undefined, children: [_jsx(Icon, { of: icon }), _jsx("span", { children: name }), _jsx(Count, { of: path })] }, path))), _jsxs("button", { class: "bare search", onClick: () => (palette.value = "all"), children: [_jsx(Icon, { of: "search" }), _jsx("span", { children: "Go to\u2026" }), _jsx("kbd", { children: "Ctrl K" })] }), _jsx(CurrentUser, {})] }), _jsxs("main", { children: [_jsx(Banner, {}), isIncomplete.value && _jsx("p", { class: "banner", role: "alert", children: "The host did not send all pages and forms. Reload the console when the host answers." }), children] }), _jsx(Running, {}), _jsx(Notes, {}), _jsx(Palette, {}), _jsx(Dialog, {})] }));
 }
 const isHere = (path) => {
     const first = (path) => path.split("/")[1];

@@ -2,46 +2,16 @@ import { jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // Entry point: renders either a VM's window or the normal pages.
 import { render } from "preact";
 import { Frame } from "./frame.js";
-import { Alarms } from "./pages/alarms.js";
-import { Backups } from "./pages/lazy-backups.js";
-import { Bin } from "./pages/bin.js";
-import { Diagnosis } from "./pages/diagnosis.js";
-import { Events } from "./pages/events.js";
-import { Host, Hosts } from "./pages/hosts.js";
+import { lazy } from "./lazy.js";
 import { Overview } from "./pages/overview.js";
-import { Settings } from "./pages/settings.js";
-import { Tasks } from "./pages/tasks.js";
-import { Machine, Machines } from "./pages/vms.js";
-import { Volume, Volumes } from "./pages/volumes.js";
 import { place } from "./place.js";
 import { cluster, link, listen } from "./store.js";
+const pages = lazy(() => import("./pages/index.js"));
 function Page() {
-    const [, first, second] = place.value.path.split("/");
-    const name = second ?? "";
-    switch (first) {
-        case "hosts":
-            return name ? _jsx(Host, { id: name }) : _jsx(Hosts, {});
-        case "vms":
-            return name ? _jsx(Machine, { name: name }) : _jsx(Machines, {});
-        case "volumes":
-            return name ? _jsx(Volume, { name: name }) : _jsx(Volumes, {});
-        case "backups":
-            return _jsx(Backups, {});
-        case "bin":
-            return _jsx(Bin, {});
-        case "alarms":
-            return _jsx(Alarms, {});
-        case "diagnosis":
-            return _jsx(Diagnosis, {});
-        case "tasks":
-            return _jsx(Tasks, {});
-        case "events":
-            return _jsx(Events, {});
-        case "settings":
-            return _jsx(Settings, {});
-        default:
-            return _jsx(Overview, {});
-    }
+    if (place.value.path === "/")
+        return _jsx(Overview, {});
+    const Other = pages.value?.Page;
+    return Other ? _jsx(Other, {}) : _jsx("p", { class: "dim", children: "Loading\u2026" });
 }
 function App() {
     if (link.value === "logged-out") {

@@ -1,8 +1,8 @@
 import { jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 // The command palette, which finds any page, object or action by a few letters. An object's menu is the palette limited to that object.
 import { signal } from "@preact/signals";
-import { useEffect, useRef, useState } from "preact/hooks";
-import { actions, startAction, creations, offered } from "./actions.js";
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
+import { startAction, creations, offered } from "./actions.js";
 import { Icon } from "./icons.js";
 import { go } from "./place.js";
 import { PLACES } from "./places.js";
@@ -25,7 +25,7 @@ const doable = (allowed, it, name) => readOnlyReason.value ? [] : allowed.map((a
 export const openMenu = (allowed, it, name) => (palette.value = { name, items: doable(allowed, it, "") });
 function everything() {
     const items = PLACES.map(({ path, name, icon }) => ({ icon, text: name, run: () => go(path) }));
-    for (const action of readOnlyReason.value ? [] : creations) {
+    for (const action of readOnlyReason.value ? [] : (creations() ?? [])) {
         if (may(action.role))
             items.push({ icon: "more", text: action.label, run: () => startAction(action, undefined) });
     }
@@ -34,8 +34,7 @@ function everything() {
         for (const it of all(type)) {
             const [name, page] = named(it);
             items.push({ icon, text: name, run: () => go(page) });
-            if (actions[type])
-                deeds.push(...doable(offered(type, it), it, `${name}: `));
+            deeds.push(...doable(offered(type, it), it, `${name}: `));
         }
     }
     return [...items, ...deeds];
@@ -50,7 +49,7 @@ function Opened({ menu }) {
     const box = useRef(null);
     const [words, setWords] = useState("");
     const [at, setAt] = useState(0);
-    const [items] = useState(() => (menu === "all" ? everything() : menu.items));
+    const items = useMemo(() => (menu === "all" ? everything() : menu.items), [creations()]);
     useEffect(() => box.current?.showModal(), []);
     const wanted = words.toLowerCase().split(/\s+/).filter(Boolean);
     const found = items.filter(({ text }) => wanted.every((word) => text.toLowerCase().includes(word))).slice(0, menu === "all" ? SHOWN : undefined);

@@ -1,6 +1,5 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
-// The dialogs that restore a whole site from a backup target, and that adopt its backups.
-import { poolField } from "./actions.js";
+import { poolField } from "./actions/shared.js";
 import { Refused, callApi } from "./api.js";
 import { openDialog } from "./dialog.js";
 import { bytes, time } from "./format.js";

@@ -7,6 +7,7 @@ import { urgentAlarms } from "./alarms.js";
 import { Dialog, Notes } from "./dialog.js";
 import { count, now, span } from "./format.js";
 import { Icon } from "./icons.js";
+import { isIncomplete } from "./lazy.js";
 import { Palette, palette } from "./palette.js";
 import { Text } from "./parts.js";
 import { place } from "./place.js";
@@ -41,6 +42,7 @@ export function Frame({ children }: { children: ComponentChildren }) {
       </nav>
       <main>
         <Banner />
+        {isIncomplete.value && <p class="banner" role="alert">The host did not send all pages and forms. Reload the console when the host answers.</p>}
         {children}
       </main>
       <Running />

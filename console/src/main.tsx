@@ -1,47 +1,17 @@
 // Entry point: renders either a VM's window or the normal pages.
 import { render } from "preact";
 import { Frame } from "./frame.js";
-import { Alarms } from "./pages/alarms.js";
-import { Backups } from "./pages/lazy-backups.js";
-import { Bin } from "./pages/bin.js";
-import { Diagnosis } from "./pages/diagnosis.js";
-import { Events } from "./pages/events.js";
-import { Host, Hosts } from "./pages/hosts.js";
+import { lazy } from "./lazy.js";
 import { Overview } from "./pages/overview.js";
-import { Settings } from "./pages/settings.js";
-import { Tasks } from "./pages/tasks.js";
-import { Machine, Machines } from "./pages/vms.js";
-import { Volume, Volumes } from "./pages/volumes.js";
 import { place } from "./place.js";
 import { cluster, link, listen } from "./store.js";
 
+const pages = lazy(() => import("./pages/index.js"));
+
 function Page() {
-  const [, first, second] = place.value.path.split("/");
-  const name = second ?? "";
-  switch (first) {
-    case "hosts":
-      return name ? <Host id={name} /> : <Hosts />;
-    case "vms":
-      return name ? <Machine name={name} /> : <Machines />;
-    case "volumes":
-      return name ? <Volume name={name} /> : <Volumes />;
-    case "backups":
-      return <Backups />;
-    case "bin":
-      return <Bin />;
-    case "alarms":
-      return <Alarms />;
-    case "diagnosis":
-      return <Diagnosis />;
-    case "tasks":
-      return <Tasks />;
-    case "events":
-      return <Events />;
-    case "settings":
-      return <Settings />;
-    default:
-      return <Overview />;
-  }
+  if (place.value.path === "/") return <Overview />;
+  const Other = pages.value?.Page;
+  return Other ? <Other /> : <p class="dim">Loading…</p>;
 }
 
 function App() {

@@ -1,7 +1,7 @@
 // The command palette, which finds any page, object or action by a few letters. An object's menu is the palette limited to that object.
 import { signal } from "@preact/signals";
-import { useEffect, useRef, useState } from "preact/hooks";
-import { type Action, actions, startAction, creations, offered } from "./actions.js";
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
+import { type Action, startAction, creations, offered } from "./actions.js";
 import { Icon, type Shape } from "./icons.js";
 import { go } from "./place.js";
 import { PLACES } from "./places.js";
@@ -40,7 +40,7 @@ export const openMenu = <T,>(allowed: Action<T>[], it: T, name: string) => (pale
 
 function everything(): Item[] {
   const items: Item[] = PLACES.map(({ path, name, icon }) => ({ icon, text: name, run: () => go(path) }));
-  for (const action of readOnlyReason.value ? [] : creations) {
+  for (const action of readOnlyReason.value ? [] : (creations() ?? [])) {
     if (may(action.role)) items.push({ icon: "more", text: action.label, run: () => startAction(action, undefined) });
   }
   const deeds: Item[] = [];
@@ -48,7 +48,7 @@ function everything(): Item[] {
     for (const it of all(type)) {
       const [name, page] = named(it as never);
       items.push({ icon, text: name, run: () => go(page) });
-      if (actions[type]) deeds.push(...doable(offered(type, it), it, `${name}: `));
+      deeds.push(...doable(offered(type, it), it, `${name}: `));
     }
   }
   return [...items, ...deeds];
@@ -66,7 +66,7 @@ function Opened({ menu }: { menu: "all" | Menu }) {
   const box = useRef<HTMLDialogElement>(null);
   const [words, setWords] = useState("");
   const [at, setAt] = useState(0);
-  const [items] = useState(() => (menu === "all" ? everything() : menu.items));
+  const items = useMemo(() => (menu === "all" ? everything() : menu.items), [creations()]);
   useEffect(() => box.current?.showModal(), []);
   const wanted = words.toLowerCase().split(/\s+/).filter(Boolean);
   const found = items.filter(({ text }) => wanted.every((word) => text.toLowerCase().includes(word))).slice(0, menu === "all" ? SHOWN : undefined);

@@ -1,5 +1,6 @@
 // The dialogs that restore a whole site from a backup target, and that adopt its backups.
-import { type Action, poolField } from "./actions.js";
+import type { Action } from "./actions.js";
+import { poolField } from "./actions/shared.js";
 import { Refused, callApi } from "./api.js";
 import { type Field, type Values, openDialog } from "./dialog.js";
 import { bytes, time } from "./format.js";

@@ -3,15 +3,12 @@
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::hash::{DefaultHasher, Hasher};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::{env, fs, io};
-
-/// The starts of the paths of scripts that only a VM's screen, its serial console or the backups page needs. The HTML
-/// page does not preload these scripts.
-const LAZY_LOADED: [&str; 2] = ["dist/machine/", "dist/pages/backup"];
 
 fn main() -> io::Result<()> {
     let console = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../console");
@@ -24,6 +21,8 @@ fn main() -> io::Result<()> {
     }
     println!("cargo::rerun-if-changed={}", console.join("index.html").display());
     paths.sort();
+    let mut first_view = BTreeSet::new();
+    collect_imports(&console.join("dist/main.js"), &mut first_view)?;
     let (mut hasher, mut files, mut preload) = (DefaultHasher::new(), String::new(), String::new());
     for (number, path) in paths.iter().enumerate() {
         let Some(kind) = content_type(path) else { continue };
@@ -35,7 +34,7 @@ fn main() -> io::Result<()> {
         fs::write(out.join(format!("{number}.gz")), packer.finish()?)?;
         let packed = format!("include_bytes!(concat!(env!(\"OUT_DIR\"), \"/{number}.gz\"))");
         let _ = writeln!(files, "    File {{ path: {path:?}, kind: {kind:?}, packed: {packed} }},");
-        if path.starts_with("dist/") && !LAZY_LOADED.iter().any(|start| path.starts_with(start)) {
+        if first_view.contains(&console.join(path).canonicalize()?) {
             let _ = writeln!(preload, "<link rel=\"modulepreload\" href=\"{{base}}/{path}\">");
         }
     }
@@ -47,6 +46,18 @@ fn main() -> io::Result<()> {
         "const BUILD: &str = {build:?};\nconst PAGE: &str = {page:?};\nstatic FILES: &[File] = &[\n{files}];\n"
     );
     fs::write(out.join("console.rs"), code)
+}
+
+/// Collects `script` and the console's scripts that it imports statically. The HTML page preloads them.
+fn collect_imports(script: &Path, into: &mut BTreeSet<PathBuf>) -> io::Result<()> {
+    if !into.insert(script.canonicalize()?) {
+        return Ok(());
+    }
+    // The TypeScript compiler writes each import on one line.
+    let text = fs::read_to_string(script)?;
+    let imports = text.lines().filter(|line| line.starts_with("import ") || line.starts_with("export {"));
+    let mut own = imports.filter_map(|line| line.split('"').nth(1)).filter(|name| name.starts_with('.'));
+    own.try_for_each(|name| collect_imports(&script.with_file_name(name), into))
 }
 
 /// Returns the content type, or `None` for files that are not served, such as licences.

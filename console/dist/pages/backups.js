@@ -1,7 +1,8 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // The backups page: the stored backups, the state of the schedules, and the targets.
 import { useEffect, useState } from "preact/hooks";
-import { ActionButtons, Creations, copies, poolField, withNumbers } from "../actions.js";
+import { ActionButtons, Creations } from "../actions.js";
+import { copies, poolField, withNumbers } from "../actions/shared.js";
 import { useList } from "../answer.js";
 import { allPages, callApi, pathSegment } from "../api.js";
 import { openDialog } from "../dialog.js";

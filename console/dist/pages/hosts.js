@@ -6,16 +6,11 @@ import { Charts } from "../charts.js";
 import { bytes, time } from "../format.js";
 import { ClusterTest, CpuModels } from "../hardware.js";
 import { History } from "../history.js";
+import { DiskMark, diskState, file, hostState } from "../host-parts.js";
 import { Age, Facts, NotFound, Section, SeverityMark, State, Text, UsageBar } from "../parts.js";
-import { all, cluster, one } from "../store.js";
+import { all, cluster } from "../store.js";
 import { Table } from "../table.js";
 import { hostColumn, machineColumns } from "./vms.js";
-export const hostState = (host) => (_jsxs(_Fragment, { children: [_jsx(State, { of: host.state }), host.maintenance && _jsx(State, { of: "maintenance" }), host.leader && _jsx("small", { class: "tag", title: "Control plane leader", children: "leader" })] }));
-const file = (path) => path.split("/").at(-1) ?? path;
-/** Returns a disk's last reported state, or "unknown" while its host is down. */
-const diskState = (disk) => (one("host", disk.host)?.state === "down" ? "unknown" : disk.state);
-/** Shows a disk's usage and state in its host's row. */
-export const DiskMark = ({ of: disk }) => (_jsxs("span", { class: `disk ${diskState(disk)}`, title: `${disk.path}: ${diskState(disk)}, ${bytes(disk.free)} of ${bytes(disk.size)} free`, children: [diskState(disk) !== "ok" && _jsx(State, { of: diskState(disk) }), file(disk.path), " ", _jsx(UsageBar, { free: disk.free, size: disk.size })] }));
 /** Describes a drive from its SMART data. */
 const drive = ({ smart }) => !smart ? "" : [`${smart.model} ${smart.serial}`, smart.wear_percent != null && `${smart.wear_percent} % worn`, smart.celsius != null && `${smart.celsius} °C`, ...smart.warnings].filter(Boolean).join(", ");
 const memory = (host) => all("vm").filter((vm) => vm.host === host.id).reduce((sum, vm) => sum + vm.memory, 0);
@@ -43,7 +38,7 @@ function Guard({ of: { guard, name } }) {
     const witnesses = guard.witnesses.map((id) => all("host").find((host) => host.id === id)?.name ?? `host ${id}`);
     return (_jsxs(_Fragment, { children: [!guard.running && _jsx("p", { children: _jsx(State, { of: "silent", children: "The guard is not running. This is its last report." }) }), guard.total === 0 && _jsx("p", { class: "dim", children: "No open findings." }), guard.total > 0 && (_jsx("ul", { class: "alarms", children: guard.findings.map(({ id, severity, text, advice, since_ms }) => (_jsxs("li", { class: severity, children: [_jsx(SeverityMark, { of: severity }), _jsxs("div", { children: [_jsx("p", { children: text }), _jsxs("p", { class: "advice", children: [_jsx("b", { children: "To do" }), " ", _jsx(Text, { of: `on this host, ${advice}` })] })] }), _jsxs("span", { class: "since", children: [_jsx(Age, { at: since_ms, isOngoing: true }), _jsx("code", { children: id })] })] }, id))) })), unlisted > 0 && _jsx("p", { class: "dim", children: _jsx(Text, { of: `${unlisted} more: run \`holdfast guard check\` on this host.` }) }), guard.approvals.map(({ id, text, until_ms }) => _jsxs("p", { children: [_jsx("b", { children: "Planned work" }), " is approved until ", time(until_ms), " for ", text, " ", _jsx("code", { children: id })] }, id)), guard.not_checked.map((what) => _jsxs("p", { class: "dim", children: ["Not checked: ", what] }, what)), _jsx("p", { class: "dim", children: _jsx(Text, { of: `Witnessed by ${witnesses.join(" and ") || "nobody"}. To read this host's journal there, run \`holdfast guard changes --host ${name}\`.` }) })] }));
 }
-export function Host({ id }) {
+export function HostPage({ id }) {
     const host = all("host").find((host) => String(host.id) === id || host.name === id);
     const detail = useAnswer(`/hosts/${encodeURIComponent(id)}`, `${host?.state} ${host?.incarnation}`);
     const placement = [...all("host").map((host) => host.state), ...all("vm").map((vm) => vm.host)];

@@ -7,11 +7,11 @@ import { useList } from "../answer.js";
 import { Charts } from "../charts.js";
 import { bytes, count, minute, now, span } from "../format.js";
 import { Progress } from "../frame.js";
+import { DiskMark, hostState } from "../host-parts.js";
 import { Icon } from "../icons.js";
 import { Age, Section, State, Text, UsageBar } from "../parts.js";
 import { all, cluster, lastMessageAt, link } from "../store.js";
 import { Table } from "../table.js";
-import { DiskMark, hostState } from "./hosts.js";
 /** Summarises the cluster's health in one line. The health is unknown while the connection is lost. */
 function verdict() {
     const { health = "healthy" } = cluster.value ?? {};

@@ -1,6 +1,7 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
 // The list of volumes, and the detail page of a volume with its copies and clients.
-import { Buttons, Creations, BulkActions, ActionMenu, ownerOf } from "../actions.js";
+import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
+import { ownerOf } from "../actions/shared.js";
 import { useAnswer } from "../answer.js";
 import { Charts } from "../charts.js";
 import { bytes } from "../format.js";

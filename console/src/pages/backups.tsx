@@ -1,6 +1,7 @@
 // The backups page: the stored backups, the state of the schedules, and the targets.
 import { useEffect, useState } from "preact/hooks";
-import { type Action, ActionButtons, Creations, copies, poolField, withNumbers } from "../actions.js";
+import { type Action, ActionButtons, Creations } from "../actions.js";
+import { copies, poolField, withNumbers } from "../actions/shared.js";
 import { useList } from "../answer.js";
 import { type Refused, allPages, callApi, pathSegment } from "../api.js";
 import { type Field, openDialog } from "../dialog.js";

@@ -5,32 +5,12 @@ import { Charts } from "../charts.js";
 import { bytes, time } from "../format.js";
 import { ClusterTest, CpuModels } from "../hardware.js";
 import { History } from "../history.js";
+import { DiskMark, diskState, file, hostState } from "../host-parts.js";
 import { Age, Facts, NotFound, Section, SeverityMark, State, Text, UsageBar } from "../parts.js";
-import { type Objects, all, cluster, one } from "../store.js";
+import { type Objects, all, cluster } from "../store.js";
 import { Table } from "../table.js";
 import type { Disk, HostLoss, Host, HostDetail } from "../types.js";
 import { hostColumn, machineColumns } from "./vms.js";
-
-export const hostState = (host: Host) => (
-  <>
-    <State of={host.state} />
-    {host.maintenance && <State of="maintenance" />}
-    {host.leader && <small class="tag" title="Control plane leader">leader</small>}
-  </>
-);
-
-const file = (path: string) => path.split("/").at(-1) ?? path;
-
-/** Returns a disk's last reported state, or "unknown" while its host is down. */
-const diskState = (disk: Disk) => (one("host", disk.host)?.state === "down" ? "unknown" : disk.state);
-
-/** Shows a disk's usage and state in its host's row. */
-export const DiskMark = ({ of: disk }: { of: Disk }) => (
-  <span class={`disk ${diskState(disk)}`} title={`${disk.path}: ${diskState(disk)}, ${bytes(disk.free)} of ${bytes(disk.size)} free`}>
-    {diskState(disk) !== "ok" && <State of={diskState(disk)} />}
-    {file(disk.path)} <UsageBar free={disk.free} size={disk.size} />
-  </span>
-);
 
 /** Describes a drive from its SMART data. */
 const drive = ({ smart }: Disk) =>
@@ -94,7 +74,7 @@ function Guard({ of: { guard, name } }: { of: Host }) {
   );
 }
 
-export function Host({ id }: { id: string }) {
+export function HostPage({ id }: { id: string }) {
   const host = all("host").find((host) => String(host.id) === id || host.name === id);
   const detail = useAnswer<HostDetail>(`/hosts/${encodeURIComponent(id)}`, `${host?.state} ${host?.incarnation}`);
   const placement = [...all("host").map((host) => host.state), ...all("vm").map((vm) => vm.host)];

@@ -6,12 +6,12 @@ import { useList } from "../answer.js";
 import { Charts } from "../charts.js";
 import { bytes, count, minute, now, span } from "../format.js";
 import { Progress } from "../frame.js";
+import { DiskMark, hostState } from "../host-parts.js";
 import { Icon, type Shape } from "../icons.js";
 import { Age, Section, State, Text, UsageBar } from "../parts.js";
 import { all, cluster, lastMessageAt, link } from "../store.js";
 import { Table } from "../table.js";
 import type { Pool } from "../types.js";
-import { DiskMark, hostState } from "./hosts.js";
 
 /** Summarises the cluster's health in one line. The health is unknown while the connection is lost. */
 function verdict(): [Shape, string, string] {

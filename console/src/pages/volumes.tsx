@@ -1,5 +1,6 @@
 // The list of volumes, and the detail page of a volume with its copies and clients.
-import { Buttons, Creations, BulkActions, ActionMenu, ownerOf } from "../actions.js";
+import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
+import { ownerOf } from "../actions/shared.js";
 import { useAnswer } from "../answer.js";
 import { Charts } from "../charts.js";
 import { bytes } from "../format.js";

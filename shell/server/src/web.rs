@@ -91,12 +91,10 @@ async fn file(Path((build, path)): Path<(String, String)>) -> Response {
 mod tests {
     use super::*;
 
-    /// Returns true if the browser loads this file before it first renders the console. Only the files for a
-    /// VM's screen and serial console load later.
+    /// Returns true if the browser loads this file before it first renders the console. The import map also
+    /// names the libraries for a VM's screen and serial console, which only their windows load.
     fn is_loaded_initially(path: &str) -> bool {
-        !["dist/machine/", "dist/pages/backup", "vendor/novnc/", "vendor/xterm/"]
-            .iter()
-            .any(|begin| path.starts_with(begin))
+        PAGE.contains(path) && !path.starts_with("vendor/novnc/") && !path.starts_with("vendor/xterm/")
     }
 
     #[test]
@@ -105,6 +103,7 @@ mod tests {
             FILES.iter().filter(|file| wanted(file.path)).map(|file| file.packed.len()).sum()
         };
         let (all, first) = (size(&|_| true) + PAGE.len(), size(&is_loaded_initially) + PAGE.len());
+        assert!(is_loaded_initially("dist/table.js") && !is_loaded_initially("dist/actions/vms.js"));
         assert!(all < 600_000, "{all} bytes in the daemon");
         assert!(first < 100_000, "{first} bytes before the first view");
     }

@@ -1,0 +1,73 @@
+import { jsx as _jsx } from "preact/jsx-runtime";
+import { callApi } from "../api.js";
+import { openDialog } from "../dialog.js";
+import { all } from "../store.js";
+import { withNumbers } from "./shared.js";
+export const taskActions = [
+    { label: "Cancel", role: "operator", fits: (task) => task.state === "running", order: (task) => ["DELETE", `/tasks/${task.id}`, "Task cancelled"] },
+];
+export const clusterCreations = [
+    {
+        type: "token", label: "New API token…", role: "admin",
+        run: () => openDialog({
+            title: "New API token",
+            fields: [
+                { name: "name", label: "Name", required: true, hint: "shown as the actor in events" },
+                { name: "role", label: "Role", kind: "choice", options: [["viewer", "viewer: read only"], ["operator", "operator: also start and stop VMs"], ["admin", "admin: everything"]] },
+                { name: "days", label: "Days until expiry", kind: "number", hint: "leave empty for no expiry" },
+            ],
+            verb: "Create",
+            act: async (values) => {
+                const { token } = await callApi("POST", "/api-tokens", values);
+                openDialog({ title: `Save token ${values.name} now`, about: _jsx("code", { class: "secret", children: token }), verb: "Done", act: async () => "The token is not shown again" });
+            },
+        }),
+    },
+    {
+        type: "token", label: "Require CHAP for iSCSI…", role: "admin",
+        run: () => openDialog({
+            title: "Require CHAP for iSCSI", about: "New logins need this user name and secret. Existing sessions stay connected.",
+            fields: [{ name: "user", label: "User name", required: true }, { name: "secret", label: "Secret", kind: "secret", required: true, hint: "12 to 255 characters" }],
+            verb: "Save", act: async (values) => void (await callApi("PUT", "/chap", values)),
+        }),
+    },
+    {
+        type: "cluster-test", label: "Test the cluster…", role: "admin",
+        run: () => openDialog({
+            title: "Test the cluster", verb: "Start the test",
+            about: "The test measures disks and links, migrates a temporary VM through all hosts, and sends a test notification. It takes a few minutes, and changes no existing VM.",
+            fields: [
+                { name: "image", label: "Image", kind: "choice", options: all("image").filter((image) => !image.task).map((image) => image.name), required: true },
+                { name: "memory", label: "Memory", kind: "size", value: "1G" }, { name: "uefi", label: "Boot with UEFI", kind: "check", isRare: true },
+            ],
+            act: (values) => callApi("POST", "/cluster-test", values).then(() => "the results appear on the page Hosts"),
+        }),
+    },
+    {
+        type: "cpu", label: "Update CPU baseline…", role: "admin",
+        run: () => openDialog({
+            title: "Update the CPU baseline", verb: "Update",
+            about: "The baseline becomes the best model that all hosts can run now, which may be an older one. Running guests keep their CPU until they are stopped and started.",
+            act: () => callApi("POST", "/cpus/update").then(() => "the baseline is updated"),
+        }),
+    },
+    {
+        type: "ha", label: "Disarm high availability…", role: "operator",
+        run: () => openDialog({
+            title: "Disarm high availability", about: "During this time, VMs of a failed host are not restarted on other hosts.",
+            fields: [{ name: "seconds", label: "Duration", kind: "choice", options: [["3600", "1 hour"], ["7200", "2 hours"], ["28800", "8 hours"], ["0", "none (arm now)"]] }],
+            verb: "Apply", act: async (values) => void (await callApi("PUT", "/ha/disarmed", withNumbers(values, "seconds"))),
+        }),
+    },
+    {
+        type: "ha", label: "Set takeover time…", role: "admin",
+        run: async () => openDialog({
+            title: "Set the takeover time", about: "The VMs of a host restart elsewhere once it has been down for this long.",
+            fields: [{
+                    name: "takeover_seconds", label: "Seconds", required: true, hint: "longer than your network takes to recover",
+                    value: String((await callApi("GET", "/ha")).takeover_seconds),
+                }],
+            verb: "Apply", act: async (values) => void (await callApi("PATCH", "/ha", withNumbers(values, "takeover_seconds"))),
+        }),
+    },
+];

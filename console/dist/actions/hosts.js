@@ -1,0 +1,101 @@
+import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+import { callApi, dryRun } from "../api.js";
+import { openDialog } from "../dialog.js";
+import { Icon } from "../icons.js";
+import { Text } from "../parts.js";
+import { hostName } from "../store.js";
+import { giveUp } from "./shared.js";
+/** Lists the VMs that maintenance evacuates, with their destinations. */
+const evacuationPlan = ({ vms, degraded_volumes, single_copy_volumes, stop_loses_majority }) => (_jsxs(_Fragment, { children: [vms.length === 0 && _jsx("p", { children: "No VMs run on this host." }), _jsx("ul", { children: vms.map(({ vm, to, reason }) => (_jsx("li", { children: to ? `${vm} migrates to ${hostName(to)}` : _jsxs(_Fragment, { children: [vm, " stays: ", _jsx(Text, { of: reason ?? "no other host can run it" })] }) }, vm))) }), !!degraded_volumes?.length && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " Do not stop this host yet. These volumes would wait for it, because too few of their other copies are in sync: ", degraded_volumes.join(", "), "."] }), !!single_copy_volumes?.length && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " These volumes have their only copy on this host, and wait while it is stopped: ", single_copy_volumes.join(", "), "."] }), stop_loses_majority && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " The control plane has no majority while this host is stopped."] })] }));
+function expulsionPlan(plan) {
+    const list = (heading, names) => (names.length ? `${heading}: ${names.join(", ")}. ` : "");
+    return (_jsxs(_Fragment, { children: [list("VMs that restart elsewhere", plan.vms) || "No VM runs on it. ", list("Volumes that may lose acknowledged writes", plan.lost_volumes), list("Volumes whose I/O waits for another copy", plan.waiting_volumes), list("Named tokens that end", plan.revoked_tokens), plan.needs_host && "Some copies cannot be rebuilt until you add a host."] }));
+}
+export const hostActions = [
+    {
+        label: "Begin maintenance…", role: "operator", fits: (host) => !host.maintenance && host.state === "up",
+        run: (host) => openDialog({
+            title: `Evacuate ${host.name} for maintenance?`, about: "Its VMs migrate to other hosts. No VM starts on it until you end maintenance.",
+            plan: async () => evacuationPlan(await dryRun("PUT", `/hosts/${host.id}/maintenance`, { on: true })),
+            verb: "Begin", act: async () => void (await callApi("PUT", `/hosts/${host.id}/maintenance`, { on: true })),
+        }),
+    },
+    {
+        label: "End maintenance", role: "operator", fits: (host) => host.maintenance ?? false,
+        order: (host) => ["PUT", `/hosts/${host.id}/maintenance`, `${host.name} can run VMs again`, { on: false }],
+    },
+    {
+        label: "Rename…", role: "admin",
+        run: (host) => openDialog({
+            title: `Rename ${host.name}`, about: "Nothing restarts. The host keeps its ID.",
+            fields: [{ name: "name", label: "Name", value: host.name, required: true }],
+            verb: "Rename", act: async (values) => void (await callApi("PUT", `/hosts/${host.id}/name`, values)),
+        }),
+    },
+    {
+        label: "Set failure domain…", role: "admin",
+        run: (host) => openDialog({
+            title: `Failure domain of ${host.name}`, about: "The rack or room with which this host may fail. The control plane spreads its voters over them.",
+            fields: [{ name: "failure_domain", label: "Name", value: host.failure_domain ?? "" }],
+            verb: "Save", act: async (values) => void (await callApi("PATCH", `/hosts/${host.id}`, { failure_domain: values.failure_domain ?? "" })),
+        }),
+    },
+    {
+        label: "Stop daemon…", role: "admin", isDangerous: true, fits: (host) => host.state === "up",
+        run: (host) => openDialog({
+            title: `Stop the daemon of ${host.name}?`,
+            about: "The daemon hands over its segments first. Its VMs restart elsewhere unless it returns soon. You can start it again only on its host.",
+            verb: "Stop", isDangerous: true, act: async () => void (await callApi("POST", `/hosts/${host.id}/stop`)),
+        }),
+    },
+    {
+        label: "End quarantine…", role: "operator", fits: (host) => Boolean(host.quarantine_reason),
+        run: (host) => openDialog({
+            title: `End the quarantine of ${host.name}?`, about: `The host is the last choice for VMs, because ${host.quarantine_reason}.`,
+            verb: "End quarantine", act: async () => void (await callApi("POST", `/hosts/${host.id}/end-quarantine`)),
+        }),
+    },
+    {
+        label: "Confirm power off…", role: "admin", isDangerous: true, fits: (host) => ["down", "stopped", "expelled"].includes(host.state),
+        run: (host) => openDialog({
+            title: `Is ${host.name} powered off?`,
+            about: "Its VMs may then start elsewhere at once. Look at the host or its BMC first: a guest that still runs there would be on the network twice.",
+            typed: host.name, verb: "It is off", isDangerous: true,
+            act: async () => void (await callApi("POST", `/hosts/${host.id}/confirm-off`)),
+        }),
+    },
+    {
+        label: "Mark as lost…", role: "admin", isDangerous: true, fits: (host) => host.state === "down",
+        run: (host) => openDialog(giveUp(`${host.name} and its disks`, `/hosts/${host.id}`, host.name)),
+    },
+    {
+        label: "Expel…", role: "admin", isDangerous: true, fits: (host) => host.state !== "expelled",
+        run: (host) => openDialog({
+            title: `Expel ${host.name} after a break-in?`,
+            about: "The other hosts shut it out permanently. The admin token is replaced, and your session ends. Then disconnect the host, and run “holdfast trust reset” on another one.",
+            fields: [{ name: "accept_loss", label: "Even if acknowledged writes may be lost", kind: "check" }],
+            plan: async (values) => expulsionPlan(await dryRun("POST", `/hosts/${host.id}/expel`, values)),
+            typed: host.name, verb: "Expel", isDangerous: true,
+            act: async (values) => void (await callApi("POST", `/hosts/${host.id}/expel`, values)),
+        }),
+    },
+    {
+        label: "Remove…", role: "admin", isDangerous: true, fits: (host) => (host.state === "down" || host.state === "expelled") && host.copies === 0,
+        run: (host) => openDialog({
+            title: `Remove ${host.name}?`, about: "The host leaves the cluster permanently. It can join again as a new member.", typed: host.name, verb: "Remove", isDangerous: true,
+            act: async () => void (await callApi("DELETE", `/hosts/${host.id}`)),
+        }),
+    },
+];
+export const hostCreations = [
+    {
+        type: "host", label: "Add host…", role: "admin",
+        run: () => openDialog({
+            title: "Add a host to the cluster", about: "You get a command to run on the new host. It is valid once, for one day. Install Holdfast there first.", verb: "Continue",
+            act: async () => {
+                const { command } = await callApi("POST", "/join-tokens");
+                openDialog({ title: "Run this on the new host", about: _jsx("code", { class: "secret", children: command }), verb: "Done", act: async () => "the host is listed once it has joined" });
+            },
+        }),
+    },
+];

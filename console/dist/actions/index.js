@@ -1,0 +1,36 @@
+import { policyCreation } from "../policies.js";
+import { targetCreations } from "../protection.js";
+import { alarmActions, alarmCreations } from "./alarms.js";
+import { taskActions, clusterCreations } from "./cluster.js";
+import { diskActions, diskCreations } from "./disks.js";
+import { hostActions, hostCreations } from "./hosts.js";
+import { imageActions, imageCreations } from "./images.js";
+import { networkActions, networkCreations } from "./networks.js";
+import { vmCreations } from "./new-vm.js";
+import { poolActions, poolCreations } from "./pools.js";
+import { vmActions } from "./vms.js";
+import { volumeActions, volumeCreations } from "./volumes.js";
+export const actions = {
+    vm: vmActions,
+    volume: volumeActions,
+    host: hostActions,
+    disk: diskActions,
+    pool: poolActions,
+    task: taskActions,
+    alarm: alarmActions,
+    network: networkActions,
+    image: imageActions,
+};
+export const creations = [
+    ...vmCreations,
+    ...volumeCreations,
+    ...poolCreations,
+    ...diskCreations,
+    ...networkCreations,
+    ...imageCreations,
+    ...hostCreations,
+    ...clusterCreations,
+    ...targetCreations,
+    ...alarmCreations,
+    policyCreation,
+];

@@ -1,0 +1,80 @@
+import { callApi, dryRun, pathSegment } from "../api.js";
+import { openDialog } from "../dialog.js";
+import { bytes, exactBytes } from "../format.js";
+import { go } from "../place.js";
+import { protections } from "../protection.js";
+import { all } from "../store.js";
+import { PERMANENTLY, binNotice, copies, deletedNote, hostChoices, leavePage, ownerOf, poolField, withNumbers } from "./shared.js";
+const volumePath = (volume) => `/volumes/${pathSegment(volume.name)}`;
+export const volumeActions = [
+    {
+        label: "Resize…", role: "admin",
+        run: (volume) => openDialog({
+            title: `Resize ${volume.name}`, about: `Current size: ${bytes(volume.size)}.`,
+            fields: [{ name: "size", label: "New size", kind: "size", value: exactBytes(volume.size), required: true }],
+            verb: "Resize", act: async (values) => void (await callApi("POST", `${volumePath(volume)}/resize`, values)),
+        }),
+    },
+    { label: "Check", role: "operator", isHeavy: true, order: (volume) => ["POST", `${volumePath(volume)}/check`, `Checking all copies of ${volume.name}`] },
+    ...protections("volume"),
+    {
+        label: "Flatten…", role: "admin", fits: (volume) => !!volume.origin,
+        run: (volume) => openDialog({
+            title: `Flatten ${volume.name}?`,
+            about: `The volume copies the blocks that it inherits from ${volume.origin}, and stays in use. Its existing snapshots keep reading the origin until they are deleted.`,
+            verb: "Flatten",
+            act: async () => {
+                await callApi("POST", `${volumePath(volume)}/flatten`);
+                return `Flattening ${volume.name}`;
+            },
+        }),
+    },
+    {
+        label: "Choose a copy…", role: "admin", isDangerous: true,
+        fits: (volume) => all("alarm").some(({ code, subject }) => code === "copies-differ" && subject.id === volume.name),
+        run: (volume) => openDialog({
+            title: `Choose a copy of ${volume.name}`,
+            about: "Where the copies differ, the chosen host's copy stays. The others are discarded and rebuilt from it. Check the volume first: that lists the blocks, and repairs the copy that stays.",
+            fields: [{ name: "keep", label: "Keep the copy on", kind: "choice", options: hostChoices() }],
+            typed: volume.name, verb: "Discard the others", isDangerous: true,
+            act: async (values) => void (await callApi("POST", `${volumePath(volume)}/resolve`, values)),
+        }),
+    },
+    {
+        label: "Salvage…", role: "admin", isDangerous: true, fits: (volume) => volume.health === "stalled",
+        run: (volume) => openDialog({
+            title: `Salvage ${volume.name}?`,
+            about: "The volume continues with its remaining copies. Acknowledged writes may be lost permanently. If possible, bring back a disk that has them instead.",
+            plan: async () => void (await dryRun("POST", `${volumePath(volume)}/salvage`)),
+            typed: volume.name, verb: "Salvage", isDangerous: true,
+            act: async () => void (await callApi("POST", `${volumePath(volume)}/salvage`)),
+        }),
+    },
+    {
+        label: "Delete…", role: "admin", isDangerous: true, fits: (volume) => !ownerOf(volume),
+        run: (volume) => openDialog({
+            title: `Delete ${volume.name}?`, about: binNotice("volume"),
+            fields: [{ name: "disconnect", label: "Even if initiators are connected or a host does not answer", kind: "check" }, PERMANENTLY],
+            typed: volume.name, typedIf: "now", verb: "Delete", isDangerous: true,
+            act: async ({ disconnect, now }) => {
+                const deleted = await callApi("DELETE", `${volumePath(volume)}?disconnect=${disconnect}${now ? "&now=true" : ""}`);
+                leavePage(volumePath(volume), "/volumes");
+                return deletedNote(volume.name, deleted);
+            },
+        }),
+    },
+];
+export const volumeCreations = [
+    {
+        type: "volume", label: "New volume…", role: "admin",
+        run: () => openDialog({
+            title: "New volume",
+            fields: [{ name: "name", label: "Name", required: true }, { name: "size", label: "Size", kind: "size", required: true, hint: "like 40G" }, copies(), ...poolField()],
+            verb: "Create",
+            act: async (values) => {
+                await callApi("POST", "/volumes", withNumbers(values, "copies"));
+                go(`/volumes/${values.name}`);
+            },
+        }),
+    },
+];

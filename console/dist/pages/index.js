@@ -1,0 +1,42 @@
+import { jsx as _jsx } from "preact/jsx-runtime";
+// Selects the page for the URL. Of these pages, only the overview is part of the first view.
+import { place } from "../place.js";
+import { Alarms } from "./alarms.js";
+import { Backups } from "./backups.js";
+import { Bin } from "./bin.js";
+import { Diagnosis } from "./diagnosis.js";
+import { Events } from "./events.js";
+import { HostPage, Hosts } from "./hosts.js";
+import { Overview } from "./overview.js";
+import { Settings } from "./settings.js";
+import { Tasks } from "./tasks.js";
+import { Machine, Machines } from "./vms.js";
+import { Volume, Volumes } from "./volumes.js";
+export function Page() {
+    const [, first, second] = place.value.path.split("/");
+    const name = second ?? "";
+    switch (first) {
+        case "hosts":
+            return name ? _jsx(HostPage, { id: name }) : _jsx(Hosts, {});
+        case "vms":
+            return name ? _jsx(Machine, { name: name }) : _jsx(Machines, {});
+        case "volumes":
+            return name ? _jsx(Volume, { name: name }) : _jsx(Volumes, {});
+        case "backups":
+            return _jsx(Backups, {});
+        case "bin":
+            return _jsx(Bin, {});
+        case "alarms":
+            return _jsx(Alarms, {});
+        case "diagnosis":
+            return _jsx(Diagnosis, {});
+        case "tasks":
+            return _jsx(Tasks, {});
+        case "events":
+            return _jsx(Events, {});
+        case "settings":
+            return _jsx(Settings, {});
+        default:
+            return _jsx(Overview, {});
+    }
+}

@@ -1,0 +1,55 @@
+// The actions on alarms and their notification targets.
+import type { Action, Creation } from "../actions.js";
+import { callApi, pathSegment } from "../api.js";
+import { type Field, openDialog } from "../dialog.js";
+import { Text } from "../parts.js";
+import { go } from "../place.js";
+import type { Alarm } from "../store.js";
+import { withNumbers } from "./shared.js";
+
+export const alarmActions: Action<Alarm>[] = [
+  {
+    label: "Acknowledge", role: "operator", fits: (alarm) => !!alarm.id && !alarm.acknowledged,
+    order: (alarm) => ["POST", `/alarms/${alarm.id}/acknowledge`, "Alarm acknowledged"],
+  },
+  {
+    label: "Mute…", role: "operator", fits: (alarm) => !!alarm.id,
+    run: (alarm) =>
+      openDialog({
+        title: "Mute this alarm", about: <Text of={alarm.summary} />,
+        fields: [
+          { name: "seconds", label: "Duration", kind: "choice", value: "14400", options: [["3600", "1 hour"], ["14400", "4 hours"], ["86400", "1 day"], ["604800", "7 days"]] },
+          { name: "reason", label: "Reason", required: true },
+        ],
+        verb: "Mute",
+        act: async (values) => void (await callApi("POST", "/mutes", { code: alarm.code, subject: alarm.subject, ...withNumbers(values, "seconds") })),
+      }),
+  },
+  { label: "Diagnose", role: "admin", run: (alarm) => go(`/diagnosis?at=${alarm.since_ms}`), fits: (alarm) => alarm.since_ms != null },
+];
+
+/** Builds the action that adds an alarm target of the given kind. */
+const target = (kind: string, label: string, fields: Field[]): Creation => ({
+  type: "target", label, role: "admin",
+  run: () =>
+    openDialog({
+      title: label.replace("…", ""),
+      fields: [
+        { name: "name", label: "Name", required: true, hint: "letters, digits and hyphens" }, ...fields,
+        { name: "min_severity", label: "Minimum severity", kind: "choice", options: ["warning", "critical"] },
+      ],
+      verb: "Add",
+      act: async ({ name, min_severity, ...via }) => void (await callApi("PUT", `/alarm-targets/${pathSegment(String(name))}`, { via: { [kind]: via }, min_severity })),
+    }),
+});
+
+export const alarmCreations: Creation[] = [
+  target("mail", "Add mail target…", [
+    { name: "server", label: "Server", required: true, hint: "smtp://HOST:PORT, or smtps://HOST:PORT" },
+    { name: "from", label: "From", required: true }, { name: "to", label: "To", kind: "lines", required: true, hint: "one address per line" },
+    { name: "user", label: "User", isRare: true }, { name: "password", label: "Password", kind: "secret", isRare: true },
+  ]),
+  target("chat", "Add chat target…", [{ name: "url", label: "Incoming webhook", required: true, hint: "of Slack, Mattermost, Rocket.Chat or Teams" }]),
+  target("webhook", "Add webhook…", [{ name: "url", label: "URL", required: true }, { name: "secret", label: "Secret", kind: "secret", hint: "used to sign requests" }]),
+  target("alertmanager", "Add Alertmanager…", [{ name: "url", label: "URL", required: true, hint: "http://HOST:9093" }]),
+];

@@ -1,0 +1,41 @@
+// The registry of all actions. Buttons, menus and the command palette are generated from it, so they always offer the same.
+import type { Action, Creation } from "../actions.js";
+import { policyCreation } from "../policies.js";
+import { targetCreations } from "../protection.js";
+import type { ObjectType, Objects } from "../store.js";
+import { alarmActions, alarmCreations } from "./alarms.js";
+import { taskActions, clusterCreations } from "./cluster.js";
+import { diskActions, diskCreations } from "./disks.js";
+import { hostActions, hostCreations } from "./hosts.js";
+import { imageActions, imageCreations } from "./images.js";
+import { networkActions, networkCreations } from "./networks.js";
+import { vmCreations } from "./new-vm.js";
+import { poolActions, poolCreations } from "./pools.js";
+import { vmActions } from "./vms.js";
+import { volumeActions, volumeCreations } from "./volumes.js";
+
+export const actions: { [N in ObjectType]?: Action<Objects[N]>[] } = {
+  vm: vmActions,
+  volume: volumeActions,
+  host: hostActions,
+  disk: diskActions,
+  pool: poolActions,
+  task: taskActions,
+  alarm: alarmActions,
+  network: networkActions,
+  image: imageActions,
+};
+
+export const creations: Creation[] = [
+  ...vmCreations,
+  ...volumeCreations,
+  ...poolCreations,
+  ...diskCreations,
+  ...networkCreations,
+  ...imageCreations,
+  ...hostCreations,
+  ...clusterCreations,
+  ...targetCreations,
+  ...alarmCreations,
+  policyCreation,
+];

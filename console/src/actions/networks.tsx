@@ -1,0 +1,32 @@
+// The actions on networks.
+import type { Action, Creation } from "../actions.js";
+import { callApi, pathSegment } from "../api.js";
+import { openDialog } from "../dialog.js";
+import type { Network } from "../types.js";
+
+export const networkActions: Action<Network>[] = [
+  {
+    label: "Delete…", role: "admin", isDangerous: true, fits: (network) => network.vms.length === 0,
+    run: (network) =>
+      openDialog({
+        title: `Delete the network ${network.name}?`, about: "Bridges that Holdfast created for it are also deleted.", verb: "Delete", isDangerous: true,
+        act: async () => void (await callApi("DELETE", `/networks/${pathSegment(network.name)}`)),
+      }),
+  },
+];
+
+export const networkCreations: Creation[] = [
+  {
+    type: "network", label: "New network…", role: "admin",
+    run: () =>
+      openDialog({
+        title: "New network", about: "Enter a bridge that exists on each host, or a device on which Holdfast creates one.",
+        fields: [
+          { name: "name", label: "Name", required: true }, { name: "bridge", label: "Bridge", hint: "like br0; a Linux bridge or Open vSwitch" },
+          { name: "uplink", label: "Device", hint: "like eth1" }, { name: "vlan", label: "VLAN", kind: "number", hint: "the hosts tag the frames" },
+          { name: "trunk", label: "Trunk", hint: "instead of one VLAN, like 10,20-29; the guests tag their frames", isRare: true },
+        ],
+        verb: "Create", act: async (values) => void (await callApi("POST", "/networks", values)),
+      }),
+  },
+];

@@ -1,0 +1,73 @@
+// The actions on pools.
+import type { Action, Creation } from "../actions.js";
+import { callApi, dryRun, pathSegment } from "../api.js";
+import { openDialog } from "../dialog.js";
+import { bytes, span } from "../format.js";
+import { Text } from "../parts.js";
+import { hostName } from "../store.js";
+import type { Pool, Rebalancing } from "../types.js";
+
+const rebalancingPath = (pool: Pool) => `/pools/${pathSegment(pool.name)}/rebalancing`;
+
+/** Says why the pool is in its state, and lists the next moves. */
+function rebalancingPlan({ reason, moves, excess }: Rebalancing) {
+  const disk = (d: Rebalancing["disks"][number]) => `${d.path} of ${hostName(d.host)} (${Math.round((100 * d.used) / d.size)} % used)`;
+  return (
+    <>
+      <p>Without a pause: <Text of={reason} />. {moves.length ? `Up to about ${bytes(excess)} would move, beginning with:` : "No copy would move."}</p>
+      {moves.length > 0 && <ul>{moves.slice(0, 5).map((move) => <li>{move.volume}, segment {move.segment}: from {disk(move.from)} to {disk(move.to)}</li>)}</ul>}
+    </>
+  );
+}
+
+const setRebalancing = (verb: string, paused: boolean, about: string): Action<Pool> => ({
+  label: `${verb} rebalancing…`, role: "operator", fits: (pool) => (pool.balance === "paused") !== paused,
+  run: (pool) =>
+    openDialog({
+      title: `${verb} the rebalancing of pool ${pool.name}?`, about,
+      plan: async () => rebalancingPlan(await dryRun<Rebalancing>("PUT", rebalancingPath(pool), { paused: false })),
+      verb, act: async () => void (await callApi("PUT", rebalancingPath(pool), { paused })),
+    }),
+});
+
+const reclaimDelays = (pool: Pool) => [...new Set([600, 3600, 86400, pool.reclaim_after_seconds ?? 600])].sort((a, b) => a - b);
+
+export const poolActions: Action<Pool>[] = [
+  setRebalancing("Pause", true, "No further copies move to emptier disks. Rebuilds and evacuations continue."),
+  setRebalancing("Resume", false, "Each copy is rebuilt on an emptier disk before it is dropped."),
+  {
+    label: "Early deletion…", role: "admin",
+    run: (pool) =>
+      openDialog({
+        title: `Delete early when a disk of pool ${pool.name} is short of space?`,
+        about: "Holdfast can delete the bin and older scheduled snapshots to keep writes going. A guest that rewrites its whole disk, as ransomware does, can then cause the deletion of the snapshots that would undo it.",
+        fields: [{
+          name: "after", label: "Delete", kind: "choice", value: String(pool.reclaim_after_seconds ?? "never"),
+          options: [["never", "Never; only raise an alarm"], ...reclaimDelays(pool).map((seconds): [string, string] => [String(seconds), `After ${span(seconds * 1000)} of shortage`])],
+        }],
+        verb: "Save",
+        act: async ({ after }) => void (await callApi("PUT", `/pools/${encodeURIComponent(pool.name)}/reclaim`, { after_seconds: after === "never" ? null : Number(after) })),
+      }),
+  },
+  {
+    label: "Delete…", role: "admin", isDangerous: true, fits: (pool) => pool.name !== "default",
+    run: (pool) =>
+      openDialog({
+        title: `Delete the pool ${pool.name}?`, about: "The pool must have no disks and no volumes.",
+        plan: async () => void (await dryRun("DELETE", `/pools/${pathSegment(pool.name)}`)),
+        verb: "Delete", isDangerous: true, act: async () => void (await callApi("DELETE", `/pools/${pathSegment(pool.name)}`)),
+      }),
+  },
+];
+
+export const poolCreations: Creation[] = [
+  {
+    type: "pool", label: "New pool…", role: "admin",
+    run: () =>
+      openDialog({
+        title: "New pool", about: "A pool keeps one kind of disks apart. Add its disks on the pages of the hosts.",
+        fields: [{ name: "name", label: "Name", required: true }],
+        verb: "Create", act: async (values) => void (await callApi("POST", "/pools", values)),
+      }),
+  },
+];

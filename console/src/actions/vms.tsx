@@ -1,0 +1,123 @@
+// The actions on a VM.
+import type { Action } from "../actions.js";
+import { callApi, dryRun, pathSegment } from "../api.js";
+import { type Field, type Values, openDialog } from "../dialog.js";
+import { Text } from "../parts.js";
+import { protections } from "../protection.js";
+import { all } from "../store.js";
+import type { Deleted, Task, Vm } from "../types.js";
+import { changedSettings, modelField, settingFields } from "../vm-settings.js";
+import { PERMANENTLY, binNotice, deletedNote, hostChoices, leavePage, ownerOf } from "./shared.js";
+
+const vmPath = (vm: Vm) => `/vms/${pathSegment(vm.name)}`;
+
+/** Returns a sentence with the volumes that deleting the VM keeps or deletes, or nothing if there are none. */
+function listDisks(vm: Vm, heading: string, kept: boolean) {
+  const names = vm.disks.filter((disk) => !!disk.outlives_vm === kept).map((disk) => disk.volume);
+  return names.length ? ` ${heading}: ${names.join(", ")}.` : "";
+}
+const isOff = (vm: Vm) => vm.state === "stopped" || vm.state === "creating";
+const openWindow = (vm: Vm, which: string) =>
+  void window.open(`/vms/${pathSegment(vm.name)}/${which}`, `${vm.name}-${which}`, "popup,width=1040,height=820");
+
+const planOfTask = async (method: "POST", path: string, body: Values) => {
+  const task = await dryRun<Task>(method, path, body);
+  return <>Planned task: <Text of={task.description} />.</>;
+};
+
+export const vmActions: Action<Vm>[] = [
+  { label: "Start", role: "operator", fits: (vm) => vm.state === "stopped", order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is starting`] },
+  { label: "Screen", role: "operator", fits: (vm) => !isOff(vm), run: (vm) => openWindow(vm, "screen") },
+  { label: "Serial console", role: "operator", fits: (vm) => !isOff(vm), run: (vm) => openWindow(vm, "console") },
+  {
+    label: "Shut down", role: "operator", fits: (vm) => vm.state === "running",
+    order: (vm) => ["POST", `${vmPath(vm)}/shutdown`, `${vm.name} was asked to shut down`],
+    confirm: (vm) => ({ title: `Shut down ${vm.name}?`, about: "The guest is asked to shut down. The VM stays off until you start it." }),
+  },
+  {
+    label: "Migrate…", role: "operator", fits: (vm) => vm.state === "running" && !vm.migration_target,
+    run: (vm) =>
+      openDialog({
+        title: `Migrate ${vm.name}`,
+        about: "The VM moves to another host while it runs. The guest pauses for a fraction of a second.",
+        fields: [{ name: "host", label: "To", kind: "choice", options: [["", "the best host"], ...hostChoices(vm.host)] }],
+        plan: (values) => planOfTask("POST", `${vmPath(vm)}/migrate`, values),
+        verb: "Migrate",
+        act: async (values) => void (await callApi("POST", `${vmPath(vm)}/migrate`, values)),
+      }),
+  },
+  {
+    label: "Change…", role: "admin", fits: (vm) => vm.state !== "creating",
+    run: (vm) =>
+      openDialog({
+        title: `Change ${vm.name}`,
+        about: isOff(vm) ? undefined : "CD-ROMs, priority and the restart on another host change at once. The rest takes effect at the next start.",
+        fields: settingFields(vm.pending_config ?? vm),
+        verb: "Change",
+        act: async (values) => void (await callApi("PATCH", vmPath(vm), changedSettings(vm.pending_config ?? vm, values))),
+      }),
+  },
+  {
+    label: "Add disk…", role: "admin", part: "disks", fits: (vm) => vm.state !== "creating",
+    run: (vm) => {
+      const free = all("volume").filter((volume) => !ownerOf(volume)).map((volume) => volume.name);
+      openDialog({
+        title: `Add a disk to ${vm.name}`,
+        fields: [
+          { name: "volume", label: "Volume", kind: "choice", options: [["", "new volume"], ...free.map((name): [string, string] => [name, name])] },
+          { name: "size", label: "Size of the new volume", kind: "size", hint: "like 40G" },
+        ],
+        verb: "Add",
+        act: async (values) => void (await callApi("POST", `${vmPath(vm)}/disks`, values)),
+      });
+    },
+  },
+  {
+    label: "Add interface…", role: "admin", part: "networks", fits: (vm) => vm.state !== "creating",
+    run: (vm) =>
+      openDialog({
+        title: `Add a network interface to ${vm.name}`,
+        fields: [{ name: "network", label: "Network", kind: "choice", options: ["user", ...all("network").map((network) => network.name)] }, modelField()],
+        verb: "Add",
+        act: async (values) => void (await callApi("POST", `${vmPath(vm)}/interfaces`, values)),
+      }),
+  },
+  ...protections<Vm>("vm", (vm) => vm.state !== "creating"),
+  {
+    label: "Reset…", role: "operator", isDangerous: true, fits: (vm) => vm.state === "running" || vm.state === "paused",
+    run: (vm) =>
+      openDialog({
+        title: `Reset ${vm.name}?`, about: "The VM restarts immediately, as with the reset button. Unsaved data in the guest is lost.",
+        verb: "Reset", isDangerous: true, act: async () => void (await callApi("POST", `${vmPath(vm)}/reset`)),
+      }),
+  },
+  {
+    label: "Stop…", role: "operator", isDangerous: true, fits: (vm) => !isOff(vm),
+    run: (vm) =>
+      openDialog({
+        title: `Stop ${vm.name}?`, about: "The VM stops immediately, as if its power were cut. Unsaved data in the guest is lost.",
+        verb: "Stop", isDangerous: true, act: async () => void (await callApi("POST", `${vmPath(vm)}/stop`)),
+      }),
+  },
+  {
+    label: "Delete…", role: "admin", isDangerous: true,
+    run: (vm) => {
+      const isIdle = isOff(vm) || vm.state === "pending";
+      // The bin takes only a VM that has data of its own.
+      const hasData = vm.state !== "creating" && vm.disks.some((disk) => !disk.outlives_vm);
+      const force: Field = { name: "force", label: "Even if initiators use its disks or a host does not answer", kind: "check" };
+      const outlook = `${isIdle ? "" : "The VM stops immediately, as if its power were cut. "}${hasData ? binNotice("VM") : "This cannot be undone."}`;
+      openDialog({
+        title: `Delete ${vm.name}?`,
+        about: `${outlook}${listDisks(vm, "Volumes to delete", false)}${listDisks(vm, "Volumes kept", true)}`,
+        fields: [...(isIdle ? [force] : []), ...(hasData ? [PERMANENTLY] : [])],
+        typed: vm.name, typedIf: hasData ? "now" : undefined, verb: "Delete", isDangerous: true,
+        act: async ({ force = true, now }) => {
+          const deleted = await callApi<Deleted>("DELETE", `${vmPath(vm)}?force=${force}${now ? "&now=true" : ""}`);
+          leavePage(vmPath(vm), "/vms");
+          return deletedNote(vm.name, deleted);
+        },
+      });
+    },
+  },
+];

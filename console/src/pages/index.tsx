@@ -1,0 +1,42 @@
+// Selects the page for the URL. Of these pages, only the overview is part of the first view.
+import { place } from "../place.js";
+import { Alarms } from "./alarms.js";
+import { Backups } from "./backups.js";
+import { Bin } from "./bin.js";
+import { Diagnosis } from "./diagnosis.js";
+import { Events } from "./events.js";
+import { HostPage, Hosts } from "./hosts.js";
+import { Overview } from "./overview.js";
+import { Settings } from "./settings.js";
+import { Tasks } from "./tasks.js";
+import { Machine, Machines } from "./vms.js";
+import { Volume, Volumes } from "./volumes.js";
+
+export function Page() {
+  const [, first, second] = place.value.path.split("/");
+  const name = second ?? "";
+  switch (first) {
+    case "hosts":
+      return name ? <HostPage id={name} /> : <Hosts />;
+    case "vms":
+      return name ? <Machine name={name} /> : <Machines />;
+    case "volumes":
+      return name ? <Volume name={name} /> : <Volumes />;
+    case "backups":
+      return <Backups />;
+    case "bin":
+      return <Bin />;
+    case "alarms":
+      return <Alarms />;
+    case "diagnosis":
+      return <Diagnosis />;
+    case "tasks":
+      return <Tasks />;
+    case "events":
+      return <Events />;
+    case "settings":
+      return <Settings />;
+    default:
+      return <Overview />;
+  }
+}
