@@ -32,7 +32,7 @@ impl Counts {
     /// Headings for [`Counts::cells`].
     pub const HEADINGS: [&str; 4] = ["calls/IO", "reads/IO", "KiB read/IO", "KiB written/IO"];
 
-    /// Checks that this user can count on this machine.
+    /// Checks that this user may trace processes.
     pub fn probe(folder: &Path) -> Result<(), BenchError> {
         Counts::during(&[std::process::id()], folder, || Ok(1)).map(drop)
     }

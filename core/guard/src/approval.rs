@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// Time after an approval's end within which a guard still accepts the changes that it recorded before that end.
 const GUARD_GRACE_SECONDS: u64 = 60;
-/// Time after an approval's end within which a witness still takes such an acceptance without a notice.
+/// Time after an approval's end within which a witness sends no notice for an acceptance that cites the approval.
 const WITNESS_GRACE_SECONDS: u64 = 120;
 
 /// Returns the identity of an approval. It depends on all terms, so an announced approval cannot be widened or renewed.
@@ -24,7 +24,7 @@ pub fn approval_key(approval: &Approval) -> Fingerprint {
     Fingerprint::of(&Vec::from_iter(texts.chain([&numbers[..]])))
 }
 
-/// Returns true until no guard and no witness needs an approval any more.
+/// Returns true while a guard or a witness may still need the approval.
 pub fn is_needed(approval: &Approval, now: UnixSeconds) -> bool {
     // The clock of the approving host may be a little ahead.
     let start = approval.from.0.saturating_sub(WITNESS_GRACE_SECONDS);
@@ -35,7 +35,7 @@ pub fn is_needed(approval: &Approval, now: UnixSeconds) -> bool {
 #[derive(Clone, Copy, Debug)]
 pub struct Window<'a> {
     pub approval: &'a Approval,
-    /// True if the approval was given on this host. Its command means nothing on another one.
+    /// True if the approval was given on this host. An approved command counts only on the host that runs it.
     pub is_own: bool,
 }
 

@@ -31,7 +31,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Returns true if the binary is one of these. An upgrade may have replaced it meanwhile.
+    /// Returns true if the process runs one of `programs`, even if an upgrade has replaced the binary since.
     fn runs(&self, programs: &[&str]) -> bool {
         programs.contains(&self.program.trim_end_matches(" (deleted)"))
     }
@@ -67,7 +67,7 @@ pub struct Author {
     pub certainty: Certainty,
     /// The process itself, followed by its parents. Empty if the author is unknown.
     pub processes: Vec<Process>,
-    /// Number of the first processes that were all still running. A daemon has outlived one of its parents.
+    /// Number of leading entries of `processes` that were still running. A daemon's count ends at its exited parent.
     pub running: usize,
     /// `None` for a service or a scheduled job, and for a login that the logs do not show.
     pub login: Option<Login>,

@@ -22,7 +22,7 @@ impl DailyBudget {
         self.full_at.since(now) >= DAY
     }
 
-    /// Spends units, even more than are left.
+    /// Takes `units` from the allowance, which may become negative.
     pub(crate) fn spend(&mut self, now: Time, units: u64) {
         self.full_at = self.full_at.max(now) + Duration(units * self.refill);
     }

@@ -55,7 +55,7 @@ pub enum FindingCode {
 }
 
 impl FindingCode {
-    /// Returns true if a file with such a fact is not whole.
+    /// Returns true if a fact with this code means that its file is damaged.
     pub const fn is_damage(self) -> bool {
         matches!(self.alarm(), Code::HostFileDamaged)
     }
@@ -87,7 +87,7 @@ impl FindingCode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Level {
-    /// The fact does no harm now, but a version that has it is not restored.
+    /// The fact does no harm now, but the guard does not restore a version that has the fact.
     Note,
     Warning,
     Critical,
@@ -183,9 +183,9 @@ pub struct Condition {
     pub path: String,
     pub fact: Fact,
     pub since: Option<UnixSeconds>,
-    /// The processes behind it, if it is about processes.
+    /// The processes that cause the condition. Empty if the condition is not about processes.
     pub authors: Vec<Author>,
-    /// The user who can cause it at will. Zero is root.
+    /// The ID of the user who can cause the condition at will. Zero is root.
     pub owner: u32,
 }
 
@@ -195,7 +195,7 @@ impl Condition {
         Condition::of(path, Fact { remedy: Some(remedy.into()), ..fact })
     }
 
-    /// Creates a condition of a fact that has its remedy.
+    /// Creates a condition from a fact that already contains a remedy.
     pub fn of(path: &str, fact: Fact) -> Condition {
         Condition { path: path.into(), fact, since: None, authors: Vec::new(), owner: 0 }
     }

@@ -8,7 +8,7 @@ use holdfast_types::{Duration, Time};
 use serde::{Deserialize, Serialize};
 
 const FLOOD_TIME: Duration = Duration::from_secs(60);
-/// Time for which a flood may fall below its rate without starting anew.
+/// Time for which traffic may fall below the threshold and still count as the same flood.
 const MAX_PAUSE: Duration = Duration::from_secs(12);
 
 /// Totals since boot, of IPv4 and IPv6 together.
@@ -22,7 +22,7 @@ pub struct SentCounters {
     pub tcp_segments: u64,
     pub udp_datagrams: u64,
     pub icmp_messages: u64,
-    /// ActiveOpens.
+    /// Number of TCP connections that the host has opened (ActiveOpens).
     pub connections: u64,
     /// The packets of all interfaces but the loopback.
     pub outbound: u64,
@@ -39,7 +39,7 @@ pub enum Flood {
 }
 
 impl Flood {
-    /// Returns the rate from which it is a flood, per second.
+    /// Returns the number of packets or connections per second from which traffic counts as this flood.
     pub const fn rate(self) -> u64 {
         match self {
             Flood::Udp | Flood::Raw => 10_000,
@@ -73,7 +73,7 @@ impl Flood {
     }
 }
 
-/// Follows the rates.
+/// A meter that measures for how long each type of traffic has exceeded its threshold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FloodMeter {
     last: Option<(Time, SentCounters)>,
@@ -82,7 +82,7 @@ pub struct FloodMeter {
 }
 
 impl FloodMeter {
-    /// Takes a sample, and returns the floods that have lasted a minute and still go on.
+    /// Records the present counters, and returns the floods that have lasted a minute and still go on.
     pub fn sample(&mut self, now: Time, counters: SentCounters) -> Vec<Flood> {
         let Some((then, before)) = self.last.replace((now, counters)) else { return Vec::new() };
         self.high.retain(|_, (_, last)| then.since(*last) <= MAX_PAUSE);

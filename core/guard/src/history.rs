@@ -45,7 +45,7 @@ pub enum Source {
     Restored(u32),
     /// The guard restored this earlier version at boot.
     Repaired(u32),
-    /// The file was damaged or empty at boot, and the repair left it so.
+    /// The file was damaged or empty at boot, and the repair did not change the file.
     Unrepaired,
 }
 
@@ -69,7 +69,7 @@ pub struct Version {
     pub source: Source,
     /// `None` if the file was removed.
     pub file: Option<FileState>,
-    /// Empty if the guard did not see the change happen.
+    /// The processes that made the change. Empty if the guard did not see the change happen.
     pub authors: Vec<Author>,
     /// True if the file was read while it was being written.
     pub is_partial: bool,
@@ -198,8 +198,8 @@ impl FileHistory {
         self.0.retain(|version| version.number != number);
     }
 
-    /// Drops old versions. The first one stays, and so do `keep`, the last whole, packaged or repaired one, and those
-    /// that brought the facts of the present one.
+    /// Drops old versions. Keeps the first version, the versions in `keep`, the last whole, packaged or repaired
+    /// version, and each version that introduced a fact which the file still has.
     pub fn trim(&mut self, keep: impl IntoIterator<Item = u32>) {
         let Some(present) = self.0.last() else { return };
         let origins =
@@ -216,8 +216,8 @@ impl FileHistory {
         self.0.retain(|version| kept.contains(&version.number));
     }
 
-    /// Returns the version since which the file has had this fact. An effect does not end in a version that is not
-    /// whole.
+    /// Returns the version since which the file has had this fact. A damaged or partial version that lacks an effect
+    /// does not count as the end of that effect.
     pub(crate) fn origin(&self, fact: &Fingerprint) -> Option<&Version> {
         let run =
             self.0.iter().rev().take_while(|version| version.facts.contains_key(fact) || !version.is_whole());

@@ -48,7 +48,7 @@ pub enum GuardRequest {
 pub enum RecordKind {
     /// The guard has started. The value identifies the history that it works with.
     Start(Fingerprint),
-    /// The guard has stopped, or has left something out.
+    /// The guard has stopped, or has left records out of the journal.
     Guard,
     Change,
     Finding,
@@ -128,7 +128,7 @@ impl Entry {
         &self.hash
     }
 
-    /// Returns true if the entry is as a guard writes it. It may come from a damaged file or a hostile host.
+    /// Returns true if a guard could have written this entry. Entries may come from a damaged file or a hostile host.
     pub fn is_intact(&self) -> bool {
         let Record { kind, at, path, text } = &self.record;
         self.previous.iter().chain(kind.parts().1.into_iter().flatten()).all(Fingerprint::is_well_formed)

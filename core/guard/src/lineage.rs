@@ -98,7 +98,7 @@ struct Entry {
 pub struct ProcessTable {
     entries: BTreeMap<u32, Entry>,
     local_threads: BTreeSet<u32>,
-    /// All changes before this time have their authors.
+    /// The time before which every change has been attributed to its author.
     settled: Time,
     /// The time when the kernel last dropped records, until the processes of that time are forgotten.
     lost: Option<Time>,

@@ -35,7 +35,7 @@ pub struct LinkAuthors {
 }
 
 impl LinkAuthors {
-    /// Notes a sample. Kernel threads are no authors.
+    /// Records which process is changing an interface. Ignores kernel threads.
     pub fn sampled(&mut self, at: Time, pid: u32, author: Author) {
         if author.processes.first().is_some_and(|process| !process.program.is_empty()) {
             self.samples.pop_if(|last| last.pid == pid);
@@ -43,8 +43,9 @@ impl LinkAuthors {
         }
     }
 
-    /// Returns the author of the notifications that were read up to `now`. Note all samples up to `now` first.
-    /// With several candidates, the author is their common ancestor, or that of the scheduled jobs among them.
+    /// Returns the author of the notifications that were read up to `now`. The caller must first record all samples up
+    /// to `now`. With several candidates, the author is their common ancestor, or that of the scheduled jobs among
+    /// them.
     pub fn credit(&mut self, now: Time) -> Author {
         let (credited, then) = &self.credited;
         let is_new =

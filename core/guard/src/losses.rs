@@ -1,4 +1,4 @@
-//! Decides when lost events become a finding. A single loss only costs the authors of a moment.
+//! Decides when lost events become a finding. After a single loss, only the authors of a few changes are unknown.
 
 use crate::{Condition, Fact, FindingCode, Fingerprint, Level};
 use alloc::collections::BTreeMap;
@@ -9,7 +9,7 @@ use holdfast_types::{Duration, Time};
 /// Time for which losses must recur to be a finding, and the longest pause between two of them.
 const LASTING: Duration = Duration::from_secs(120);
 const MAX_PAUSE: Duration = Duration::from_secs(70);
-/// Time after the last loss for which it is still mentioned.
+/// Time for which the guard still mentions a loss of events.
 const MEMORY: Duration = Duration::from_secs(3600);
 
 /// The things that a guard has missed, each with the first and the last time of the present series.

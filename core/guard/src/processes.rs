@@ -39,9 +39,9 @@ pub enum Listener {
     Port(u16),
     /// A raw socket or a packet socket, which needs no port.
     Raw,
-    /// Its standard input is a TCP connection.
+    /// The process's standard input is a TCP connection.
     Input,
-    /// It has so many open files that one of the others may be among them.
+    /// The process has too many open files to examine, so it may have a listening socket that the guard has not seen.
     Uncounted,
 }
 

@@ -1,4 +1,4 @@
-//! Decides what the repair at boot may write. Nobody is there to ask, so in doubt it changes nothing.
+//! Decides what the repair at boot may write. The repair cannot ask an operator, so it leaves doubtful files alone.
 
 use crate::{ExaminedFile, Fact, FileState, FindingCode, Judge, Version};
 use alloc::collections::BTreeSet;
@@ -90,7 +90,7 @@ impl Judge<'_> {
     /// Returns true if the file has NUL bytes, or has become empty around a crash.
     pub fn needs_repair(&self, file: &ExaminedFile, after_crash: bool) -> bool {
         if is_empty(file.file.as_ref()) {
-            // Somebody meant it if the guard saw a writer leave the file empty.
+            // The file was emptied on purpose if the guard saw a writer leave it empty.
             let had_content =
                 |last: &Version| last.is_partial || last.file.as_ref().is_some_and(|state| state.size > 0);
             return after_crash && file.history.versions().last().is_some_and(had_content);

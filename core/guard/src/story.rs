@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use holdfast_alarm::Login;
 
-/// Time within which new access and new code count as one deed.
+/// Time within which an author's new access and new code count as one intrusion.
 const ONE_DEED_SECONDS: u64 = 3600;
 
 /// The person or the process behind a finding.
@@ -19,7 +19,8 @@ pub enum Actor {
 }
 
 impl Actor {
-    /// Returns true also for two logins from one address, because an intruder returns with the key that they planted.
+    /// Returns true if both actors may be the same person. Two logins from one address may be, because an intruder
+    /// returns with the key that they planted.
     fn may_be(&self, other: &Actor) -> bool {
         self == other || matches!((self, other), (Actor::Login(a), Actor::Login(b)) if a.address == b.address)
     }
@@ -50,8 +51,8 @@ pub fn stories(findings: &[Finding]) -> Vec<(Option<Actor>, Vec<&Finding>)> {
     stories
 }
 
-/// Makes the findings critical by which one stranger has added both a way in and code that runs. A login with a key
-/// whose earlier work was accepted on this host is no stranger.
+/// Raises findings to critical if one stranger has added both a way to log in and code that runs. A login is not a
+/// stranger if earlier work with its key was accepted on this host.
 pub(crate) fn rank_stories(findings: &mut [Finding], accepted: &Accepted) {
     use FindingCode::{
         AccessUnexplained, AutostartUnexplained, ListenerUnexplained, ProcessUnexplained, ProgramChanged,

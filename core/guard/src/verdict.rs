@@ -42,7 +42,7 @@ pub struct Acceptance {
     pub reason: String,
     /// True if the finding was critical.
     pub(crate) is_critical: bool,
-    /// The number of the file's newest version at that time.
+    /// The number of the file's newest version when the finding was accepted.
     pub(crate) version: u32,
     /// The facts of a finding that joins several lines.
     pub(crate) covers: Vec<Fingerprint>,
@@ -69,7 +69,7 @@ pub struct ExaminedFile {
     pub path: String,
     /// The present state. `None` if the file does not exist.
     pub file: Option<FileState>,
-    /// The file's damage and its effects. The judge needs them after [`ExaminedFile::drop_explained`].
+    /// The file's damage and its effects. Call [`ExaminedFile::drop_explained`] before the judge reads them.
     pub facts: Vec<Fact>,
     /// The checksum that the package database has for the path.
     pub package_md5: Option<String>,
@@ -77,7 +77,7 @@ pub struct ExaminedFile {
 }
 
 impl ExaminedFile {
-    /// Drops the effects that a package explains, which are nearly all. The history has recorded them before.
+    /// Drops the effects that a package explains, which are nearly all. The caller must first record them in the history.
     pub fn drop_explained(&mut self) {
         let md5 = self.file.as_ref().and_then(|state| state.md5.as_ref());
         let is_packaged = md5.is_some() && md5 == self.package_md5.as_ref();
@@ -198,14 +198,14 @@ impl Judge<'_> {
         let by_jobs =
             changes.flat_map(|(path, version)| version.authors.iter().map(move |author| (path, author)));
         let by_jobs = Vec::from_iter(by_jobs.filter(|(_, author)| !author.job().is_empty()));
-        findings.iter_mut().for_each(|finding| self.add_deeds(finding, &by_jobs));
+        findings.iter_mut().for_each(|finding| self.add_changes_by_job(finding, &by_jobs));
         let conditions = Vec::from_iter(self.condition_findings());
         findings.iter_mut().for_each(|finding| add_login(finding, &conditions));
         findings.extend(conditions.into_iter().chain(self.link_findings()));
         findings
     }
 
-    /// Returns the findings of one file. The like lines of one change are one finding.
+    /// Returns the findings of one file. Lines that one change has added with the same description are one finding.
     fn file_findings(&self, file: &ExaminedFile) -> Vec<Finding> {
         let mut seen = BTreeSet::new();
         let open = file.facts.iter().filter(|fact| {
@@ -244,9 +244,9 @@ impl Judge<'_> {
             return self.accepted.get(fact).is_none_or(has_ended);
         }
         let has_returned = |accepted: &Acceptance| {
-            (accepted.approval.is_some() || code == FindingCode::AccessUnexplained)
-                && has_ended(accepted)
-                && file.history.origin(fact).is_some_and(|origin| origin.source == Source::Changed)
+            let ends_with_removal = accepted.approval.is_some() || code == FindingCode::AccessUnexplained;
+            let is_edit = |origin: &Version| origin.source == Source::Changed;
+            ends_with_removal && has_ended(accepted) && file.history.origin(fact).is_some_and(is_edit)
         };
         !file.was_shipped(fact) && self.acceptances(fact).all(has_returned)
     }
@@ -328,12 +328,12 @@ impl Judge<'_> {
         }
     }
 
-    /// Adds what an unexplained job has changed on the host, which makes it critical.
-    fn add_deeds(&self, finding: &mut Finding, writes: &[(&str, &Author)]) {
-        let is_by_it =
+    /// Adds to a job's finding the files and interfaces that the job has changed. Any such change makes it critical.
+    fn add_changes_by_job(&self, finding: &mut Finding, writes: &[(&str, &Author)]) {
+        let is_by_job =
             |author: &Author| finding.fact.programs.iter().any(|program| author.is_job_of(program));
-        let links = self.links.changes().iter().filter(|change| is_by_it(&change.author));
-        let writes = writes.iter().filter(|(_, author)| is_by_it(author));
+        let links = self.links.changes().iter().filter(|change| is_by_job(&change.author));
+        let writes = writes.iter().filter(|(_, author)| is_by_job(author));
         let writes: BTreeSet<String> =
             writes.map(|(path, author)| format!("wrote {path} ({author})")).collect();
         let deeds = writes.into_iter().chain(links.map(describe)).map(|deed| format!("this job {deed}"));

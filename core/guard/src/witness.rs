@@ -107,7 +107,7 @@ pub struct Witness {
     /// The time at which the journal last exceeded its allowance.
     overrun: Option<Time>,
     rewrite_announced: Option<Time>,
-    /// The keys of the delivered notices, each with the time until which that counts.
+    /// The keys of the delivered notices, each with the time until which an equal notice counts as delivered.
     delivered: VecDeque<(Fingerprint, Time)>,
 }
 
@@ -125,12 +125,13 @@ impl Witness {
         }
     }
 
-    /// Creates a substitute. It may have been one long ago, and does not repeat what the others have announced since.
+    /// Creates a witness that stands in for an absent one. Its `memory` may be old, so it does not announce the entries
+    /// that the regular witnesses have seen since.
     pub fn substitute(host: HostId, memory: WitnessMemory) -> Witness {
         Witness::new(host, WitnessMemory { head: None, has_caught_up: false, stopped: None, ..memory })
     }
 
-    /// Returns true if the witness has something to tell, and must stay even if others have taken its place.
+    /// Returns true if the witness has an open finding or an unsent notice. It must then stay, even after it was replaced.
     pub fn is_busy(&self) -> bool {
         self.memory.rewritten.is_some() || !self.memory.undelivered.is_empty()
     }

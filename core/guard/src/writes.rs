@@ -50,7 +50,7 @@ struct Pending {
     bystander: Option<Author>,
     /// The processes that have written the file and have not closed it.
     open: BTreeMap<u32, Author>,
-    /// The members of `open` that another writer has passed.
+    /// The members of `open` that still had the file open when another process wrote it.
     overtaken: BTreeSet<u32>,
     collided: bool,
 }
@@ -59,7 +59,8 @@ impl Pending {
     fn add(&mut self, author: Author) {
         if !self.authors.contains(&author) {
             if self.authors.len() == MAX_AUTHORS {
-                // The first and the last writers tell the most. A stranger among the others must leave a trace.
+                // Keep the first and the last writers, which explain the most. Dropping another writer must not hide a
+                // stranger.
                 let dropped = self.authors.remove(MAX_AUTHORS / 2);
                 self.authors[1] = dropped.common_ancestor(&self.authors[1]);
             }
@@ -67,7 +68,8 @@ impl Pending {
         }
     }
 
-    /// Ends a process's write. Parents and children share descriptors, so it ends theirs too.
+    /// Records that a process has finished writing. Its parents and children finish too, because they share
+    /// descriptors.
     fn finish(&mut self, pid: u32, author: &Author) {
         let count = self.open.len();
         self.open
@@ -146,8 +148,8 @@ impl PendingWrites {
         due.map(|(path, _)| path.clone()).collect()
     }
 
-    /// Returns the writers of the content that was read after `read_at`. Note all events first. Returns `None` if a
-    /// new write has begun, so that the file must be read again.
+    /// Returns the writers of the content that was read after `read_at`. The caller must first record all events.
+    /// Returns `None` if a new write has begun, so that the file must be read again.
     pub fn take(&mut self, read_at: Time, path: &str) -> Option<Writers> {
         let pending =
             self.0.get_mut(path).filter(|pending| pending.due().is_some_and(|due| due <= read_at))?;

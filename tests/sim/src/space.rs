@@ -57,7 +57,7 @@ impl World {
         self.options.small_disks.then_some(extents)
     }
 
-    /// Checks that the free space of a shard's disks covers their records. An opening ends with an input too.
+    /// Checks that the free space of a shard's disks covers their records. This also runs after a disk has opened.
     ///
     /// Each dropped page write may cost a replay one extent. Simulated disks are too small to have a margin for that, so
     /// they may be that much short after a crash. They must still write everything back.

@@ -76,7 +76,7 @@ fn expired(map: &ClusterMap) -> Vec<&'static str> {
 }
 
 #[test]
-fn only_a_check_that_began_after_the_last_finding_ends_the_pause() {
+fn pruning_resumes_only_after_a_check_newer_than_the_damage() {
     let mut map = with_backup();
     assert!(prunes(&map) && expired(&map) == ["old"]);
     let begun = map.version;

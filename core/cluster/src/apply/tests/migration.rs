@@ -81,7 +81,7 @@ fn a_target_that_ends_before_it_has_the_memory_gives_the_disks_back() {
     assert_eq!((run.process, run.host, run.loading_memory), (source.process, source.host, false));
     assert!(run.generation > lent, "W4");
     assert_eq!(disks(&map), (Some(source.process), None));
-    assert!(error_of(&map).starts_with("its process on n2 ended before it had the memory"));
+    assert!(error_of(&map).starts_with("QEMU on n2 exited before the memory transfer finished"));
     assert_eq!(map.vms[&VmId(1)].migration_failed, Some(UnixSeconds(1010)));
 }
 

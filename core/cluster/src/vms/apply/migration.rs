@@ -95,7 +95,7 @@ pub(crate) fn try_roll_back(map: &mut ClusterMap, id: VmId, ended: &VmExit) -> b
         map,
         id,
         &format!(
-            "its process on {} ended before it had the memory: {}",
+            "QEMU on {} exited before the memory transfer finished: {}",
             map.host_name(run.host),
             ended.reason
         ),
