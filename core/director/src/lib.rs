@@ -23,6 +23,7 @@ mod leader;
 mod majority;
 pub mod migration;
 mod network_faults;
+pub mod new_vm;
 pub mod outage;
 pub mod protection;
 mod reclaim;

@@ -111,6 +111,11 @@ impl Seed {
         fat::disk(b"cidata     ", &files).ok_or(SeedError::TooLarge)
     }
 
+    pub fn to_json(&self) -> String {
+        // Serialising strings and lists cannot fail.
+        serde_json::to_string(self).unwrap_or_default()
+    }
+
     /// Returns the name and content of each file.
     pub(crate) fn files(&self) -> Result<Vec<(&'static str, String)>, SeedError> {
         let mut files = Vec::from([("meta-data", self.meta_data()?), ("user-data", self.user_data()?)]);

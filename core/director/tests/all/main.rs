@@ -9,6 +9,7 @@ mod ha;
 mod leader;
 mod majority;
 mod migration;
+mod new_vm;
 mod policies;
 mod protection;
 mod rehearsals;

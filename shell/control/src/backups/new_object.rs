@@ -2,7 +2,7 @@
 
 use super::Description;
 use super::networks::{self, MissingNetworks};
-use crate::vms::blueprint::{DiskSource, Identity};
+use crate::vms::blueprint::Identity;
 use crate::volumes::defaults::pool_and_copies;
 use holdfast_api::backups::RestoreBackup;
 use holdfast_api::{ApiError, ErrorKind};
@@ -47,14 +47,11 @@ pub fn restored(
                 ApiError::not_found(ObjectType::Pool, &pool).hint("create it, or choose another with --pool")
             );
         }
-        sources.push(DiskSource { size: disk.size, pool, copies, origin: None });
+        sources.push(NewDisk { size: disk.size, pool, copies, ..NewDisk::default() });
     }
     let Some(mut blueprint) = blueprint.filter(|_| only.is_none()) else {
-        let DiskSource { size, pool, copies, .. } = sources.into_iter().next().ok_or_else(unknown)?;
-        return Ok(Restored::Volume(
-            NewDisk { name, size, copies, pool, ..NewDisk::default() }.into(),
-            only.unwrap_or(0),
-        ));
+        let disk = sources.into_iter().next().ok_or_else(unknown)?;
+        return Ok(Restored::Volume(NewDisk { name, ..disk }.into(), only.unwrap_or(0)));
     };
     let replacements =
         networks::replacements(&networks::names(&blueprint), request.network.as_deref(), &request.networks)?;

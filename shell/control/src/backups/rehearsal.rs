@@ -6,11 +6,11 @@ use crate::dispatch::host_requests::{HostAnswer, HostRequest};
 use crate::services::Services;
 use crate::tasks::worker::{api_error, deleted};
 use crate::unix_seconds;
-use crate::vms::blueprint::{DiskSource, Identity, new_uuid};
+use crate::vms::blueprint::{Identity, new_uuid};
 use holdfast_api::{ApiError, ErrorKind, rehearsals as api};
 use holdfast_backup_core::{ErrorKind as Kind, Manifest};
 use holdfast_cluster::{
-    BackupCommand, BackupWork, BootVerdict, ClusterMap, Command, NewVm, Rehearsal, RehearsalCommand,
+    BackupCommand, BackupWork, BootVerdict, ClusterMap, Command, NewDisk, NewVm, Rehearsal, RehearsalCommand,
     Rehearsing, TaskId, Vm, rehearsal_name,
 };
 use holdfast_director::rehearsals::{BootFacts, judge};
@@ -66,12 +66,8 @@ fn creation(
             .or(original.spec.volumes().next())
             .and_then(|id| map.volumes.get(&id))
             .ok_or_else(deleted)?;
-        sources.push(DiskSource {
-            size: disk.size,
-            pool: model.pool.clone(),
-            copies: model.copies,
-            origin: None,
-        });
+        let (size, pool, copies) = (disk.size, model.pool.clone(), model.copies);
+        sources.push(NewDisk { size, pool, copies, ..NewDisk::default() });
     }
     // The guest keeps its cloud-init seed, as after a real restore. Backups and policies follow the UUID, so that is new.
     let (new, order) =

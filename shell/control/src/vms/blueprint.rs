@@ -4,45 +4,18 @@
 //! is added later gets a default, so that a description in another form is refused and not misread.
 
 use crate::unix_seconds;
-use holdfast_api::vms::CloudInit;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, DiskBus, DiskContent, Interface, InterfaceModel, NewDisk, NewVm, USER_NETWORK, Vm,
-    VmSettings, VmSpec,
+    ClusterMap, DiskBus, Interface, InterfaceModel, NewDisk, NewVm, USER_NETWORK, Vm, VmSettings, VmSpec,
 };
+use holdfast_director::new_vm::{self, FirstBoot};
 use holdfast_network::PortSettings;
-use holdfast_types::{Attachment, DiskRole, Growing, SnapshotId};
-use holdfast_vm::{Seed, SeedAddress, SeedInterface, SeedUser, mac_text, uuid_text};
+use holdfast_types::{Attachment, DiskRole, SnapshotId};
+use holdfast_vm::{mac_text, uuid_text};
 use serde::{Deserialize, Serialize};
 
 /// The user-data of a copy's first boot. Its users exist already, and the original's scripts must not run again.
 const USER_DATA: &str = "#cloud-config\nusers: []\n";
-
-/// Returns the content and the size of a cloud-init seed disk.
-pub fn seed(
-    name: &str,
-    uuid: u128,
-    given: &CloudInit,
-    interfaces: &[Growing<Interface>],
-) -> Result<(DiskContent, u64), ApiError> {
-    let CloudInit { user, ssh_keys, password_hash, user_data } = given.clone();
-    let dhcp = |interface: &Growing<Interface>| SeedInterface {
-        mac: interface.mac,
-        address: SeedAddress::Dhcp,
-        nameservers: Vec::new(),
-    };
-    let seed = Seed {
-        instance_id: uuid_text(uuid),
-        hostname: name.to_owned(),
-        user: user.map(|name| SeedUser { name, password_hash, ssh_keys }),
-        user_data,
-        // Without a configuration, cloud-init sets up only the first interface.
-        network: if interfaces.len() > 1 { interfaces.iter().map(dhcp).collect() } else { Vec::new() },
-    };
-    let image = seed.image().map_err(|e| ApiError::new(ErrorKind::Invalid, e.to_string()))?;
-    // Serialising strings and lists cannot fail.
-    Ok((DiskContent::Seed(serde_json::to_string(&seed).unwrap_or_default()), image.len() as u64))
-}
 
 /// Returns a random UUID (RFC 9562, version 4).
 pub fn new_uuid() -> u128 {
@@ -106,14 +79,6 @@ pub enum Identity {
     New,
 }
 
-/// The volume to create for one disk of a [`Blueprint`].
-pub struct DiskSource {
-    pub size: u64,
-    pub pool: String,
-    pub copies: u8,
-    pub origin: Option<SnapshotId>,
-}
-
 impl Blueprint {
     /// Describes a VM with the disks of one of its snapshots. Returns `None` if a part of the snapshot is gone.
     pub fn of(map: &ClusterMap, vm: &Vm, parts: &[SnapshotId]) -> Option<Blueprint> {
@@ -165,14 +130,14 @@ impl Blueprint {
         self.settings.cdroms.iter().filter(|image| !vm.settings.cdroms.contains(image)).cloned().collect()
     }
 
-    /// Returns a stopped VM. `sources` has one entry for each of the blueprint's disks.
+    /// Returns a stopped VM. `sources` has the size, pool, copies and content for each of the blueprint's disks.
     ///
     /// Also returns, for each volume of the new VM, the position of the disk whose content it needs.
     pub fn new_vm(
         &self,
         map: &ClusterMap,
         name: &str,
-        sources: &[DiskSource],
+        sources: &[NewDisk],
         identity: Identity,
     ) -> Result<(NewVm, Vec<Option<u16>>), ApiError> {
         let is_new = identity == Identity::New;
@@ -197,38 +162,20 @@ impl Blueprint {
             interfaces: self.interfaces.iter().map(interface).collect(),
             ..VmSpec::default()
         };
-        let mut new = NewVm {
+        let new = NewVm {
             name: name.into(),
             uuid: kept(&self.uuid).unwrap_or_else(new_uuid),
             spec: spec.into(),
             created: unix_seconds(),
             ..NewVm::default()
         };
-        let mut disks: Vec<(u16, (&Disk, &DiskSource))> = (0..).zip(self.disks.iter().zip(sources)).collect();
-        disks.sort_by_key(|(_, (disk, _))| disk.role);
-        let mut positions = Vec::new();
-        for (position, (&Disk { role, slot, bus, read_only }, source)) in disks {
-            let (size, copies, pool) = (source.size, source.copies, source.pool.clone());
-            let (slot, content) =
-                ((role != DiskRole::Uefi).then_some(slot), source.origin.map(DiskContent::Clone));
-            let mut disk =
-                NewDisk { name: name.into(), size, copies, pool, role, read_only, bus, slot, content };
-            match role {
-                DiskRole::Disk if new.disks.is_empty() => {}
-                DiskRole::Disk => disk.name += &format!("-{}", new.disks.len() + 1),
-                DiskRole::Seed if !is_new => disk.name += "-seed",
-                DiskRole::Seed => {
-                    let cloud_init = CloudInit { user_data: Some(USER_DATA.into()), ..CloudInit::default() };
-                    let (content, size) = seed(name, new.uuid, &cloud_init, &new.spec.interfaces)?;
-                    (disk.content, disk.size) = (Some(content), size);
-                    disk.name += "-seed";
-                }
-                DiskRole::Uefi => disk.name += "-uefi",
-            }
-            positions.push((role != DiskRole::Seed || !is_new).then_some(position));
-            new.disks.push(disk.into());
-        }
-        Ok((new, positions))
+        let disks = self.disks.iter().zip(sources).map(|(&Disk { role, slot, bus, read_only }, source)| {
+            let slot = (role != DiskRole::Uefi).then_some(slot);
+            (NewDisk { role, slot, bus, read_only, ..source.clone() }, None)
+        });
+        let first_boot = FirstBoot { user_data: Some(USER_DATA.into()), ..FirstBoot::default() };
+        new_vm::build(new, disks.collect(), is_new.then_some(&first_boot))
+            .map_err(|error| ApiError::new(ErrorKind::Invalid, error.to_string()))
     }
 }
 

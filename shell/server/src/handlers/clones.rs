@@ -7,13 +7,13 @@ use holdfast_api::snapshots::{CreateClone, SubjectType};
 use holdfast_api::tasks::Task;
 use holdfast_api::volumes::Volume;
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, NewDisk, NewVm, ObjectType, SnapshotCommand, Subject,
-    TaskCommand, TaskWork, Vm, VmCommand,
+    ClusterMap, Command, CommandError, CommandResult, DiskContent, NewDisk, NewVm, ObjectType,
+    SnapshotCommand, Subject, TaskCommand, TaskWork, Vm, VmCommand,
 };
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::snapshots::take;
 use holdfast_control::tasks::worker::deleted;
-use holdfast_control::vms::blueprint::{Blueprint, DiskSource, Identity};
+use holdfast_control::vms::blueprint::{Blueprint, Identity};
 use holdfast_control::{unix_seconds, view};
 use holdfast_events::{VmEvent, VolumeAction};
 use holdfast_types::{SnapshotId, SnapshotKind};
@@ -85,10 +85,10 @@ impl Context {
         let (map, name) = (self.newest_map().await, &vm.name);
         let source = |origin: &SnapshotId| {
             let (volume, size) = (map.volumes.get(&origin.volume)?, map.snapshot(*origin)?.size);
-            Some(DiskSource { size, pool: volume.pool.clone(), copies: volume.copies, origin: Some(*origin) })
+            let (pool, content) = (volume.pool.clone(), Some(DiskContent::Clone(*origin)));
+            Some(NewDisk { size, pool, copies: volume.copies, content, ..NewDisk::default() })
         };
-        let sources: Vec<DiskSource> =
-            origins.iter().map(source).collect::<Option<_>>().ok_or_else(deleted)?;
+        let sources: Vec<NewDisk> = origins.iter().map(source).collect::<Option<_>>().ok_or_else(deleted)?;
         let (new, _) = Blueprint::of(&map, vm, origins).ok_or_else(deleted)?.new_vm(
             &map,
             &request.name,

@@ -5,8 +5,7 @@ use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::vm_devices::{
     ADD_VM_DISK, ADD_VM_INTERFACE, AddVmDisk, CHANGE_VM, CHANGE_VM_DISK, CHANGE_VM_INTERFACE,
-    ChangeInterface, ChangeVm, ChangeVmDisk, REMOVE_VM_DISK, REMOVE_VM_INTERFACE, RemoveVmDisk,
-    VmAfterDetach,
+    ChangeInterface, ChangeVm, ChangeVmDisk, REMOVE_VM_DISK, REMOVE_VM_INTERFACE, VmAfterDetach,
 };
 use holdfast_api::vms::{CreateInterface, Vm, VmState};
 use holdfast_api::{ApiError, ErrorKind};
@@ -34,13 +33,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
-        .on(&CHANGE_VM, |ask| ask.host.change_vm(ask.path, ask.body))
-        .on(&ADD_VM_DISK, |ask| ask.host.add_vm_disk(ask.path, ask.body))
-        .on(&REMOVE_VM_DISK, |ask| ask.host.remove_vm_disk(ask.path.0, ask.path.1, ask.query))
-        .on(&CHANGE_VM_DISK, |ask| ask.host.change_vm_disk(ask.path.0, ask.path.1, ask.body))
+        .on(&CHANGE_VM, |ask| async move { ask.host.change(&ask.path, ask.body).await })
+        .on(&ADD_VM_DISK, |ask| async move { ask.host.add_disk_to_vm(&ask.path, ask.body).await })
+        .on(&REMOVE_VM_DISK, |ask| async move {
+            ask.host.remove_disk_of_vm(&ask.path.0, &ask.path.1, ask.query.delete).await
+        })
+        .on(
+            &CHANGE_VM_DISK,
+            |ask| async move { ask.host.change_disk(&ask.path.0, &ask.path.1, ask.body).await },
+        )
         .on(&ADD_VM_INTERFACE, |ask| ask.host.add_vm_interface(ask.path, ask.body))
-        .on(&CHANGE_VM_INTERFACE, |ask| ask.host.change_vm_interface(ask.path.0, ask.path.1, ask.body))
-        .on(&REMOVE_VM_INTERFACE, |ask| ask.host.remove_vm_interface(ask.path.0, ask.path.1))
+        .on(&CHANGE_VM_INTERFACE, |ask| async move {
+            ask.host.change_interface(&ask.path.0, interface_change(&ask.path.1, ask.body)?).await
+        })
+        .on(&REMOVE_VM_INTERFACE, |ask| async move {
+            ask.host.remove_interface_of_vm(&ask.path.0, &ask.path.1).await
+        })
 }
 
 /// Converts an interface request to the cluster map's representation, generating a MAC address if needed.
@@ -305,35 +313,6 @@ impl Context {
         if is_gone { Ok(vm) } else { Err(not_released(name, &format!("interface {mac}"))) }
     }
 
-    /// Changes the settings of a VM.
-    async fn change_vm(self, name: String, request: ChangeVm) -> Result<Vm, ApiError> {
-        self.change(&name, request).await
-    }
-
-    /// Attaches a disk. The VM may be running.
-    async fn add_vm_disk(self, name: String, request: AddVmDisk) -> Result<Vm, ApiError> {
-        self.add_disk_to_vm(&name, request).await
-    }
-
-    async fn change_vm_disk(
-        self,
-        name: String,
-        volume: String,
-        request: ChangeVmDisk,
-    ) -> Result<Vm, ApiError> {
-        self.change_disk(&name, &volume, request).await
-    }
-
-    /// Detaches the disk backed by `volume` once the guest releases it.
-    async fn remove_vm_disk(
-        self,
-        name: String,
-        volume: String,
-        request: RemoveVmDisk,
-    ) -> Result<VmAfterDetach, ApiError> {
-        self.remove_disk_of_vm(&name, &volume, request.delete).await
-    }
-
     /// Attaches a network interface. The VM may be running.
     async fn add_vm_interface(self, name: String, request: CreateInterface) -> Result<Vm, ApiError> {
         let map = self.newest_map().await;
@@ -342,21 +321,6 @@ impl Context {
         self.propose(Command::Vm(VmCommand::AddInterface { vm, interface: interface.into() })).await?;
         let added = VmEvent::InterfaceAdded { network: request.network };
         self.wait_until_attached(self.audit_and_show(&name, added).await?).await
-    }
-
-    /// Changes the interface with this MAC address, and waits until the change is in effect.
-    async fn change_vm_interface(
-        self,
-        name: String,
-        mac: String,
-        request: ChangeInterface,
-    ) -> Result<Vm, ApiError> {
-        self.change_interface(&name, interface_change(&mac, request)?).await
-    }
-
-    /// Detaches the interface with this MAC address once the guest releases it.
-    async fn remove_vm_interface(self, name: String, mac: String) -> Result<Vm, ApiError> {
-        self.remove_interface_of_vm(&name, &mac).await
     }
 }
 

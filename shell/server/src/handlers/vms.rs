@@ -22,19 +22,19 @@ use holdfast_cluster::{
 use holdfast_control::dispatch::host_requests::{HostAnswer, HostRequest};
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::vms::allocation;
-use holdfast_control::vms::blueprint::{new_uuid, seed};
+use holdfast_control::vms::blueprint::new_uuid;
 use holdfast_control::vms::guest_agent::MAX_FREEZE;
 use holdfast_control::vms::sources::RequestSources;
 use holdfast_control::vms::view::{self, Reports};
 use holdfast_control::volumes::defaults::default_copies;
 use holdfast_control::{unix_seconds, view as cluster_view};
-use holdfast_director::ha::has_failover_capacity_for;
-use holdfast_director::{HostIndex, migration, needed_mib, usable_mib};
+use holdfast_director::new_vm::{self, FirstBoot, NoRoom};
+use holdfast_director::{HostIndex, migration};
 use holdfast_events::{PowerRequest, VmEvent};
 use holdfast_net::Purpose;
 use holdfast_qemu::{UEFI_VARIABLES, volume_bytes};
 use holdfast_types::{BLOCK_BYTES, DiskRole, Growing, HostId, ProcessId, VmId, VolumeId};
-use holdfast_vm::check_user_data;
+use holdfast_vm::{SeedUser, check_user_data};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +48,7 @@ const CREATE_ATTEMPTS: usize = 100;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     let act = |routes: Routes, action| {
-        routes.on(action_endpoint(action), move |ask| ask.host.act_on_vm(ask.path, action))
+        routes.on(action_endpoint(action), move |ask| async move { ask.host.act(ask.path, action).await })
     };
     VmAction::ALL
         .into_iter()
@@ -56,12 +56,12 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&VMS, |ask| ask.host.vms(ask.query))
         .on(&VM, |ask| ask.host.vm(ask.path))
         .on(&CREATE_VM, |ask| ask.host.create_vm(ask.body, None))
-        .on(&DELETE_VM, |ask| ask.host.delete_vm(ask.path, ask.query))
-        .on(&MIGRATE_VM, |ask| ask.host.migrate_vm(ask.path, ask.body))
-        .on(&FREEZE_VM, |ask| ask.host.freeze_vm(ask.path, ask.body))
-        .on(&THAW_VM, |ask| ask.host.thaw_vm(ask.path))
-        .socket(&VM_CONSOLE, |ask| ask.host.vm_console(ask.path))
-        .socket(&VM_SCREEN, |ask| ask.host.vm_screen(ask.path))
+        .on(&DELETE_VM, |ask| async move { ask.host.remove_vm(&ask.path, ask.query).await })
+        .on(&MIGRATE_VM, |ask| async move { ask.host.migrate(&ask.path, ask.body).await })
+        .on(&FREEZE_VM, |ask| async move { ask.host.freeze_or_thaw(&ask.path, Some(ask.body)).await })
+        .on(&THAW_VM, |ask| async move { ask.host.freeze_or_thaw(&ask.path, None).await })
+        .socket(&VM_CONSOLE, |ask| ask.host.open(ask.path, Purpose::Console))
+        .socket(&VM_SCREEN, |ask| ask.host.open(ask.path, Purpose::Screen))
 }
 
 /// Lock that serialises this host's proposals of new VMs.
@@ -114,21 +114,16 @@ impl Context {
         }
         let pool = request.pool.clone().unwrap_or_else(|| DEFAULT_POOL.into());
         let copies = request.copies.unwrap_or_else(|| default_copies(&map));
-        let disk =
-            |name: String, size| NewDisk { name, size, copies, pool: pool.clone(), ..NewDisk::default() };
+        let template = NewDisk { copies, pool: pool.clone(), ..NewDisk::default() };
         let interfaces = interfaces(&request)?;
-        request.cloud_init.iter().try_for_each(check_cloud_init)?;
+        let first_boot = request.cloud_init.clone().map(first_boot).transpose()?;
         let mut sources = RequestSources::new(&self.services, self.caller());
-        let mut disks = self.new_disks(&map, &request, &mut sources, disk(request.name.clone(), 0)).await?;
-        if let Some(cloud_init) = &request.cloud_init {
-            let (content, size) = seed(&request.name, uuid, cloud_init, &interfaces)?;
-            let volume = disk(format!("{}-seed", request.name), size);
-            disks.push(NewDisk { role: DiskRole::Seed, read_only: true, content: Some(content), ..volume });
-        }
+        let mut disks = self.new_disks(&map, &request, &mut sources, &template).await?;
+        disks.extend(first_boot.is_some().then_some((NewDisk { role: DiskRole::Seed, ..template }, None)));
         if settings.uefi {
-            disks.push(uefi_variables(&request.name, &pool, copies).await?);
+            disks.push((uefi_variables(&request.name, &pool, copies).await?, None));
         }
-        let is_clone = disks.iter().any(|disk| matches!(disk.content, Some(DiskContent::Clone(_))));
+        let is_clone = disks.iter().any(|(disk, _)| matches!(disk.content, Some(DiskContent::Clone(_))));
         // The image's snapshot may be new.
         let map = if is_clone { self.newest_map().await } else { map };
         let what = match &request.image {
@@ -141,12 +136,13 @@ impl Context {
             uuid,
             image: request.image.clone(),
             spec: VmSpec { settings: settings.into(), interfaces, ..VmSpec::default() }.into(),
-            disks: disks.into_iter().map(Growing::from).collect(),
             wanted: if request.stopped { DesiredState::Stopped } else { DesiredState::Running },
             task: Some(self.new_task(&map, what).into()),
             created: unix_seconds(),
-            checked_after: None,
+            ..NewVm::default()
         };
+        let (new, _) = new_vm::build(new, disks, first_boot.as_ref())
+            .map_err(|error| ApiError::new(ErrorKind::Invalid, error.to_string()))?;
         let created = match owner {
             Some(task) => {
                 self.propose_volume(Command::Task(TaskCommand::CreateVm { task, vm: new.into() }), &pool)
@@ -165,52 +161,39 @@ impl Context {
         self.show_creation_task(created).await
     }
 
-    /// Returns the disks that a request asks for, in boot order. `template` has their pool and copies.
+    /// Returns the disks that a request asks for, with their boot ranks. `template` has their pool and copies.
     async fn new_disks(
         &self,
         map: &ClusterMap,
         request: &CreateVm,
         sources: &mut RequestSources<'_>,
-        template: NewDisk,
-    ) -> Result<Vec<NewDisk>, ApiError> {
+        template: &NewDisk,
+    ) -> Result<Vec<(NewDisk, Option<u32>)>, ApiError> {
         let mut disks = Vec::new();
         if let Some(image) = &request.image {
             let (size, volume) = size_by_image(map, image, request.disk_size)?;
             let disk = NewDisk { size, bus: request.disk_bus, slot: Some(0), ..template.clone() };
             let origin = if request.full_copy { None } else { self.image_origin(image, &disk).await? };
             let content = Some(origin.map_or(DiskContent::Image(volume), DiskContent::Clone));
-            disks.push((None, NewDisk { content, ..disk }));
+            disks.push((NewDisk { content, ..disk }, None));
         }
         for disk in &request.disks {
-            let name = match disks.len() {
-                0 => request.name.clone(),
-                number => format!("{}-{}", request.name, number + 1),
-            };
+            let name = new_vm::volume_name(&request.name, DiskRole::Disk, disks.len());
             let (size, content) = size_by_source(disk, &name, sources).await?;
             let (slot, bus, read_only) = (u8::try_from(disks.len()).ok(), disk.bus, disk.read_only);
-            disks.push((
-                disk.boot_order,
-                NewDisk { name, size, slot, bus, read_only, content, ..template.clone() },
-            ));
+            disks
+                .push((NewDisk { size, slot, bus, read_only, content, ..template.clone() }, disk.boot_order));
         }
-        disks.sort_by_key(|(rank, _)| (rank.is_none(), *rank));
-        Ok(disks.into_iter().map(|(_, disk)| disk).collect())
+        Ok(disks)
     }
 
     /// Creates the VM, unless the cluster could then no longer restart all VMs after a host failure.
-    async fn create_within_capacity(&self, mut new: NewVm, pool: &str) -> Result<CommandResult, ApiError> {
+    async fn create_within_capacity(&self, new: NewVm, pool: &str) -> Result<CommandResult, ApiError> {
         // Only one of several concurrent proposals could succeed, so take turns.
         let _turn = self.server.creations.0.lock().await;
         for _ in 0..CREATE_ATTEMPTS {
-            let map = self.newest_map().await;
-            if !has_failover_capacity_for(&map, &new, unix_seconds()) {
-                let what = "with this VM, the cluster could not restart all VMs after a host failure";
-                return Err(ApiError::new(ErrorKind::Refused, what).hint(
-                    "give the VM less memory, add a host, or accept the risk with --overcommit; see `holdfast ha status`",
-                ));
-            }
-            new.checked_after = Some(map.last_vm);
-            match self.propose_volume(Command::Vm(VmCommand::Create(new.clone().into())), pool).await {
+            let checked = new_vm::within_capacity(&*self.newest_map().await, &new).map_err(no_room)?;
+            match self.propose_volume(Command::Vm(VmCommand::Create(checked.into())), pool).await {
                 Err(error) if error.kind == ErrorKind::Changed => {}
                 result => return result,
             }
@@ -263,7 +246,7 @@ impl Context {
         Ok(())
     }
 
-    async fn open(&self, name: String, which: Purpose) -> Result<Console, ApiError> {
+    async fn open(self, name: String, which: Purpose) -> Result<Console, ApiError> {
         let map = cluster_view::observed_map(&self.services);
         let run = self.find_vm(&map, &name)?.run.ok_or_else(|| does_not_run(&name))?;
         holdfast_control::vms::console::open(&self.services, &map, run, which).await
@@ -355,41 +338,6 @@ impl Context {
         self.show_vm(&cluster_view::observed_map(&self.services), &name).await
     }
 
-    /// Moves a VM and its disks to the bin, or deletes them permanently.
-    async fn delete_vm(self, name: String, request: DeleteVm) -> Result<Deleted, ApiError> {
-        self.remove_vm(&name, request).await
-    }
-
-    /// Starts, shuts down, stops or resets a VM.
-    async fn act_on_vm(self, name: String, action: VmAction) -> Result<Vm, ApiError> {
-        self.act(name, action).await
-    }
-
-    /// Live-migrates a VM to another host.
-    async fn migrate_vm(self, name: String, request: MigrateVm) -> Result<Task, ApiError> {
-        self.migrate(&name, request).await
-    }
-
-    /// Flushes and freezes the guest's file systems, so that its disks can be copied consistently.
-    async fn freeze_vm(self, name: String, request: FreezeVm) -> Result<Frozen, ApiError> {
-        self.freeze_or_thaw(&name, Some(request)).await
-    }
-
-    /// Thaws the guest's file systems.
-    async fn thaw_vm(self, name: String) -> Result<Frozen, ApiError> {
-        self.freeze_or_thaw(&name, None).await
-    }
-
-    /// Opens the VM's serial console.
-    async fn vm_console(self, name: String) -> Result<Console, ApiError> {
-        self.open(name, Purpose::Console).await
-    }
-
-    /// Opens the VM's screen, keyboard and mouse over VNC (RFC 6143).
-    async fn vm_screen(self, name: String) -> Result<Console, ApiError> {
-        self.open(name, Purpose::Screen).await
-    }
-
     pub(super) async fn freeze_or_thaw(
         &self,
         name: &str,
@@ -425,6 +373,12 @@ const fn power_request(wanted: DesiredState) -> PowerRequest {
 fn does_not_run(name: &str) -> ApiError {
     ApiError::new(ErrorKind::Conflict, format!("virtual machine {name} is not running"))
         .hint(format!("`holdfast vm start {name}` starts it"))
+}
+
+fn first_boot(given: CloudInit) -> Result<FirstBoot, ApiError> {
+    check_cloud_init(&given)?;
+    let CloudInit { user, ssh_keys, password_hash, user_data } = given;
+    Ok(FirstBoot { user: user.map(|name| SeedUser { name, password_hash, ssh_keys }), user_data })
 }
 
 /// Rejects a configuration that would leave the guest without the login that was asked for.
@@ -469,31 +423,29 @@ pub(super) fn check_hardware(map: &ClusterMap, given: &VmSettingsPatch) -> Resul
     }
 }
 
-/// Rejects a VM that no host could run, because it would stay pending forever.
 pub(super) fn fits_a_host(map: &ClusterMap, memory: u64) -> Result<(), ApiError> {
-    let Some(largest) = map.all_capabilities().map(|(_, host)| usable_mib(host) << 20).max() else {
-        let what = "no host has reported yet whether it can run virtual machines";
-        return Err(ApiError::new(ErrorKind::Unavailable, what).hint("try again in a moment"));
-    };
-    if let Some((_, host)) = map
-        .all_capabilities()
-        .next()
-        .filter(|_| map.all_capabilities().all(|(_, host)| !host.lacks.is_empty()))
-    {
-        let what = format!("no host can run virtual machines: {}", host.lacks);
-        return Err(
-            ApiError::new(ErrorKind::Refused, what).hint("if software is missing, install it on each host")
-        );
-    }
-    if needed_mib(u32::try_from(memory >> 20).unwrap_or(u32::MAX)) << 20 > largest {
-        let what = format!(
+    new_vm::check_memory(map, memory).map_err(no_room)
+}
+
+fn no_room(reason: NoRoom) -> ApiError {
+    let refused = |what: &str| ApiError::new(ErrorKind::Refused, what);
+    match reason {
+        NoRoom::NoReport => {
+            let what = "no host has reported yet whether it can run virtual machines";
+            ApiError::new(ErrorKind::Unavailable, what).hint("try again in a moment")
+        }
+        NoRoom::NoHypervisor(lacks) => refused(&format!("no host can run virtual machines: {lacks}"))
+            .hint("if software is missing, install it on each host"),
+        NoRoom::Memory { wanted, largest } => refused(&format!(
             "no host has {} of memory for a virtual machine; the largest has {} for guests and their QEMU",
-            show(memory),
+            show(wanted),
             show(largest)
-        );
-        return Err(ApiError::new(ErrorKind::Refused, what).hint("specify a smaller --memory"));
+        ))
+        .hint("specify a smaller --memory"),
+        NoRoom::Failover => refused("with this VM, the cluster could not restart all VMs after a host failure").hint(
+            "give the VM less memory, add a host, or accept the risk with --overcommit; see `holdfast ha status`",
+        ),
     }
-    Ok(())
 }
 
 /// Returns the size of a disk that starts as an image, and the image's volume. Fails if the image is missing,
@@ -542,7 +494,7 @@ async fn size_by_source(
 
 /// Returns the volume to create for a VM's UEFI variables. Its size is the same on all hosts.
 pub(super) async fn uefi_variables(vm: &str, pool: &str, copies: u8) -> Result<NewDisk, ApiError> {
-    let (name, pool) = (format!("{vm}-uefi"), pool.into());
+    let (name, pool) = (new_vm::volume_name(vm, DiskRole::Uefi, 0), pool.into());
     let disk = NewDisk { name, pool, copies, role: DiskRole::Uefi, ..NewDisk::default() };
     let file = tokio::fs::metadata(UEFI_VARIABLES).await;
     file.map(|file| NewDisk { size: volume_bytes(file.len()), ..disk }).map_err(|_| {

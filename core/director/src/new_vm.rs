@@ -1,0 +1,93 @@
+//! Builds the record of a new VM, whether it is created, cloned, restored or rehearsed, and checks that the cluster
+//! has room for it. The caller supplies everything that is random or comes from a file.
+
+use crate::ha::has_failover_capacity_for;
+use crate::{needed_mib, usable_mib};
+use alloc::{format, string::String, vec::Vec};
+use holdfast_cluster::{ClusterMap, DiskContent, NewDisk, NewVm};
+use holdfast_types::DiskRole;
+use holdfast_vm::{Seed, SeedAddress, SeedError, SeedInterface, SeedUser, uuid_text};
+
+/// The configuration that cloud-init gives a new guest.
+#[derive(Clone, Debug, Default)]
+pub struct FirstBoot {
+    pub user: Option<SeedUser>,
+    pub user_data: Option<String>,
+}
+
+/// The reason why the cluster cannot take a VM.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NoRoom {
+    /// No host has reported its capabilities yet.
+    NoReport,
+    /// No host can run VMs. The text says what the first host lacks.
+    NoHypervisor(String),
+    /// The VM needs more bytes of memory than the largest host offers.
+    Memory { wanted: u64, largest: u64 },
+    /// The cluster could no longer restart all VMs after a host failure.
+    Failover,
+}
+
+/// Returns the name that a VM's volume should get. `earlier` is the number of ordinary disks before it.
+pub fn volume_name(vm: &str, role: DiskRole, earlier: usize) -> String {
+    match role {
+        DiskRole::Disk if earlier == 0 => vm.into(),
+        DiskRole::Disk => format!("{vm}-{}", earlier + 1),
+        DiskRole::Seed => format!("{vm}-seed"),
+        DiskRole::Uefi => format!("{vm}-uefi"),
+    }
+}
+
+/// Completes `new` with its volumes: names them, orders them, and writes `first_boot` to the seed disk.
+///
+/// Each of `disks` may have a rank in the boot order. The result also has, for each volume, its position in `disks`.
+/// That position is `None` for a seed whose content was replaced.
+pub fn build(
+    mut new: NewVm,
+    disks: Vec<(NewDisk, Option<u32>)>,
+    first_boot: Option<&FirstBoot>,
+) -> Result<(NewVm, Vec<Option<u16>>), SeedError> {
+    let (mut all, mut earlier) = (Vec::new(), 0);
+    for (position, (mut disk, rank)) in (0..).zip(disks) {
+        disk.name = volume_name(&new.name, disk.role, earlier);
+        earlier += usize::from(disk.role == DiskRole::Disk);
+        let seed = first_boot.filter(|_| disk.role == DiskRole::Seed).map(|given| seed(&new, given));
+        if let Some(seed) = &seed {
+            (disk.size, disk.read_only) = (seed.image()?.len() as u64, true);
+            disk.content = Some(DiskContent::Seed(seed.to_json()));
+        }
+        all.push((disk, rank, seed.is_none().then_some(position)));
+    }
+    all.sort_by_key(|(disk, rank, _)| (disk.role, rank.is_none(), *rank));
+    let positions = all.iter().map(|(.., position)| *position).collect();
+    new.disks = all.into_iter().map(|(disk, ..)| disk.into()).collect();
+    Ok((new, positions))
+}
+
+fn seed(new: &NewVm, given: &FirstBoot) -> Seed {
+    let FirstBoot { user, user_data } = given.clone();
+    let dhcp = |mac| SeedInterface { mac, address: SeedAddress::Dhcp, nameservers: Vec::new() };
+    let mut network = Vec::from_iter(new.spec.interfaces.iter().map(|interface| dhcp(interface.mac)));
+    // Without a configuration, cloud-init uses DHCP on the first interface.
+    if matches!(&network[..], [only] if *only == dhcp(only.mac)) {
+        network.clear();
+    }
+    Seed { instance_id: uuid_text(new.uuid), hostname: new.name.clone(), user, user_data, network }
+}
+
+/// Checks that some host can run a VM with `wanted` bytes of memory. Otherwise the VM would stay pending forever.
+pub fn check_memory(map: &ClusterMap, wanted: u64) -> Result<(), NoRoom> {
+    let hosts = || map.all_capabilities().map(|(_, host)| host);
+    let largest = hosts().map(|host| usable_mib(host) << 20).max().ok_or(NoRoom::NoReport)?;
+    if let Some(first) = hosts().next().filter(|_| hosts().all(|host| !host.lacks.is_empty())) {
+        return Err(NoRoom::NoHypervisor(first.lacks.clone()));
+    }
+    let needed = needed_mib(u32::try_from(wanted >> 20).unwrap_or(u32::MAX)) << 20;
+    if needed > largest { Err(NoRoom::Memory { wanted, largest }) } else { Ok(()) }
+}
+
+/// Checks the failover capacity. The map refuses the returned VM if another VM is created first.
+pub fn within_capacity(map: &ClusterMap, new: &NewVm) -> Result<NewVm, NoRoom> {
+    let checked = NewVm { checked_after: Some(map.last_vm), ..new.clone() };
+    has_failover_capacity_for(map, new, new.created).then_some(checked).ok_or(NoRoom::Failover)
+}
