@@ -14,7 +14,6 @@ mod target;
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::schedule::ScheduleOptions;
-use crate::volume::require_confirmation;
 use crate::{output, task, value};
 use clap::{Args, Subcommand};
 use holdfast_api::backups::{
@@ -119,9 +118,6 @@ The command changes the policy for the target that covers only this object, or a
     Rm {
         /// ID from `holdfast backup ls`
         id: String,
-        /// Skip the confirmation prompt; required without a terminal
-        #[arg(long, short)]
-        yes: bool,
         #[command(flatten)]
         target: TargetOption,
     },
@@ -267,9 +263,11 @@ impl Backup {
             Backup::Prune(prune) => prune.run(context),
             Backup::Files(files) => context.block_on(files.run(client, json)),
             Backup::Nbd(nbd) => context.block_on(nbd.run(client, json)),
-            Backup::Rm { id, yes, target } => context.block_on(async {
+            Backup::Rm { id, target } => context.block_on(async {
                 let backup = target.find(client, &id, false).await?;
-                require_confirmation(yes, &backup.name, &format!("{} will be deleted.", describe(&backup)))?;
+                let client = context
+                    .about(&backup.name, &format!("{} will be deleted.", describe(&backup)))
+                    .client()?;
                 output::done(
                     json,
                     &client.ask(&DELETE_BACKUP, (backup.target.clone(), backup.id.clone())).await?,

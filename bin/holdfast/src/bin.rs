@@ -2,7 +2,6 @@
 
 use crate::failure::Failure;
 use crate::global::Context;
-use crate::volume::require_confirmation;
 use crate::{output, value};
 use clap::Subcommand;
 use holdfast_api::bin::{
@@ -47,9 +46,6 @@ Schedules of snapshots are not restored. A virtual machine returns to its backup
     Rm {
         /// Name or ID from `holdfast bin ls`
         entry: String,
-        /// Skip the confirmation prompt; required without a terminal
-        #[arg(long, short)]
-        yes: bool,
     },
 }
 
@@ -89,13 +85,8 @@ impl Bin {
                     &format!("The {} {} is restored.", done.subject_type.object_type(), done.name),
                 )
             }
-            Bin::Rm { entry, yes } => {
+            Bin::Rm { entry } => {
                 let entry = &entry;
-                require_confirmation(
-                    yes,
-                    entry,
-                    &format!("This deletes {entry} from the bin, with all its data."),
-                )?;
                 let done = context.ask(&DELETE_FROM_BIN, entry)?;
                 output::done(
                     context.json(),

@@ -109,7 +109,7 @@ impl Disk {
                     .map_err(|source| Failure::File { path: disk.path.clone(), source })?;
                 let path = path.display().to_string();
                 let request = AddDisk { path, size: disk.size, pool, wipe: wipe_disk };
-                let disk = context.send(&ADD_DISK, (), &request)?;
+                let disk = context.about(&request.path, "").send(&ADD_DISK, (), &request)?;
                 if context.json() {
                     return output::json(&disk);
                 }

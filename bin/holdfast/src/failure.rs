@@ -52,9 +52,6 @@ pub enum Failure {
         /// Length in characters.
         len: usize,
     },
-    /// The operator did not confirm the operation.
-    #[error("nothing was changed; add --yes to skip the confirmation")]
-    NotConfirmed,
     /// A volume check found differences. The report has already been printed.
     #[error(
         "{count} findings in volume {volume}; `holdfast status` says what to do about those that were not repaired"

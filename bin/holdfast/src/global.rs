@@ -1,6 +1,7 @@
 //! Global options, and the connection to the host that they select.
 
 use crate::failure::Failure;
+use crate::question::Asker;
 use crate::remote::Remote;
 use clap::Args;
 use holdfast_api::endpoint::{Empty, Endpoint, PathParams};
@@ -18,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::pin::{Pin, pin};
 use std::process::{Command, Stdio};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Maximum time to wait for a daemon that systemd has started.
@@ -39,22 +41,33 @@ pub struct Global {
     /// Print JSON
     #[arg(long, global = true)]
     pub json: bool,
+    /// Ask no question; without a terminal, a change that cannot be undone needs this
+    #[arg(long, short, global = true)]
+    pub yes: bool,
 }
 
 /// The execution context of a command, built from the global options.
+#[derive(Clone)]
 pub struct Context {
+    asker: Asker,
     global: Rc<Global>,
     is_dry_run: bool,
 }
 
 impl Context {
     pub fn new(global: Global) -> Self {
-        Self { global: global.into(), is_dry_run: false }
+        let asker = Asker { yes: global.yes, json: global.json, ..Asker::default() };
+        Self { asker, global: global.into(), is_dry_run: false }
     }
 
     /// Returns a context whose changes are only validated, if `is_dry_run` is true.
     pub fn dry_run(&self, is_dry_run: bool) -> Self {
-        Self { global: self.global.clone(), is_dry_run }
+        Self { is_dry_run, ..self.clone() }
+    }
+    /// Returns a context whose question, if the route has one, begins with `facts` and asks for `name`.
+    pub fn about(&self, name: &str, facts: &str) -> Self {
+        let asker = Asker { name: Some(name.into()), facts: facts.into(), ..self.asker.clone() };
+        Self { asker, ..self.clone() }
     }
     /// Returns true if the output must be JSON.
     pub fn json(&self) -> bool {
@@ -72,7 +85,8 @@ impl Context {
     pub fn client(&self) -> Result<Client, Failure> {
         // A closed stream must not fail the command.
         let show = |text: &str| _ = writeln!(stderr(), "Still working: {}.", crate::output::printable(text));
-        let client = self.select_host()?;
+        let asker = self.asker.clone();
+        let client = self.select_host()?.with_questions(Arc::new(move |question| asker.ask(question)));
         let client = if self.json() { client } else { client.with_progress(show) };
         Ok(if self.is_dry_run { client.dry_run() } else { client })
     }

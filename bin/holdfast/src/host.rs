@@ -101,9 +101,6 @@ a guest that still runs there would be on the network twice. Its disks are safe 
     ConfirmOff {
         /// Host ID or name
         name: String,
-        /// Skip the confirmation prompt; required without a terminal
-        #[arg(long, short)]
-        yes: bool,
     },
     /// End the quarantine of a host that was reset repeatedly
     #[command(after_help = "Examples:
@@ -228,14 +225,15 @@ impl Host {
             }
             Host::Lost { name, accept_loss, dry_run } => {
                 let done = context.dry_run(dry_run).send(&LOSE_HOST, &name, &DeclareLost { accept_loss })?;
-                let what = if dry_run {
-                    "and its disks would be marked as lost. Nothing was changed"
+                let text = if dry_run {
+                    let losses: String = done.losses.iter().map(|loss| format!("{loss} ")).collect();
+                    format!("Host {name} and its disks would be marked as lost. {losses}Nothing was changed.")
                 } else {
-                    "and its disks are marked as lost"
+                    format!("Host {name} and its disks are marked as lost.")
                 };
-                output::done(context.json(), &done, &format!("Host {name} {what}."))
+                output::done(context.json(), &done, &text)
             }
-            Host::ConfirmOff { name, yes } => confirm_off(context, &name, yes),
+            Host::ConfirmOff { name } => confirm_off(context, &name),
             Host::EndQuarantine { name } => {
                 let done = context.ask(&hosts::END_QUARANTINE, &name)?;
                 output::done(context.json(), &done, &format!("Host {name} is no longer quarantined."))
@@ -283,9 +281,7 @@ impl Host {
     }
 }
 
-fn confirm_off(context: &Context, name: &str, yes: bool) -> Result<(), Failure> {
-    let risk = format!("If host {name} still runs, its VMs may be on the network twice.");
-    crate::volume::require_confirmation(yes, name, &risk)?;
+fn confirm_off(context: &Context, name: &str) -> Result<(), Failure> {
     let done = context.ask(&hosts::CONFIRM_OFF, name)?;
     output::done(
         context.json(),

@@ -52,9 +52,6 @@ can point to a raw or qcow2 image.")]
         /// Image name
         #[arg(value_parser = value::name)]
         name: String,
-        /// Skip the confirmation prompt; required without a terminal
-        #[arg(long, short)]
-        yes: bool,
     },
 }
 
@@ -88,8 +85,7 @@ impl Image {
                 let empty = "No images; `holdfast image add NAME FILE` adds one.";
                 output::table(["IMAGE", "SIZE", "STATE", "CREATED"], all.iter().map(row).collect(), empty)
             }
-            Image::Rm { name, yes } => {
-                crate::volume::require_confirmation(yes, &name, &format!("This deletes image {name}."))?;
+            Image::Rm { name } => {
                 let done = context.ask(&DELETE_IMAGE, &name)?;
                 output::done(
                     context.json(),

@@ -31,6 +31,7 @@ mod maintenance;
 mod network;
 mod output;
 mod pool;
+mod question;
 mod recording;
 mod recover;
 mod remote;

@@ -57,9 +57,6 @@ yourself and use --bridge, or use a VLAN on it.")]
         /// Network name
         #[arg(value_parser = value::name)]
         name: String,
-        /// Skip the confirmation prompt; required without a terminal
-        #[arg(long, short)]
-        yes: bool,
     },
 }
 
@@ -107,8 +104,7 @@ impl Network {
                 let network = context.ask(&NETWORK, &name)?;
                 if context.json() { output::json(&network) } else { output::line(&text(&network)) }
             }
-            Network::Rm { name, yes } => {
-                crate::volume::require_confirmation(yes, &name, &format!("This deletes network {name}."))?;
+            Network::Rm { name } => {
                 let done = context.ask(&DELETE_NETWORK, &name)?;
                 output::done(context.json(), &done, &format!("Network {name} is deleted."))
             }

@@ -3,7 +3,6 @@
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::schedule::{self, ScheduleOptions};
-use crate::volume::require_confirmation;
 use crate::{output, task, value};
 use clap::Args;
 use holdfast_api::bin::HELD_SPACE;
@@ -27,9 +26,6 @@ pub struct Take {
     /// Delete the snapshot instead; its clones stay
     #[arg(long, requires = "snapshot")]
     rm: bool,
-    /// With --rm: skip the confirmation prompt; required without a terminal
-    #[arg(long, short, requires = "rm")]
-    yes: bool,
 }
 
 impl Take {
@@ -40,11 +36,6 @@ impl Take {
                 ApiError::new(ErrorKind::Invalid, format!("{snapshot:?} is not a snapshot name"))
                     .hint(format!("list the names with `holdfast {} snapshots {name}`", of.command()))
             })?;
-            require_confirmation(
-                self.yes,
-                snapshot,
-                &format!("This deletes snapshot {snapshot} of {noun} {name}."),
-            )?;
             let done = context.ask(&of.endpoints().delete, (String::from(name), String::from(snapshot)))?;
             return output::done(
                 context.json(),

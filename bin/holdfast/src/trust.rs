@@ -3,7 +3,6 @@
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::start_advice::start_advice;
-use crate::volume::require_confirmation;
 use crate::{join, output, value};
 use clap::Subcommand;
 use holdfast_api::token::JoinToken;
@@ -49,9 +48,6 @@ then locked out until `holdfast trust rejoin`.")]
         /// Only list what to review and which secrets to change
         #[arg(long)]
         dry_run: bool,
-        /// Do not ask for confirmation
-        #[arg(long)]
-        yes: bool,
     },
     /// Bring back this host after it has missed a reset; it keeps its data
     #[command(after_help = "Examples:
@@ -76,7 +72,7 @@ impl Trust {
                 let status = context.ask(&TRUST, ())?;
                 output::done(context.json(), &status, &status_text(&status))
             }
-            Trust::Reset { since, lock_out, dry_run, yes } => {
+            Trust::Reset { since, lock_out, dry_run } => {
                 let request = ResetTrust { since_ms: since, lock_out };
                 let plan = context.dry_run(true).send(&RESET_TRUST, (), &request)?;
                 let effect = effect_text(&plan);
@@ -85,8 +81,7 @@ impl Trust {
                     return output::done(context.json(), &plan, &text);
                 }
                 let name = &plan.status.cluster_name;
-                require_confirmation(yes, name, &format!("{effect}\nThis is cluster {name}."))?;
-                reset(context, &request)
+                reset(&context.about(name, &format!("{effect}\nThis is cluster {name}.")), &request)
             }
             Trust::Rejoin { token } => {
                 context.block_on(async { Ok(setup::rejoin(&context.dir(), &token).await?) })?;

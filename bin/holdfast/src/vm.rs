@@ -245,9 +245,6 @@ Volumes that existed before they were attached to the virtual machine are kept."
         /// Name of the virtual machine
         #[arg(value_parser = value::name)]
         name: String,
-        /// Skip the confirmation prompt; required without a terminal
-        #[arg(long, short)]
-        yes: bool,
         /// Delete the virtual machine even if it is running, its disks have other clients, or a host does not
         /// answer
         #[arg(long)]
@@ -399,13 +396,13 @@ impl Vm {
                     .await?;
                 print_state(&client.ask(&VM, &request.name).await?, context.json())
             }),
-            Vm::Rm { name, yes, force, now } => remove(context, &name, yes, vms::DeleteVm { force, now }),
+            Vm::Rm { name, force, now } => remove(context, &name, vms::DeleteVm { force, now }),
         }
     }
 }
 
 /// Deletes a VM. Names the volumes that are deleted with it, and those that are kept.
-fn remove(context: &Context, name: &str, yes: bool, request: vms::DeleteVm) -> Result<(), Failure> {
+fn remove(context: &Context, name: &str, request: vms::DeleteVm) -> Result<(), Failure> {
     let asked = name.to_owned();
     let disks = context.ask(&VM, &asked)?.disks;
     let volumes = |heading: &str, kept: bool| {
@@ -416,9 +413,8 @@ fn remove(context: &Context, name: &str, yes: bool, request: vms::DeleteVm) -> R
     let (doomed, kept) =
         (volumes("Volumes to delete with all their data", false), volumes("Volumes kept", true));
     let what = format!("This deletes virtual machine {name}.{doomed}{kept}");
-    crate::volume::require_confirmation(yes, name, &what)?;
     let asked = name.to_owned();
-    let done = context.query(&DELETE_VM, &asked, &request)?;
+    let done = context.about(name, &what).query(&DELETE_VM, &asked, &request)?;
     let deleted = volumes("Volumes deleted", false);
     let undo = crate::bin::deleted_text(&done);
     output::done(context.json(), &done, &format!("Virtual machine {name} is deleted.{undo}{deleted}{kept}"))

@@ -14,7 +14,6 @@ use holdfast_api::volumes::{
     VOLUME, VOLUMES,
 };
 use holdfast_control::copies_text;
-use std::io::{self, BufRead, IsTerminal, Write};
 
 /// Create, resize, snapshot, check and delete volumes
 #[derive(Subcommand)]
@@ -77,9 +76,6 @@ first checks them, which reads the whole volume.")]
         /// Number of copies, on separate hosts
         #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
         copies: u8,
-        /// Lower the number without the confirmation prompt; required without a terminal
-        #[arg(long, short)]
-        yes: bool,
     },
     /// Take a snapshot of a volume without stopping its writes, or delete one
     #[command(after_help = "Examples:
@@ -147,9 +143,6 @@ repair the one that stays.")]
         /// The host whose copies stay, by ID or name
         #[arg(long, value_name = "HOST")]
         keep: String,
-        /// Skip the confirmation prompt; required without a terminal
-        #[arg(long, short)]
-        yes: bool,
     },
     /// Resume I/O on a volume that lost too many in-sync copies, using the remaining copies; recent writes
     /// may be lost
@@ -168,9 +161,6 @@ map, it also continues with the most recent one, which may be empty.")]
         /// Volume name
         #[arg(value_parser = value::stored_volume)]
         name: String,
-        /// Skip the confirmation prompt; required without a terminal
-        #[arg(long, short)]
-        yes: bool,
     },
     /// Delete a volume and its snapshots; its clones stay
     #[command(after_help = "Examples:
@@ -183,9 +173,6 @@ does. It also refuses while a host is down or does not answer, because that host
         /// Volume name
         #[arg(value_parser = value::stored_volume)]
         name: String,
-        /// Skip the confirmation prompt; required without a terminal
-        #[arg(long, short)]
-        yes: bool,
         /// Delete the volume even if initiators are connected or a host does not respond; all its sessions
         /// are closed
         #[arg(long)]
@@ -223,8 +210,8 @@ impl Volume {
                 let volume = context.send(&RESIZE_VOLUME, &name, &ResizeVolume { size })?;
                 changed(context, &volume, "is resized")
             }
-            Volume::Set { name, copies, yes } => {
-                let changed = set_copies(context, SubjectType::Volume, &name, copies, yes)?;
+            Volume::Set { name, copies } => {
+                let changed = set_copies(context, SubjectType::Volume, &name, copies)?;
                 output::done(context.json(), &changed, &changed_copies_text(&changed, copies))
             }
             Volume::Snapshot(take) => take.run(context, SubjectType::Volume),
@@ -238,11 +225,7 @@ impl Volume {
             }
             Volume::Flatten { name } => snapshot::flatten(context, &name),
             Volume::Check { name } => check::run(context, &name),
-            Volume::Resolve { name, keep, yes } => {
-                let what = format!(
-                    "Where the copies of volume {name} differ, this discards all but those on {keep}."
-                );
-                require_confirmation(yes, &name, &what)?;
+            Volume::Resolve { name, keep } => {
                 let text =
                     format!("The other copies of volume {name} are being rebuilt from those on {keep}.");
                 let request = ResolveVolume { keep };
@@ -251,18 +234,12 @@ impl Volume {
                 let done = context.send(&RESOLVE_VOLUME, &name, &request)?;
                 output::done(context.json(), &done, &text)
             }
-            Volume::Salvage { name, yes } => {
-                require_confirmation(
-                    yes,
-                    &name,
-                    &format!("Salvaging volume {name} may lose acknowledged writes."),
-                )?;
+            Volume::Salvage { name } => {
                 let done = context.ask(&SALVAGE_VOLUME, &name)?;
                 let text = format!("Volume {name} continues with its remaining copies.");
                 output::done(context.json(), &done, &text)
             }
-            Volume::Rm { name, yes, disconnect, now } => {
-                require_confirmation(yes, &name, &format!("This deletes volume {name} and all its data."))?;
+            Volume::Rm { name, disconnect, now } => {
                 let done = context.query(&DELETE_VOLUME, &name, &DeleteVolume { disconnect, now })?;
                 output::done(
                     context.json(),
@@ -284,24 +261,21 @@ fn changed(context: &Context, volume: &volumes::Volume, what: &str) -> Result<()
     ))
 }
 
-/// Changes the number of copies of a volume or of a VM's disks. If that lowers it, asks for confirmation,
-/// and checks the volumes first.
+/// Changes the number of copies of a volume or of a VM's disks. If that lowers it, checks the volumes first.
 pub fn set_copies(
     context: &Context,
     of: SubjectType,
     name: &str,
     copies: u8,
-    yes: bool,
 ) -> Result<ChangedCopies, Failure> {
     let endpoint = if of == SubjectType::Vm { &SET_VM_COPIES } else { &SET_VOLUME_COPIES };
     let request = |lower| SetCopies { copies, lower };
     match context.send(endpoint, name, &request(false)) {
         Err(Failure::Api(refusal)) if refusal.field.as_deref() == Some("lower") => {
-            require_confirmation(yes, name, &format!("The {}.", refusal.message))?;
             for volume in context.dry_run(true).send(endpoint, name, &request(true))?.volumes {
                 check::require_intact(context, &volume)?;
             }
-            context.send(endpoint, name, &request(true))
+            context.about(name, &format!("The {}.", refusal.message)).send(endpoint, name, &request(true))
         }
         result => result,
     }
@@ -315,24 +289,6 @@ pub fn changed_copies_text(changed: &ChangedCopies, copies: u8) -> String {
             volumes.join(", ")
         ),
     }
-}
-
-/// Requires confirmation, either by `--yes` or by typing `name` at a prompt.
-pub fn require_confirmation(yes: bool, name: &str, what: &str) -> Result<(), Failure> {
-    // Without a terminal there is nobody to prompt, so scripts must pass `--yes`.
-    match yes || io::stdin().is_terminal() && confirm(name, what)? {
-        true => Ok(()),
-        false => Err(Failure::NotConfirmed),
-    }
-}
-
-pub fn confirm(name: &str, what: &str) -> Result<bool, Failure> {
-    let mut err = io::stderr();
-    let asked = write!(err, "{what} Type its name to confirm: ").and_then(|()| err.flush());
-    asked.map_err(Failure::Output)?;
-    let mut line = String::new();
-    io::stdin().lock().read_line(&mut line).map_err(Failure::Output)?;
-    Ok(line.trim() == name)
 }
 
 pub const COLUMNS: [&str; 5] = ["VOLUME", "SIZE", "COPIES", "POOL", "HEALTH"];

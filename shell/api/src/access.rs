@@ -1,5 +1,6 @@
 //! API access control: tokens and their roles.
 
+use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
 use schemars::JsonSchema;
@@ -65,8 +66,10 @@ pub struct Rotation {
 pub const API_TOKENS: Endpoint<(), ListQuery, Empty, List<ApiToken>> =
     Endpoint::get("/v1/api-tokens", "List API tokens, without their secrets").require_role(Role::Admin);
 pub const CREATE_API_TOKEN: Endpoint<(), Empty, CreateApiToken, NewApiToken> =
-    Endpoint::post("/v1/api-tokens", Role::Admin, "Create an API token").returns_secret();
+    Endpoint::post("/v1/api-tokens", Role::Admin, "Create an API token").returns_secret().harmless();
 pub const DELETE_API_TOKEN: Endpoint<String, Empty, Empty, Empty> =
-    Endpoint::delete("/v1/api-tokens/{token}", Role::Admin, "Revoke an API token");
+    Endpoint::delete("/v1/api-tokens/{token}", Role::Admin, "Revoke an API token")
+        .dangerous(&[Danger::disruptive("Requests with token {token} will be refused.")]);
 pub const ROTATE_ADMIN_TOKEN: Endpoint<(), Empty, RotateTokens, Rotation> =
-    Endpoint::post("/v1/admin-token", Role::Admin, "Replace the admin token on every host");
+    Endpoint::post("/v1/admin-token", Role::Admin, "Replace the admin token on every host")
+        .dangerous(&[Danger::disruptive("All copies of the admin token stop working.")]);

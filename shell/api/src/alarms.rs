@@ -1,6 +1,7 @@
 //! Alarms (persistent problems), with their acknowledgements, mutes and notification targets.
 
 use crate::cluster::{Code, Severity, Subject};
+use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
 use schemars::JsonSchema;
@@ -159,20 +160,23 @@ pub const ACKNOWLEDGE_ALARM: Endpoint<u64, Empty, Empty, Alarm> = Endpoint::post
     "/v1/alarms/{alarm}/acknowledge",
     Role::Operator,
     "Acknowledge an alarm, which stops its reminders",
-);
+)
+.harmless();
 pub const MUTES: Endpoint<(), ListQuery, Empty, List<Mute>> = Endpoint::get("/v1/mutes", "List mutes");
 pub const MUTE: Endpoint<(), Empty, CreateMute, Empty> =
-    Endpoint::post("/v1/mutes", Role::Operator, "Mute matching alarms for a while");
+    Endpoint::post("/v1/mutes", Role::Operator, "Mute matching alarms for a while").harmless();
 pub const UNMUTE: Endpoint<u64, Empty, Empty, Empty> =
-    Endpoint::delete("/v1/mutes/{mute}", Role::Operator, "Remove a mute");
+    Endpoint::delete("/v1/mutes/{mute}", Role::Operator, "Remove a mute").harmless();
 pub const ALARM_TARGETS: Endpoint<(), ListQuery, Empty, List<AlarmTarget>> =
     Endpoint::get("/v1/alarm-targets", "List alarm targets");
 pub const SET_ALARM_TARGET: Endpoint<String, Empty, SetTarget, Empty> =
-    Endpoint::put("/v1/alarm-targets/{target}", Role::Admin, "Add or replace an alarm target");
+    Endpoint::put("/v1/alarm-targets/{target}", Role::Admin, "Add or replace an alarm target").harmless();
 pub const DELETE_ALARM_TARGET: Endpoint<String, Empty, Empty, Empty> =
-    Endpoint::delete("/v1/alarm-targets/{target}", Role::Admin, "Remove an alarm target");
+    Endpoint::delete("/v1/alarm-targets/{target}", Role::Admin, "Remove an alarm target")
+        .dangerous(&[Danger::disruptive("Target {target} will get no more notifications.")]);
 pub const TEST_ALARM_TARGET: Endpoint<String, Empty, Empty, Empty> = Endpoint::post(
     "/v1/alarm-targets/{target}/test",
     Role::Operator,
     "Send a test message; an error explains why delivery failed",
-);
+)
+.harmless();

@@ -1,6 +1,7 @@
 //! API types and endpoints for backup policies, schedules, and the state of each object's backups.
 
 use crate::backups::BackupAttempt;
+use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
 use crate::rehearsals::{RehearsalPlan, RehearsalStatus};
@@ -85,12 +86,17 @@ pub struct BackupStatus {
 pub const BACKUP_POLICIES: Endpoint<(), ListQuery, Empty, List<BackupPolicy>> =
     Endpoint::get("/v1/backup-policies", "List backup policies, sorted by name");
 pub const ADD_BACKUP_POLICY: Endpoint<(), Empty, BackupPolicy, BackupChange> =
-    Endpoint::post("/v1/backup-policies", Role::Admin, "Add a backup policy").dry_run();
+    Endpoint::post("/v1/backup-policies", Role::Admin, "Add a backup policy")
+        .dry_run()
+        .dangerous(&[Danger::LOSSES]);
 pub const SET_BACKUP_POLICY: Endpoint<String, Empty, BackupPolicy, BackupChange> =
-    Endpoint::put("/v1/backup-policies/{name}", Role::Admin, "Replace a backup policy").dry_run();
+    Endpoint::put("/v1/backup-policies/{name}", Role::Admin, "Replace a backup policy")
+        .dry_run()
+        .dangerous(&[Danger::LOSSES]);
 pub const REMOVE_BACKUP_POLICY: Endpoint<String, Empty, Empty, BackupChange> =
     Endpoint::delete("/v1/backup-policies/{name}", Role::Admin, "End a backup policy; its backups stay")
-        .dry_run();
+        .dry_run()
+        .dangerous(&[Danger::disruptive("Policy {name} makes no more backups."), Danger::LOSSES]);
 pub const BACKUP_STATUS: Endpoint<(), ListQuery, Empty, List<BackupStatus>> = Endpoint::get(
     "/v1/backups",
     "List all virtual machines, and the volumes that are backed up, once for each target",
@@ -100,10 +106,12 @@ pub const SCHEDULE_BACKUPS: Endpoint<(String, String), Empty, Schedule, BackupCh
     Role::Admin,
     "Add or change the policy that covers only this virtual machine or volume",
 )
-.dry_run();
+.dry_run()
+.dangerous(&[Danger::LOSSES]);
 pub const UNSCHEDULE_BACKUPS: Endpoint<(String, String), Empty, Empty, BackupChange> = Endpoint::delete(
     "/v1/backups/{name}/schedules/{target}",
     Role::Admin,
     "End the policy that covers only this virtual machine or volume; its backups stay",
 )
-.dry_run();
+.dry_run()
+.dangerous(&[Danger::LOSSES]);

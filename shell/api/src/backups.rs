@@ -1,6 +1,7 @@
 //! API types and endpoints for backups, their targets and their schedules.
 
 use crate::backup_policies::BackupChange;
+use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
 use crate::snapshots::SubjectType;
@@ -309,37 +310,42 @@ pub const ADD_BACKUP_TARGET: Endpoint<(), Empty, AddBackupTarget, NewBackupTarge
     Role::Admin,
     "Add a backup target, and create or open its repository",
 )
-.returns_secret();
+.returns_secret()
+.harmless();
 pub const CHANGE_BACKUP_TARGET: Endpoint<String, Empty, ChangeBackupTarget, ChangedBackupTarget> =
     Endpoint::patch(
         "/v1/backup-targets/{target}",
         Role::Admin,
         "Change a backup target, and open it from every host",
     )
-    .dry_run();
+    .dry_run()
+    .dangerous(&[Danger::LOSSES]);
 pub const SHOW_BACKUP_PASSWORD: Endpoint<String, Empty, Empty, BackupPassword> = Endpoint::post(
     "/v1/backup-targets/{target}/show-password",
     Role::Admin,
     "Show the password of a target, unless it was confirmed as stored elsewhere",
 )
-.returns_secret();
+.returns_secret()
+.harmless();
 pub const CONFIRM_BACKUP_PASSWORD: Endpoint<String, Empty, Empty, Empty> = Endpoint::post(
     "/v1/backup-targets/{target}/confirm-password",
     Role::Admin,
     "Confirm that the password of a target is stored outside the cluster; it is never shown again",
-);
+)
+.dangerous(&[Danger::disruptive("The password of target {target} is never shown again.")]);
 pub const PRUNE_BACKUP_TARGET: Endpoint<String, Empty, PruneBackupTarget, Task> = Endpoint::post(
     "/v1/backup-targets/{target}/prune",
     Role::Admin,
     "Apply the retention and free unused data; the result of the task is a PruneReport",
 )
-.starts_task();
+.starts_task()
+.harmless();
 pub const REMOVE_BACKUP_TARGET: Endpoint<String, Empty, Empty, BackupChange> = Endpoint::delete(
     "/v1/backup-targets/{target}",
     Role::Admin,
     "Forget a backup target; its repository stays",
 )
-.dry_run();
+.dry_run().dangerous(&[Danger::disruptive("The cluster forgets target {target} and its password. You need that password to read its backups again."), Danger::LOSSES]);
 pub const BACKUPS: Endpoint<String, ListQuery, Empty, List<Backup>> =
     Endpoint::get("/v1/backup-targets/{target}/backups", "List the backups in a target, oldest first");
 pub const CREATE_BACKUP: Endpoint<String, Empty, CreateBackup, Task> = Endpoint::post(
@@ -347,29 +353,37 @@ pub const CREATE_BACKUP: Endpoint<String, Empty, CreateBackup, Task> = Endpoint:
     Role::Operator,
     "Back up a virtual machine or a volume; the result of the task is a BackupReport",
 )
-.starts_task();
+.starts_task()
+.harmless();
 pub const DELETE_BACKUP: Endpoint<(String, String), Empty, Empty, Empty> =
-    Endpoint::delete("/v1/backup-targets/{target}/backups/{backup}", Role::Admin, "Delete a backup");
+    Endpoint::delete("/v1/backup-targets/{target}/backups/{backup}", Role::Admin, "Delete a backup")
+        .dangerous(&[Danger::irreversible("The backup is deleted permanently from target {target}.")]);
 pub const ACCEPT_BACKUP_LOSS: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
     "/v1/backup-targets/{target}/vanished",
     Role::Admin,
     "Give up the backups that have vanished from a target, so that a check can pass and their data is pruned",
-);
+)
+.dangerous(&[Danger::irreversible(
+    "The next pruning deletes the data of the backups that have vanished from target {target}.",
+)]);
 pub const RESTORE_BACKUP: Endpoint<(String, String), Empty, RestoreBackup, Task> = Endpoint::post(
     "/v1/backup-targets/{target}/backups/{backup}/restore",
     Role::Admin,
     "Restore a backup as a new object or in place; the result of the task is a RestoreReport",
 )
-.starts_task();
+.starts_task()
+.dangerous(&[Danger::disruptive("The backup overwrites the disks. A snapshot keeps their current content.")
+    .when("in_place")]);
 pub const VERIFY_BACKUP: Endpoint<String, Empty, VerifyBackup, Task> = Endpoint::post(
     "/v1/backup-targets/{target}/verify",
     Role::Operator,
     "Read a backup back and compare it; the result of the task is a VerifyReport",
 )
-.starts_task();
+.starts_task()
+.harmless();
 pub const CHECK_BACKUP_TARGET: Endpoint<String, Empty, Empty, Task> = Endpoint::post(
     "/v1/backup-targets/{target}/check",
     Role::Operator,
     "Read all data of a target, and resume retention and pruning if it is intact; the result is a TargetReport",
 )
-.starts_task();
+.starts_task().harmless();

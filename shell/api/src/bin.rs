@@ -1,5 +1,6 @@
 //! API types and endpoints for the bin, which keeps deleted volumes and VMs for a while.
 
+use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
 use crate::snapshots::{SnapshotQuery, SubjectType};
@@ -120,13 +121,17 @@ pub const RESTORE_FROM_BIN: Endpoint<String, Empty, RestoreFromBin, BinEntry> = 
     "/v1/bin/{entry}/restore",
     Role::Admin,
     "Restore an entry of the bin, by ID or name; a virtual machine is stopped",
-);
+)
+.harmless();
 pub const HELD_SPACE: Endpoint<(), SnapshotQuery, Empty, HeldSpaceList> = Endpoint::get(
     "/v1/held-space",
     "List the space of deleted volumes, images and snapshots that clones keep in use",
 );
 pub const DELETE_FROM_BIN: Endpoint<String, Empty, Empty, Deleted> =
-    Endpoint::delete("/v1/bin/{entry}", Role::Admin, "Delete an entry of the bin permanently, by ID or name");
+    Endpoint::delete("/v1/bin/{entry}", Role::Admin, "Delete an entry of the bin permanently, by ID or name")
+        .dangerous(&[Danger::irreversible(
+            "The entry of the bin is deleted permanently, with all its data.",
+        )]);
 
 impl Deleted {
     /// Lists the objects that hold the space, if there are any.

@@ -1,5 +1,6 @@
 //! The operator's certificate for the console and the API. No response contains the key.
 
+use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -44,6 +45,9 @@ pub const CERTIFICATE: Endpoint<(), Empty, Empty, CertificateStatus> =
     Endpoint::get("/v1/certificate", "Get the address and certificate of the console");
 pub const SET_CERTIFICATE: Endpoint<(), Empty, SetCertificate, CertificateStatus> =
     Endpoint::put("/v1/certificate", Role::Admin, "Install a certificate for the console and the API")
-        .dry_run();
+        .dry_run()
+        .harmless();
 pub const REMOVE_CERTIFICATE: Endpoint<(), Empty, Empty, Empty> =
-    Endpoint::delete("/v1/certificate", Role::Admin, "Remove the installed certificate");
+    Endpoint::delete("/v1/certificate", Role::Admin, "Remove the installed certificate").dangerous(&[
+        Danger::disruptive("Browsers will warn, and scripts that verify the certificate will fail."),
+    ]);

@@ -1,5 +1,6 @@
 //! The CHAP account that iSCSI initiators log in with.
 
+use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -24,6 +25,8 @@ impl std::fmt::Debug for SetChap {
 }
 
 pub const SET_CHAP: Endpoint<(), Empty, SetChap, Empty> =
-    Endpoint::put("/v1/chap", Role::Admin, "Require CHAP for all iSCSI logins");
+    Endpoint::put("/v1/chap", Role::Admin, "Require CHAP for all iSCSI logins")
+        .dangerous(&[Danger::disruptive("Initiators without this secret can no longer log in.")]);
 pub const CLEAR_CHAP: Endpoint<(), Empty, Empty, Empty> =
-    Endpoint::delete("/v1/chap", Role::Admin, "Stop requiring CHAP for iSCSI logins");
+    Endpoint::delete("/v1/chap", Role::Admin, "Stop requiring CHAP for iSCSI logins")
+        .dangerous(&[Danger::disruptive("Initiators will need no secret to log in.")]);

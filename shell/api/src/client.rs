@@ -3,6 +3,7 @@
 //! and response sizes are limited.
 
 use crate::console::Console;
+use crate::danger::{Danger, Question, Risk};
 use crate::endpoint::{Empty, Endpoint, PathParams, Verb};
 use crate::error::{ApiError, ErrorKind};
 use crate::list::{self, List, ListQuery};
@@ -19,9 +20,11 @@ use hyper_util::rt::TokioIo;
 use rustls_pki_types::ServerName;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
@@ -38,12 +41,16 @@ const MAX_ANSWER_BYTES: usize = 64 << 20;
 const MAX_LINE_BYTES: usize = 4 << 20;
 
 /// A client for the API of one host.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Client {
     to: Target,
     is_dry_run: bool,
     show_progress: fn(&str),
+    confirm: Option<Confirm>,
 }
+
+/// A function that fails unless a dangerous request may be sent.
+pub type Confirm = Arc<dyn Fn(&Question) -> Result<(), ApiError> + Send + Sync>;
 
 #[derive(Clone, Debug)]
 enum Target {
@@ -82,7 +89,7 @@ fn internal(error: impl ToString) -> ApiError {
 
 impl Client {
     fn to(to: Target) -> Self {
-        Self { to, is_dry_run: false, show_progress: |_| {} }
+        Self { to, is_dry_run: false, show_progress: |_| {}, confirm: None }
     }
     /// Creates a client that connects to the Unix socket at `path`.
     pub fn unix(path: &Path) -> Self {
@@ -107,6 +114,11 @@ impl Client {
     /// Sets the receiver of the host's message whenever the client repeats an unfinished request.
     pub fn with_progress(self, show_progress: fn(&str)) -> Self {
         Self { show_progress, ..self }
+    }
+
+    /// Makes the client ask `confirm` before each dangerous request.
+    pub fn with_questions(self, confirm: Confirm) -> Self {
+        Self { confirm: Some(confirm), ..self }
     }
 
     /// Calls an endpoint that takes neither a query nor a body.
@@ -152,8 +164,43 @@ impl Client {
         query: &Q,
         body: &B,
     ) -> Result<A, ApiError> {
-        let bytes = self.exchange(Encoded::new(endpoint, &path.into(), query, body)?).await?;
+        let path: P = path.into();
+        let request = Encoded::new(endpoint, &path, query, body)?;
+        let risk = Risk {
+            dangers: endpoint.dangers.unwrap_or_default(),
+            template: endpoint.path,
+            names: path.parts(),
+            query: request.query.clone(),
+            body: serde_json::from_slice(&request.body).map_err(internal)?,
+        };
+        let bytes = self.confirm_and_exchange(request, risk).await?;
         serde_json::from_slice(&bytes).map_err(|e| not_understood(&e))
+    }
+
+    /// Asks the question of a dangerous request, and sends the request. The answer lists the accepted `losses`.
+    async fn confirm_and_exchange(&self, request: Encoded, risk: Risk) -> Result<Bytes, ApiError> {
+        let Some(confirm) = self.confirm.as_ref().filter(|_| !self.is_dry_run) else {
+            return self.exchange(request).await;
+        };
+        let parse = |bytes: Bytes| {
+            serde_json::from_slice::<serde_json::Map<String, Value>>(&bytes).map_err(|e| not_understood(&e))
+        };
+        let mut losses: Vec<String> = Vec::new();
+        if risk.dangers.contains(&Danger::LOSSES) {
+            let mut plan = parse(self.clone().dry_run().exchange(request.clone()).await?)?;
+            losses = serde_json::from_value(plan.remove("losses").unwrap_or_default())
+                .map_err(|e| not_understood(&e))?;
+        }
+        if let Some(question) = risk.question(&losses) {
+            confirm(&question)?;
+        }
+        let answer = self.exchange(request).await?;
+        if losses.is_empty() {
+            return Ok(answer);
+        }
+        let mut answer = parse(answer)?;
+        answer.insert("losses".into(), losses.into());
+        Ok(Value::Object(answer).to_string().into())
     }
 
     async fn exchange(&self, request: Encoded) -> Result<Bytes, ApiError> {

@@ -62,7 +62,8 @@ pub const TEST_CLUSTER: Endpoint<(), Empty, TestCluster, Task> = Endpoint::post(
     Role::Admin,
     "Test hosts, disks, links, migration, rollback and notifications",
 )
-.starts_task();
+.starts_task()
+.harmless();
 pub const CLUSTER_TEST: Endpoint<(), Empty, Empty, TestReport> = Endpoint::get(
     "/v1/cluster-test",
     "Get the results of the latest test; they have no rows if no recent task was a test",

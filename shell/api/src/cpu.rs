@@ -55,4 +55,5 @@ pub const UPDATE_CPU_BASELINES: Endpoint<(), Empty, Empty, Cpus> = Endpoint::pos
     "/v1/cpus/update",
     Role::Admin,
     "Set the CPU baselines to the best that all hosts can run now",
-);
+)
+.harmless();

@@ -1,5 +1,6 @@
 //! API types and endpoints for disks.
 
+use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::hosts::DeclareLost;
 use crate::list::{List, ListQuery};
@@ -121,21 +122,28 @@ pub const DISKS: Endpoint<(), ListQuery, Empty, List<Disk>> =
 pub const DISK: Endpoint<String, Empty, Empty, Disk> =
     Endpoint::get("/v1/disks/{disk}", "Get a disk by ID, ID prefix or path");
 pub const ADD_DISK: Endpoint<(), Empty, AddDisk, Disk> =
-    Endpoint::post("/v1/disks", Role::Admin, "Add a disk to the host that receives the request");
+    Endpoint::post("/v1/disks", Role::Admin, "Add a disk to the host that receives the request")
+        .dangerous(&[Danger::irreversible("All data on the disk is destroyed.").when("wipe")]);
 pub const LOSE_DISK: Endpoint<String, Empty, DeclareLost, Empty> = Endpoint::post(
     "/v1/disks/{disk}/lost",
     Role::Admin,
     "Declare a disk that is out of service permanently lost",
 )
-.dry_run();
+.dry_run()
+.dangerous(&[
+    Danger::irreversible("All copies on the disk are given up, even if the disk returns."),
+    Danger::irreversible("Acknowledged writes that have no other copy are lost.").when("accept_loss"),
+]);
 pub const EVACUATE_DISK: Endpoint<String, Empty, SetEvacuation, Disk> = Endpoint::put(
     "/v1/disks/{disk}/evacuation",
     Role::Admin,
     "Start or cancel moving all copies off a working disk",
 )
-.dry_run();
+.dry_run()
+.harmless();
 pub const REMOVE_DISK: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
     "/v1/disks/{disk}",
     Role::Admin,
     "Permanently remove a disk that is evacuated or out of service, and holds no copies",
-);
+)
+.dangerous(&[Danger::disruptive("The disk leaves the cluster. You can add it again as an empty disk.")]);

@@ -1,6 +1,7 @@
 //! Endpoint declarations. Each endpoint is declared once, with its request and response types. The server,
 //! the client and the OpenAPI document all derive from that declaration, so they cannot disagree.
 
+use crate::danger::Danger;
 use crate::tasks::Task;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -91,6 +92,9 @@ pub struct Endpoint<P, Q, B, A> {
     pub has_if_match: bool,
     /// True if the response contains a secret, which must not be stored for retries.
     pub returns_secret: bool,
+    /// The reasons for a client to ask before it sends a request. `None` means that the declaration has neither
+    /// `harmless` nor `dangerous`, which a test of the server rejects.
+    pub dangers: Option<&'static [Danger]>,
     /// Function that builds the `Location` header, the path of the new task, from the response. `None` if the
     /// endpoint does not start a task.
     pub location: Option<fn(&A) -> String>,
@@ -108,13 +112,14 @@ impl<P, Q, B, A> Endpoint<P, Q, B, A> {
             has_dry_run,
             has_if_match,
             returns_secret: false,
+            dangers: None,
             location,
             types,
         }
     }
     /// Declares a read-only endpoint, open to viewers.
     pub const fn get(path: &'static str, what: &'static str) -> Self {
-        Self::new(Verb::Get, path, Role::Viewer, what)
+        Self::new(Verb::Get, path, Role::Viewer, what).harmless()
     }
     pub(crate) const fn post(path: &'static str, role: Role, what: &'static str) -> Self {
         Self::new(Verb::Post, path, role, what)
@@ -127,6 +132,15 @@ impl<P, Q, B, A> Endpoint<P, Q, B, A> {
     }
     pub const fn delete(path: &'static str, role: Role, what: &'static str) -> Self {
         Self::new(Verb::Delete, path, role, what)
+    }
+    /// Declares that clients send the request without a question, because it destroys nothing or can be undone.
+    pub(crate) const fn harmless(self) -> Self {
+        self.dangerous(&[])
+    }
+    /// Declares when and how clients ask before they send the request.
+    pub(crate) const fn dangerous(mut self, dangers: &'static [Danger]) -> Self {
+        self.dangers = Some(dangers);
+        self
     }
     /// Sets the minimum required role.
     pub(crate) const fn require_role(mut self, role: Role) -> Self {

@@ -14,8 +14,8 @@ const MAX_LISTED_INITIATORS: usize = 5;
 pub const CONTENT_TYPE: &str = "application/problem+json";
 
 impl ApiError {
-    /// Returns the error for taking a volume from its sessions. `flag` is the option that overrides it.
-    pub fn in_use(volume: &str, sessions: &[Session], flag: &str) -> Self {
+    /// Returns the error for taking a volume from its sessions. `way_out` is the field or the command that overrides it.
+    pub fn in_use(volume: &str, sessions: &[Session], way_out: &str) -> Self {
         let one = |s: &Session| match s.initiator.as_str() {
             "" => format!("a client over {} through host {}", s.protocol, s.host),
             name => format!("{name} through host {}", s.host),
@@ -25,7 +25,8 @@ impl ApiError {
             who.push(format!("{more} more"));
         }
         Self::new(ErrorKind::Conflict, format!("volume {volume:?} is in use: {}", who.join(", ")))
-            .hint(format!("disconnect them first, or add {flag}"))
+            .hint(format!("disconnect them first, or use `{way_out}`"))
+            .code("volume-in-use")
     }
 }
 
@@ -105,6 +106,10 @@ impl ErrorKind {
         ErrorKind::Internal,
     ];
 
+    fn word(self) -> Box<str> {
+        serde_json::json!(self).as_str().unwrap_or_default().into()
+    }
+
     /// Returns the HTTP status code.
     pub const fn status(self) -> u16 {
         match self {
@@ -160,6 +165,8 @@ impl ErrorKind {
 pub struct ApiError {
     /// Error category.
     pub kind: ErrorKind,
+    /// The cause, such as `name-taken`. It is the name of the kind unless the cause has a code of its own.
+    pub code: Box<str>,
     /// A one-line description of the error.
     pub message: String,
     /// A one-line suggestion for resolving the error.
@@ -185,7 +192,10 @@ struct Written {
     status: u16,
     /// Error category.
     kind: ErrorKind,
-    /// A one-line description of the error.
+    /// The cause, such as `name-taken`. It equals `kind` unless the cause has a code of its own.
+    #[serde(default)]
+    code: Option<Box<str>>,
+    /// A one-line description of the error. Here and in the hint, a field of the request stands in backticks.
     detail: String,
     /// A one-line suggestion for resolving the error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -200,23 +210,27 @@ struct Written {
 
 impl From<ApiError> for Written {
     fn from(error: ApiError) -> Self {
-        let ApiError { kind, message: detail, hint, field, see } = error;
-        let word = serde_json::to_value(kind).ok();
-        let word = word.as_ref().and_then(|word| word.as_str()).unwrap_or_default();
-        let (page, title) = (format!("/docs/errors/{word}"), kind.title().to_owned());
-        Self { page, title, status: kind.status(), kind, detail, hint, field, see }
+        let ApiError { kind, code, message: detail, hint, field, see } = error;
+        let (page, title) = (format!("/docs/errors/{}", kind.word()), kind.title().to_owned());
+        Self { page, title, status: kind.status(), kind, code: Some(code), detail, hint, field, see }
     }
 }
 
 impl From<Written> for ApiError {
-    fn from(Written { kind, detail: message, hint, field, see, .. }: Written) -> Self {
-        Self { kind, message, hint, field, see }
+    fn from(Written { kind, code, detail: message, hint, field, see, .. }: Written) -> Self {
+        Self { kind, code: code.unwrap_or_else(|| kind.word()), message, hint, field, see }
     }
 }
 
 impl ApiError {
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into(), hint: None, field: None, see: None }
+        Self { kind, code: kind.word(), message: message.into(), hint: None, field: None, see: None }
+    }
+    /// Sets a code that is more exact than the kind.
+    #[must_use]
+    pub fn code(mut self, code: &str) -> Self {
+        self.code = code.into();
+        self
     }
     /// Adds a suggestion for resolving the error.
     #[must_use]

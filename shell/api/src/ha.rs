@@ -45,7 +45,7 @@ pub struct ChangeHa {
 }
 
 pub const CHANGE_HA: Endpoint<(), Empty, ChangeHa, HaStatus> =
-    Endpoint::patch("/v1/ha", Role::Admin, "Set the takeover time");
+    Endpoint::patch("/v1/ha", Role::Admin, "Set the takeover time").harmless();
 pub const HA: Endpoint<(), Empty, Empty, HaStatus> =
     Endpoint::get("/v1/ha", "Check whether all virtual machines could restart after a host failure");
 pub const WHAT_IF: Endpoint<String, Empty, Empty, HostLoss> = Endpoint::get(
@@ -54,4 +54,5 @@ pub const WHAT_IF: Endpoint<String, Empty, Empty, HostLoss> = Endpoint::get(
 );
 pub const DISARM: Endpoint<(), Empty, Disarm, HaStatus> =
     Endpoint::put("/v1/ha/disarmed", Role::Operator, "Disarm high availability for a while, or arm it again")
-        .dry_run();
+        .dry_run()
+        .harmless();

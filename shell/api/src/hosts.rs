@@ -1,5 +1,6 @@
 //! API types and endpoints for hosts, the members of the cluster.
 
+use crate::danger::Danger;
 use crate::disks::Disk;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
@@ -137,6 +138,13 @@ pub struct DeclareLost {
     pub accept_loss: bool,
 }
 
+/// The result of declaring a host lost.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct HostLoss {
+    /// Sentences on the copies that no other host can rebuild.
+    pub losses: Vec<String>,
+}
+
 /// A change of a host's settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -179,35 +187,50 @@ pub const EXPEL_HOST: Endpoint<String, Empty, DeclareLost, Expulsion> = Endpoint
     Role::Admin,
     "Expel a compromised host, and revoke all tokens but those of viewers",
 )
-.dry_run();
+.dry_run()
+.dangerous(&[
+    Danger::irreversible("Host {host} is expelled permanently, and its copies are given up."),
+    Danger::irreversible("Acknowledged writes that have no other copy are lost.").when("accept_loss"),
+]);
 pub const RENAME_HOST: Endpoint<String, Empty, RenameHost, Empty> =
-    Endpoint::put("/v1/hosts/{host}/name", Role::Admin, "Rename a host, which may be down");
+    Endpoint::put("/v1/hosts/{host}/name", Role::Admin, "Rename a host, which may be down").harmless();
 pub const CHANGE_HOST: Endpoint<String, Empty, ChangeHost, Empty> =
-    Endpoint::patch("/v1/hosts/{host}", Role::Admin, "Set a host's failure domain");
+    Endpoint::patch("/v1/hosts/{host}", Role::Admin, "Set a host's failure domain").harmless();
 pub const HOSTS: Endpoint<(), ListQuery, Empty, List<Host>> =
     Endpoint::get("/v1/hosts", "List hosts, sorted by ID");
 pub const HOST: Endpoint<String, Empty, Empty, HostDetail> =
     Endpoint::get("/v1/hosts/{host}", "Get a host by ID or name, with its disks and sessions");
 pub const STOP_HOST: Endpoint<String, Empty, Empty, Empty> =
-    Endpoint::post("/v1/hosts/{host}/stop", Role::Admin, "Hand over a host's segments, then stop its daemon");
+    Endpoint::post("/v1/hosts/{host}/stop", Role::Admin, "Hand over a host's segments, then stop its daemon")
+        .dangerous(&[Danger::disruptive(
+            "The daemon of host {host} stops. You can start it again only on that host.",
+        )]);
 pub const CONFIRM_OFF: Endpoint<String, Empty, Empty, Empty> = Endpoint::post(
     "/v1/hosts/{host}/confirm-off",
     Role::Admin,
     "Confirm that a host is powered off, so that its virtual machines may start elsewhere",
-);
+)
+.dangerous(&[Danger::irreversible("If host {host} still runs, its VMs may be on the network twice.")]);
 pub const END_QUARANTINE: Endpoint<String, Empty, Empty, Empty> = Endpoint::post(
     "/v1/hosts/{host}/end-quarantine",
     Role::Operator,
     "End the quarantine of a host that was reset repeatedly",
-);
-pub const LOSE_HOST: Endpoint<String, Empty, DeclareLost, Empty> = Endpoint::post(
+)
+.harmless();
+pub const LOSE_HOST: Endpoint<String, Empty, DeclareLost, HostLoss> = Endpoint::post(
     "/v1/hosts/{host}/lost",
     Role::Admin,
     "Declare a host that is down permanently lost, with its disks",
 )
-.dry_run();
+.dry_run()
+.dangerous(&[
+    Danger::irreversible("All copies on host {host} are given up, even if the host returns."),
+    Danger::irreversible("Acknowledged writes that have no other copy are lost.").when("accept_loss"),
+    Danger::LOSSES,
+]);
 pub const REMOVE_HOST: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
     "/v1/hosts/{host}",
     Role::Admin,
     "Permanently remove a host that is down and holds no copies",
-);
+)
+.dangerous(&[Danger::disruptive("Host {host} leaves the cluster. It can join again as a new member.")]);

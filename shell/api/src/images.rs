@@ -1,6 +1,7 @@
 //! Disk images from which VMs are created.
 
 use crate::bin::Deleted;
+use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
 use crate::tasks::Task;
@@ -58,10 +59,13 @@ pub fn is_url(source: &str) -> bool {
 pub const IMAGES: Endpoint<(), ListQuery, Empty, List<Image>> =
     Endpoint::get("/v1/images", "List images, sorted by name");
 pub const ADD_IMAGE: Endpoint<(), Empty, AddImage, Task> =
-    Endpoint::post("/v1/images", Role::Admin, "Create an image from a file or URL").starts_task();
+    Endpoint::post("/v1/images", Role::Admin, "Create an image from a file or URL").starts_task().harmless();
 pub const DELETE_IMAGE: Endpoint<String, Empty, Empty, Deleted> = Endpoint::delete(
     "/v1/images/{image}",
     Role::Admin,
     "Delete an image; virtual machines created from it are not affected",
 )
-.dry_run();
+.dry_run()
+.dangerous(&[Danger::irreversible(
+    "Image {image} is deleted permanently. VMs that were created from it are not affected.",
+)]);

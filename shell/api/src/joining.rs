@@ -130,6 +130,7 @@ pub struct JoinReport {
 
 pub const CREATE_TOKEN: Endpoint<(), Empty, Empty, Token> =
     Endpoint::post("/v1/join-tokens", Role::Admin, "Create a single-use join token, valid for one day")
-        .returns_secret();
+        .returns_secret()
+        .harmless();
 pub const JOIN: Endpoint<(), Empty, JoinRequest, JoinAnswer> =
-    Endpoint::post("/v1/join", Role::Admin, "Join the cluster with a join token").without_token();
+    Endpoint::post("/v1/join", Role::Admin, "Join the cluster with a join token").without_token().harmless();

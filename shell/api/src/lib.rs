@@ -21,6 +21,7 @@ pub mod cluster;
 pub mod cluster_test;
 pub mod console;
 pub mod cpu;
+pub mod danger;
 pub mod diagnosis;
 pub mod disks;
 pub mod endpoint;

@@ -49,5 +49,6 @@ pub const CREATE_LOGIN_LINK: Endpoint<(), Empty, CreateLoginLink, LoginLink> = E
     Role::Viewer,
     "Create a single-use login link for the web console, valid for five minutes",
 )
-.returns_secret();
+.returns_secret()
+.harmless();
 pub const ME: Endpoint<(), Empty, Empty, Me> = Endpoint::get("/v1/me", "Get the caller's name and role");

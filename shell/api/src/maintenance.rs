@@ -52,4 +52,5 @@ pub const MAINTAIN: Endpoint<String, Empty, SetMaintenance, Maintenance> = Endpo
     Role::Operator,
     "Start or end maintenance, which evacuates the host's virtual machines",
 )
-.dry_run();
+.dry_run()
+.harmless();

@@ -1,5 +1,6 @@
 //! Networks for VMs.
 
+use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
 use schemars::JsonSchema;
@@ -74,10 +75,13 @@ pub const NETWORKS: Endpoint<(), ListQuery, Empty, List<Network>> =
 pub const NETWORK: Endpoint<String, Empty, Empty, Network> =
     Endpoint::get("/v1/networks/{network}", "Get a network");
 pub const ADD_NETWORK: Endpoint<(), Empty, AddNetwork, Network> =
-    Endpoint::post("/v1/networks", Role::Admin, "Add a network").dry_run();
+    Endpoint::post("/v1/networks", Role::Admin, "Add a network").dry_run().harmless();
 pub const DELETE_NETWORK: Endpoint<String, Empty, Empty, Empty> = Endpoint::delete(
     "/v1/networks/{network}",
     Role::Admin,
     "Delete an unused network and the bridges created for it",
 )
-.dry_run();
+.dry_run()
+.dangerous(&[Danger::disruptive(
+    "Network {network} is deleted, with the bridges that Holdfast created for it.",
+)]);

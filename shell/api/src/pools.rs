@@ -1,5 +1,6 @@
 //! Pools: groups of disks on which volumes are placed.
 
+use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
 use crate::rebalancing::BalanceState;
@@ -52,12 +53,14 @@ pub struct SetReclaim {
 pub const POOLS: Endpoint<(), ListQuery, Empty, List<Pool>> =
     Endpoint::get("/v1/pools", "List pools, sorted by name");
 pub const CREATE_POOL: Endpoint<(), Empty, CreatePool, Pool> =
-    Endpoint::post("/v1/pools", Role::Admin, "Create a pool without disks").dry_run();
+    Endpoint::post("/v1/pools", Role::Admin, "Create a pool without disks").dry_run().harmless();
 pub const DELETE_POOL: Endpoint<String, Empty, Empty, Empty> =
     Endpoint::delete("/v1/pools/{pool}", Role::Admin, "Delete a pool that has no disks and no volumes")
-        .dry_run();
+        .dry_run()
+        .dangerous(&[Danger::disruptive("Pool {pool} is deleted with its settings.")]);
 pub const SET_RECLAIM: Endpoint<String, Empty, SetReclaim, Pool> = Endpoint::put(
     "/v1/pools/{pool}/reclaim",
     Role::Admin,
     "Allow or forbid deleting the bin and older scheduled snapshots when a disk is short of space",
-);
+)
+.harmless();

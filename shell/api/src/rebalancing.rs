@@ -86,4 +86,5 @@ pub const SET_REBALANCING: Endpoint<String, Empty, SetRebalancing, Rebalancing> 
     Role::Operator,
     "Pause or resume the rebalancing of a pool",
 )
-.dry_run();
+.dry_run()
+.harmless();

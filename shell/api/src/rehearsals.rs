@@ -69,7 +69,8 @@ pub const REHEARSE: Endpoint<(String, String), Empty, Rehearse, Task> = Endpoint
     Role::Operator,
     "Boot a temporary copy of a virtual machine from its last backup; the result of the task is a Rehearsal",
 )
-.starts_task();
+.starts_task()
+.harmless();
 pub const REHEARSAL_SCREEN: Endpoint<(String, String), Empty, Empty, RehearsalScreen> =
     Endpoint::get("/v1/backups/{name}/rehearsals/{target}/screen", "Get the screen of the last rehearsal")
         .require_role(Role::Operator);

@@ -1,5 +1,6 @@
 //! API types and endpoints for the restore of a whole site from a backup target.
 
+use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::snapshots::SubjectType;
 use crate::tasks::Task;
@@ -156,21 +157,25 @@ pub const DESCRIBE_SITE: Endpoint<String, Empty, Empty, Task> = Endpoint::post(
     Role::Operator,
     "Store the cluster's current description in a target",
 )
-.starts_task();
+.starts_task()
+.harmless();
 pub const PLAN_SITE_RESTORE: Endpoint<String, Empty, RestoreSite, SitePlan> = Endpoint::post(
     "/v1/backup-targets/{target}/plan-restore",
     Role::Admin,
     "Show what the restore of a whole site would do, and everything that it lacks",
-);
+)
+.harmless();
 pub const RESTORE_SITE: Endpoint<String, Empty, RestoreSite, Task> = Endpoint::post(
     "/v1/backup-targets/{target}/restore",
     Role::Admin,
     "Restore a whole site, or continue that; the result of the task is a SiteReport",
 )
-.starts_task();
+.starts_task()
+.harmless();
 pub const ADOPT_BACKUPS: Endpoint<String, Empty, AdoptBackups, Adoption> = Endpoint::post(
     "/v1/backup-targets/{target}/adopt",
     Role::Admin,
     "Take over the backups and the policies of this cluster's predecessor",
 )
-.dry_run();
+.dry_run()
+.dangerous(&[Danger::LOSSES]);

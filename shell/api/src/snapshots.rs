@@ -2,6 +2,7 @@
 
 use crate::bin::Deleted;
 use crate::cluster::ObjectType;
+use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::tasks::Task;
 use crate::volumes::Volume;
@@ -199,28 +200,34 @@ macro_rules! endpoints {
                 concat!($path, "/snapshots"),
                 Role::Operator,
                 concat!("Take a snapshot of a ", $noun),
-            ),
+            )
+            .harmless(),
             delete: Endpoint::delete(
                 concat!($path, "/snapshots/{snapshot}"),
                 Role::Admin,
                 concat!("Delete a snapshot of a ", $noun, "; its clones stay"),
-            ),
+            )
+            .dangerous(&[Danger::disruptive("The schedule takes no more snapshots. Existing ones stay.")])
+            .dangerous(&[Danger::irreversible("Snapshot {snapshot} is deleted permanently.")]),
             rollback: Endpoint::post(
                 concat!($path, "/snapshots/{snapshot}/rollback"),
                 Role::Admin,
                 concat!("Return a ", $noun, " to a snapshot"),
             )
+            .dangerous(&[Danger::disruptive("The data returns to the state of snapshot {snapshot}.")])
             .starts_task(),
             schedule: Endpoint::put(
                 concat!($path, "/snapshot-schedule"),
                 Role::Admin,
                 concat!("Take snapshots of a ", $noun, " regularly"),
-            ),
+            )
+            .harmless(),
             unschedule: Endpoint::delete(
                 concat!($path, "/snapshot-schedule"),
                 Role::Admin,
                 concat!("End the scheduled snapshots of a ", $noun, "; existing ones stay"),
-            ),
+            )
+            .dangerous(&[Danger::disruptive("The schedule takes no more snapshots. Existing ones stay.")]),
         }
     };
 }
@@ -228,19 +235,22 @@ macro_rules! endpoints {
 static OF_VOLUME: Endpoints = endpoints!("/v1/volumes/{volume}", "volume");
 static OF_VM: Endpoints = endpoints!("/v1/vms/{vm}", "virtual machine");
 pub const CLONE_VOLUME: Endpoint<String, Empty, CreateClone, Volume> =
-    Endpoint::post("/v1/volumes/{volume}/clone", Role::Admin, "Clone a volume or one of its snapshots");
+    Endpoint::post("/v1/volumes/{volume}/clone", Role::Admin, "Clone a volume or one of its snapshots")
+        .harmless();
 pub const FLATTEN_VOLUME: Endpoint<String, Empty, Empty, Task> = Endpoint::post(
     "/v1/volumes/{volume}/flatten",
     Role::Admin,
     "Copy the blocks that a clone inherits, so that it no longer needs its origin; the clone may be in use",
 )
-.starts_task();
+.starts_task()
+.harmless();
 pub const CLONE_VM: Endpoint<String, Empty, CreateClone, Task> = Endpoint::post(
     "/v1/vms/{vm}/clone",
     Role::Admin,
     "Clone a virtual machine; the clone is stopped, and has new MAC addresses and a new UUID",
 )
-.starts_task();
+.starts_task()
+.harmless();
 
 impl SubjectType {
     /// Returns the object of this type that has the name.

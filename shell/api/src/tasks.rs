@@ -71,4 +71,5 @@ pub const CANCEL_TASK: Endpoint<u64, Empty, Empty, Task> = Endpoint::delete(
     "/v1/tasks/{task}",
     Role::Operator,
     "Cancel a task and discard its unfinished result; only an admin may cancel an admin's task",
-);
+)
+.harmless();

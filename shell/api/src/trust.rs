@@ -1,5 +1,6 @@
 //! The cluster's authority and host keys, and their replacement after a break-in.
 
+use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -124,4 +125,5 @@ pub const RESET_TRUST: Endpoint<(), Empty, ResetTrust, TrustReport> = Endpoint::
     Role::Admin,
     "Replace all keys and end all tokens, on a host's socket only",
 )
-.dry_run();
+.dry_run()
+.dangerous(&[Danger::irreversible("The old keys and tokens never work again.")]);

@@ -2,6 +2,7 @@
 //! at the next start.
 
 use crate::bin::Deleted;
+use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::vms::{CreateInterface, DiskBus, InterfaceModel, Vm, VmSettingsPatch};
 use holdfast_network::Allowance;
@@ -93,38 +94,47 @@ pub struct VmAfterDetach {
 }
 
 pub const CHANGE_VM: Endpoint<String, Empty, ChangeVm, Vm> =
-    Endpoint::patch("/v1/vms/{vm}", Role::Admin, "Change a virtual machine's settings").dry_run().if_match();
+    Endpoint::patch("/v1/vms/{vm}", Role::Admin, "Change a virtual machine's settings")
+        .dry_run()
+        .if_match()
+        .harmless();
 pub const ADD_VM_DISK: Endpoint<String, Empty, AddVmDisk, Vm> = Endpoint::post(
     "/v1/vms/{vm}/disks",
     Role::Admin,
     "Attach a disk to a running or stopped virtual machine",
 )
-.dry_run();
+.dry_run()
+.harmless();
 pub const CHANGE_VM_DISK: Endpoint<(String, String), Empty, ChangeVmDisk, Vm> = Endpoint::patch(
     "/v1/vms/{vm}/disks/{volume}",
     Role::Admin,
     "Change a disk's bus or boot order for the next start",
 )
-.dry_run();
+.dry_run()
+.harmless();
 pub const REMOVE_VM_DISK: Endpoint<(String, String), RemoveVmDisk, Empty, VmAfterDetach> = Endpoint::delete(
     "/v1/vms/{vm}/disks/{volume}",
     Role::Admin,
     "Detach a disk, identified by its volume, once the guest releases it",
-);
+)
+.dangerous(&[Danger::disruptive("The guest of {vm} loses access to disk {volume}.")]);
 pub const ADD_VM_INTERFACE: Endpoint<String, Empty, CreateInterface, Vm> = Endpoint::post(
     "/v1/vms/{vm}/interfaces",
     Role::Admin,
     "Attach a network interface to a running or stopped virtual machine",
 )
-.dry_run();
+.dry_run()
+.harmless();
 pub const CHANGE_VM_INTERFACE: Endpoint<(String, String), Empty, ChangeInterface, Vm> = Endpoint::patch(
     "/v1/vms/{vm}/interfaces/{mac}",
     Role::Admin,
     "Change an interface's network, link, rate limit, filter or model",
 )
-.dry_run();
+.dry_run()
+.harmless();
 pub const REMOVE_VM_INTERFACE: Endpoint<(String, String), Empty, Empty, Vm> = Endpoint::delete(
     "/v1/vms/{vm}/interfaces/{mac}",
     Role::Admin,
     "Detach an interface, identified by its MAC address, once the guest releases it",
-);
+)
+.dangerous(&[Danger::disruptive("The guest of {vm} loses the interface {mac}.")]);

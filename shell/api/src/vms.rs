@@ -1,6 +1,7 @@
 //! API types and endpoints for VMs, including their consoles.
 
 use crate::bin::Deleted;
+use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
 use crate::tasks::Task;
@@ -346,36 +347,48 @@ pub const VMS: Endpoint<(), ListQuery, Empty, List<Vm>> =
     Endpoint::get("/v1/vms", "List virtual machines, sorted by name");
 pub const VM: Endpoint<String, Empty, Empty, Vm> = Endpoint::get("/v1/vms/{vm}", "Get a virtual machine");
 pub const CREATE_VM: Endpoint<(), Empty, CreateVm, Task> =
-    Endpoint::post("/v1/vms", Role::Admin, "Create a virtual machine").dry_run().starts_task();
+    Endpoint::post("/v1/vms", Role::Admin, "Create a virtual machine").dry_run().starts_task().harmless();
 pub const DELETE_VM: Endpoint<String, DeleteVm, Empty, Deleted> = Endpoint::delete(
     "/v1/vms/{vm}",
     Role::Admin,
     "Move a virtual machine and its disks to the bin, or delete them",
 )
-.if_match();
+.if_match()
+.dangerous(&[
+    Danger::disruptive("If {vm} runs, it stops as in a power cut.").when("force"),
+    Danger::irreversible("Virtual machine {vm} and its own disks are deleted permanently.").when("now"),
+]);
 pub const START: Endpoint<String, Empty, Empty, Vm> =
-    Endpoint::post("/v1/vms/{vm}/start", Role::Operator, "Start a virtual machine").dry_run();
+    Endpoint::post("/v1/vms/{vm}/start", Role::Operator, "Start a virtual machine").dry_run().harmless();
 pub const SHUTDOWN: Endpoint<String, Empty, Empty, Vm> =
-    Endpoint::post("/v1/vms/{vm}/shutdown", Role::Operator, "Ask the guest to shut down").dry_run();
+    Endpoint::post("/v1/vms/{vm}/shutdown", Role::Operator, "Ask the guest to shut down")
+        .dry_run()
+        .harmless();
 pub const STOP: Endpoint<String, Empty, Empty, Vm> = Endpoint::post(
     "/v1/vms/{vm}/stop",
     Role::Operator,
     "Stop a virtual machine immediately, like a power cut",
 )
-.dry_run();
+.dry_run()
+.dangerous(&[Danger::disruptive(
+    "Virtual machine {vm} stops as in a power cut, and its guest loses unsaved data.",
+)]);
 pub const RESET: Endpoint<String, Empty, Empty, Vm> = Endpoint::post(
     "/v1/vms/{vm}/reset",
     Role::Operator,
     "Reset a virtual machine immediately, like the reset button",
-);
+)
+.dangerous(&[Danger::disruptive("Virtual machine {vm} is reset at once, and its guest loses unsaved data.")]);
 pub const MIGRATE_VM: Endpoint<String, Empty, MigrateVm, Task> =
     Endpoint::post("/v1/vms/{vm}/migrate", Role::Operator, "Live-migrate a virtual machine to another host")
         .dry_run()
-        .starts_task();
+        .starts_task()
+        .harmless();
 pub const FREEZE_VM: Endpoint<String, Empty, FreezeVm, Frozen> =
-    Endpoint::post("/v1/vms/{vm}/freeze", Role::Operator, "Flush and freeze the guest's file systems");
+    Endpoint::post("/v1/vms/{vm}/freeze", Role::Operator, "Flush and freeze the guest's file systems")
+        .harmless();
 pub const THAW_VM: Endpoint<String, Empty, Empty, Frozen> =
-    Endpoint::post("/v1/vms/{vm}/thaw", Role::Operator, "Thaw the guest's file systems");
+    Endpoint::post("/v1/vms/{vm}/thaw", Role::Operator, "Thaw the guest's file systems").harmless();
 pub const VM_CONSOLE: Endpoint<String, Empty, Empty, Empty> =
     Endpoint::get("/v1/vms/{vm}/console", "Connect to a virtual machine's serial console")
         .require_role(Role::Operator);

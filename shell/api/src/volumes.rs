@@ -2,6 +2,7 @@
 
 use crate::bin::Deleted;
 use crate::cluster::Health;
+use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
 use crate::tasks::Task;
@@ -204,39 +205,56 @@ pub const VOLUME: Endpoint<String, Empty, Empty, VolumeDetail> = Endpoint::get(
     "Get a volume with its segments, owners, epochs, copies, sessions and resync progress",
 );
 pub const CREATE_VOLUME: Endpoint<(), Empty, CreateVolume, Volume> =
-    Endpoint::post("/v1/volumes", Role::Admin, "Create a volume").dry_run();
+    Endpoint::post("/v1/volumes", Role::Admin, "Create a volume").dry_run().harmless();
 pub const RESIZE_VOLUME: Endpoint<String, Empty, ResizeVolume, Volume> =
-    Endpoint::post("/v1/volumes/{volume}/resize", Role::Admin, "Change a volume's size").dry_run().if_match();
+    Endpoint::post("/v1/volumes/{volume}/resize", Role::Admin, "Change a volume's size")
+        .dry_run()
+        .if_match()
+        .harmless();
 pub const DELETE_VOLUME: Endpoint<String, DeleteVolume, Empty, Deleted> = Endpoint::delete(
     "/v1/volumes/{volume}",
     Role::Admin,
     "Move a volume to the bin, or delete it permanently",
 )
 .dry_run()
-.if_match();
+.if_match()
+.dangerous(&[
+    Danger::disruptive("The clients of volume {volume} are disconnected.").when("disconnect"),
+    Danger::irreversible("Volume {volume} is deleted permanently, with all its data.").when("now"),
+]);
 pub const SALVAGE_VOLUME: Endpoint<String, Empty, Empty, Empty> = Endpoint::post(
     "/v1/volumes/{volume}/salvage",
     Role::Admin,
     "Resume segments that have too few in-sync copies; acknowledged writes may be lost",
 )
-.dry_run();
+.dry_run()
+.dangerous(&[Danger::irreversible("Salvaging volume {volume} may lose acknowledged writes.")]);
 pub const SET_VOLUME_COPIES: Endpoint<String, Empty, SetCopies, ChangedCopies> =
-    Endpoint::put("/v1/volumes/{volume}/copies", Role::Admin, "Change a volume's number of copies").dry_run();
+    Endpoint::put("/v1/volumes/{volume}/copies", Role::Admin, "Change a volume's number of copies")
+        .dry_run()
+        .dangerous(&[
+            Danger::irreversible("The surplus copies of volume {volume} are deleted.").when("lower")
+        ]);
 pub const SET_VM_COPIES: Endpoint<String, Empty, SetCopies, ChangedCopies> = Endpoint::put(
     "/v1/vms/{vm}/copies",
     Role::Admin,
     "Change the number of copies of a virtual machine's disks",
 )
-.dry_run();
+.dry_run()
+.dangerous(&[Danger::irreversible("The surplus copies of the disks of {vm} are deleted.").when("lower")]);
 pub const RESOLVE_VOLUME: Endpoint<String, Empty, ResolveVolume, Empty> = Endpoint::post(
     "/v1/volumes/{volume}/resolve",
     Role::Admin,
     "Keep one host's copy of each segment whose copies differ, and rebuild the others from it",
 )
-.dry_run();
+.dry_run()
+.dangerous(&[Danger::irreversible(
+    "Where the copies of volume {volume} differ, all but those on the chosen host are discarded.",
+)]);
 pub const CHECK_VOLUME: Endpoint<String, Empty, Empty, Task> = Endpoint::post(
     "/v1/volumes/{volume}/check",
     Role::Operator,
     "Compare all copies of a volume; the result of the task is a CheckReport",
 )
-.starts_task();
+.starts_task()
+.harmless();

@@ -2,6 +2,7 @@
 
 use crate::routes::Routes;
 use holdfast_api::ApiError;
+use holdfast_api::danger::Danger;
 use holdfast_api::endpoint::{Endpoint, PathParams, Role, Verb};
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
@@ -17,6 +18,7 @@ pub(crate) struct Operation {
     pub(crate) has_dry_run: bool,
     pub(crate) has_if_match: bool,
     pub(crate) returns_secret: bool,
+    dangers: Option<&'static [Danger]>,
     begins_task: bool,
     has_numeric_params: bool,
     kind: ResponseKind,
@@ -43,6 +45,7 @@ impl Operation {
             has_dry_run: endpoint.has_dry_run,
             has_if_match: endpoint.has_if_match,
             returns_secret: endpoint.returns_secret,
+            dangers: endpoint.dangers,
             begins_task: endpoint.location.is_some(),
             has_numeric_params: P::IS_NUMBER,
             kind: ResponseKind::Answer,
@@ -150,6 +153,7 @@ impl Operation {
             "operationId": self.id(),
             "summary": self.summary,
             "description": role,
+            "x-dangers": self.dangers,
             "parameters": self.parameters(&query),
             "responses": {
                 status: {"description": what, "content": content},
@@ -250,6 +254,28 @@ mod tests {
         match std::env::var_os("HOLDFAST_UPDATE") {
             Some(_) => std::fs::write(&path, [before, HEAD, &role_table(), after].concat()).unwrap(),
             None => assert_eq!(committed, role_table(), "run this test with HOLDFAST_UPDATE=1"),
+        }
+    }
+
+    #[test]
+    fn every_route_declares_its_dangers_in_terms_of_its_own_request() {
+        let mut generator = SchemaSettings::default().with(|it| it.inline_subschemas = true).into_generator();
+        for route in crate::handlers::routes().operations {
+            let id = route.id();
+            for danger in route.dangers.unwrap_or_else(|| panic!("{id} needs harmless() or dangerous()")) {
+                let [query, body, answer] = (route.schemas)(&mut generator);
+                let has = |schema: &Value, field: &str| schema["properties"].get(field).is_some();
+                let written = json!(danger);
+                if let Some(field) = written["field"].as_str() {
+                    assert!(has(&query, field) || has(&body, field), "{id} has no field {field}");
+                }
+                if *danger == Danger::LOSSES {
+                    assert!(route.has_dry_run && has(&answer, "losses"), "{id} has no dry run with losses");
+                }
+                for name in written["warning"].as_str().unwrap().split(['{', '}']).skip(1).step_by(2) {
+                    assert!(route.path.contains(&format!("{{{name}}}")), "{id} has no parameter {name}");
+                }
+            }
         }
     }
 

@@ -208,6 +208,7 @@ pub fn forwarded_command() -> Command {
     Command::new("holdfast")
         .args([dir.value_parser(value_parser!(PathBuf)).env("HOLDFAST_DIR"), host, token_file])
         .arg(Arg::new("json").long("json").action(ArgAction::SetTrue).global(true).hide(true))
+        .arg(global(("yes", "yes")).short('y').action(ArgAction::SetTrue))
         .subcommand_required(true)
         .subcommands(forwarded_subcommands())
 }

@@ -3,7 +3,6 @@
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::output;
-use crate::volume::confirm;
 use clap::Args;
 use holdfast_api::hosts::{DeclareLost, EXPEL_HOST, Expulsion};
 
@@ -12,9 +11,6 @@ use holdfast_api::hosts::{DeclareLost, EXPEL_HOST, Expulsion};
 pub struct Expel {
     /// Host ID or name
     name: String,
-    /// Do not ask for confirmation
-    #[arg(long)]
-    yes: bool,
     /// Proceed even if this host may hold the only copy of acknowledged writes
     #[arg(long)]
     accept_loss: bool,
@@ -26,18 +22,12 @@ pub struct Expel {
 impl Expel {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let request = DeclareLost { accept_loss: self.accept_loss };
-        let send = |dry_run| context.dry_run(dry_run).send(&EXPEL_HOST, &self.name, &request);
-        if self.dry_run || !self.yes {
-            let plan = send(true)?;
+        let plan = context.dry_run(true).send(&EXPEL_HOST, &self.name, &request)?;
+        if self.dry_run {
             let said = format!("Host {} would be expelled permanently.\n{}", plan.name, effects(&plan));
-            if self.dry_run {
-                return output::done(context.json(), &plan, &format!("{said}Nothing was changed."));
-            }
-            if !confirm(&plan.name, &format!("{said}This cannot be undone."))? {
-                return Err(Failure::NotConfirmed);
-            }
+            return output::done(context.json(), &plan, &format!("{said}Nothing was changed."));
         }
-        let done = send(false)?;
+        let done = context.about(&plan.name, &effects(&plan)).send(&EXPEL_HOST, &self.name, &request)?;
         let said = format!("Host {} is expelled.\n{}\n{}", done.name, effects(&done), next_steps(&done));
         output::done(context.json(), &done, &said)
     }

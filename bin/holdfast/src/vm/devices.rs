@@ -29,9 +29,6 @@ pub struct Set {
     /// Number of copies of each disk, on separate hosts; see `holdfast volume set`
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
     copies: Option<u8>,
-    /// Lower the number of copies without the confirmation prompt; required without a terminal
-    #[arg(long, short, requires = "copies")]
-    yes: bool,
 }
 
 impl Set {
@@ -45,7 +42,7 @@ impl Set {
         let vm = (request != ChangeVm::default())
             .then(|| context.send(&CHANGE_VM, &name, &request))
             .transpose()?;
-        let set = |copies| volume::set_copies(context, SubjectType::Vm, &name, copies, self.yes);
+        let set = |copies| volume::set_copies(context, SubjectType::Vm, &name, copies);
         match (vm, self.copies.map(set).transpose()?.zip(self.copies)) {
             (Some(vm), _) => show(context, &vm),
             (None, Some((changed, copies))) => {
@@ -123,9 +120,6 @@ Unmount the disk in the guest first. The volume is kept unless you pass --delete
         /// Also delete the volume; it stays in the bin for up to 7 days
         #[arg(long)]
         delete: bool,
-        /// Skip the confirmation prompt; required without a terminal
-        #[arg(long, short, requires = "delete")]
-        yes: bool,
     },
 }
 
@@ -143,11 +137,7 @@ impl Disk {
                     &context.send(&CHANGE_VM_DISK, (String::from(&name), String::from(&volume)), &request)?,
                 )
             }
-            Disk::Rm { name, volume, delete, yes } => {
-                if delete {
-                    let what = format!("This deletes volume {volume} and all its data.");
-                    crate::volume::require_confirmation(yes, &volume, &what)?;
-                }
+            Disk::Rm { name, volume, delete } => {
                 let volume = &volume;
                 let done = context.query(
                     &REMOVE_VM_DISK,

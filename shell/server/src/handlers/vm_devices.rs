@@ -180,7 +180,7 @@ impl Context {
         };
         // Other clients lose their write access to the volume.
         if let Some(volume) = known.filter(|_| !request.force) {
-            self.check_unused(volume, "--force").await?;
+            self.check_unused(volume, "force").await?;
         }
         let first =
             self.find_vm(&map, name)?.spec.disks.first().and_then(|disk| map.volumes.get(&disk.volume));
@@ -300,7 +300,7 @@ impl Context {
         if !delete {
             return Ok(VmAfterDetach { vm, deleted: None });
         }
-        self.check_unused(id, &format!("--disconnect to `holdfast volume rm {volume}`")).await?;
+        self.check_unused(id, &format!("holdfast volume rm {volume} --disconnect")).await?;
         self.propose_one(Self::delete_command(holdfast_cluster::Subject::Volume(id), false)).await?;
         let deleted = self.show_deleted(&[id]).await;
         self.audit(VolumeAction::Deleted { name: volume.into(), held_by: deleted.holders() });

@@ -66,7 +66,7 @@ impl Context {
 
     /// Fails unless the volume belongs to no VM or image, and is known to have no clients. `flag` is the option
     /// that skips the check.
-    pub(super) async fn check_unused(&self, volume: VolumeId, flag: &str) -> Result<(), ApiError> {
+    pub(super) async fn check_unused(&self, volume: VolumeId, way_out: &str) -> Result<(), ApiError> {
         let map = self.confirmed_map().await?;
         if let Some((used_by, volume)) = map.used_by(volume).zip(map.volumes.get(&volume)) {
             return Err(rejected(CommandError::VolumeUsed { name: volume.name.clone(), used_by }));
@@ -92,7 +92,7 @@ impl Context {
                 sessions = recorded_sessions(&map, volume.id, &volume.name);
             }
             if !sessions.is_empty() {
-                return Err(ApiError::in_use(&volume.name, &sessions, flag));
+                return Err(ApiError::in_use(&volume.name, &sessions, way_out));
             }
         }
         let silent: Vec<String> = silent.iter().map(HostId::to_string).collect();
@@ -246,7 +246,7 @@ impl Context {
     async fn delete_volume(self, name: String, request: DeleteVolume) -> Result<Deleted, ApiError> {
         let volume = self.find_volume(&name)?.id;
         if !request.disconnect {
-            self.check_unused(volume, "--disconnect").await?;
+            self.check_unused(volume, "disconnect").await?;
         }
         let revision = |map: &ClusterMap| map.volumes.get(&volume).map(view::volume_revision);
         self.propose_if_match(revision, Self::delete_command(Subject::Volume(volume), request.now)).await?;
