@@ -1,24 +1,44 @@
 //! `holdfast image`.
 
+mod upload;
+
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, task, value};
-use clap::Subcommand;
-use holdfast_api::images::{self, ADD_IMAGE, AddImage, DELETE_IMAGE, IMAGES};
+use clap::{Subcommand, ValueEnum};
+use holdfast_api::images::{
+    self, ADD_IMAGE, AddImage, CHANGE_IMAGE, ChangeImage, DELETE_IMAGE, IMAGE, IMAGES, ImageKind,
+};
 use holdfast_api::size::show;
 use std::path::PathBuf;
 
-/// Manage disk images for virtual machines
+#[derive(Clone, Copy, ValueEnum)]
+pub enum Kind {
+    Disk,
+    Iso,
+}
+
+impl From<Kind> for ImageKind {
+    fn from(kind: Kind) -> Self {
+        match kind {
+            Kind::Disk => Self::Disk,
+            Kind::Iso => Self::Iso,
+        }
+    }
+}
+
+/// Manage disk images and ISOs for virtual machines
 #[derive(Subcommand)]
 pub enum Image {
     /// Import an image from a file or URL, or download a distribution's official image
     #[command(after_help = "Examples:
   holdfast image add debian-13
   holdfast image add windows server.vhdx
+  holdfast image add installer debian.iso --upload --connect kvm1 --token-file admin.token
   holdfast image add own https://images.example/own.qcow2 --checksums https://images.example/SHA256SUMS
 
-A file can be raw, qcow2, vmdk or vhdx, and must be on the host that receives the request. A URL
-can point to a raw or qcow2 image.")]
+A file can be an ISO, raw, qcow2, vmdk or vhdx. Without --upload, it must be on the host that
+receives the request. A URL can point to an ISO, raw or qcow2 image.")]
     Add {
         /// Image name: 1 to 63 characters from a-z, 0-9 and inner hyphens. Without SOURCE, the name selects a
         /// distribution image to download, such as debian-13
@@ -26,6 +46,12 @@ can point to a raw or qcow2 image.")]
         name: String,
         /// File or URL to import
         source: Option<String>,
+        /// Send the file SOURCE from this computer to the host
+        #[arg(long, requires = "source")]
+        upload: bool,
+        /// Kind of the image; an ISO never becomes a hard disk [default: detected from the content]
+        #[arg(long)]
+        kind: Option<Kind>,
         /// Expected checksum: sha256: or sha512: followed by hexadecimal digits
         #[arg(long, requires = "source")]
         checksum: Option<String>,
@@ -44,6 +70,25 @@ can point to a raw or qcow2 image.")]
   holdfast image ls
   holdfast --json image ls | jq -r '.[].name'")]
     Ls,
+    /// Show an image and the virtual machines that use it
+    #[command(after_help = "Examples:
+  holdfast image show debian-13")]
+    Show {
+        /// Image name
+        #[arg(value_parser = value::name)]
+        name: String,
+    },
+    /// Overrule the detected kind of an image
+    #[command(after_help = "Examples:
+  holdfast image set appliance --kind disk")]
+    Set {
+        /// Image name
+        #[arg(value_parser = value::name)]
+        name: String,
+        /// Kind of the image; an ISO never becomes a hard disk
+        #[arg(long)]
+        kind: Kind,
+    },
     /// Delete an image; virtual machines created from it are not affected
     #[command(after_help = "Examples:
   holdfast image rm debian
@@ -58,12 +103,23 @@ can point to a raw or qcow2 image.")]
 impl Image {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
-            Image::Add { name, source, checksum, checksums, pool, copies } => {
+            Image::Add { name, source, upload, kind, checksum, checksums, pool, copies } => {
                 let client = context.client()?;
                 let source = source.map(absolute_source).transpose()?;
-                let request = AddImage { name: name.clone(), source, checksum, checksums, pool, copies };
+                let request = AddImage {
+                    name: name.clone(),
+                    source,
+                    kind: kind.map(Into::into),
+                    checksum,
+                    checksums,
+                    pool,
+                    copies,
+                };
                 let done = context.block_on(async {
-                    let making = client.send(&ADD_IMAGE, (), &request).await?;
+                    let making = match upload {
+                        true => upload::run(&client, request, context.json()).await?,
+                        false => client.send(&ADD_IMAGE, (), &request).await?,
+                    };
                     task::follow(&client, making.id, context.json()).await
                 })?;
                 if context.json() {
@@ -78,12 +134,29 @@ impl Image {
                     return output::json(&all);
                 }
                 let row = |image: &images::Image| {
-                    let state =
-                        image.task.map_or_else(|| "ready".into(), |task| format!("creating (task {task})"));
-                    [image.name.clone(), show(image.size), state, output::time(image.created_ms)]
+                    [
+                        image.name.clone(),
+                        output::api_name(&image.kind),
+                        show(image.size),
+                        state(image),
+                        output::time(image.created_ms),
+                    ]
                 };
                 let empty = "No images; `holdfast image add NAME FILE` adds one.";
-                output::table(["IMAGE", "SIZE", "STATE", "CREATED"], all.iter().map(row).collect(), empty)
+                output::table(
+                    ["IMAGE", "KIND", "SIZE", "STATE", "CREATED"],
+                    all.iter().map(row).collect(),
+                    empty,
+                )
+            }
+            Image::Show { name } => {
+                let image = context.ask(&IMAGE, name)?;
+                output::done(context.json(), &image, describe(&image).trim_end())
+            }
+            Image::Set { name, kind } => {
+                let image = context.send(&CHANGE_IMAGE, &name, &ChangeImage { kind: kind.into() })?;
+                let text = format!("Image {name} now has the kind {}.", output::api_name(&image.kind));
+                output::done(context.json(), &image, &text)
             }
             Image::Rm { name } => {
                 let done = context.ask(&DELETE_IMAGE, &name)?;
@@ -95,6 +168,26 @@ impl Image {
             }
         }
     }
+}
+
+fn state(image: &images::Image) -> String {
+    image.task.map_or_else(|| "ready".into(), |task| format!("creating (task {task})"))
+}
+
+fn describe(image: &images::Image) -> String {
+    let list = |vms: &[String]| output::or_dash((!vms.is_empty()).then(|| vms.join(", ")));
+    let rows = [
+        ("image", image.name.clone()),
+        ("kind", output::api_name(&image.kind)),
+        ("state", state(image)),
+        ("size", show(image.size)),
+        ("source", image.source.clone()),
+        ("checksum", output::or_dash(image.checksum.as_ref())),
+        ("created", output::time(image.created_ms)),
+        ("origin of", list(&image.vms)),
+        ("inserted in", list(&image.inserted_in)),
+    ];
+    output::fields(13, &rows)
 }
 
 /// Makes a file path absolute, because the daemon has a different working directory. URLs are returned

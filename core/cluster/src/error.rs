@@ -127,6 +127,8 @@ pub enum CommandError {
     NoSuchTask(TaskId),
     #[error("image {name} is still being created")]
     ImageUnfinished { name: String },
+    #[error("{name} is an ISO, which belongs in a CD-ROM drive and cannot be a hard disk")]
+    IsoAsHardDisk { name: String },
     #[error("virtual machine {name} is already migrating")]
     VmMigrates { name: String },
     #[error("'{0}' is not a valid network device name: use 1 to 15 characters, without '/', ':' or spaces")]

@@ -70,7 +70,7 @@ pub use error::{CommandError, NameFault, ProposeError, VmResource, copies_text};
 pub use format::Format;
 pub use holdfast_alarm::ObjectType;
 pub use holdfast_placement::BalanceMove;
-pub use holdfast_settings::{BootDevice, DiskBus, InterfaceModel, VmSettings, VmSettingsPatch};
+pub use holdfast_settings::{BootDevice, DiskBus, ImageKind, InterfaceModel, VmSettings, VmSettingsPatch};
 pub use holdfast_types::{UnixSeconds, Uptime};
 pub use hosts::command::*;
 pub use hosts::cpu::{GuestCpu, HostCpu};

@@ -135,6 +135,7 @@ pub enum VolumeAction {
     Resolved { name: String, host: HostId },
     Flattening { name: String },
     ImageAdded { name: String, source: String },
+    ImageKindSet { name: String, is_iso: bool },
     ImageDeleted { name: String, held_by: Option<String> },
 }
 
@@ -176,6 +177,10 @@ impl VolumeAction {
             .about("volume", name),
             Self::ImageAdded { name, source } => {
                 info("image-added", format!("image {name} created from {source}"))
+            }
+            Self::ImageKindSet { name, is_iso } => {
+                let kind = if is_iso { "an ISO" } else { "a disk" };
+                info("image-changed", format!("image {name} was declared to be {kind}"))
             }
             Self::ImageDeleted { name, held_by } => {
                 info("image-deleted", format!("image {name} deleted")).held_by(held_by)

@@ -6,6 +6,10 @@
 #![forbid(unsafe_code)]
 extern crate alloc;
 
+mod image_kind;
+
+pub use image_kind::ImageKind;
+
 use alloc::{string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
 

@@ -11,8 +11,9 @@ use crate::token::AdminToken;
 use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
 use holdfast_net::CaPin;
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
-use hyper::body::Incoming;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited, StreamBody};
+use hyper::body::{Frame, Incoming};
 use hyper::client::conn::http1::SendRequest;
 use hyper::header::{HeaderName, HeaderValue};
 use hyper::{Method, Request, Response, header};
@@ -39,6 +40,9 @@ pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_ANSWER_BYTES: usize = 64 << 20;
 /// Maximum length of a line in a streamed response.
 const MAX_LINE_BYTES: usize = 4 << 20;
+
+/// The body of a request: JSON, or the content of a file.
+type Body = UnsyncBoxBody<Bytes, std::convert::Infallible>;
 
 /// A client for the API of one host.
 #[derive(Clone)]
@@ -214,7 +218,7 @@ impl Client {
 
     async fn exchange_once(&self, request: Encoded) -> Result<Bytes, ApiError> {
         let answer = async {
-            let (response, _connection) = self.request(request).await?;
+            let (response, _connection) = self.request(request, None).await?;
             collect(response.into_body()).await
         };
         timeout(ANSWER_TIMEOUT, answer).await.map_err(|_| {
@@ -231,7 +235,7 @@ impl Client {
         query: &Q,
     ) -> Result<BoxStream<'static, Result<A, ApiError>>, ApiError> {
         let (response, connection) =
-            self.request(Encoded::new(endpoint, &path.into(), query, &Empty {})?).await?;
+            self.request(Encoded::new(endpoint, &path.into(), query, &Empty {})?, None).await?;
         let state = (response.into_body(), Vec::new(), connection);
         let stream = stream::unfold(Some(state), |state| async move {
             let (mut body, mut buffer, connection) = state?;
@@ -247,9 +251,28 @@ impl Client {
         Ok(stream.boxed())
     }
 
+    /// Calls an endpoint whose body is the content of a file. The call has no timeout, because it may take hours.
+    pub async fn upload<P: PathParams, Q: Serialize, A: DeserializeOwned>(
+        &self,
+        endpoint: &Endpoint<P, Q, Empty, A>,
+        path: impl Into<P>,
+        query: &Q,
+        content: BoxStream<'static, Vec<u8>>,
+    ) -> Result<A, ApiError> {
+        let frames = content.map(|piece| Ok(Frame::data(Bytes::from(piece))));
+        let request = Encoded::new(endpoint, &path.into(), query, &Empty {})?;
+        let (response, _connection) =
+            self.request(request, Some(StreamBody::new(frames).boxed_unsync())).await?;
+        serde_json::from_slice(&collect(response.into_body()).await?).map_err(|e| not_understood(&e))
+    }
+
     /// Sends a request and returns the response with its body unread. An error response becomes an
     /// `ApiError`.
-    async fn request(&self, request: Encoded) -> Result<(Response<Incoming>, Connection), ApiError> {
+    async fn request(
+        &self,
+        request: Encoded,
+        content: Option<Body>,
+    ) -> Result<(Response<Incoming>, Connection), ApiError> {
         let Encoded { verb, path, mut query, body } = request;
         let method = match verb {
             Verb::Get => Method::GET,
@@ -266,12 +289,14 @@ impl Client {
             Verb::Get | Verb::Delete => Vec::new(),
             _ => body,
         };
+        let kind = if content.is_some() { "application/octet-stream" } else { "application/json" };
+        let body = content.unwrap_or_else(|| Body::new(Full::new(Bytes::from(bytes))));
         let request = Request::builder()
             .method(method)
             .uri(path)
             .header(header::HOST, "holdfast")
-            .header(header::CONTENT_TYPE, "application/json");
-        let mut request = request.body(Full::new(Bytes::from(bytes))).map_err(internal)?;
+            .header(header::CONTENT_TYPE, kind);
+        let mut request = request.body(body).map_err(internal)?;
         request.headers_mut().extend(self.authorization());
         let (mut sender, connection) = self.open().await?;
         let response = sender.send_request(request).await.map_err(|e| lost(&e))?;
@@ -285,7 +310,7 @@ impl Client {
         Err(serde_json::from_slice::<ApiError>(&bytes).unwrap_or_else(unnamed))
     }
 
-    async fn open(&self) -> Result<(SendRequest<Full<Bytes>>, Connection), ApiError> {
+    async fn open(&self) -> Result<(SendRequest<Body>, Connection), ApiError> {
         start(self.connect().await?).await
     }
 
@@ -334,7 +359,7 @@ impl Drop for Connection {
     }
 }
 
-async fn start<S>(stream: S) -> Result<(SendRequest<Full<Bytes>>, Connection), ApiError>
+async fn start<S>(stream: S) -> Result<(SendRequest<Body>, Connection), ApiError>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {

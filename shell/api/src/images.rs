@@ -1,18 +1,20 @@
-//! Disk images from which VMs are created.
+//! Disk images and ISOs from which VMs are created, and their upload (docs/decisions/0121).
 
 use crate::bin::Deleted;
 use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
 use crate::tasks::Task;
+pub use holdfast_settings::ImageKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A disk image from which virtual machines can be created.
+/// A disk image or an ISO from which virtual machines can be created.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Image {
     /// Image name.
     pub name: String,
+    pub kind: ImageKind,
     /// Virtual disk size in bytes.
     pub size: u64,
     /// The volume that stores the image.
@@ -26,6 +28,10 @@ pub struct Image {
     pub task: Option<u64>,
     /// Time when the image was added.
     pub created_ms: u64,
+    /// The virtual machines that were created from the image.
+    pub vms: Vec<String>,
+    /// The virtual machines that have the image in a CD-ROM drive.
+    pub inserted_in: Vec<String>,
 }
 
 /// A request to import an image.
@@ -33,10 +39,13 @@ pub struct Image {
 pub struct AddImage {
     /// Image name.
     pub name: String,
-    /// A file on the host that receives the request (raw, qcow2, vmdk or vhdx), or a URL (raw or qcow2). If
+    /// A file on the host that receives the request (ISO, raw, qcow2, vmdk or vhdx), or a URL (ISO, raw or qcow2). If
     /// omitted, `name` selects the official image of a Linux distribution to download, such as `debian-13`.
     #[serde(default)]
     pub source: Option<String>,
+    /// The kind of the image. If omitted, it is detected from the content.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<ImageKind>,
     /// Expected checksum of the source: `sha256:` or `sha512:` followed by hexadecimal digits.
     #[serde(default)]
     pub checksum: Option<String>,
@@ -51,6 +60,42 @@ pub struct AddImage {
     pub copies: Option<u8>,
 }
 
+/// A change to an image.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ChangeImage {
+    pub kind: ImageKind,
+}
+
+/// A request to begin the upload of an image. Its `source` is required, and is the name of the client's file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BeginUpload {
+    /// Length of the file in bytes.
+    pub size: u64,
+    #[serde(flatten)]
+    pub image: AddImage,
+}
+
+/// An unfinished upload. Only the host that has begun it knows it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Upload {
+    pub id: String,
+    /// Length of the file in bytes.
+    pub size: u64,
+    /// Number of bytes that the host has stored. An interrupted upload continues at this offset.
+    pub received: u64,
+    /// Time without new data after which the host discards the upload.
+    pub idle_timeout_ms: u64,
+}
+
+/// The place of a request's body in the uploaded file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UploadOffset {
+    /// Position of the body's first byte. It must not exceed the upload's `received`.
+    #[serde(default)]
+    pub offset: u64,
+}
+
 /// Returns true if `source` is a URL rather than a file path.
 pub fn is_url(source: &str) -> bool {
     source.starts_with("http://") || source.starts_with("https://")
@@ -58,6 +103,21 @@ pub fn is_url(source: &str) -> bool {
 
 pub const IMAGES: Endpoint<(), ListQuery, Empty, List<Image>> =
     Endpoint::get("/v1/images", "List images, sorted by name");
+pub const IMAGE: Endpoint<String, Empty, Empty, Image> = Endpoint::get("/v1/images/{image}", "Show an image");
+pub const CHANGE_IMAGE: Endpoint<String, Empty, ChangeImage, Image> =
+    Endpoint::patch("/v1/images/{image}", Role::Admin, "Overrule the detected kind of an image");
+pub const BEGIN_UPLOAD: Endpoint<(), Empty, BeginUpload, Upload> =
+    Endpoint::post("/v1/uploads", Role::Admin, "Begin the upload of an image");
+pub const UPLOAD: Endpoint<String, Empty, Empty, Upload> =
+    Endpoint::get("/v1/uploads/{upload}", "Show how far an upload has come, or why it has failed")
+        .require_role(Role::Admin);
+pub const WRITE_UPLOAD: Endpoint<String, UploadOffset, Empty, Upload> =
+    Endpoint::put("/v1/uploads/{upload}", Role::Admin, "Send the file of an upload, or a part of it");
+pub const FINISH_UPLOAD: Endpoint<String, Empty, Empty, Task> =
+    Endpoint::post("/v1/uploads/{upload}/finish", Role::Admin, "Create the image from a complete upload")
+        .starts_task();
+pub const CANCEL_UPLOAD: Endpoint<String, Empty, Empty, Empty> =
+    Endpoint::delete("/v1/uploads/{upload}", Role::Admin, "Discard an unfinished upload");
 pub const ADD_IMAGE: Endpoint<(), Empty, AddImage, Task> =
     Endpoint::post("/v1/images", Role::Admin, "Create an image from a file or URL").starts_task().harmless();
 pub const DELETE_IMAGE: Endpoint<String, Empty, Empty, Deleted> = Endpoint::delete(

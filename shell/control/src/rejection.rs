@@ -182,6 +182,11 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::NoSuchDevice { vm, .. } => {
             return (NotFound, format!("`holdfast vm show {vm}` lists its devices"));
         }
+        E::IsoAsHardDisk { .. } => (
+            Invalid,
+            "install from it with `holdfast vm install NAME --cdrom IMAGE`; if it really holds a disk, \
+             say so with `holdfast image set IMAGE --kind disk`",
+        ),
         E::ImageUsed { vm, .. } => {
             return (Conflict, format!("eject it first: `holdfast vm set {vm} --no-cdrom`"));
         }

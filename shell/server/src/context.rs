@@ -14,6 +14,7 @@ use holdfast_consensus::ProposeError;
 use holdfast_control::callers::Caller;
 use holdfast_control::rejection::{api_error, rejected, unexpected_result};
 use holdfast_control::services::Services;
+use holdfast_control::vms::uploads::Uploads;
 use std::sync::{Arc, Mutex};
 
 /// Maximum number of attempts for a request with `If-Match`. An attempt fails if anything in the cluster map
@@ -42,6 +43,7 @@ pub(crate) struct ServerState {
     pub(crate) creations: Creations,
     pub(crate) watched: WatchState,
     pub(crate) quotas: Quotas,
+    pub(crate) uploads: Uploads,
 }
 
 impl Context {

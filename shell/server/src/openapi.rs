@@ -20,6 +20,7 @@ pub(crate) struct Operation {
     pub(crate) returns_secret: bool,
     dangers: Option<&'static [Danger]>,
     begins_task: bool,
+    takes_file: bool,
     has_numeric_params: bool,
     kind: ResponseKind,
     /// Function that generates the schemas of the query, the request body and the response, in this order.
@@ -47,6 +48,7 @@ impl Operation {
             returns_secret: endpoint.returns_secret,
             dangers: endpoint.dangers,
             begins_task: endpoint.location.is_some(),
+            takes_file: false,
             has_numeric_params: P::IS_NUMBER,
             kind: ResponseKind::Answer,
             schemas: |generator| {
@@ -59,6 +61,10 @@ impl Operation {
     }
     pub(crate) fn streams(mut self) -> Self {
         self.kind = ResponseKind::Stream;
+        self
+    }
+    pub(crate) fn receives(mut self) -> Self {
+        self.takes_file = true;
         self
     }
     pub(crate) fn upgrades(mut self) -> Self {
@@ -163,6 +169,11 @@ impl Operation {
         if body != generator.subschema_for::<holdfast_api::endpoint::Empty>().to_value() {
             operation["requestBody"] =
                 json!({"required": true, "content": {"application/json": {"schema": body}}});
+        }
+        if self.takes_file {
+            let schema = json!({"type": "string", "format": "binary"});
+            operation["requestBody"] =
+                json!({"required": true, "content": {"application/octet-stream": {"schema": schema}}});
         }
         if self.role.is_none() {
             operation["security"] = json!([]);

@@ -57,8 +57,11 @@ pub(crate) struct Routes {
 pub(crate) type Work<T> = BoxFuture<'static, Result<T, ApiError>>;
 /// Parses a request for its handler. Only this part is compiled for each endpoint.
 type Prepare<T> = Box<dyn Fn(Context, &RawRequest) -> Result<Work<T>, ApiError> + Send + Sync>;
+/// Like [`Prepare`], for a handler that reads the body itself.
+type PrepareWithBody = Box<dyn Fn(Context, &RawRequest, Body) -> Result<Work<Reply>, ApiError> + Send + Sync>;
 
 enum Handler {
+    Receive(PrepareWithBody),
     Reply(Prepare<Reply>),
     Stream(Prepare<BoxStream<'static, String>>),
     Socket(Prepare<Console>),
@@ -96,6 +99,27 @@ impl Routes {
             }))
         });
         self.add(Operation::from_endpoint(endpoint), Handler::Reply(prepare))
+    }
+
+    /// Binds an endpoint whose body is the content of a file. The handler must limit its size and time.
+    pub(crate) fn receive<P, Q, A, F>(
+        self,
+        endpoint: &Endpoint<P, Q, Empty, A>,
+        handle: impl Fn(ApiRequest<P, Q, Empty>, Body) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        P: PathParams,
+        Q: DeserializeOwned + JsonSchema,
+        A: Serialize + JsonSchema + 'static,
+        F: Future<Output = Result<A, ApiError>> + Send + 'static,
+    {
+        let prepare: PrepareWithBody = Box::new(move |host, request, content| {
+            let work = handle(request.parse(host)?, content);
+            Ok(Box::pin(async move {
+                Ok(Reply { json: serde_json::to_vec(&work.await?).map_err(not_encoded)?, location: None })
+            }))
+        });
+        self.add(Operation::from_endpoint(endpoint).receives(), Handler::Receive(prepare))
     }
 
     /// Binds an endpoint that responds with a stream of lines.
@@ -148,7 +172,7 @@ async fn serve(
     operation: &Operation,
     handler: &Handler,
     host: Context,
-    request: Request,
+    mut request: Request,
 ) -> Result<Response, ApiError> {
     let ticket = match request.extensions().get::<Result<Caller, ApiError>>() {
         Some(Ok(caller)) => host.server.quotas.admit(caller)?,
@@ -156,6 +180,10 @@ async fn serve(
     };
     // A request that waits for a task would only keep the token's other queries waiting.
     let needs_turn = operation.role == Some(Role::Viewer) && operation.path != TASK.path;
+    let content = match handler {
+        Handler::Receive(_) => std::mem::take(request.body_mut()),
+        _ => Body::empty(),
+    };
     let request = RawRequest::read(operation, request).await?;
     let host = host.with_caller(request.caller.clone());
     match handler {
@@ -169,6 +197,13 @@ async fn serve(
             };
             Ok(Reply { location: reply.location.filter(|_| !request.caller.dry_run), ..reply }
                 .into_response(ticket))
+        }
+        Handler::Receive(prepare) => {
+            let work = request.admit(operation, prepare(host, &request, content))?;
+            tokio::select! {
+                reply = work => Ok(reply?.into_response(Ticket::default())),
+                () = request.ended(ticket) => Err(no_longer_valid()),
+            }
         }
         Handler::Stream(prepare) => {
             let items =
@@ -219,7 +254,7 @@ impl RawRequest {
         if let Some(Some(lifetime)) = head.extensions.get::<Option<Lifetime>>()
             && !lifetime.is_valid()
         {
-            return Err(ApiError::new(ErrorKind::Unauthorized, "the token or session is no longer valid"));
+            return Err(no_longer_valid());
         }
         Ok(Self { caller, head, path, query, body })
     }
@@ -346,6 +381,10 @@ async fn execute_once(
 
 fn invalid(what: impl Into<String>) -> ApiError {
     ApiError::new(ErrorKind::Invalid, what)
+}
+
+fn no_longer_valid() -> ApiError {
+    ApiError::new(ErrorKind::Unauthorized, "the token or session is no longer valid")
 }
 
 fn not_encoded(error: serde_json::Error) -> ApiError {

@@ -194,3 +194,35 @@ fn a_daemon_can_be_restarted_while_an_import_and_a_new_disk_wait_for_a_share() {
     until("the daemon has ended", LIMIT, || !cluster.is_running(1));
     cluster.start_host(1);
 }
+
+#[test]
+fn an_upload_is_checked_like_any_file_and_an_iso_never_becomes_a_hard_disk() {
+    let cluster = Cluster::start(1);
+    let mut iso = Vec::from_iter((0..3 << 20).map(|at: u32| (at % 251) as u8));
+    iso[0x8000..0x8007].copy_from_slice(b"\x01CD001\x01");
+    fs::write(cluster.folder().join("setup.iso"), iso).unwrap();
+    shell(&cluster, "qemu-img create -f qcow2 -b /etc/passwd -F raw hostile 1M");
+    let run = |line: &str| with_token(&cluster, line);
+    assert_refused(run("image add setup ~/hostile --upload"), "depends on another file");
+    run("image add setup ~/setup.iso --upload").unwrap();
+    // The name is refused before the file is examined.
+    assert_refused(run("image add setup ~/hostile --upload"), "already");
+    let export = cluster.nbd(1).replace("demo", "image-setup");
+    shell(&cluster, &format!("qemu-img compare -f raw -F raw setup.iso '{export}'"));
+    assert_eq!(shell(&cluster, &format!("find {}/vms -name '*.part'", cluster.dir(1).display())), "");
+
+    let create = "vm run setup erp --memory 128M --stopped";
+    assert_refused(run(create), "is an ISO");
+    assert_refused(run(&format!("{create} --full-copy")), "is an ISO");
+    let domain = format!(
+        "<domain type='kvm'><name>erp</name><memory>131072</memory><vcpu>1</vcpu><os><type>hvm</type></os><devices>\
+         <disk type='file' device='disk'><source file='{}/setup.iso'/><target dev='vda' bus='virtio'/></disk>\
+         </devices></domain>",
+        cluster.folder().display()
+    );
+    fs::write(cluster.folder().join("erp.xml"), domain).unwrap();
+    assert_refused(at_socket(&cluster, "vm import ~/erp.xml"), "is an ISO");
+    run("image set setup --kind disk").unwrap();
+    run(create).unwrap();
+    assert_eq!(cluster.json(1, &["image", "show", "setup"])["vms"][0], "erp");
+}

@@ -2,10 +2,10 @@
 
 use crate::apply::{Changed, Outcome, check_limit, check_name};
 use crate::{
-    ClusterMap, CommandError, Image, MAX_IMAGES, NewImage, ObjectType, SingleResult, TaskWork, Vm, tasks,
-    vms, volumes,
+    ClusterMap, CommandError, Image, ImageKind, MAX_IMAGES, NewImage, ObjectType, SingleResult, TaskWork, Vm,
+    tasks, vms, volumes,
 };
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 
 pub(crate) fn create_image(map: &mut ClusterMap, new: &NewImage) -> Outcome {
     check_name("image", &new.name)?;
@@ -17,11 +17,25 @@ pub(crate) fn create_image(map: &mut ClusterMap, new: &NewImage) -> Outcome {
     let volume = vms::create_derived_volume(map, &new.disk.name, &new.disk, None, new.created)?;
     let task = tasks::begin(map, &new.task, TaskWork::CreateImage, new.created)?;
     vms::reserve_for_task(map, volume);
-    let NewImage { name, source, format, checksum, created, .. } = new.clone();
-    let image =
-        Image { name: name.clone(), volume, creation_task: Some(task), source, format, checksum, created };
+    let NewImage { name, source, format, checksum, created, kind, .. } = new.clone();
+    let image = Image {
+        name: name.clone(),
+        volume,
+        creation_task: Some(task),
+        source,
+        format,
+        checksum,
+        created,
+        kind,
+    };
     map.images.insert(name, image.into());
     Ok((SingleResult::Task(task), Changed::Yes))
+}
+
+pub(crate) fn set_kind(map: &mut ClusterMap, name: String, kind: ImageKind) -> Outcome {
+    let image =
+        map.images.get_mut(&name).ok_or(CommandError::NoSuchName { what: ObjectType::Image, name })?;
+    crate::apply::set(&mut image.make_mut().kind, kind)
 }
 
 pub(crate) fn delete_image(map: &mut ClusterMap, name: &str) -> Outcome {

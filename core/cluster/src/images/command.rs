@@ -1,7 +1,7 @@
 //! The commands for images.
 
 use crate::apply::Outcome;
-use crate::{ClusterMap, NewImage, images};
+use crate::{ClusterMap, ImageKind, NewImage, images};
 use alloc::string::String;
 use holdfast_types::Growing;
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,8 @@ pub enum ImageCommand {
     Create(Growing<NewImage>),
     /// Deletes an image that is no CD-ROM of a VM.
     Delete { name: String },
+    /// Overrules the detected kind. Existing VMs do not change.
+    SetKind { name: String, kind: ImageKind },
 }
 
 impl ImageCommand {
@@ -20,6 +22,7 @@ impl ImageCommand {
         match self {
             Self::Create(new) => images::create_image(map, &new),
             Self::Delete { name } => images::delete_image(map, &name),
+            Self::SetKind { name, kind } => images::set_kind(map, name, kind),
         }
     }
 }

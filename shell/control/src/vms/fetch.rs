@@ -2,13 +2,14 @@
 //!
 //! Downloads use curl(1). Verification uses sha256sum(1) and sha512sum(1).
 
-use super::image_file::check_not_foreign;
+use super::image_file::{SourceInfo, check_not_foreign};
 use super::images::{last_line, last_stderr_line};
 use crate::system::curl::{Curl, without_secrets};
 use crate::system::host_paths::only_at_socket;
 use holdfast_api::size::show;
 use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::ImageKind;
 use std::net::IpAddr;
 use std::path::Path;
 use std::process::Stdio;
@@ -18,14 +19,14 @@ use tokio::process::Command;
 
 /// The protocols that curl may use, also after a redirect.
 const ONLY_HTTP: &str = "=http,https";
-/// Number of bytes read to detect a file's format.
-const HEAD_BYTES: u64 = 4096;
+/// Number of bytes read to detect a file's format and kind.
+const HEAD_BYTES: u64 = ImageKind::HEAD_BYTES as u64;
 /// Maximum number of bytes read from a checksum list.
 const LIST_BYTES: u64 = 1 << 20;
 /// Timeout for connecting to the server.
 const CONNECT_TIMEOUT_SECONDS: &str = "20";
 const STALL_TIMEOUT_SECONDS: &str = "60";
-/// Space that a download must leave in the data directory, where the control plane has its database.
+/// Space that a download or an upload must leave in the data directory, where the control plane has its database.
 const SPARE_BYTES: u64 = 256 << 20;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -149,11 +150,13 @@ async fn request_prefix(url: &str, may_be_local: bool, most: u64) -> Result<Answ
     Ok(Answer::Content(Prefix { url: url.into(), bytes, length }))
 }
 
-/// Returns the virtual size and the format of the disk image at `url`.
-pub(super) async fn probe_url(url: &str, may_be_local: bool) -> Result<(u64, String), ApiError> {
+/// Examines the first bytes of the image at `url`.
+pub(super) async fn probe_url(url: &str, may_be_local: bool) -> Result<SourceInfo, ApiError> {
     let Prefix { bytes: head, length, .. } = fetch_prefix(url, may_be_local, HEAD_BYTES).await?;
     check_not_foreign(&without_secrets(url), &head)?;
-    detect_format(&head, length).ok_or_else(|| {
+    let info =
+        |(size, format): (u64, String)| SourceInfo { size, kind: ImageKind::detect(&format, &head), format };
+    detect_format(&head, length).map(info).ok_or_else(|| {
         let url = without_secrets(url);
         ApiError::new(
             ErrorKind::Invalid,
@@ -291,18 +294,23 @@ fn proxies() -> impl Iterator<Item = String> {
 }
 
 async fn check_space(file: &Path, bytes: u64) -> Result<(), String> {
-    let folder = file.parent().unwrap_or(file).to_owned();
-    let check = move || match rustix::fs::statvfs(&folder).map(|fs| fs.f_bavail.saturating_mul(fs.f_frsize)) {
+    let file = file.to_owned();
+    holdfast_consensus::blocking(move || check_room("download", &file, bytes)).await
+}
+
+/// Fails if `bytes` more in `file` would leave too little space for the daemon. This call blocks.
+pub(super) fn check_room(transfer: &str, file: &Path, bytes: u64) -> Result<(), String> {
+    let folder = file.parent().unwrap_or(file);
+    match rustix::fs::statvfs(folder).map(|fs| fs.f_bavail.saturating_mul(fs.f_frsize)) {
         Ok(free) if free < bytes.saturating_add(SPARE_BYTES) => Err(format!(
-            "the download needs {} and must leave {} free, but {} has only {}: free space there, or add the image from a file",
+            "the {transfer} needs {} and must leave {} free, but {} has only {}: free space there, or add the image from a file on a host",
             show(bytes),
             show(SPARE_BYTES),
             folder.display(),
             show(free)
         )),
         _ => Ok(()),
-    };
-    tokio::task::spawn_blocking(check).await.map_err(|e| e.to_string())?
+    }
 }
 
 /// Verifies a file against `checksum`, if there is one.

@@ -4,6 +4,7 @@ use super::qemu_img::{self, Medium, PROGRAM, RAW};
 use crate::Shared;
 use crate::system::path_job::HeldFile;
 use holdfast_api::{ApiError, ErrorKind};
+use holdfast_cluster::ImageKind;
 use holdfast_consensus::blocking;
 use holdfast_vm::ForeignFile;
 use serde::Deserialize;
@@ -63,12 +64,25 @@ struct Mapping {
     offset: Option<u64>,
 }
 
+/// The result of examining a file or a URL.
+#[derive(Default)]
+pub struct SourceInfo {
+    /// The virtual size in bytes.
+    pub size: u64,
+    /// The name of the format in `qemu-img`.
+    pub format: String,
+    pub kind: ImageKind,
+}
+
+const _: () = assert!(ImageKind::HEAD_BYTES <= ForeignFile::HEAD_BYTES);
+
 /// An open disk image that can be used as a source.
 pub(super) struct ImageFile {
     file: HeldFile,
     medium: Medium,
     format: String,
     virtual_size: u64,
+    kind: ImageKind,
 }
 
 impl ImageFile {
@@ -97,7 +111,11 @@ impl ImageFile {
             ApiError::new(ErrorKind::Internal, format!("cannot parse the output of {PROGRAM}: {e}"))
         })?;
         check_format(path, &info.format)?;
-        let image = Self { file, medium, format: info.format.clone(), virtual_size: info.virtual_size };
+        let kind = match format {
+            Some(_) => ImageKind::Disk,
+            None => ImageKind::detect(&info.format, &file.opened.head),
+        };
+        let image = Self { kind, file, medium, format: info.format.clone(), virtual_size: info.virtual_size };
         match info.other_file() {
             Some(other) => Err(invalid(format!("{path} depends on another file: {other}")).hint(format!(
                 "convert it to a single file first: {PROGRAM} convert -O qcow2 {path} whole.qcow2"
@@ -119,8 +137,8 @@ impl ImageFile {
         &self.format
     }
 
-    pub(super) fn virtual_size(&self) -> u64 {
-        self.virtual_size
+    pub(super) fn info(&self) -> SourceInfo {
+        SourceInfo { size: self.virtual_size, format: self.format.clone(), kind: self.kind }
     }
 
     pub(super) fn file(&self) -> &HeldFile {

@@ -23,8 +23,8 @@ use std::path::PathBuf;
 use tokio::io::AsyncReadExt;
 use tokio::process::Child;
 
-/// The extension of a task's temporary file.
-const TEMPORARY: &str = "part";
+/// The extension of the temporary file of a task or an upload.
+pub(super) const TEMPORARY: &str = "part";
 
 pub(super) fn last_line(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);

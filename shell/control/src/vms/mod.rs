@@ -21,6 +21,7 @@ mod qemu_img;
 mod remote;
 pub mod sources;
 mod steps;
+pub mod uploads;
 pub mod view;
 
 use crate::services::Services;

@@ -5,10 +5,13 @@
 
 use super::fetch;
 use super::image_file::ImageFile;
+pub use super::image_file::SourceInfo;
 use crate::callers::Caller;
 use crate::services::Services;
 use crate::system::curl::without_secrets;
+use crate::system::path_job::HeldFile;
 use holdfast_api::ApiError;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -66,23 +69,44 @@ impl<'a> RequestSources<'a> {
         Self { services, caller, id: crate::disks::new_disk::random_u128(), files: Vec::new() }
     }
 
-    /// Opens and checks the file for a volume, and returns its virtual size and format. A dry run permits a file that
+    /// Opens and checks the file for a volume. A dry run permits a file that
     /// a guest still uses.
     pub async fn add_file(
         &mut self,
         volume: &str,
         path: &str,
         format: Option<&str>,
-    ) -> Result<(u64, String), ApiError> {
+    ) -> Result<SourceInfo, ApiError> {
         let file = self.services.config.paths.open(self.caller, path).await?;
+        self.add_held(volume, path, file, format).await
+    }
+
+    /// Checks the complete file of an upload like any other file. Messages and the map call it `name`.
+    pub async fn add_upload(
+        &mut self,
+        volume: &str,
+        name: &str,
+        path: &Path,
+    ) -> Result<SourceInfo, ApiError> {
+        let file = HeldFile::open(&path.to_string_lossy(), None).await?;
+        self.add_held(volume, name, file, None).await
+    }
+
+    async fn add_held(
+        &mut self,
+        volume: &str,
+        path: &str,
+        file: HeldFile,
+        format: Option<&str>,
+    ) -> Result<SourceInfo, ApiError> {
         let image = Arc::new(ImageFile::probe(self.services, path, file, format, self.caller.dry_run).await?);
         self.offer(volume, path, Source::File(image.clone()));
         self.files.push((volume.into(), image.clone()));
-        Ok((image.virtual_size(), image.format().into()))
+        Ok(image.info())
     }
 
-    /// Checks the URL for a volume, and returns the image's virtual size and format.
-    pub async fn add_url(&self, volume: &str, url: &str) -> Result<(u64, String), ApiError> {
+    /// Checks the URL for a volume.
+    pub async fn add_url(&self, volume: &str, url: &str) -> Result<SourceInfo, ApiError> {
         let found = fetch::probe_url(url, self.caller.is_at_socket).await?;
         self.offer(volume, url, Source::Url { url: url.into(), may_be_local: self.caller.is_at_socket });
         Ok(found)

@@ -240,7 +240,26 @@ fn has_failed_to_start(vm: &holdfast_cluster::Vm) -> bool {
     vm.ended.as_ref().is_some_and(|ended| ended.ending == VmExitKind::Refused && ended.crashes > 0)
 }
 
-pub fn image(map: &ClusterMap, image: &holdfast_cluster::Image) -> Image {
+/// Returns the API representation of all images.
+pub fn images(map: &ClusterMap) -> impl Iterator<Item = Image> {
+    let mut all = BTreeMap::from_iter(map.images.iter().map(|(name, it)| (name, unused_image(map, it))));
+    for vm in map.vms.values() {
+        let origin = vm.image.as_ref().and_then(|name| all.get_mut(name));
+        // An older VM comes from a deleted image that had the same name.
+        if let Some(image) = origin.filter(|image| image.created_ms <= vm.created.as_millis()) {
+            image.vms.push(vm.name.clone());
+        }
+        for name in &vm.spec.settings.cdroms {
+            if let Some(image) = all.get_mut(name).filter(|image| image.inserted_in.last() != Some(&vm.name))
+            {
+                image.inserted_in.push(vm.name.clone());
+            }
+        }
+    }
+    all.into_values()
+}
+
+fn unused_image(map: &ClusterMap, image: &holdfast_cluster::Image) -> Image {
     let volume = map.volumes.get(&image.volume);
     Image {
         name: image.name.clone(),
@@ -250,6 +269,9 @@ pub fn image(map: &ClusterMap, image: &holdfast_cluster::Image) -> Image {
         checksum: image.checksum.clone(),
         task: image.creation_task.map(|task| task.0),
         created_ms: image.created.as_millis(),
+        kind: image.kind,
+        vms: Vec::new(),
+        inserted_in: Vec::new(),
     }
 }
 

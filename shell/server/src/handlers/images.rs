@@ -2,52 +2,125 @@
 
 use crate::context::Context;
 use crate::routes::Routes;
+use axum::body::Body;
+use futures::StreamExt;
 use holdfast_api::bin::Deleted;
-use holdfast_api::images::{ADD_IMAGE, AddImage, DELETE_IMAGE, IMAGES, Image, is_url};
+use holdfast_api::images::{
+    ADD_IMAGE, AddImage, BEGIN_UPLOAD, BeginUpload, CANCEL_UPLOAD, CHANGE_IMAGE, DELETE_IMAGE, FINISH_UPLOAD,
+    IMAGE, IMAGES, Image, ImageKind, UPLOAD, Upload, WRITE_UPLOAD, is_url,
+};
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::tasks::Task;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Command, CommandResult, DEFAULT_POOL, ImageCommand, NewDisk, NewImage, ObjectType};
 use holdfast_control::rejection::unexpected_result;
 use holdfast_control::system::curl::without_secrets;
-use holdfast_control::vms::sources::RequestSources;
+use holdfast_control::vms::sources::{RequestSources, SourceInfo};
+use holdfast_control::vms::uploads::IDLE_TIMEOUT;
 use holdfast_control::vms::{catalogue, fetch, view};
 use holdfast_control::volumes::defaults::default_copies;
 use holdfast_control::{unix_seconds, view as cluster_view};
 use holdfast_events::VolumeAction;
 use holdfast_types::BLOCK_BYTES;
 
+/// Maximum number of a body's pieces that are written at once. The HTTP server limits the size of each.
+const PIECES_PER_WRITE: usize = 64;
+
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
         .on(&IMAGES, |ask| ask.host.images(ask.query))
+        .on(&IMAGE, |ask| ask.host.show_image(ask.path))
+        .on(&CHANGE_IMAGE, |ask| ask.host.set_image_kind(ask.path, ask.body.kind))
+        .on(&BEGIN_UPLOAD, |ask| ask.host.begin_upload(ask.body))
+        .on(&UPLOAD, |ask| async move { ask.host.server.uploads.show(&ask.path).await })
+        .receive(&WRITE_UPLOAD, |ask, content| ask.host.write_upload(ask.path, ask.query.offset, content))
+        .on(&FINISH_UPLOAD, |ask| ask.host.finish_upload(ask.path))
+        .on(&CANCEL_UPLOAD, |ask| ask.host.cancel_upload(ask.path))
         .on(&ADD_IMAGE, |ask| ask.host.add_image(ask.body))
         .on(&DELETE_IMAGE, |ask| ask.host.delete_image(ask.path))
 }
 
 impl Context {
     async fn add_image(self, request: AddImage) -> Result<Task, ApiError> {
-        let (source, checksum) = resolve_source(&request, self.caller().is_at_socket).await?;
-        let volume = format!("image-{}", request.name);
+        let request = resolve_source(request, self.caller().is_at_socket).await?;
+        let (volume, source) = (volume_name(&request), request.source.as_deref().unwrap_or_default());
         let mut sources = RequestSources::new(&self.services, self.caller());
-        let (virtual_size, format) = match is_url(&source) {
-            true => sources.add_url(&volume, &source).await?,
-            false => sources.add_file(&volume, &source, None).await?,
+        let info = match is_url(source) {
+            true => sources.add_url(&volume, source).await?,
+            false => sources.add_file(&volume, source, None).await?,
         };
+        self.create_image(&request, info).await
+    }
+
+    async fn begin_upload(self, BeginUpload { size, image }: BeginUpload) -> Result<Upload, ApiError> {
+        if image.source.is_none() {
+            let error = ApiError::new(ErrorKind::Invalid, "the upload has no source");
+            return Err(error.field("source").hint("give the name of the file"));
+        }
+        let image = resolve_source(image, self.caller().is_at_socket).await?;
+        // Refuse a name that exists, or a wrong pool, before the client sends anything. The virtual size is still unknown.
+        let trial = self.new_image(&image, SourceInfo { size: 1, ..SourceInfo::default() }).await;
+        self.simulate(Command::Image(ImageCommand::Create(trial.into()))).await?;
+        self.server.uploads.begin(&self.services.dir.vms(), BeginUpload { size, image }).await
+    }
+
+    /// Stores the body as it arrives. If the body breaks off or stalls, the answer says how far the upload has come.
+    async fn write_upload(self, id: String, mut offset: u64, content: Body) -> Result<Upload, ApiError> {
+        let pieces = content.into_data_stream().scan((), |_, piece| std::future::ready(piece.ok()));
+        let mut batches = pieces.ready_chunks(PIECES_PER_WRITE).boxed();
+        while let Ok(Some(batch)) = tokio::time::timeout(IDLE_TIMEOUT, batches.next()).await {
+            let data: Vec<u8> = batch.concat();
+            let length = data.len() as u64;
+            self.server.uploads.write(&id, offset, data).await?;
+            offset += length;
+        }
+        self.server.uploads.show(&id).await
+    }
+
+    async fn finish_upload(self, id: String) -> Result<Task, ApiError> {
+        let (request, path) = self.server.uploads.complete_file(&id).await?;
+        let (volume, source) = (volume_name(&request), request.source.as_deref().unwrap_or_default());
+        let mut sources = RequestSources::new(&self.services, self.caller());
+        let task = match sources.add_upload(&volume, source, &path).await {
+            Ok(info) => self.create_image(&request, info).await,
+            Err(error) => Err(error),
+        };
+        // A moment without quorum must not cost the whole transfer.
+        if !task.as_ref().is_err_and(|error| error.kind == ErrorKind::Unavailable) {
+            self.server.uploads.remove(&id).await;
+        }
+        task
+    }
+
+    async fn cancel_upload(self, id: String) -> Result<(), ApiError> {
+        self.server.uploads.remove(&id).await;
+        Ok(())
+    }
+
+    /// Builds the image for a request that [`resolve_source`] has completed.
+    async fn new_image(&self, request: &AddImage, info: SourceInfo) -> NewImage {
+        let (volume, source) = (volume_name(request), request.source.clone().unwrap_or_default());
         let pool = request.pool.clone().unwrap_or_else(|| DEFAULT_POOL.into());
         let map = self.newest_map().await;
-        let size = virtual_size.next_multiple_of(BLOCK_BYTES as u64);
+        let size = info.size.next_multiple_of(BLOCK_BYTES as u64);
         let copies = request.copies.unwrap_or_else(|| default_copies(&map));
         let shown = without_secrets(&source);
         let what = format!("create image {} from {shown}", request.name);
-        let new = NewImage {
+        NewImage {
             name: request.name.clone(),
-            disk: NewDisk { name: volume, size, copies, pool: pool.clone(), ..NewDisk::default() }.into(),
-            source: source.clone(),
-            format,
-            checksum,
+            disk: NewDisk { name: volume, size, copies, pool, ..NewDisk::default() }.into(),
+            source,
+            format: info.format,
+            kind: request.kind.unwrap_or(info.kind),
+            checksum: request.checksum.clone(),
             task: self.new_task(&map, what).into(),
             created: unix_seconds(),
-        };
+        }
+    }
+
+    async fn create_image(&self, request: &AddImage, info: SourceInfo) -> Result<Task, ApiError> {
+        let new = self.new_image(request, info).await;
+        let (pool, shown) = (new.disk.pool.clone(), without_secrets(&new.source));
         let command = Command::Image(ImageCommand::Create(new.into()));
         let CommandResult::Task(id) = self.propose_volume(command, &pool).await? else {
             return Err(unexpected_result());
@@ -56,10 +129,22 @@ impl Context {
         self.show_new_task(id).await
     }
 
+    async fn show_image(self, name: String) -> Result<Image, ApiError> {
+        let map = self.newest_map().await;
+        let image = view::images(&map).find(|image| image.name == name);
+        image.ok_or_else(|| ApiError::not_found(ObjectType::Image, &name))
+    }
+
+    async fn set_image_kind(self, name: String, kind: ImageKind) -> Result<Image, ApiError> {
+        self.propose(Command::Image(ImageCommand::SetKind { name: name.clone(), kind })).await?;
+        self.audit(VolumeAction::ImageKindSet { name: name.clone(), is_iso: kind == ImageKind::Iso });
+        self.show_image(name).await
+    }
+
     /// Lists images, sorted by name.
     async fn images(self, query: ListQuery) -> Result<List<Image>, ApiError> {
         let map = cluster_view::observed_map(&self.services);
-        let all = map.images.values().map(|image| view::image(&map, image)).collect();
+        let all = view::images(&map).collect();
         query.page(all, map.version, |image: &Image| image.name.clone())
     }
 
@@ -73,11 +158,12 @@ impl Context {
     }
 }
 
-/// Returns the source of an image and its expected checksum, if one is known.
-async fn resolve_source(
-    request: &AddImage,
-    may_be_local: bool,
-) -> Result<(String, Option<String>), ApiError> {
+fn volume_name(request: &AddImage) -> String {
+    format!("image-{}", request.name)
+}
+
+/// Returns the request with its source, and with its expected checksum if one is known.
+async fn resolve_source(request: AddImage, may_be_local: bool) -> Result<AddImage, ApiError> {
     let published = || {
         catalogue::find(&request.name).ok_or_else(|| {
             let hint = format!(
@@ -99,7 +185,7 @@ async fn resolve_source(
             ApiError::new(ErrorKind::Invalid, what)
         })?,
         (None, Some(list)) => fetch::published_checksum(&list, &source, may_be_local).await?,
-        (None, None) => return Ok((source, None)),
+        (None, None) => return Ok(AddImage { source: Some(source), ..request }),
     };
-    Ok((source, Some(checksum)))
+    Ok(AddImage { source: Some(source), checksum: Some(checksum), ..request })
 }

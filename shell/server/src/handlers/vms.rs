@@ -459,6 +459,7 @@ pub(super) fn size_by_image(
     if image.creation_task.is_some() {
         return Err(rejected(CommandError::ImageUnfinished { name: image.name.clone() }));
     }
+    holdfast_cluster::check_hard_disk(name, image.kind).map_err(|error| rejected(error).field("image"))?;
     let source = map.volumes.get(&image.volume).ok_or_else(unexpected_result)?;
     let size = size.unwrap_or(source.size);
     if size < source.size {
@@ -482,14 +483,15 @@ async fn size_by_source(
             None => invalid("a disk has neither a size nor a source".into(), "specify a size or a source"),
         };
     };
-    let (needs, format) = sources.add_file(volume, source, disk.format.as_deref()).await?;
-    let needs = needs.next_multiple_of(BLOCK_BYTES as u64);
+    let file = sources.add_file(volume, source, disk.format.as_deref()).await?;
+    holdfast_cluster::check_hard_disk(source, file.kind).map_err(rejected)?;
+    let needs = file.size.next_multiple_of(BLOCK_BYTES as u64);
     let size = disk.size.unwrap_or(needs);
     if size < needs {
         let what = format!("a disk of {} is too small for {source}, which needs {}", show(size), show(needs));
         return invalid(what, "specify a larger size, or omit it");
     }
-    Ok((size, Some(DiskContent::File { path: source.clone(), format })))
+    Ok((size, Some(DiskContent::File { path: source.clone(), format: file.format })))
 }
 
 /// Returns the volume to create for a VM's UEFI variables. Its size is the same on all hosts.

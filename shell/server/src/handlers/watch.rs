@@ -96,7 +96,7 @@ impl WatchedState<'_> {
             .chain(view::pools(map).into_iter().map(Object::Pool))
             .chain(view::disks(map, map.disks.values()).map(Object::Disk))
             .chain(view::volumes(map, segments).map(Object::Volume))
-            .chain(map.images.values().map(|image| Object::Image(vm_view::image(map, image))))
+            .chain(vm_view::images(map).map(Object::Image))
             .chain(vm_view::networks(map).map(Object::Network))
             .chain(map.vms.values().map(|its| Object::Vm(vm(its).into())))
             .chain(alarms.map(|alarm| Object::Alarm(alarm.into())))
