@@ -43,14 +43,14 @@ pub enum Alarm {
     /// Temporarily suppress notifications for all alarms, or for those with a given code or object
     #[command(after_help = "Examples:
   holdfast alarm mute --code disk-slow --for 4h --reason 'they are being replaced'
-  holdfast alarm mute --about host:2 --for 1d --reason 'a new power supply'
+  holdfast alarm mute --about host:beta --for 1d --reason 'a new power supply'
 
 Muted alarms still appear in `alarm ls` and `status`.")]
     Mute {
         /// Mute only alarms with this code
         #[arg(long, value_parser = code)]
         code: Option<Code>,
-        /// Mute only alarms about this object: host:2, disk:3fa2…, volume:web, vm:web
+        /// Mute only alarms about this object: host:beta, disk:3fa2…, volume:web, vm:web
         #[arg(long, value_name = "WHAT:WHICH", value_parser = subject)]
         about: Option<Subject>,
         /// Duration of the mute, at most 30d
@@ -186,7 +186,7 @@ fn subject(text: &str) -> Result<Subject, String> {
         text.split_once(':').and_then(|(noun, id)| Some(Subject::new(parse_enum::<ObjectType>(noun)?, id)));
     parts
         .filter(|subject| !subject.id.is_empty())
-        .ok_or_else(|| "use TYPE:ID, such as host:2, volume:web or vm:web".to_owned())
+        .ok_or_else(|| "use TYPE:ID, such as host:beta, volume:web or vm:web".to_owned())
 }
 
 fn secret(path: Option<PathBuf>) -> Result<String, Failure> {
@@ -247,8 +247,12 @@ impl Alarm {
                 if context.json() {
                     return output::json(&all);
                 }
+                let names = context.host_names()?;
                 let row = |mute: &alarms::Mute| {
-                    let about = mute.subject.as_ref().map_or_else(|| "any".into(), ToString::to_string);
+                    let about = mute
+                        .subject
+                        .as_ref()
+                        .map_or_else(|| "any".into(), |it| it.describe(|host| names.of(host.0)));
                     let code = mute.code.as_ref().map_or("any", |code| code.entry().word);
                     [
                         mute.id.to_string(),

@@ -2,6 +2,7 @@
 
 use crate::failure::Failure;
 use crate::global::Context;
+use crate::host_names::HostNames;
 use crate::{output, value};
 use clap::Subcommand;
 use holdfast_api::disks::{
@@ -148,14 +149,18 @@ impl Disk {
                 if context.json() {
                     return output::json(&disks);
                 }
-                output::table(COLUMNS, rows(&disks), "No disks; `holdfast disk add PATH` adds one.")
+                output::table(
+                    COLUMNS,
+                    rows(&disks, &context.host_names()?),
+                    "No disks; `holdfast disk add PATH` adds one.",
+                )
             }
             Disk::Show { disk } => {
                 let disk = context.ask(&DISK, &disk)?;
                 if context.json() {
                     return output::json(&disk);
                 }
-                output::line(&(text(&disk) + &unmovable_text(&disk)))
+                output::line(&(text(&disk, &context.host_names()?) + &unmovable_text(&disk)))
             }
         }
     }
@@ -180,41 +185,31 @@ fn unmovable_text(d: &disks::Disk) -> String {
     let Some(evacuation) = d.evacuation.filter(|e| e.unmovable_copies > 0) else { return String::new() };
     format!(
         "\nNo other disk can take {} of its copies. They hold about {}, and {} are available. A copy needs a disk \
-         in pool {}, on host {} or on a running host without a copy of its segment. Free space on such a disk, or \
+         in pool {}, on the same host or on a running host without a copy of its segment. Free space on such a disk, or \
          add one with `holdfast disk add`; the evacuation then continues by itself.",
         evacuation.unmovable_copies,
         show(evacuation.unmovable_bytes),
         show(evacuation.available_bytes),
-        d.pool,
-        d.host
+        d.pool
     )
 }
 
 pub const COLUMNS: [&str; 8] = ["DISK", "HOST", "STATE", "POOL", "SIZE", "FREE", "COPIES", "PATH"];
 
-pub fn rows(disks: &[disks::Disk]) -> Vec<[String; 8]> {
+pub fn rows(disks: &[disks::Disk], names: &HostNames) -> Vec<[String; 8]> {
     let row = |d: &disks::Disk| {
         let known = |text: String| output::or_dash((d.state != DiskState::Preparing).then_some(text));
         let id = known(d.id.chars().take(8).collect());
         let [size, free, copies] = [show(d.size), show(d.free), d.copies.to_string()].map(known);
-        [
-            id,
-            d.host.to_string(),
-            output::api_name(&d.state),
-            d.pool.clone(),
-            size,
-            free,
-            copies,
-            d.path.clone(),
-        ]
+        [id, names.of(d.host), output::api_name(&d.state), d.pool.clone(), size, free, copies, d.path.clone()]
     };
     disks.iter().map(row).collect()
 }
 
-fn text(d: &disks::Disk) -> String {
+fn text(d: &disks::Disk, names: &HostNames) -> String {
     let mut rows = vec![
         ("disk", d.id.clone()),
-        ("host", d.host.to_string()),
+        ("host", names.of(d.host)),
         ("path", d.path.clone()),
         ("state", output::api_name(&d.state)),
         ("incarnation", d.incarnation.to_string()),

@@ -6,6 +6,7 @@ use crate::{output, value};
 use clap::Args;
 use futures::StreamExt;
 use holdfast_api::events::{EVENTS, Event, EventQuery, FOLLOW_EVENTS};
+use holdfast_api::hosts::HOST;
 use holdfast_api::vms::VM;
 
 /// Show the cluster's event log
@@ -14,7 +15,7 @@ use holdfast_api::vms::VM;
   holdfast events
   holdfast events --since 2h --last 1000
   holdfast events --vm web
-  holdfast events --recorded-by 3
+  holdfast events --recorded-by beta
   holdfast events --follow
   holdfast --json events --follow | jq -r 'select(.level == \"error\").message'
 
@@ -29,9 +30,9 @@ pub struct Events {
     /// Show only events since this time: 90s, 30m, 2h, 1d, 03:12 or '2026-12-20 03:12' in UTC
     #[arg(long, value_name = "TIME", value_parser = value::since)]
     since: Option<u64>,
-    /// Show only events recorded by the host with this ID
+    /// Show only events recorded by this host
     #[arg(long, value_name = "HOST")]
-    recorded_by: Option<u16>,
+    recorded_by: Option<String>,
     /// Show only the history of this virtual machine, which may have been deleted
     #[arg(long, value_name = "VM")]
     vm: Option<String>,
@@ -47,11 +48,12 @@ impl Events {
             .as_ref()
             .map(|vm| format!("vm:{vm}"))
             .or(self.volume.map(|name| format!("volume:{name}")));
+        let recorder = self.recorded_by.map(|host| context.ask(&HOST, &host)).transpose()?;
         let query = EventQuery {
             after: None,
             since_ms: self.since,
             last: Some(self.last),
-            host: self.recorded_by,
+            host: recorder.map(|detail| detail.host.id),
             about,
         };
         if !self.follow {
@@ -65,13 +67,11 @@ impl Events {
                 return output::json(&events.items);
             }
             events.items.iter().try_for_each(|e| output::line(&text(e)))?;
-            let silent: Vec<String> = events.unreachable_hosts.iter().map(ToString::to_string).collect();
-            return match silent.len() {
-                0 => Ok(()),
-                _ => {
-                    output::line(&format!("Events of unreachable hosts are missing: {}.", silent.join(", ")))
-                }
-            };
+            if events.unreachable_hosts.is_empty() {
+                return Ok(());
+            }
+            let silent = context.host_names()?.list(&events.unreachable_hosts);
+            return output::line(&format!("Events of unreachable hosts are missing: {silent}."));
         }
         let client = context.client()?;
         context.block_on(async {

@@ -2,6 +2,7 @@
 
 use crate::failure::Failure;
 use crate::global::Context;
+use crate::host_names::HostNames;
 use crate::{output, value};
 use clap::Subcommand;
 use holdfast_api::ha::{CHANGE_HA, ChangeHa, DISARM, Disarm, HA, HaStatus, WHAT_IF};
@@ -53,6 +54,7 @@ High availability is armed again when the time is over, or earlier with `holdfas
 
 impl Ha {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
+        let names = context.host_names()?;
         let disarm = |seconds| context.send(&DISARM, (), &Disarm { seconds });
         let status = match self {
             Ha::WhatIf { name } => {
@@ -60,11 +62,11 @@ impl Ha {
                 if context.json() {
                     return output::json(&loss);
                 }
-                let rows = loss.vms.iter().map(row).collect();
+                let rows = loss.vms.iter().map(|vm| row(vm, &names)).collect();
                 return output::table(
                     COLUMNS,
                     rows,
-                    &format!("Host {} runs no virtual machines.", loss.host),
+                    &format!("Host {name} runs no virtual machines.", name = names.of(loss.host)),
                 );
             }
             Ha::Status => context.ask(&HA, ())?,
@@ -74,18 +76,18 @@ impl Ha {
             }
             Ha::Arm => disarm(0)?,
         };
-        if context.json() { output::json(&status) } else { output::line(&text(&status)) }
+        if context.json() { output::json(&status) } else { output::line(&text(&status, &names)) }
     }
 }
 
 const COLUMNS: [&str; 3] = ["VM", "RESTARTS", "REASON"];
 
-fn row(vm: &VmRelocation) -> [String; 3] {
-    let starts = vm.to.map_or_else(|| "no".to_owned(), |to| format!("on host {to}"));
+fn row(vm: &VmRelocation, names: &HostNames) -> [String; 3] {
+    let starts = vm.to.map_or_else(|| "no".to_owned(), |to| format!("on {}", names.of(to)));
     [vm.vm.clone(), starts, vm.reason.clone().unwrap_or_default()]
 }
 
-fn text(status: &HaStatus) -> String {
+fn text(status: &HaStatus, names: &HostNames) -> String {
     let mut lines = vec![match status.disarmed_until_ms {
         Some(until) => {
             format!("Disarmed until {}: VMs of a failed host are not restarted.", output::time(until))
@@ -100,11 +102,11 @@ fn text(status: &HaStatus) -> String {
         lines.push("There is capacity to restart the VMs of any one host.".into());
     }
     for loss in &status.unprotected_vms {
-        let names: Vec<String> = loss.vms.iter().map(|vm| output::printable(&vm.vm)).collect();
-        let host = loss.host;
+        let vms: Vec<String> = loss.vms.iter().map(|vm| output::printable(&vm.vm)).collect();
+        let host = names.of(loss.host);
         lines.push(format!(
-            "If host {host} fails, these VMs cannot restart: {} (`holdfast ha what-if {host}`)",
-            names.join(", ")
+            "If {host} fails, these VMs cannot restart: {} (`holdfast ha what-if {host}`)",
+            vms.join(", ")
         ));
     }
     lines.join("\n")

@@ -4,6 +4,7 @@ mod expel;
 
 use crate::failure::Failure;
 use crate::global::Context;
+use crate::host_names::HostNames;
 use crate::log::{self, LogFormat};
 use crate::maintenance::{self, Switch};
 use crate::{disk, output};
@@ -275,7 +276,7 @@ impl Host {
                 if context.json() {
                     return output::json(&host);
                 }
-                output::line(&text(&host))
+                output::line(&text(&host, &context.host_names()?))
             }
         }
     }
@@ -297,10 +298,11 @@ fn name_or_connected_host(context: &Context, name: Option<String>) -> Result<Str
         return Ok(name);
     }
     context.require_specific_host()?;
-    Ok(context.ask(&STATUS, ())?.whole.answered_by.to_string())
+    let status = context.ask(&STATUS, ())?;
+    Ok(HostNames::new(&status.hosts).of(status.whole.answered_by))
 }
 
-pub const COLUMNS: [&str; 7] = ["HOST", "NAME", "ADDRESS", "STATE", "DISKS", "OWNED", "COPIES"];
+pub const COLUMNS: [&str; 7] = ["ID", "NAME", "ADDRESS", "STATE", "DISKS", "OWNED", "COPIES"];
 
 pub fn rows(hosts: &[hosts::Host]) -> Vec<[String; 7]> {
     let row = |n: &hosts::Host| {
@@ -315,12 +317,12 @@ pub fn rows(hosts: &[hosts::Host]) -> Vec<[String; 7]> {
     hosts.iter().map(row).collect()
 }
 
-fn text(detail: &hosts::HostDetail) -> String {
+fn text(detail: &hosts::HostDetail, names: &HostNames) -> String {
     let n = &detail.host;
     let mut text = format!(
-        "host     {} ({})\nstate    {}\naddress  {}\napi      {}\niscsi    {}\nnbd      {}\nowned    {} segments\n",
-        n.id,
+        "host     {} (ID {})\nstate    {}\naddress  {}\napi      {}\niscsi    {}\nnbd      {}\nowned    {} segments\n",
         n.name,
+        n.id,
         output::api_name(&n.state),
         n.address,
         output::or_dash(detail.api),
@@ -344,7 +346,7 @@ fn text(detail: &hosts::HostDetail) -> String {
     if let Some(guard) = &n.guard {
         let state = if guard.running { "running" } else { "not running" };
         let witnesses =
-            Vec::from_iter(guard.witnesses.iter().map(|host_id| format!("host {host_id}"))).join(" and ");
+            Vec::from_iter(guard.witnesses.iter().map(|host_id| names.of(*host_id))).join(" and ");
         let witnesses = if witnesses.is_empty() { "nobody" } else { &witnesses };
         text.push_str(&format!(
             "guard    {state}, witnessed by {witnesses}, open findings: {}\n",
@@ -362,16 +364,19 @@ fn text(detail: &hosts::HostDetail) -> String {
     if let Some(reason) = &n.quarantine_reason {
         text.push_str(&format!("\nThis host is quarantined: {reason}. See `holdfast why host:{}`.\n", n.id));
     }
-    text.push_str(&format!("\n{}\n", output::table_text(disk::COLUMNS, disk::rows(&detail.attached))));
-    text.push_str(&format!("\n{}", output::table_text(SESSION_COLUMNS, session_rows(&detail.sessions))));
+    text.push_str(&format!("\n{}\n", output::table_text(disk::COLUMNS, disk::rows(&detail.attached, names))));
+    text.push_str(&format!(
+        "\n{}",
+        output::table_text(SESSION_COLUMNS, session_rows(&detail.sessions, names))
+    ));
     text
 }
 
 pub const SESSION_COLUMNS: [&str; 4] = ["SESSION", "HOST", "VOLUME", "INITIATOR"];
 
-pub fn session_rows(sessions: &[Session]) -> Vec<[String; 4]> {
+pub fn session_rows(sessions: &[Session], names: &HostNames) -> Vec<[String; 4]> {
     let row = |s: &Session| {
-        [s.protocol.clone(), s.host.to_string(), output::or_dash(s.volume.as_ref()), s.initiator.clone()]
+        [s.protocol.clone(), names.of(s.host), output::or_dash(s.volume.as_ref()), s.initiator.clone()]
     };
     sessions.iter().map(row).collect()
 }

@@ -55,8 +55,7 @@ impl Join {
             return output::json(&JoinReport { cluster, name, host: done.host.0, dir });
         }
         output::line(&format!(
-            "This host is host {} of cluster {}, {}.\n\n{}",
-            done.host,
+            "This host has joined cluster {} as {}.\n\n{}",
             done.cluster_name,
             options.name,
             start_advice(context)

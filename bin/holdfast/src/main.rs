@@ -23,6 +23,7 @@ mod forward;
 mod global;
 mod ha;
 mod host;
+mod host_names;
 mod image;
 mod init;
 mod join;

@@ -2,6 +2,7 @@
 
 use crate::failure::Failure;
 use crate::global::Context;
+use crate::host_names::HostNames;
 use crate::output;
 use clap::ValueEnum;
 use holdfast_api::maintenance::{MAINTAIN, MAINTENANCE, Maintenance, SetMaintenance, VmRelocation};
@@ -23,10 +24,11 @@ pub enum Switch {
 pub fn run(context: &Context, host: &str, switch: Switch, dry_run: bool) -> Result<(), Failure> {
     let (client, on) = (context.client()?, switch == Switch::On);
     let client = if dry_run { client.dry_run() } else { client };
+    let names = context.host_names()?;
     context.block_on(async {
         let mut now = client.send(&MAINTAIN, host, &SetMaintenance { on }).await?;
         if !on || dry_run {
-            return print_result(&now, on, dry_run, context.json());
+            return print_result(&now, on, dry_run, context.json(), &names);
         }
         let bar = output::progress(now.vms.len() as u64, context.json());
         // Wait until all VMs that can migrate have left the host. A VM with `reason` set cannot migrate and
@@ -38,23 +40,30 @@ pub fn run(context: &Context, host: &str, switch: Switch, dry_run: bool) -> Resu
             now = client.ask(&MAINTENANCE, host).await?;
         }
         bar.finish_and_clear();
-        print_result(&now, on, dry_run, context.json())
+        print_result(&now, on, dry_run, context.json(), &names)
     })
 }
 
-fn print_result(now: &Maintenance, on: bool, dry_run: bool, json: bool) -> Result<(), Failure> {
+fn print_result(
+    now: &Maintenance,
+    on: bool,
+    dry_run: bool,
+    json: bool,
+    names: &HostNames,
+) -> Result<(), Failure> {
     if json {
         return output::json(now);
     }
+    let name = names.of(now.host);
     if !on {
         let outcome = match dry_run {
             true => "would leave maintenance. Nothing was changed",
             false => "is out of maintenance and can run VMs again",
         };
-        return output::line(&format!("Host {} {outcome}.", now.host));
+        return output::line(&format!("Host {name} {outcome}."));
     }
     let row = |leaving: &VmRelocation| {
-        let to = leaving.to.map_or_else(|| "none".to_owned(), |to| format!("host {to}"));
+        let to = leaving.to.map_or_else(|| "none".to_owned(), |to| names.of(to));
         [leaving.vm.clone(), to, leaving.reason.clone().unwrap_or_default()]
     };
     if !now.vms.is_empty() {
@@ -69,7 +78,7 @@ fn print_result(now: &Maintenance, on: bool, dry_run: bool, json: bool) -> Resul
         (false, true) => "is in maintenance and has no virtual machines",
         (false, false) => "is in maintenance; the VMs above cannot migrate and stay on it",
     };
-    output::line(&format!("Host {} {said}.", now.host))?;
+    output::line(&format!("Host {name} {said}."))?;
     warnings(now).iter().try_for_each(|warning| output::line(warning))
 }
 

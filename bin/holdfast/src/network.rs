@@ -4,6 +4,7 @@ mod check;
 
 use crate::failure::Failure;
 use crate::global::Context;
+use crate::host_names::HostNames;
 use crate::{output, value};
 use clap::{Args, Subcommand};
 use holdfast_api::networks::{self, ADD_NETWORK, AddNetwork, DELETE_NETWORK, NETWORK, NETWORKS};
@@ -102,7 +103,11 @@ impl Network {
             }
             Network::Show { name } => {
                 let network = context.ask(&NETWORK, &name)?;
-                if context.json() { output::json(&network) } else { output::line(&text(&network)) }
+                if context.json() {
+                    output::json(&network)
+                } else {
+                    output::line(&text(&network, &context.host_names()?))
+                }
             }
             Network::Rm { name } => {
                 let done = context.ask(&DELETE_NETWORK, &name)?;
@@ -112,11 +117,11 @@ impl Network {
     }
 }
 
-fn text(network: &networks::Network) -> String {
+fn text(network: &networks::Network, names: &HostNames) -> String {
     let mut rows = vec![("name", network.name.clone()), ("device", network.device())];
     rows.extend(network.uplink.iter().map(|_| ("bridge", network.bridge.clone())));
-    rows.extend(network.hosts.iter().map(|host| ("ready", format!("host {host}"))));
-    rows.extend(network.missing.iter().map(|m| ("missing", format!("host {}: {}", m.host, m.reason))));
+    rows.extend(network.hosts.iter().map(|host| ("ready", names.of(*host))));
+    rows.extend(network.missing.iter().map(|m| ("missing", format!("{}: {}", names.of(m.host), m.reason))));
     rows.extend(network.vms.iter().map(|vm| ("vm", vm.clone())));
     rows.push(("added", output::time(network.created_ms)));
     output::fields(10, &rows)

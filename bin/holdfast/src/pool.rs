@@ -2,6 +2,7 @@
 
 use crate::failure::Failure;
 use crate::global::Context;
+use crate::host_names::HostNames;
 use crate::{output, value};
 use clap::{ArgGroup, Subcommand};
 use holdfast_api::pools::{self, CREATE_POOL, CreatePool, DELETE_POOL, POOLS, SET_RECLAIM, SetReclaim};
@@ -106,7 +107,7 @@ impl Pool {
             }
             Pool::Rebalance { pool, dry_run: true, .. } => {
                 let plan = context.ask(&REBALANCING, &pool)?;
-                output::done(context.json(), &plan, &plan_text(&plan))
+                output::done(context.json(), &plan, &plan_text(&plan, &context.host_names()?))
             }
             Pool::Rebalance { pool, pause, .. } => {
                 let plan = context.send(&SET_REBALANCING, &pool, &SetRebalancing { paused: pause })?;
@@ -147,13 +148,13 @@ fn state_text(plan: &Rebalancing) -> String {
     ))
 }
 
-fn plan_text(plan: &Rebalancing) -> String {
+fn plan_text(plan: &Rebalancing, names: &HostNames) -> String {
     let id = |d: &DiskFill| d.id.chars().take(8).collect::<String>();
     let used = |d: &DiskFill| format!("{:.0}%", 100.0 * d.used as f64 / d.size.max(1) as f64);
-    let disk = |d: &DiskFill| [id(d), d.host.to_string(), show(d.size), used(d), d.path.clone()];
+    let disk = |d: &DiskFill| [id(d), names.of(d.host), show(d.size), used(d), d.path.clone()];
     let disks = plan.disks.iter().map(disk).collect();
     let disks = output::table_text(["DISK", "HOST", "SIZE", "USED", "PATH"], disks);
-    let place = |d: &DiskFill| format!("{} on host {}", id(d), d.host);
+    let place = |d: &DiskFill| format!("{} on {}", id(d), names.of(d.host));
     let copy = |m: &CopyMove| {
         let state = if m.running { "moving" } else { "planned" };
         let why = format!("{} used, target {}", used(&m.from), used(&m.to));

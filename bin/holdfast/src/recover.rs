@@ -15,8 +15,8 @@ use holdfast_daemon::recover::{
 #[command(after_help = "Examples:
   holdfast recover
   holdfast recover --lost beta --dry-run
-  holdfast recover --lost 3,4,5 --survivor 2=7.1234
-  holdfast recover --survivor 2=0.0
+  holdfast recover --lost gamma,delta,epsilon --survivor beta=7.1234
+  holdfast recover --survivor beta=0.0
   holdfast recover --follow 1-7.1234-00000001a5c3e2f0
 
 Stop this host's daemon first. Without options, the command shows this host's position and changes
@@ -52,7 +52,7 @@ pub struct Recover {
 }
 
 fn survivor(text: &str) -> Result<(String, RaftPosition), String> {
-    let (host, position) = text.split_once('=').ok_or("write HOST=POSITION, like 2=7.1234")?;
+    let (host, position) = text.split_once('=').ok_or("write HOST=POSITION, like beta=7.1234")?;
     Ok((host.to_owned(), position.parse().map_err(|e: ParseRecoveryError| e.to_string())?))
 }
 
@@ -76,17 +76,21 @@ impl Recover {
         if self.dry_run {
             return print(context, &report, &format!("{}\nNothing was changed.", loss_table(&losses)));
         }
+        let name = stopped.map().host_name(stopped.host());
+        let without = if lost.is_empty() {
+            String::new()
+        } else {
+            format!(", without {}", stopped.map().host_names(lost))
+        };
         let done = stopped.recover(&choice)?;
         report.ticket = Some(done.ticket.to_string());
         report.backup_path = Some(done.kept.display().to_string());
         let mut text = format!(
-            "Host {} is now the whole control plane of cluster {}{}.\n\n{}\n\nThen, on every other surviving \
+            "Host {name} is now the whole control plane of cluster {}{without}.\n\n{}\n\nThen, on every other surviving \
              host, stop the daemon and run:\n  holdfast recover --follow {ticket}\n\nIf a lost host comes \
              back, stop its daemon and run this there. --discard drops the control plane changes\nthat the \
              recovered host never received:\n  holdfast recover --follow {ticket} --discard\n\n",
-            report.host,
             report.name,
-            without(&report.lost),
             start_advice(context),
             ticket = done.ticket
         );
@@ -105,15 +109,15 @@ fn follow(
     discard: bool,
 ) -> Result<(), Failure> {
     let host = stopped.host().0;
+    let [name, leader] = [stopped.host(), ticket.host].map(|host| stopped.map().host_name(host));
     let kept = stopped.follow(ticket, discard)?.display().to_string();
     let report = FollowReport { host, follows: ticket.host.0, backup_path: kept };
     if context.json() {
         return output::json(&report);
     }
     output::line(&format!(
-        "Host {host} will rejoin the control plane of host {} once both daemons are running.\n\n{}\n\nBackup \
+        "Host {name} will rejoin the control plane of {leader} once both daemons are running.\n\n{}\n\nBackup \
          of the previous control plane database: {}",
-        report.follows,
         start_advice(context),
         report.backup_path
     ))
@@ -147,7 +151,7 @@ fn table(stopped: &StoppedHost) -> String {
         [host.id.to_string(), host.name.clone(), host.address.clone(), votes.into(), here.into()]
     });
     let rows = rows.collect();
-    output::table_text(["HOST", "NAME", "ADDRESS", "VOTER", ""], rows)
+    output::table_text(["ID", "NAME", "ADDRESS", "VOTER", ""], rows)
 }
 
 fn what_next(stopped: &StoppedHost, dir: &str) -> String {
@@ -158,8 +162,9 @@ fn what_next(stopped: &StoppedHost, dir: &str) -> String {
             RaftPosition::NONE
         );
     };
-    let others: Vec<String> = stopped.others().map(|n| n.to_string()).collect();
-    let mut text = format!("The log of host {} ends at position {position}.", stopped.host());
+    let others: Vec<String> = stopped.others().map(|n| stopped.map().host_name(n)).collect();
+    let mut text =
+        format!("The log of {} ends at position {position}.", stopped.map().host_name(stopped.host()));
     if others.is_empty() {
         return text + " It is the only host, so no recovery is needed: start its daemon.";
     }
@@ -195,13 +200,4 @@ fn loss_table(losses: &[Loss]) -> String {
         "{table}\n\nIn doubt: acknowledged writes may exist only on the lost hosts. Lost: no in-sync copy \
          remains."
     )
-}
-
-fn without(lost: &[u16]) -> String {
-    let numbers: Vec<String> = lost.iter().map(ToString::to_string).collect();
-    match numbers.as_slice() {
-        [] => String::new(),
-        [one] => format!(", without host {one}"),
-        _ => format!(", without hosts {}", numbers.join(", ")),
-    }
 }

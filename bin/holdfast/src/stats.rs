@@ -2,6 +2,7 @@
 
 use crate::failure::Failure;
 use crate::global::Context;
+use crate::host_names::HostNames;
 use crate::output;
 use clap::Args;
 use holdfast_api::size;
@@ -36,11 +37,15 @@ impl Stats {
             Some(object) => context.query(&OBJECT_STATS, object, &query),
             None => context.query(&CLUSTER_STATS, (), &query),
         }?;
-        if context.json() { output::json(&answer) } else { output::line(&text(&answer)) }
+        if context.json() {
+            output::json(&answer)
+        } else {
+            output::line(&text(&answer, &context.host_names()?))
+        }
     }
 }
 
-fn text(answer: &Answer) -> String {
+fn text(answer: &Answer, names: &HostNames) -> String {
     let lines = answer.charts.iter().flat_map(|chart| chart.lines.iter().map(move |line| (chart, line)));
     let rows = lines.map(|(chart, line)| {
         let known = || line.points.iter().flatten().copied();
@@ -58,8 +63,8 @@ fn text(answer: &Answer) -> String {
         ]
     });
     let mut text = output::table_text(["METRIC", "LAST", "MEAN", "MAX", "OVER TIME"], rows.collect());
-    for host in &answer.unreachable_hosts {
-        text += &format!("\nHost {host} did not answer, so its data is missing.");
+    for name in answer.unreachable_hosts.iter().map(|host| names.of(*host)) {
+        text += &format!("\nHost {name} did not answer, so its data is missing.");
     }
     text
 }

@@ -2,6 +2,7 @@
 
 use crate::failure::Failure;
 use crate::global::Context;
+use crate::host_names::HostNames;
 use crate::{host, output, pool, volume};
 use clap::Args;
 use holdfast_api::cluster::{self, STATUS, Severity};
@@ -38,7 +39,7 @@ impl Status {
 fn text(status: &cluster::Status) -> String {
     let whole = &status.whole;
     let leader = match whole.leader {
-        Some(host) => format!("led by host {host}"),
+        Some(host) => format!("led by {}", HostNames::new(&status.hosts).of(host)),
         None if whole.control_quorum => "electing a leader".to_owned(),
         None => "without a majority; I/O continues where possible, changes are blocked".to_owned(),
     };

@@ -42,6 +42,7 @@ impl Task {
                 if context.json() {
                     return output::json(&all);
                 }
+                let names = context.host_names()?;
                 let row = |task: &tasks::Task| {
                     let per_cent = task.progress.map(|p| p.done_bytes * 100 / p.total_bytes.max(1));
                     let state = match (task.state, &task.error) {
@@ -54,7 +55,7 @@ impl Task {
                     [
                         task.id.to_string(),
                         output::time(task.started_ms),
-                        task.host.to_string(),
+                        names.of(task.host),
                         output::or_dash(task.actor.as_ref()),
                         task.description.clone(),
                         state,

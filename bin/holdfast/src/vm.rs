@@ -9,7 +9,6 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, snapshot, task, terminal, value};
 use clap::{Args, Subcommand};
-use holdfast_api::hosts::HOSTS;
 use holdfast_api::images::{ADD_IMAGE, AddImage, IMAGES};
 use holdfast_api::size::show;
 use holdfast_api::snapshots::{CLONE_VM, SubjectType};
@@ -68,7 +67,7 @@ be on the host that receives the request. The machine keeps its name, MAC addres
     /// Show one virtual machine
     #[command(after_help = "Examples:
   holdfast vm show web
-  holdfast --json vm show web | jq .host")]
+  holdfast --json vm show web | jq -r .host_name")]
     Show {
         /// Name of the virtual machine
         #[arg(value_parser = value::name)]
@@ -365,7 +364,7 @@ impl Vm {
             }
             Vm::Show { name } => {
                 let vm = context.ask(&VM, &name)?;
-                if context.json() { output::json(&vm) } else { output::line(&text(context, &vm)) }
+                if context.json() { output::json(&vm) } else { output::line(&text(&vm)) }
             }
             Vm::Start { name } => context.block_on(async {
                 client.ask(action_endpoint(VmAction::Start), &name).await?;
@@ -557,7 +556,7 @@ fn print_state(vm: &vms::Vm, json: bool) -> Result<(), Failure> {
     if json {
         return output::json(vm);
     }
-    let on = vm.host.map(|host| format!(" on host {host}")).unwrap_or_default();
+    let on = vm.host_name.as_ref().map(|host| format!(" on {host}")).unwrap_or_default();
     let why = vm.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
     let is_slow = vm.emulated && vm.state == vms::VmState::Running;
     let slow = if is_slow { " That host has no KVM, so the guest is emulated and slow." } else { "" };
@@ -576,7 +575,7 @@ fn row(vm: &vms::Vm) -> [String; 6] {
     [
         vm.name.clone(),
         state_text(vm.state),
-        output::or_dash(vm.host),
+        output::or_dash(vm.host_name.as_ref()),
         vm.settings.cpus.to_string(),
         show(vm.settings.memory),
         why,
@@ -588,19 +587,10 @@ fn pending_text(next: Option<impl serde::Serialize>) -> String {
     next.map(|next| format!(", {} at the next start", output::api_name(&next))).unwrap_or_default()
 }
 
-/// Names a host, or gives only its ID if the cluster does not answer.
-fn host_text(context: &Context, id: u16) -> String {
-    let hosts = context.all_pages(&HOSTS, ()).unwrap_or_default();
-    hosts
-        .iter()
-        .find(|host| host.id == id)
-        .map_or_else(|| id.to_string(), |host| format!("{} (ID {id})", host.name))
-}
-
-fn text(context: &Context, vm: &vms::Vm) -> String {
+fn text(vm: &vms::Vm) -> String {
     let mut rows = vec![("name", format!("{} (ID {})", vm.name, vm.id)), ("state", state_text(vm.state))];
     rows.extend(vm.reason.clone().map(|reason| ("reason", reason)));
-    rows.extend(vm.host.map(|host| ("host", host_text(context, host))));
+    rows.extend(vm.host_name.clone().map(|host| ("host", host)));
     rows.extend(vm.image.clone().map(|image| ("image", image)));
     rows.extend(settings::rows(vm));
     rows.extend(
@@ -651,7 +641,7 @@ fn text(context: &Context, vm: &vms::Vm) -> String {
         let when = output::time(ended.at_ms);
         (
             "ended",
-            format!("{when} on host {}: {} ({})", ended.host, ended.cause.replace('-', " "), ended.reason),
+            format!("{when} on {}: {} ({})", ended.host_name, ended.cause.replace('-', " "), ended.reason),
         )
     }));
     rows.push(("created", output::time(vm.created_ms)));

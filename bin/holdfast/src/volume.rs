@@ -4,6 +4,7 @@ mod check;
 
 use crate::failure::Failure;
 use crate::global::Context;
+use crate::host_names::HostNames;
 use crate::{bin, host, output, snapshot, value};
 use clap::Subcommand;
 use holdfast_api::size::show;
@@ -204,7 +205,7 @@ impl Volume {
                 if context.json() {
                     return output::json(&detail);
                 }
-                output::line(&text(&detail))
+                output::line(&text(&detail, &context.host_names()?))
             }
             Volume::Resize { name, size } => {
                 let volume = context.send(&RESIZE_VOLUME, &name, &ResizeVolume { size })?;
@@ -300,7 +301,7 @@ pub fn rows(volumes: &[volumes::Volume]) -> Vec<[String; 5]> {
     volumes.iter().map(row).collect()
 }
 
-fn text(detail: &volumes::VolumeDetail) -> String {
+fn text(detail: &volumes::VolumeDetail, names: &HostNames) -> String {
     let v = &detail.volume;
     let mut text = format!(
         "volume   {} (ID {})\nsize     {}\ncopies   {} in pool {}\nhealth   {}\ncreated  {}\niqn      {}\n",
@@ -315,36 +316,36 @@ fn text(detail: &volumes::VolumeDetail) -> String {
     );
     text.extend(v.origin.iter().map(|origin| format!("clone of {origin}\n")));
     text.push('\n');
-    let urls = detail.urls.iter().map(|u| [u.host.to_string(), u.iscsi.clone(), u.nbd.clone()]).collect();
+    let urls = detail.urls.iter().map(|u| [names.of(u.host), u.iscsi.clone(), u.nbd.clone()]).collect();
     text.push_str(&format!("{}\n\n", output::table_text(["HOST", "ISCSI", "NBD"], urls)));
-    let segments = detail.segments.iter().map(segment_row).collect();
+    let segments = detail.segments.iter().map(|segment| segment_row(segment, names)).collect();
     text.push_str(&output::table_text(["SEGMENT", "OWNER", "EPOCH", "COPIES"], segments));
     if !detail.sessions.is_empty() {
-        let sessions = host::session_rows(&detail.sessions);
+        let sessions = host::session_rows(&detail.sessions, names);
         text.push_str(&format!("\n\n{}", output::table_text(host::SESSION_COLUMNS, sessions)));
     }
     text
 }
 
-fn segment_row(s: &volumes::Segment) -> [String; 4] {
+fn segment_row(s: &volumes::Segment, names: &HostNames) -> [String; 4] {
     let epoch = match s.active_epoch == s.granted_epoch {
         true => s.active_epoch.to_string(),
         false => format!("{} (granted {})", s.active_epoch, s.granted_epoch),
     };
-    let copies: Vec<String> = s.copies.iter().map(copy_text).collect();
-    [s.index.to_string(), s.owner.to_string(), epoch, copies.join(", ")]
+    let copies: Vec<String> = s.copies.iter().map(|copy| copy_text(copy, names)).collect();
+    [s.index.to_string(), names.of(s.owner), epoch, copies.join(", ")]
 }
 
-fn copy_text(copy: &volumes::SegmentCopy) -> String {
+fn copy_text(copy: &volumes::SegmentCopy, names: &HostNames) -> String {
     let state = output::api_name(&copy.state);
     match &copy.resync {
         Some(r) => format!(
-            "host {} {state} ({}, {} of {})",
-            copy.host,
+            "{} {state} ({}, {} of {})",
+            names.of(copy.host),
             r.kind,
             show(r.done_bytes),
             show(r.total_bytes)
         ),
-        None => format!("host {} {state}", copy.host),
+        None => format!("{} {state}", names.of(copy.host)),
     }
 }

@@ -22,6 +22,7 @@ mod debouncer;
 mod flapping;
 mod guard;
 mod message;
+mod names;
 mod partition;
 mod problem;
 mod registry;
@@ -36,6 +37,7 @@ pub use code_name::UnknownCode;
 pub use debouncer::Debouncer;
 pub use guard::{GuardFinding, GuardSummary, MAX_GUARD_FINDINGS, MAX_UNLISTED_FINDINGS, WitnessReport};
 pub use message::{COLLECT_SECONDS, Message, MessageKind, due_messages};
+pub use names::host_label;
 pub use partition::PartitionAlarms;
 pub use problem::{ObjectType, Problem, Severity, Subject};
 pub use registry::{

@@ -50,20 +50,20 @@ pub enum CommandError {
     NoSuchVolume(VolumeId),
     #[error("segment {}, incarnation {}, is not being deleted", .0.segment, .0.incarnation.0)]
     NoSuchTombstone(SegmentKey),
-    #[error("the daemon of host {host} is in incarnation {current}, not {given}")]
-    StaleHost { host: HostId, given: u64, current: u64 },
+    #[error("the daemon of {host} is in incarnation {current}, not {given}")]
+    StaleHost { host: String, given: u64, current: u64 },
     #[error("disk {disk} is in incarnation {current}, not {given}")]
     StaleDisk { disk: DiskId, given: u32, current: u32 },
-    #[error("disk {disk} already belongs to host {host}")]
-    DiskTaken { disk: DiskId, host: HostId },
-    #[error("host {host} still holds {copies} copies of segments on its disks")]
-    HostInUse { host: HostId, copies: usize },
-    #[error("host {host} is still running")]
-    HostAnswers { host: HostId },
-    #[error("host {host} answers, so it is not off")]
-    HostIsOn { host: HostId },
-    #[error("virtual machine {name} may still run on host {host}")]
-    GuestMayRun { name: String, host: HostId },
+    #[error("disk {disk} already belongs to {host}")]
+    DiskTaken { disk: DiskId, host: String },
+    #[error("{host} still holds {copies} copies of segments on its disks")]
+    HostInUse { host: String, copies: usize },
+    #[error("{host} is still running")]
+    HostAnswers { host: String },
+    #[error("{host} answers, so it is not off")]
+    HostIsOn { host: String },
+    #[error("virtual machine {name} may still run on {host}")]
+    GuestMayRun { name: String, host: String },
     #[error("a takeover time of {seconds} s is not possible: {} to {} s are allowed", crate::TAKEOVER_SECONDS.start(), crate::TAKEOVER_SECONDS.end())]
     BadTakeoverTime { seconds: u64 },
     #[error("disk {disk} still holds {copies} copies of segments")]
@@ -90,12 +90,12 @@ pub enum CommandError {
     CannotShrink { name: String, current: u64, asked: u64 },
     #[error("this join token is not known to the cluster")]
     NoSuchToken,
-    #[error("this join token was already used by host {by}")]
-    TokenUsed { by: HostId },
+    #[error("this join token was already used by {by}")]
+    TokenUsed { by: String },
     #[error("this join token has expired")]
     TokenExpired,
-    #[error("the session {session} on host {host} is not the one registered")]
-    NoSuchSession { host: HostId, session: u64 },
+    #[error("the session {session} on {host} is not the one registered")]
+    NoSuchSession { host: String, session: u64 },
     #[error("the CHAP secret has {bytes} bytes; {min} to {max} are allowed")]
     BadChapSecret { bytes: usize, min: usize, max: usize },
     #[error("the {what} is {bytes} bytes long, at most {max} are allowed")]
@@ -111,7 +111,7 @@ pub enum CommandError {
          others have enough copies"
     )]
     NothingToSalvage { name: String, gone: usize },
-    #[error("there is no virtual machine {0}")]
+    #[error("the virtual machine no longer exists")]
     NoSuchVm(VmId),
     #[error("virtual machine {name} is running")]
     VmRuns { name: String },
@@ -185,20 +185,20 @@ pub enum CommandError {
     DefaultPool,
     #[error("pool '{name}' still holds volume '{volume}'")]
     PoolHasVolume { name: String, volume: String },
-    #[error("pool '{name}' still has disk {disk} of host {host}")]
-    PoolHasDisk { name: String, disk: DiskId, host: HostId },
+    #[error("pool '{name}' still has disk {disk} of {host}")]
+    PoolHasDisk { name: String, disk: DiskId, host: String },
     #[error("there is a virtual machine with the same UUID named '{name}' already")]
     UuidTaken { name: String },
-    #[error("host {0} was expelled")]
-    HostExpelled(HostId),
+    #[error("{0} was expelled")]
+    HostExpelled(String),
     #[error("a trust reset is in progress")]
     TrustResetRuns,
     #[error("a trust reset locks out the hosts that are down, and the others are no majority of the voters")]
     TrustNeedsMajority,
-    #[error("host {host} was expelled or removed, and cannot rejoin")]
-    CannotRejoin { host: HostId },
-    #[error("host {host} keeps its key, because the other running hosts are no majority of the voters")]
-    RejoinNeedsMajority { host: HostId },
+    #[error("{host} was expelled or removed, and cannot rejoin")]
+    CannotRejoin { host: String },
+    #[error("{host} keeps its key, because the other running hosts are no majority of the voters")]
+    RejoinNeedsMajority { host: String },
     #[error("task {} is restoring this backup", .0.0)]
     BackupIsRead(crate::TaskId),
     #[error("task {} is rehearsing a backup, and only one rehearsal runs at a time", .0.0)]
@@ -219,10 +219,8 @@ pub enum CommandError {
     CopiesAreFreed { name: String },
     #[error("the copies of volume '{name}' differ")]
     CopiesDiffer { name: String },
-    #[error(
-        "host {host} is down, or has no in-sync copy of a segment of volume '{name}' whose copies differ"
-    )]
-    NothingToResolve { name: String, host: HostId },
+    #[error("{host} is down, or has no in-sync copy of a segment of volume '{name}' whose copies differ")]
+    NothingToResolve { name: String, host: String },
     #[error("the copies of volume '{name}' are not known to differ")]
     CopiesAreEqual { name: String },
 }

@@ -122,7 +122,9 @@ impl HostIndex<'_> {
         check_can_leave(vm)?;
         let others = || self.all().filter(|host| vm.run.is_none_or(|run| run.host != host.host));
         self.best(vm, others(), None, |host| self.can_take(vm, host.host).is_ok()).ok_or_else(|| {
-            let why = |host_id| Some(format!("host {host_id}: {}", self.can_take(vm, host_id).err()?));
+            let why = |host_id| {
+                Some(format!("{}: {}", self.map.host_name(host_id), self.can_take(vm, host_id).err()?))
+            };
             match others().filter_map(|host| why(host.host)).collect::<Vec<_>>() {
                 reasons if reasons.is_empty() => "there is no other host".to_string(),
                 reasons => reasons.join("; "),

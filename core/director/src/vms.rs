@@ -284,7 +284,8 @@ impl VmScheduler {
                     RestoreCommand::Move { task: task.id, host: up.min_by_key(|id| *id != task.host)? };
                 return Some(SingleCommand::Backup(BackupCommand::Restoring(command)));
             }
-            let error = format!("host {} stopped while running this task: retry the operation", task.host);
+            let host = map.host_name(task.host);
+            let error = format!("{host} stopped while running this task: retry the operation");
             Some(SingleCommand::Task(TaskCommand::End { task: task.id, error: Some(error), now: clock }))
         };
         lost.filter_map(end).collect()

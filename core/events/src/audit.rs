@@ -1,9 +1,9 @@
 //! The actions of the API's callers. Those that `holdfast why` reads are in `vm` and `host`.
 
 use crate::Object;
-use crate::entry::{Entry, info};
+use crate::entry::{Entry, Hosts, info};
 use alloc::{format, string::String};
-use holdfast_types::{DiskId, HostId};
+use holdfast_types::{DiskId, HostId, Size};
 
 /// A change to hosts, disks, pools, networks or tasks.
 #[derive(Clone, Debug)]
@@ -35,45 +35,46 @@ pub enum ClusterAction {
 }
 
 impl ClusterAction {
-    pub(crate) fn describe(self) -> Entry {
+    pub(crate) fn describe(self, hosts: &Hosts) -> Entry {
         match self {
             Self::HostJoined { host, name } => {
-                info("host-joined", format!("host {host} ({name}) was admitted")).about("host", host)
+                info("host-joined", format!("{name} was admitted")).about("host", host)
             }
             Self::HostRemoved { host, name } => {
-                info("host-removed", format!("host {host} ({name}) and its disks were removed"))
-                    .about("host", host)
+                info("host-removed", format!("{name} and its disks were removed")).about("host", host)
             }
             Self::HostExpelled { host, name, accept_loss } => {
-                info("host-expelled", format!("host {host} ({name}) was expelled{}", loss(accept_loss)))
-                    .about("host", host)
+                info("host-expelled", format!("{name} was expelled{}", loss(accept_loss))).about("host", host)
             }
             Self::HostLost { host, accept_loss } => info(
                 "host-lost",
-                format!("host {host} and its disks were declared lost{}", loss(accept_loss)),
+                format!("{} and its disks were declared lost{}", hosts.name(host), loss(accept_loss)),
             )
             .about("host", host),
             Self::HostRenamed { host, from, to } => {
-                info("host-renamed", format!("host {host} was renamed from {from} to {to}"))
-                    .about("host", host)
+                info("host-renamed", format!("{from} was renamed to {to}")).about("host", host)
             }
             Self::FailureDomainSet { host, name } => {
-                info("host-changed", format!("the failure domain of host {host} is now '{name}'"))
+                info("host-changed", format!("the failure domain of {} is now '{name}'", hosts.name(host)))
                     .about("host", host)
             }
             Self::DiskAdded { disk, path } => info("disk-added", format!("disk {disk} at {path}")),
             Self::DiskRemoved { disk, path, host } => {
-                info("disk-removed", format!("disk {disk} at {path} on host {host} was removed"))
+                info("disk-removed", format!("disk {disk} at {path} on {} was removed", hosts.name(host)))
                     .about("host", host)
             }
             Self::DiskLost { disk, path, host, accept_loss } => {
                 let loss = loss(accept_loss);
-                info("disk-lost", format!("disk {disk} at {path} on host {host} was declared lost{loss}"))
-                    .about("host", host)
+                info(
+                    "disk-lost",
+                    format!("disk {disk} at {path} on {} was declared lost{loss}", hosts.name(host)),
+                )
+                .about("host", host)
             }
             Self::DiskEvacuation { disk, path, host, on } => {
                 let outcome = if on { "started" } else { "cancelled" };
-                let message = format!("the evacuation of disk {disk} at {path} on host {host} was {outcome}");
+                let message =
+                    format!("the evacuation of disk {disk} at {path} on {} was {outcome}", hosts.name(host));
                 info("disk-evacuation", message).about("disk", disk).about("host", host)
             }
             Self::Rebalancing { pool, paused } => {
@@ -104,10 +105,12 @@ impl ClusterAction {
                 info("ha-changed", format!("the takeover time is now {seconds} s"))
             }
             Self::HostConfirmedOff { host } => {
-                info("host-confirmed-off", format!("host {host} was confirmed to be off")).about("host", host)
+                info("host-confirmed-off", format!("{} was confirmed to be off", hosts.name(host)))
+                    .about("host", host)
             }
             Self::QuarantineEnded { host } => {
-                info("host-changed", format!("the quarantine of host {host} was ended")).about("host", host)
+                info("host-changed", format!("the quarantine of {} was ended", hosts.name(host)))
+                    .about("host", host)
             }
             Self::CpuBaselinesSet { models } => {
                 info("cpu-baseline-set", format!("the CPU baseline was set to {}", models.join(" and ")))
@@ -140,17 +143,18 @@ pub enum VolumeAction {
 }
 
 impl VolumeAction {
-    pub(crate) fn describe(self) -> Entry {
+    pub(crate) fn describe(self, hosts: &Hosts) -> Entry {
         match self {
             Self::Created { name, size } => {
-                info("volume-created", format!("volume {name} of {size} bytes created")).about("volume", name)
+                info("volume-created", format!("volume {name} of {} created", Size(size)))
+                    .about("volume", name)
             }
             Self::Cloned { name, origin } => {
                 info("volume-created", format!("volume {name} created as a clone of {origin}"))
                     .about("volume", name)
             }
             Self::Resized { name, size } => {
-                info("volume-resized", format!("volume {name} was resized to {size} bytes"))
+                info("volume-resized", format!("volume {name} was resized to {}", Size(size)))
                     .about("volume", name)
             }
             Self::Deleted { name, held_by } => info("volume-deleted", format!("volume {name} deleted"))
@@ -167,7 +171,10 @@ impl VolumeAction {
             .about("volume", name),
             Self::Resolved { name, host } => info(
                 "volume-resolved",
-                format!("where the copies of volume {name} differ, the one on host {host} was chosen"),
+                format!(
+                    "where the copies of volume {name} differ, the one on {} was chosen",
+                    hosts.name(host)
+                ),
             )
             .about("volume", name),
             Self::Flattening { name } => info(
@@ -323,9 +330,7 @@ impl AccessAction {
             Self::TrustResetStarted => {
                 info("trust-reset", "a trust reset was started, and all tokens were revoked")
             }
-            Self::HostRejoined { name } => {
-                info("host-rejoined", format!("host {name} rejoined with a new key"))
-            }
+            Self::HostRejoined { name } => info("host-rejoined", format!("{name} rejoined with a new key")),
             Self::JoinTokenCreated => info("token-created", "a join token was created"),
             Self::CertificateInstalled { name, until } => info(
                 "certificate-installed",

@@ -1,7 +1,7 @@
 //! The control plane: its database, its members and its leader.
 
 use crate::entry::{Entry, Hosts, error, info, warning};
-use alloc::{format, string::String, string::ToString, vec::Vec};
+use alloc::{format, string::String, vec::Vec};
 use core::time::Duration;
 use holdfast_alarm::{Code, ObjectType};
 use holdfast_types::HostId;
@@ -74,7 +74,7 @@ impl DatabaseEvent {
             ),
             Self::Reverted { host } => error(
                 "control-reverted",
-                format!("host {host} has lost control plane changes that it had acknowledged"),
+                format!("{} has lost control plane changes that it had acknowledged", hosts.name(host)),
             )
             .because(
                 "its disk lost flushed writes, or the host or the database was restored to an earlier \
@@ -107,7 +107,7 @@ pub enum MemberEvent {
 }
 
 impl MemberEvent {
-    pub(crate) fn describe(self) -> Entry {
+    pub(crate) fn describe(self, hosts: &Hosts) -> Entry {
         match self {
             Self::Excluded { exclusion } => {
                 let kind = match exclusion {
@@ -120,19 +120,20 @@ impl MemberEvent {
                 .by("control")
                 .because("a majority of the other hosts readmitted it"),
             Self::VoterReplaced { from, to } => {
-                info("voter-replaced", format!("host {to} votes in place of host {from}"))
+                info("voter-replaced", format!("{} votes in place of {}", hosts.name(to), hosts.name(from)))
                     .by("control")
                     .because("voters must be up, and spread over the failure domains")
             }
-            Self::LostHostRunning { host } => {
-                error("lost-host-running", format!("host {host} is running with an obsolete control plane"))
-                    .by("control")
-                    .because(
-                        "it was declared lost in `holdfast recover`; stop its daemon, then run on its host \
+            Self::LostHostRunning { host } => error(
+                "lost-host-running",
+                format!("{} is running with an obsolete control plane", hosts.name(host)),
+            )
+            .by("control")
+            .because(
+                "it was declared lost in `holdfast recover`; stop its daemon, then run on its host \
                          the `holdfast recover --follow` command that `holdfast events --last 10000` \
                          shows; add --discard if it reports newer state",
-                    )
-            }
+            ),
             Self::Recovery { step } => warning("control-recovery", step)
                 .by("operator")
                 .because("the control plane lost its majority"),
@@ -154,11 +155,11 @@ pub enum LeaderEvent {
 }
 
 impl LeaderEvent {
-    pub(crate) fn describe(self) -> Entry {
+    pub(crate) fn describe(self, hosts: &Hosts) -> Entry {
         match self {
             Self::Directed { down, up, grants, took } => {
                 let [down, up] =
-                    [down, up].map(|hosts| Vec::from_iter(hosts.iter().map(HostId::to_string)).join(", "));
+                    [down, up].map(|ids| Vec::from_iter(ids.into_iter().map(|id| hosts.name(id))).join(", "));
                 warning("directed", format!("down: [{down}], up: [{up}], {grants} grants"))
                     .because(format!("this host is the leader; took {} ms", took.as_millis()))
             }

@@ -7,7 +7,7 @@ use alloc::{
     string::{String, ToString},
 };
 use core::fmt::{self, Display};
-use holdfast_alarm::{Code, ObjectType, Severity, Subject};
+use holdfast_alarm::{Code, ObjectType, Severity, Subject, host_label};
 use holdfast_types::HostId;
 use serde::{Deserialize, Serialize};
 
@@ -70,8 +70,9 @@ impl<'a> Hosts<'a> {
         self.name(self.own)
     }
 
+    /// Returns the words for a host in a message.
     pub(crate) fn name(&self, host: HostId) -> String {
-        (self.name_of)(host).unwrap_or_else(|| format!("host {host}"))
+        host_label(host, (self.name_of)(host).as_deref())
     }
 }
 

@@ -67,7 +67,7 @@ impl HostEvent {
             }
             Self::Judged { host, liveness } => {
                 let word = liveness.word();
-                warning("liveness", format!("host {host} is {word}"))
+                warning("liveness", format!("{} is {word}", hosts.name(host)))
                     .by("failure detector")
                     .because("heartbeats")
                     .about("host", host)

@@ -76,19 +76,19 @@ impl Event {
             }
             Self::Host(event) => event.clone().describe(hosts).with_clue(Clue::Host(event)),
             Self::Stall(event) => event.clone().describe().with_clue(Clue::Stall(event)),
-            Self::Cluster(event) => event.describe(),
-            Self::Volume(event) => event.describe(),
+            Self::Cluster(event) => event.describe(hosts),
+            Self::Volume(event) => event.describe(hosts),
             Self::Snapshot(event) => event.describe(),
             Self::Backup(event) => event.describe(),
             Self::Access(event) => event.describe(),
             Self::Alarm(event) => event.describe(hosts),
             Self::Database(event) => event.describe(hosts).by("control"),
-            Self::Member(event) => event.describe(),
-            Self::Leader(event) => event.describe().by("control"),
+            Self::Member(event) => event.describe(hosts),
+            Self::Leader(event) => event.describe(hosts).by("control"),
             Self::Disk(event) => event.describe(),
-            Self::Copy(event) => event.describe(),
-            Self::Path(event) => event.describe().by("network"),
-            Self::Connection(event) => event.describe(),
+            Self::Copy(event) => event.describe(hosts),
+            Self::Path(event) => event.describe(hosts).by("network"),
+            Self::Connection(event) => event.describe(hosts),
         };
         Entry { host_name: hosts.own_name(), ..entry }
     }

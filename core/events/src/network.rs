@@ -1,7 +1,7 @@
 //! Paths between hosts, and connections from clients.
 
 use crate::Object;
-use crate::entry::{Entry, error, info, warning};
+use crate::entry::{Entry, Hosts, error, info, warning};
 use alloc::{format, string::String};
 use core::net::IpAddr;
 use holdfast_types::HostId;
@@ -39,28 +39,35 @@ pub enum PathChange {
 }
 
 impl PathChange {
-    pub(crate) fn describe(self) -> Entry {
+    pub(crate) fn describe(self, hosts: &Hosts) -> Entry {
         match self {
             Self::Lossy { host, loss } => {
-                warning("path-lossy", format!("packet loss to host {host}: {loss}")).because(
+                warning("path-lossy", format!("packet loss to {}: {loss}", hosts.name(host))).because(
                     "the kernel retransmitted packets; check the cables, transceivers and switch ports",
                 )
             }
-            Self::Clean { host } => info("path-clean", format!("packet loss to host {host} has stopped")),
+            Self::Clean { host } => {
+                info("path-clean", format!("packet loss to {} has stopped", hosts.name(host)))
+            }
             Self::Relayed { host, cause } => {
                 let reason = match cause {
                     RelayCause::Lossy => "the direct path loses packets",
-                    RelayCause::ReportedByPeer => &format!("host {host} reports a faulty direct path"),
+                    RelayCause::ReportedByPeer => {
+                        &format!("{} reports a faulty direct path", hosts.name(host))
+                    }
                     RelayCause::Silent => "heartbeats arrive only through a third host",
                 };
-                warning("path-broken", format!("traffic to host {host} is relayed through another host"))
-                    .because(reason)
+                warning(
+                    "path-broken",
+                    format!("traffic to {} is relayed through another host", hosts.name(host)),
+                )
+                .because(reason)
             }
             Self::Direct { host } => {
-                info("path-restored", format!("traffic to host {host} uses the direct path again"))
+                info("path-restored", format!("traffic to {} uses the direct path again", hosts.name(host)))
             }
             Self::NoConnection { host, reason } => {
-                warning("no-connection", format!("no connection to host {host}")).because(reason)
+                warning("no-connection", format!("no connection to {}", hosts.name(host))).because(reason)
             }
         }
     }
@@ -97,7 +104,7 @@ pub enum ConnectionEvent {
 }
 
 impl ConnectionEvent {
-    pub(crate) fn describe(self) -> Entry {
+    pub(crate) fn describe(self, hosts: &Hosts) -> Entry {
         match self {
             Self::Login { protocol, session, initiator, volume } => {
                 let target = volume.as_deref().unwrap_or("discovery");
@@ -121,7 +128,7 @@ impl ConnectionEvent {
                         "the request was refused; close that page, and log out if you do not recognise it",
                     )
             }
-            Self::BadFrame { from, fault } => error("bad-frame", fault).by(format!("host {from}")),
+            Self::BadFrame { from, fault } => error("bad-frame", fault).by(hosts.name(from)),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Disks and copies. The store and the replication word their own events, which arrive here as a `report`.
 
-use crate::entry::{Entry, EventLevel, error, info, warning};
+use crate::entry::{Entry, EventLevel, Hosts, error, info, warning};
 use alloc::{format, string::String, string::ToString, vec::Vec};
 use holdfast_alarm::{Code, ObjectType, Problem};
 use holdfast_types::{DiskId, HostId, SegmentId, VolumeId};
@@ -203,7 +203,7 @@ pub enum CopyEvent {
 }
 
 impl CopyEvent {
-    pub(crate) fn describe(self) -> Entry {
+    pub(crate) fn describe(self, hosts: &Hosts) -> Entry {
         match self {
             Self::Replication { segment, level, report } => {
                 Entry::new(level, "replication", report).by(format!("segment {segment}"))
@@ -217,11 +217,13 @@ impl CopyEvent {
                     RebuildCause::DiskMissing => "its disk is missing",
                     RebuildCause::DiskSilent => "its disk does not answer",
                     RebuildCause::DiskFull => "its disk is full, and it was not in sync",
-                    RebuildCause::HostAway => &format!("host {} has been unavailable for too long", from.0),
+                    RebuildCause::HostAway => {
+                        &format!("{} has been unavailable for too long", hosts.name(from.0))
+                    }
                     RebuildCause::Evacuation => "its disk is being evacuated",
                     RebuildCause::Rebalancing => "rebalancing moves it to an emptier disk",
                 };
-                let [from, to] = [from, to].map(|(host, disk)| format!("host {host}, disk {disk}"));
+                let [from, to] = [from, to].map(|(host, disk)| format!("{}, disk {disk}", hosts.name(host)));
                 let message = format!("segment {segment}: its copy on {from}, is being rebuilt on {to}");
                 let is_planned = matches!(cause, RebuildCause::Evacuation | RebuildCause::Rebalancing);
                 let level = if is_planned { EventLevel::Info } else { EventLevel::Warning };

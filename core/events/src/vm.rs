@@ -1,4 +1,4 @@
-//! The history of a VM. These texts call every host by its name.
+//! The history of a VM.
 
 use crate::Event;
 use crate::entry::{Entry, EventLevel, Hosts, info, warning};
@@ -116,7 +116,7 @@ impl VmEvent {
                 info("vm-deleted", format!("virtual machine {vm} and its own disks deleted")).held_by(held_by)
             }
             Self::Changed { settings } => {
-                info("vm-changed", format!("virtual machine {vm} was set to {settings}"))
+                info("vm-changed", format!("virtual machine {vm} was changed: {settings}"))
             }
             Self::DiskAdded { volume } => {
                 info("vm-changed", format!("virtual machine {vm} now has disk {volume}"))

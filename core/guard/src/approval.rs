@@ -65,8 +65,8 @@ impl Window<'_> {
 pub struct SharedApprovals {
     /// The approvals of other hosts that apply here.
     pub foreign: Vec<Approval>,
-    /// This host's approvals as the cluster has them, each with the hosts whose guards have not confirmed that state.
-    pub own: Vec<(Approval, Vec<HostId>)>,
+    /// This host's approvals as the cluster has them, each with the names of the hosts that have not confirmed it.
+    pub own: Vec<(Approval, Vec<String>)>,
 }
 
 impl SharedApprovals {
@@ -75,6 +75,7 @@ impl SharedApprovals {
         now: UnixSeconds,
         host_id: HostId,
         guards: &[(HostId, bool, &GuardSummary)],
+        name_of: impl Fn(HostId) -> String,
     ) -> SharedApprovals {
         let mut shared = SharedApprovals::default();
         for (host, _, summary) in guards {
@@ -90,7 +91,7 @@ impl SharedApprovals {
                     .filter(|(other, is_up, guard)| *other != host_id && *is_up && guard.is_running);
                 let behind = running
                     .filter(|(.., it)| it.confirmed_approvals.contains(&id) != approval.ended.is_none());
-                shared.own.push((approval.clone(), behind.map(|(other, ..)| *other).collect()));
+                shared.own.push((approval.clone(), behind.map(|(other, ..)| name_of(*other)).collect()));
             }
         }
         shared

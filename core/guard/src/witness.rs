@@ -100,6 +100,8 @@ pub struct WitnessMemory {
 #[derive(Clone, Debug)]
 pub struct Witness {
     host: HostId,
+    /// The name by which notices call the host.
+    name: String,
     memory: WitnessMemory,
     silence: Duration,
     last_reply: Time,
@@ -112,9 +114,10 @@ pub struct Witness {
 }
 
 impl Witness {
-    pub fn new(host: HostId, memory: WitnessMemory) -> Witness {
+    pub fn new(host: HostId, name: String, memory: WitnessMemory) -> Witness {
         Witness {
             host,
+            name,
             memory,
             silence: Duration::ZERO,
             last_reply: Time(0),
@@ -127,13 +130,18 @@ impl Witness {
 
     /// Creates a witness that stands in for an absent one. Its `memory` may be old, so it does not announce the entries
     /// that the regular witnesses have seen since.
-    pub fn substitute(host: HostId, memory: WitnessMemory) -> Witness {
-        Witness::new(host, WitnessMemory { head: None, has_caught_up: false, stopped: None, ..memory })
+    pub fn substitute(host: HostId, name: String, memory: WitnessMemory) -> Witness {
+        Witness::new(host, name, WitnessMemory { head: None, has_caught_up: false, stopped: None, ..memory })
     }
 
     /// Returns true if the witness has an open finding or an unsent notice. It must then stay, even after it was replaced.
     pub fn is_busy(&self) -> bool {
         self.memory.rewritten.is_some() || !self.memory.undelivered.is_empty()
+    }
+
+    /// Changes the name by which later notices call the host.
+    pub fn rename(&mut self, name: &str) {
+        self.name = name.into();
     }
 
     pub fn memory(&self) -> &WitnessMemory {
@@ -251,7 +259,7 @@ impl Witness {
     fn announce_approval(&mut self, key: &Fingerprint, entry: &Entry) {
         let subject = Subject::new(ObjectType::Finding, format!("approval-{}", key.id()));
         let problem =
-            Problem::new(Code::GuardOverruled, subject, format!("host {}: {}", self.host, entry.record.text));
+            Problem::new(Code::GuardOverruled, subject, format!("{}: {}", self.name, entry.record.text));
         let notice = Notice { keys: [entry.hash().clone()].into(), problem, approval: None };
         self.queue(notice.clone());
         // A full queue has dropped the notice.
@@ -266,7 +274,7 @@ impl Witness {
         let mut lines = Vec::from_iter(named.map(|it| format!("{}: {}", it.record.path, it.record.text)));
         let more = accepted.len() - lines.len();
         lines.extend((more > 0).then(|| format!("{more} more were accepted")));
-        let summary = format!("host {}: {}", self.host, lines.join("; "));
+        let summary = format!("{}: {}", self.name, lines.join("; "));
         let subject = Subject::new(ObjectType::Finding, format!("accepted-{}", last.hash().id()));
         let keys = accepted.iter().map(|entry| entry.hash().clone()).collect();
         let mut problem = Problem::new(Code::GuardOverruled, subject, summary);
@@ -284,13 +292,13 @@ impl Witness {
         // The last entry tells two findings with one ID apart. Only one witness may have fetched it before a stop.
         let head = self.memory.head.as_ref().filter(|_| finding.id != self.id(STOPPED));
         let place = head.map_or(&[][..], |head| head.hash().as_bytes());
-        let summary = format!("host {}: {}", self.host, finding.text);
+        let summary = format!("{}: {}", self.name, finding.text);
         let problem = Problem::new(finding.alarm, Subject::new(ObjectType::Finding, &finding.id), summary);
         self.queue(Notice {
             approval: None,
             keys: [Fingerprint::of(&[finding.id.as_bytes(), place])].into(),
             problem: Problem { since_ms: finding.since.map(UnixSeconds::as_millis), ..problem }
-                .advice(format!("on host {}: {}", self.host, finding.advice)),
+                .advice(format!("on {}: {}", self.name, finding.advice)),
         });
     }
 
@@ -363,7 +371,7 @@ impl Witness {
         let advice = format!(
             "trust nothing; read `holdfast guard changes --host {}` on one of its witnesses. If you restored the host \
              or removed its history yourself, acknowledge the alarm",
-            self.host
+            self.name
         );
         self.finding(REWRITTEN, text, &advice, Some(at))
     }

@@ -30,7 +30,7 @@ fn findings(witness: &Witness) -> Vec<String> {
 }
 
 fn new_witness() -> Witness {
-    Witness::new(HostId(1), WitnessMemory::default())
+    Witness::new(HostId(1), "kvm1".into(), WitnessMemory::default())
 }
 
 #[test]

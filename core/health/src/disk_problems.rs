@@ -26,7 +26,7 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
             DiskState::Missing => (Code::DiskMissing, "is missing or cannot be used".into()),
             DiskState::Silent => (Code::DiskSilent, "does not answer".into()),
         };
-        let found = problem(code, disk, what);
+        let found = problem(map, code, disk, what);
         Some(match map.is_lost(disk.host) {
             true => found.advice("see the advice for its host; removing a host also removes its disks"),
             false => found,
@@ -34,13 +34,14 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
     });
     let slow = map.disks.values().filter(|d| d.serves() && d.slow).map(|disk| match map.is_slow(disk.id) {
         true => problem(
+            map,
             Code::DiskSlow,
             disk,
             "is slow, so its segments move to other owners where possible".into(),
         ),
         false => {
             let what = format!("is slow, like most disks in pool '{}'", disk.pool);
-            problem(Code::DiskSlow, disk, what)
+            problem(map, Code::DiskSlow, disk, what)
                 .advice("check whether the disks are overloaded or share an overloaded device")
         }
     });
@@ -52,13 +53,14 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
     let hot = map.disks.values().filter_map(|disk| {
         let smart = disk.wear.smart.as_ref().filter(|smart| smart.is_hot && disk.serves())?;
         let degrees = smart.celsius.map(|celsius| format!(" ({celsius} °C)")).unwrap_or_default();
-        Some(problem(Code::DiskHot, disk, format!("warns of its temperature{degrees}")))
+        Some(problem(map, Code::DiskHot, disk, format!("warns of its temperature{degrees}")))
     });
     let unread = map
         .disks
         .values()
         .filter(|disk| disk.serves() && disk.wear.smart.as_ref().is_some_and(|it| it.is_outdated));
-    let unread = unread.map(|disk| problem(Code::SmartUnreadable, disk, "no longer answers smartctl".into()));
+    let unread =
+        unread.map(|disk| problem(map, Code::SmartUnreadable, disk, "no longer answers smartctl".into()));
     state
         .chain(slow)
         .chain(short)
@@ -78,7 +80,7 @@ fn short_of_space(map: &ClusterMap, disk: &Disk) -> Option<Problem> {
     }
     let what =
         format!("has {} left; deleting these would free space there: {}", Size(disk.free), list.join(", "));
-    (!list.is_empty()).then(|| problem(Code::SpaceReclaimable, disk, what))
+    (!list.is_empty()).then(|| problem(map, Code::SpaceReclaimable, disk, what))
 }
 
 /// Returns the problem of a disk that still serves, but seems about to fail.
@@ -103,7 +105,7 @@ fn failing(map: &ClusterMap, disk: &Disk) -> Option<Problem> {
         ),
     };
     let advice = format!("{next}; to keep using it, run `holdfast disk evacuate {id} --cancel`");
-    Some(problem(Code::DiskFailing, disk, format!("{why}, and {state}")).advice(advice))
+    Some(problem(map, Code::DiskFailing, disk, format!("{why}, and {state}")).advice(advice))
 }
 
 /// Returns the problems for damage that no copy can repair. They need operator action.
@@ -156,8 +158,8 @@ pub(crate) fn damaged_volumes(map: &ClusterMap) -> Vec<Problem> {
 }
 
 /// Builds a problem whose summary is the disk's name followed by `what`.
-pub(crate) fn problem(code: Code, disk: &Disk, what: String) -> Problem {
-    let what = format!("disk {} of host {} {what}", disk.path, disk.host);
+pub(crate) fn problem(map: &ClusterMap, code: Code, disk: &Disk, what: String) -> Problem {
+    let what = format!("disk {} of {} {what}", disk.path, map.host_name(disk.host));
     Problem::new(code, Subject::new(ObjectType::Disk, disk.id), what)
 }
 
@@ -172,12 +174,16 @@ pub(crate) fn unplaceable_copies(map: &ClusterMap) -> Vec<Problem> {
 pub(crate) fn blocked_evacuations(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
     unmovable_copies(map).into_iter().filter_map(|(disk, waiting)| {
         let disk = map.disks.get(&disk)?;
-        let what =
-            format!("cannot be evacuated: no other disk can take {} of its copies{}", waiting.copies, figures(&waiting));
-        Some(problem(Code::CopiesUnplaceable, disk, what).advice(format!(
-            "a copy needs a disk with enough space in pool '{}', on host {} or on a running host without a copy \
+        let what = format!(
+            "cannot be evacuated: no other disk can take {} of its copies{}",
+            waiting.copies,
+            figures(&waiting)
+        );
+        Some(problem(map, Code::CopiesUnplaceable, disk, what).advice(format!(
+            "a copy needs a disk with enough space in pool '{}', on {} or on a running host without a copy \
              of its segment; free space on such a disk, or add one with `holdfast disk add`",
-            disk.pool, disk.host
+            disk.pool,
+            map.host_name(disk.host)
         )))
     })
 }
@@ -242,12 +248,12 @@ mod tests {
 
     #[test]
     fn copies_without_room_are_reported_with_the_bytes_needed_and_free() {
-        let (disk, needed, free) = ("disk /dev/sdb of host 2".into(), 9 << 30, 5 << 30);
+        let (disk, needed, free) = ("disk /dev/sdb of n2".into(), 9 << 30, 5 << 30);
         let shortage =
             Some(holdfast_cluster::Shortage { disk, needed, free, reserve: 1 << 30, promised: 2 << 30 });
         assert_eq!(
             figures(&Waiting { copies: 2, bytes: 10 << 30, shortage }),
-            " (about 10 GiB of data); the largest needs up to 9 GiB, but disk /dev/sdb of host 2 has 5 GiB free and \
+            " (about 10 GiB of data); the largest needs up to 9 GiB, but disk /dev/sdb of n2 has 5 GiB free and \
              keeps 1 GiB for other writes and 2 GiB for other jobs"
         );
     }

@@ -123,7 +123,7 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     let map = facts.map;
     let mut found: Vec<Problem> = facts.isolation.iter().map(|alone| control(facts.me, alone)).collect();
     found.extend(facts.voters.iter().filter(|n| map.was_removed(**n)).map(|host| {
-        let what = format!("host {host} was removed but is still a control plane voter");
+        let what = format!("{} was removed but is still a control plane voter", facts.map.host_name(*host));
         Problem::new(Code::HostRemoved, Subject::new(ObjectType::Host, host), what)
             .advice("the leader removes the vote automatically")
     }));
@@ -139,13 +139,14 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     found.extend(client_problems(facts, &found));
     found.extend(check_backups(map, facts.now));
     found.extend(raft_write_problems(facts));
-    found.extend(hosts(facts.hosts, facts.now));
+    found.extend(hosts(map, facts.hosts, facts.now));
     found.extend(map.console_certificate.as_ref().and_then(|it| console_certificate(it, facts.now)));
     found.extend(facts.space_history.problems(facts.now, map));
     found.extend(guard_findings(map));
     found.extend(paths(facts));
     found.extend(facts.preparing.iter().map(|(host, path)| {
-        let what = format!("disk {path} of host {host} is being prepared and is not in use yet");
+        let what =
+            format!("disk {path} of {} is being prepared and is not in use yet", facts.map.host_name(*host));
         Problem::new(Code::DiskPreparing, Subject::new(ObjectType::Disk, path), what)
     }));
     if map.members().any(|host| !host.state.is_responsive() && !map.is_lost(host.id)) {
@@ -211,7 +212,7 @@ fn host(map: &ClusterMap, host: &holdfast_cluster::Host) -> Option<Problem> {
             (Code::HostCrashing, format!("has restarted {crashes} times without being stopped"))
         }
     };
-    let what = format!("host {} ({}) {what}", host.id, host.name);
+    let what = format!("{} {what}", host.name);
     let mut problem = Problem::new(code, Subject::new(ObjectType::Host, host.id), what);
     if map.is_lost(host.id) {
         problem.advice = lost_host_advice(map, host.id);
@@ -258,10 +259,10 @@ fn limit_quiet(facts: &HealthFacts<'_>, mut problem: Problem) -> Problem {
 fn expelled(map: &ClusterMap, holdfast_cluster::Host { id, name, .. }: &holdfast_cluster::Host) -> Problem {
     let first = if map.volume_needing_host(*id).is_some() { "add a replacement host, then " } else { "" };
     let advice = format!(
-        "run `holdfast trust reset` if you have not yet; {first}run `holdfast host rm {id}` once its copies \
+        "run `holdfast trust reset` if you have not yet; {first}run `holdfast host rm {name}` once its copies \
          are rebuilt"
     );
-    let what = format!("host {id} ({name}) was expelled");
+    let what = format!("{name} was expelled");
     Problem::new(Code::HostExpelled, Subject::new(ObjectType::Host, id), what).advice(advice)
 }
 
@@ -269,8 +270,9 @@ fn expelled(map: &ClusterMap, holdfast_cluster::Host { id, name, .. }: &holdfast
 /// whether the disks failed or were declared lost.
 fn lost_host_advice(map: &ClusterMap, host: HostId) -> String {
     let first = if map.volume_needing_host(host).is_some() { "add a replacement host, then " } else { "" };
+    let name = map.host_name(host);
     format!(
-        "all its disks are lost; {first}run `holdfast host rm {host}` once its copies are rebuilt; to keep \
+        "all its disks are lost; {first}run `holdfast host rm {name}` once its copies are rebuilt; to keep \
          the host instead, start it with a working disk"
     )
 }
@@ -304,11 +306,11 @@ fn raft_write_problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     let of = |host: &HostId| Subject::new(ObjectType::Host, host);
     let cannot = facts.write_failures.iter().map(|(host, why)| {
         let why = why.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
-        let what = format!("host {host} cannot write its control plane state{why}");
+        let what = format!("{} cannot write its control plane state{why}", facts.map.host_name(*host));
         Problem::new(Code::ControlWriteFailed, of(host), what)
     });
     let slow = facts.slow_to_write.iter().map(|host| {
-        let what = format!("host {host} is slow to write its control plane state");
+        let what = format!("{} is slow to write its control plane state", facts.map.host_name(*host));
         Problem::new(Code::ControlWritesSlow, of(host), what)
     });
     cannot.chain(slow).collect()
@@ -430,7 +432,7 @@ mod tests {
         map.disks.insert(disk.id, disk);
         let advised = |map: &ClusterMap| {
             let found = problems(&HealthFacts::from_map(map, HostId(1)));
-            ["host lost", "disk add", "host rm 2"].map(|text| found.iter().any(|p| p.advice.contains(text)))
+            ["host lost", "disk add", "host rm n2"].map(|text| found.iter().any(|p| p.advice.contains(text)))
         };
         assert_eq!(advised(&map), [true, false, false]);
         apply(&mut map, Command::Host(HostCommand::Lost { host: HostId(2), accept_loss: false }))
@@ -443,8 +445,8 @@ mod tests {
         let mut map = map(&[HostState::Up, HostState::Up]);
         for (first, expects_kvm, expected) in [
             (false, false, None),
-            (false, true, Some("host 1 has no KVM, so its guests are emulated and slow")),
-            (true, false, Some("host 2 has no KVM, and starts no virtual machines")),
+            (false, true, Some("n1 has no KVM, so its guests are emulated and slow")),
+            (true, false, Some("n2 has no KVM, and starts no virtual machines")),
         ] {
             for (host_id, kvm) in [(1, first), (2, false)] {
                 let host =
@@ -469,8 +471,8 @@ mod tests {
         }
         let found = problems(&HealthFacts::from_map(&map, HostId(1)));
         assert_eq!(found.len(), 1, "{found:?}");
-        assert_eq!(found[0].summary, "host 2 (n2) is quarantined: it was reset 3 times within 30 minutes");
-        assert!(found[0].advice.contains("holdfast why host:2"), "{found:?}");
+        assert_eq!(found[0].summary, "n2 is quarantined: it was reset 3 times within 30 minutes");
+        assert!(found[0].advice.contains("holdfast why host:n2"), "{found:?}");
         map.cluster = holdfast_types::ClusterId(1);
         apply(&mut map, Command::Host(HostCommand::EndQuarantine { host: HostId(2) }))
             .expect("the host exists");

@@ -2,7 +2,6 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
-use alloc::string::ToString;
 use alloc::vec::Vec;
 use holdfast_alarm::{Alarm, Code, GuardFinding, ObjectType, Problem, Subject};
 use holdfast_cluster::ClusterMap;
@@ -46,27 +45,35 @@ pub(crate) fn guard_findings(map: &ClusterMap) -> Vec<Problem> {
     let displaced = Vec::from_iter(displaced.map(Alarm::last_problem));
     let crowded =
         map.guards().filter(|(_, summary)| !summary.unlisted.is_empty()).map(|(host_id, summary)| {
-            let what =
-                format!("host {host_id} has {} open findings, which are too many to list", summary.total);
+            let what = format!(
+                "{} has {} open findings, which are too many to list",
+                map.host_name(*host_id),
+                summary.total
+            );
             Problem::new(Code::HostChanged, Subject::new(ObjectType::Host, host_id), what)
         });
-    by_id.into_values().filter_map(problem).chain(displaced).chain(crowded).collect()
+    by_id
+        .into_values()
+        .filter_map(|instances| problem(map, instances))
+        .chain(displaced)
+        .chain(crowded)
+        .collect()
 }
 
 /// Describes the finding by its most severe instance, because the authors differ between the hosts.
-fn problem(mut instances: Vec<(HostId, &GuardFinding)>) -> Option<Problem> {
+fn problem(map: &ClusterMap, mut instances: Vec<(HostId, &GuardFinding)>) -> Option<Problem> {
     instances.sort_by_key(|(_, finding)| core::cmp::Reverse(finding.severity));
     let ((host, finding), others) = instances.split_first()?;
-    let named = Vec::from_iter(others.iter().take(MAX_NAMED_HOSTS).map(|(host, _)| host.to_string()));
-    let also = match (others.len(), named.join(", ")) {
-        (0, _) => "".into(),
-        (1, host) => format!("; also on host {host}"),
-        (2..=MAX_NAMED_HOSTS, hosts) => format!("; also on hosts {hosts}"),
-        (count, _) => format!("; also on {count} other hosts"),
+    let host = map.host_name(*host);
+    let named = map.host_names(others.iter().take(MAX_NAMED_HOSTS).map(|(host, _)| *host));
+    let also = match others.len() {
+        0 => "".into(),
+        1..=MAX_NAMED_HOSTS => format!("; also on {named}"),
+        count => format!("; also on {count} other hosts"),
     };
     let (subject, summary) =
-        (Subject::new(ObjectType::Finding, &finding.id), format!("host {host}: {}{also}", finding.text));
-    let advice = format!("on host {host}: {}", finding.advice);
+        (Subject::new(ObjectType::Finding, &finding.id), format!("{host}: {}{also}", finding.text));
+    let advice = format!("on {host}: {}", finding.advice);
     Some(Problem {
         severity: finding.severity,
         ..Problem::new(finding.alarm, subject, summary).advice(advice)
@@ -107,7 +114,7 @@ mod tests {
         let problems = guard_findings(&map);
         assert_eq!(
             Vec::from_iter(problems.iter().map(|problem| (&*problem.summary, problem.severity))),
-            [("host 2: job a; also on hosts 1, 3", Severity::Critical), ("host 1: job b", Severity::Warning)]
+            [("n2: job a; also on n1, n3", Severity::Critical), ("n1: job b", Severity::Warning)]
         );
 
         // Newer findings push "b" off host 1's list after its alarm was raised.
@@ -120,7 +127,7 @@ mod tests {
         map.hosts = [guarded(1, crowded)].into();
         assert_eq!(
             Vec::from_iter(guard_findings(&map).into_iter().map(|problem| problem.summary)),
-            ["host 1: job b", "host 1 has 13 open findings, which are too many to list"]
+            ["n1: job b", "n1 has 13 open findings, which are too many to list"]
         );
     }
 }

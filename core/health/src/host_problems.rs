@@ -41,26 +41,29 @@ pub struct HostFacts {
 }
 
 /// Returns the problems that follow from the hosts' reports.
-pub fn hosts(hosts: &[HostFacts], now: UnixSeconds) -> Vec<Problem> {
+pub fn hosts(map: &ClusterMap, hosts: &[HostFacts], now: UnixSeconds) -> Vec<Problem> {
     let of = |host_id| Subject::new(ObjectType::Host, host_id);
     let right = median_clock(hosts);
     let clocks = hosts.iter().filter(|host| host.clock_ms.abs_diff(right) > MAX_CLOCK_SKEW_MS).map(|host| {
         let where_to = if host.clock_ms > right { "ahead of" } else { "behind" };
         let seconds = host.clock_ms.abs_diff(right) / 1000;
-        let what = format!("the clock of host {} is {seconds} s {where_to} that of the others", host.host);
+        let what =
+            format!("the clock of {} is {seconds} s {where_to} that of the others", map.host_name(host.host));
         Problem::new(Code::ClockSkew, of(host.host), what)
     });
     let ends = hosts.iter().filter(|host| host.certificate_ends.0 < now.0 + CERTIFICATE_WARNING_SECONDS).map(
         |host| {
             let what = match host.certificate_ends.0.checked_sub(now.0) {
-                Some(left) => format!("the certificate of host {} expires {}", host.host, in_days(left)),
-                None => format!("the certificate of host {} has expired", host.host),
+                Some(left) => {
+                    format!("the certificate of {} expires {}", map.host_name(host.host), in_days(left))
+                }
+                None => format!("the certificate of {} has expired", map.host_name(host.host)),
             };
             Problem::new(Code::CertificateExpiring, of(host.host), what)
         },
     );
     let listeners = hosts.iter().filter_map(|host| {
-        let what = format!("host {} cannot listen on {}", host.host, host.listen_error.as_ref()?);
+        let what = format!("{} cannot listen on {}", map.host_name(host.host), host.listen_error.as_ref()?);
         Some(Problem::new(Code::AddressUnusable, of(host.host), what))
     });
     let drifting =
@@ -68,13 +71,15 @@ pub fn hosts(hosts: &[HostFacts], now: UnixSeconds) -> Vec<Problem> {
             Problem::new(
                 Code::ClockUnsynchronised,
                 of(*host_id),
-                format!("the clock of host {host_id} follows no time server"),
+                format!("the clock of {} follows no time server", map.host_name(*host_id)),
             )
         });
     let threads = hosts.iter().filter(|host| host.missing_shards > 0).map(
         |HostFacts { host: host_id, missing_shards, .. }| {
-            let what =
-                format!("host {host_id} lacks {missing_shards} of the data threads that its disks could use");
+            let what = format!(
+                "{} lacks {missing_shards} of the data threads that its disks could use",
+                map.host_name(*host_id)
+            );
             Problem::new(Code::DataThreadsMissing, of(*host_id), what)
         },
     );
@@ -161,7 +166,7 @@ impl SpaceHistory {
             let left = u128::from(lasting[id]) * u128::from(now.0 - first.0) / u128::from(taken);
             let left = u64::try_from(left).ok().filter(|left| *left < FULL_WITHIN_SECONDS)?;
             let what = format!("will be full {} at the current rate", in_days(left));
-            Some(disk_problems::problem(Code::DiskFilling, disk, what))
+            Some(disk_problems::problem(map, Code::DiskFilling, disk, what))
         };
         then.iter().filter_map(fills_up).collect()
     }
@@ -170,7 +175,7 @@ impl SpaceHistory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_cluster::{Disk, DiskState};
+    use holdfast_cluster::{Disk, DiskState, Host, NewHost};
     use holdfast_types::DiskIncarnation;
 
     #[test]
@@ -183,31 +188,32 @@ mod tests {
             clock_ms,
             certificate_ends: UnixSeconds(days * DAY_SECONDS),
         };
+        let mut map = ClusterMap::default();
+        for id in [1, 2, 3].map(HostId) {
+            let new = NewHost { name: format!("n{id}"), address: String::new(), key: Default::default() };
+            map.hosts.insert(id, Host::new(id, new));
+        }
         let said = |of: &[HostFacts]| -> Vec<String> {
-            hosts(of, UnixSeconds(0)).into_iter().map(|problem| problem.summary).collect()
+            hosts(&map, of, UnixSeconds(0)).into_iter().map(|problem| problem.summary).collect()
         };
         assert_eq!(
             said(&[host(1, 900, 300), host(2, -3100, 300), host(3, 0, 9)]),
-            [
-                "the clock of host 2 is 3 s behind that of the others",
-                "the certificate of host 3 expires in 9 days"
-            ]
+            ["the clock of n2 is 3 s behind that of the others", "the certificate of n3 expires in 9 days"]
         );
         // Host 1 measures the offsets, and its own clock is wrong. With three hosts, host 1 must be reported.
         // With only two, host 1 trusts its own clock and reports host 2.
         let asked = [host(1, 0, 300), host(2, -60_000, 300), host(3, -60_010, 300)];
-        assert_eq!(said(&asked), ["the clock of host 1 is 60 s ahead of that of the others"]);
-        assert_eq!(said(&asked[..2]), ["the clock of host 2 is 60 s behind that of the others"]);
+        assert_eq!(said(&asked), ["the clock of n1 is 60 s ahead of that of the others"]);
+        assert_eq!(said(&asked[..2]), ["the clock of n2 is 60 s behind that of the others"]);
         assert_eq!(said(&asked[..1]), Vec::<String>::new());
         assert_eq!(
             said(&[HostFacts { lacks_time_server: true, missing_shards: 2, ..host(1, 0, 300) }]),
             [
-                "the clock of host 1 follows no time server",
-                "host 1 lacks 2 of the data threads that its disks could use"
+                "the clock of n1 follows no time server",
+                "n1 lacks 2 of the data threads that its disks could use"
             ]
         );
-        let ends =
-            ["the certificate of host 1 expires within a day", "the certificate of host 2 expires in 1 day"];
+        let ends = ["the certificate of n1 expires within a day", "the certificate of n2 expires in 1 day"];
         assert_eq!(said(&[host(1, 0, 0), host(2, 0, 1)]), ends);
     }
 

@@ -43,8 +43,9 @@ pub(crate) fn paths(facts: &HealthFacts<'_>) -> Vec<Problem> {
     }
     let silent = facts.broken.iter().filter(|(a, b)| !lossy.contains_key(&(*a, *b)) && !is_named(*a, *b));
     let mut found = Vec::from_iter(silent.map(|(a, b)| {
+        let [first, second] = [a, b].map(|host| facts.map.host_name(*host));
         let what = format!(
-            "hosts {a} and {b} cannot reach each other directly on some or all ports; their traffic is \
+            "{first} and {second} cannot reach each other directly on some or all ports; their traffic is \
              relayed through another host"
         );
         Problem::new(Code::PathBroken, Subject::path(*a, *b), what)
@@ -70,10 +71,8 @@ fn common_end<'a>(paths: impl Iterator<Item = &'a (HostId, HostId)>) -> Option<H
 }
 
 fn name(facts: &HealthFacts<'_>, host: HostId) -> String {
-    facts
-        .devices
-        .get(&host)
-        .map_or_else(|| format!("host {host}"), |device| format!("host {host} (device {device})"))
+    let device = facts.devices.get(&host).map(|device| format!(" (device {device})"));
+    facts.map.host_name(host) + &device.unwrap_or_default()
 }
 
 fn describe(facts: &HealthFacts<'_>, losses: &[Loss]) -> String {

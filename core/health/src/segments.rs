@@ -100,13 +100,17 @@ impl SegmentHealth {
     pub(crate) fn blocked_problem(&self, map: &ClusterMap) -> Option<Problem> {
         // A segment that needs salvage has its own problem, with the command that helps.
         let (count, volumes) = self.describe(map, |counts| counts.stalled - counts.to_salvage)?;
+        let is_anything_away = map.disks.values().any(|disk| !disk.serves() || !map.is_responsive(disk.host));
         let what = match count {
             1 => "segment is blocked: too few of its copies are",
             _ => "segments are blocked: too few of their copies are",
         };
-        let what = format!("{count} {what} reachable ({volumes})");
+        let state = if is_anything_away { "reachable" } else { "ready" };
+        let what = format!("{count} {what} {state} ({volumes})");
         let affected = self.by_volume.values().filter(|counts| counts.stalled > counts.to_salvage).count();
-        Some(Problem::new(Code::WritesBlocked, Subject::cluster(), what).affecting(affected))
+        let problem = Problem::new(Code::WritesBlocked, Subject::cluster(), what).affecting(affected);
+        let wait = "all hosts and disks answer, so wait for the copies to catch up; if this lasts, run `holdfast why`";
+        Some(if is_anything_away { problem } else { problem.advice(wait) })
     }
 
     pub(crate) fn degraded_problem(&self, map: &ClusterMap) -> Option<Problem> {

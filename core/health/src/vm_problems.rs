@@ -24,15 +24,15 @@ pub(crate) fn check_vms(map: &ClusterMap, now: UnixSeconds) -> Vec<Problem> {
 
 /// Returns a problem if the host was reset repeatedly.
 fn quarantine(map: &ClusterMap, Host { id, name, .. }: &Host) -> Option<Problem> {
-    let summary = format!("host {id} ({name}) is quarantined: {}", map.quarantine_reason(*id)?);
-    let advice = Code::HostQuarantined.entry().advice.replace("HOST", &format!("{id}"));
+    let summary = format!("{name} is quarantined: {}", map.quarantine_reason(*id)?);
+    let advice = Code::HostQuarantined.entry().advice.replace("HOST", name);
     Some(Problem::new(Code::HostQuarantined, Subject::new(ObjectType::Host, id), summary).advice(advice))
 }
 
 /// Returns a problem for each host that has QEMU, but cannot run guests as the others do.
 pub fn unfit_hosts(map: &ClusterMap) -> impl Iterator<Item = Problem> {
     let others_have_kvm = has_kvm(map);
-    map.members().filter_map(move |Host { id, capabilities, .. }| {
+    map.members().filter_map(move |Host { id, name, capabilities, .. }| {
         let host = capabilities.as_ref().filter(|host| !host.qemu.is_empty())?;
         let (code, what) = match host.kvm {
             _ if !host.lacks.is_empty() => {
@@ -49,7 +49,7 @@ pub fn unfit_hosts(map: &ClusterMap) -> impl Iterator<Item = Problem> {
                 format!("is below the baseline: it {}", map.meets_cpu_baseline(&host.cpu).err()?),
             ),
         };
-        Some(Problem::new(code, Subject::new(ObjectType::Host, id), format!("host {id} {what}")))
+        Some(Problem::new(code, Subject::new(ObjectType::Host, id), format!("{name} {what}")))
     })
 }
 
@@ -108,6 +108,7 @@ fn failover_capacity_problem(map: &ClusterMap, now: UnixSeconds) -> Option<Probl
         0 => String::new(),
         more => format!(" and {more} more"),
     };
-    let what = format!("if host {host} failed, virtual machine {}{more} could not be restarted", first.name);
+    let host = map.host_name(host);
+    let what = format!("if {host} failed, virtual machine {}{more} could not be restarted", first.name);
     Some(Problem::new(Code::HaNoCapacity, Subject::cluster(), what))
 }

@@ -5,8 +5,8 @@
 
 use crate::blame::{Direction, blame, ends};
 use crate::report::{Lost, Order, Streak, TapReport, Vlan};
-use crate::text::list;
-use crate::{CONFIRM_ROUNDS, MAX_FRAMES_PER_TAP};
+use crate::text::{join, list};
+use crate::{CONFIRM_ROUNDS, MAX_FRAMES_PER_TAP, Topology};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_types::HostId;
@@ -50,8 +50,9 @@ impl Finding {
         }
     }
 
-    pub fn describe(&self, culprit: Option<HostId>, lost: Lost) -> String {
-        let others = list("host", ends(&self.directions).into_iter().filter(|host| Some(*host) != culprit));
+    pub fn describe(&self, topology: &Topology, culprit: Option<HostId>, lost: Lost) -> String {
+        let others = ends(&self.directions).into_iter().filter(|host| Some(*host) != culprit);
+        let others = join(others.map(|host| topology.host(host)));
         let sends = self.directions.iter().any(|(from, _)| Some(*from) == culprit);
         let receives = self.directions.iter().any(|(_, to)| Some(*to) == culprit);
         let way = match (sends, receives) {

@@ -7,7 +7,7 @@ use crate::text::list;
 use crate::{CONFIRM_ROUNDS, GuestNetwork, HostReport, Order, Scope, storage};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
-use holdfast_alarm::{Code, ObjectType, Problem, Subject};
+use holdfast_alarm::{Code, ObjectType, Problem, Subject, host_label};
 use holdfast_types::HostId;
 
 /// Number of VLANs that take their turn in one round, over all trunks. Each trunk gets at least one.
@@ -22,7 +22,7 @@ pub struct Topology {
 
 impl Topology {
     pub(crate) fn host(&self, host: HostId) -> String {
-        self.hosts.get(&host).map_or_else(|| format!("host {host}"), |name| format!("host {host} ({name})"))
+        host_label(host, self.hosts.get(&host).map(String::as_str))
     }
 
     /// Returns the guest networks that a subject names, directly or by their device.
@@ -252,8 +252,10 @@ impl Judge {
                     }
                 };
                 let names = list("network", group.iter().map(|(_, network, finding)| finding.name(network)));
-                let what =
-                    format!("{host}device {device}: on {names}, {}{cause}", finding.describe(culprit, lost));
+                let what = format!(
+                    "{host}device {device}: on {names}, {}{cause}",
+                    finding.describe(topology, culprit, lost)
+                );
                 let code = if lost == Lost::All { Code::NetworkUnreachable } else { Code::MtuMismatch };
                 faults.push(Fault::new(
                     code,

@@ -54,8 +54,12 @@ pub(crate) fn faults(
             }
             None => (Subject::cluster(), format!("{}, and others", place(from))),
         };
-        let route =
-            list("path", directions.iter().map(|(from, to)| format!("from host {from} to host {to}")));
+        let route = list(
+            "path",
+            directions
+                .iter()
+                .map(|(from, to)| format!("from {} to {}", topology.host(*from), topology.host(*to))),
+        );
         let (code, what) = match lost {
             Lost::All => (
                 Code::PathOneWay,

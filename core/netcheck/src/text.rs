@@ -5,11 +5,18 @@ use alloc::{format, vec::Vec};
 
 const MAX_LISTED: usize = 8;
 
-/// Formats a list of bounded length, as in "host 2" or "VLANs 10, 20".
+/// Formats a list of bounded length, as in "network lan" or "VLANs 10, 20".
 pub(crate) fn list<T: ToString>(noun: &str, items: impl IntoIterator<Item = T>) -> String {
+    let items = Vec::from_iter(items);
+    let plural = if items.len() == 1 { "" } else { "s" };
+    format!("{noun}{plural} {}", join(items))
+}
+
+/// Joins the first items with commas, and counts the others.
+pub(crate) fn join<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
     let mut items = items.into_iter();
     let listed = Vec::from_iter(items.by_ref().take(MAX_LISTED).map(|item| item.to_string()));
-    let text = format!("{noun}{} {}", if listed.len() == 1 { "" } else { "s" }, listed.join(", "));
+    let text = listed.join(", ");
     match items.count() {
         0 => text,
         more => format!("{text} and {more} more"),

@@ -424,10 +424,11 @@ impl<'a> Fault<'a> {
                     let headline = format!("Virtual machine {} {}", self.subject.id, account.headline);
                     return Explanation { headline, ..account };
                 }
-                let (host, at, text) =
+                let subject = self.subject.describe(|host| facts.name(host.0));
+                let (name, at, text) =
                     (facts.name(event.host), format_utc(event.at_ms), event.evidence(facts).text);
                 (
-                    format!("Host {host} reported a fault of {} at {at}: {text}.", self.subject),
+                    format!("Host {name} reported a fault of {subject} at {at}: {text}."),
                     facts.claim(event),
                     None,
                 )

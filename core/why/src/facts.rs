@@ -279,7 +279,8 @@ impl HostRecords {
 impl AccountFacts {
     /// Returns a host's name, or its ID if it has left the cluster.
     pub(crate) fn name(&self, host_id: u16) -> String {
-        self.host(host_id).map_or_else(|| format!("host {host_id}"), |host| host.name.clone())
+        let name = self.host(host_id).map(|host| host.name.as_str());
+        holdfast_alarm::host_label(holdfast_types::HostId(host_id), name)
     }
 
     /// Creates a claim from an event's text, with the event as evidence.

@@ -124,7 +124,7 @@ fn silence_claim(name: &str, silences: &[(&HostRecords, Silence)]) -> Option<Cla
     evidence.sort_by_key(|evidence| evidence.at_ms);
     let observers = match silences {
         [] => return None,
-        [(host, _)] => format!("Host {}", host.name),
+        [(host, _)] => format!("Host {name}", name = host.name),
         _ => "The other hosts".into(),
     };
     Some(Claim::new(format!("{observers} stopped receiving heartbeats from {name}."), evidence))

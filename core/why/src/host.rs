@@ -34,7 +34,7 @@ pub(crate) fn incident_time(facts: &AccountFacts, host: &HostNow) -> Option<u64>
 pub(crate) fn account(facts: &AccountFacts, host: &HostNow) -> Explanation {
     let mut account = match last(facts, host) {
         Some(event) => outage(facts, host, event),
-        None => Explanation::nothing(&format!("host {}", facts.name(host.host))),
+        None => Explanation::nothing(&facts.name(host.host)),
     };
     for (at_ms, text) in host.findings.iter().cloned() {
         let claim = format!("The guard reports: {text}");

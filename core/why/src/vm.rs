@@ -74,8 +74,8 @@ fn held_up(facts: &AccountFacts, vm: &VmNow) -> Explanation {
     if let Some(freeze) = facts.latest(|event| event.of_vm(&vm.name) == Some(&VmEvent::Frozen))
         && Some(freeze.at_ms) > since_ms
     {
-        let (host, at) = (facts.name(freeze.host), format_utc(freeze.at_ms));
-        account.headline += &format!(" Host {host} reported it frozen at {at}, because its lease had ended.");
+        let (name, at) = (facts.name(freeze.host), format_utc(freeze.at_ms));
+        account.headline += &format!(" Host {name} reported it frozen at {at}, because its lease had ended.");
         account.timeline.push(facts.claim(freeze));
         account.at_ms.get_or_insert(freeze.at_ms);
     }

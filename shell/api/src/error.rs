@@ -15,10 +15,15 @@ pub const CONTENT_TYPE: &str = "application/problem+json";
 
 impl ApiError {
     /// Returns the error for taking a volume from its sessions. `way_out` is the field or the command that overrides it.
-    pub fn in_use(volume: &str, sessions: &[Session], way_out: &str) -> Self {
+    pub fn in_use(
+        volume: &str,
+        sessions: &[Session],
+        way_out: &str,
+        host_name: impl Fn(u16) -> String,
+    ) -> Self {
         let one = |s: &Session| match s.initiator.as_str() {
-            "" => format!("a client over {} through host {}", s.protocol, s.host),
-            name => format!("{name} through host {}", s.host),
+            "" => format!("a client over {} through {}", s.protocol, host_name(s.host)),
+            name => format!("{name} through {}", host_name(s.host)),
         };
         let mut who: Vec<String> = sessions.iter().take(MAX_LISTED_INITIATORS).map(one).collect();
         if let more @ 1.. = sessions.len().saturating_sub(MAX_LISTED_INITIATORS) {

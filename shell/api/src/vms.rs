@@ -57,6 +57,8 @@ pub struct Vm {
     pub reason: Option<String>,
     /// The host that runs the virtual machine.
     pub host: Option<u16>,
+    /// The name of that host.
+    pub host_name: Option<String>,
     /// Fencing generation, which increases with each start and migration. The virtual machine's disks reject
     /// writes from older generations.
     pub generation: u64,
@@ -171,6 +173,8 @@ pub struct VmEnded {
     pub reason: String,
     /// The host on which the virtual machine stopped.
     pub host: u16,
+    /// The name of that host.
+    pub host_name: String,
     /// Time when the virtual machine stopped.
     pub at_ms: u64,
 }

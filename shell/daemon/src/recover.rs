@@ -42,14 +42,14 @@ pub enum RecoverError {
     #[error("this host has no control plane log: run the recovery on another host")]
     NeverJoined,
     /// No host has the given name or ID.
-    #[error("there is no host {0:?} in this cluster; `holdfast recover` lists them")]
+    #[error("there is no host named {0:?} in this cluster; `holdfast recover` lists them")]
     NoSuchHost(String),
     /// The operator named a host twice, or named this host.
-    #[error("host {0} is named twice, or is this host; name each of the other hosts once")]
-    NamedTwice(HostId),
+    #[error("{0} is named twice, or is this host; name each of the other hosts once")]
+    NamedTwice(String),
     /// Some hosts were declared neither lost nor surviving.
     #[error(
-        "host {hosts} must be named too: use --lost, or --survivor HOST=POSITION with the position that \
+        "{hosts} must be named too: use --lost, or --survivor HOST=POSITION with the position that \
          `holdfast recover` prints on that host"
     )]
     Unaccounted {
@@ -66,11 +66,11 @@ pub enum RecoverError {
     },
     /// Another surviving host has a longer Raft log, so the recovery must run on that host.
     #[error(
-        "host {host} has a newer log (position {theirs}; this host has {ours}): run the recovery there, then \
+        "{host} has a newer log (position {theirs}; this host has {ours}): run the recovery there, then \
          `holdfast recover --follow TICKET` here"
     )]
     KnowsMore {
-        host: HostId,
+        host: String,
         /// Position of the last Raft log entry on `host`, the survivor with the longer log.
         theirs: RaftPosition,
         /// Position of the last Raft log entry on this host.
@@ -96,13 +96,13 @@ pub enum RecoverError {
     /// This host's Raft log is longer than the log from which the control plane was recovered. Joining the
     /// new group would discard the extra entries.
     #[error(
-        "this host has a newer log (position {ours}) than host {host} had when it was recovered ({theirs}): \
+        "this host has a newer log (position {ours}) than {host} had when it was recovered ({theirs}): \
          add --discard to drop the newer control plane changes and rejoin; do not start another recovery \
          here, because that would create a second control plane"
     )]
     WouldForget {
         /// The host on which `holdfast recover` formed the new Raft group.
-        host: HostId,
+        host: String,
         /// Position of the last Raft log entry on `host` when it formed the new Raft group.
         theirs: RaftPosition,
         /// Position of the last Raft log entry on this host.
@@ -216,11 +216,11 @@ impl StoppedHost {
         let mut named = BTreeSet::from([self.host]);
         for host in lost.iter().chain(survivors.iter().map(|(host, _)| host)) {
             if !named.insert(*host) {
-                return Err(RecoverError::NamedTwice(*host));
+                return Err(RecoverError::NamedTwice(self.map().host_name(*host)));
             }
         }
         let unnamed: Vec<String> =
-            self.others().filter(|n| !named.contains(n)).map(|n| n.to_string()).collect();
+            self.others().filter(|n| !named.contains(n)).map(|n| self.map().host_name(n)).collect();
         if !unnamed.is_empty() {
             return Err(RecoverError::Unaccounted { hosts: unnamed.join(", ") });
         }
@@ -234,7 +234,7 @@ impl StoppedHost {
             .collect();
         check_majority_is_lost(&self.control.voter_sets(), &(&lost | &forgot))?;
         if let Some((host, theirs)) = survivors.into_iter().find(|(_, position)| *position > ours) {
-            return Err(RecoverError::KnowsMore { host, theirs, ours });
+            return Err(RecoverError::KnowsMore { host: self.map().host_name(host), theirs, ours });
         }
         let losses = losses_without(self.map(), &lost);
         Ok((lost, losses))
@@ -265,9 +265,8 @@ impl StoppedHost {
             return Err(RecoverError::WouldLose { losses });
         }
         let events = Events::new(EventLog::open(&self.dir.events(), self.host.0)?);
-        let names: Vec<String> = lost.iter().map(ToString::to_string).collect();
-        let without =
-            if lost.is_empty() { String::new() } else { format!(" without hosts {}", names.join(", ")) };
+        let names = self.map().host_names(lost.iter().copied());
+        let without = if lost.is_empty() { String::new() } else { format!(" without {names}") };
         let accepted = match losses.as_slice() {
             [] => String::new(),
             losses => format!("; accepted that acknowledged writes may be lost: {}", describe_losses(losses)),
@@ -295,11 +294,18 @@ impl StoppedHost {
             return Err(RecoverError::FollowsAlready);
         }
         if let Some(ours) = self.position().filter(|ours| *ours > ticket.position && !discard) {
-            return Err(RecoverError::WouldForget { host: ticket.host, theirs: ticket.position, ours });
+            return Err(RecoverError::WouldForget {
+                host: self.map().host_name(ticket.host),
+                theirs: ticket.position,
+                ours,
+            });
         }
         let events = Events::new(EventLog::open(&self.dir.events(), self.host.0)?);
         events.record(MemberEvent::Recovery {
-            step: format!("rejoining the control plane recovered on host {}, ticket {ticket}", ticket.host),
+            step: format!(
+                "rejoining the control plane recovered on {}, ticket {ticket}",
+                self.map().host_name(ticket.host)
+            ),
         });
         Ok(self.control.follow(ticket)?)
     }

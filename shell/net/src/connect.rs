@@ -27,22 +27,22 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Error)]
 pub enum ConnectError {
     /// The host refused the TCP connection, so the daemon is not running.
-    #[error("host {host} at {address}: connection refused")]
+    #[error("the host at {address}: connection refused")]
     Refused { host: HostId, address: SocketAddr },
     /// The attempt timed out. The daemon may or may not be running.
-    #[error("host {host} at {address}: no answer in time ({stage})")]
+    #[error("the host at {address}: no answer in time ({stage})")]
     TimedOut { host: HostId, address: SocketAddr, stage: ConnectStage },
     /// Any other network error.
-    #[error("host {host} at {address}: {source}")]
+    #[error("the host at {address}: {source}")]
     Network { host: HostId, address: SocketAddr, source: io::Error },
     /// The peer at this address is not the intended host.
-    #[error("host {host} at {address}: {reason}")]
+    #[error("the host at {address}: {reason}")]
     NotThePeer { host: HostId, address: SocketAddr, reason: PeerMismatch },
     /// The direct path is broken, and none of the relays that were tried can reach the host.
-    #[error("host {host} at {address}: unreachable, both directly and through other hosts")]
+    #[error("the host at {address}: unreachable, both directly and through other hosts")]
     NoRelay { host: HostId, address: SocketAddr },
     /// The peer rejected this host.
-    #[error("host {host} at {address} refuses this host: {reason}")]
+    #[error("the host at {address} refuses this host: {reason}")]
     PeerRefuses { host: HostId, address: SocketAddr, reason: Rejection },
 }
 

@@ -24,11 +24,13 @@ impl Expel {
         let request = DeclareLost { accept_loss: self.accept_loss };
         let plan = context.dry_run(true).send(&EXPEL_HOST, &self.name, &request)?;
         if self.dry_run {
-            let said = format!("Host {} would be expelled permanently.\n{}", plan.name, effects(&plan));
+            let said =
+                format!("Host {name} would be expelled permanently.\n{}", effects(&plan), name = plan.name);
             return output::done(context.json(), &plan, &format!("{said}Nothing was changed."));
         }
         let done = context.about(&plan.name, &effects(&plan)).send(&EXPEL_HOST, &self.name, &request)?;
-        let said = format!("Host {} is expelled.\n{}\n{}", done.name, effects(&done), next_steps(&done));
+        let said =
+            format!("Host {name} is expelled.\n{}\n{}", effects(&done), next_steps(&done), name = done.name);
         output::done(context.json(), &done, &said)
     }
 }

@@ -54,12 +54,9 @@ fn text(check: &NetworkCheck) -> String {
     let mut parts = Vec::from_iter(titles.chunks(MAX_COLUMNS).enumerate().map(|(page, titles)| {
         let row = |host: &HostNetworks| {
             let cells = host.results().skip(page * MAX_COLUMNS).take(MAX_COLUMNS).map(word);
-            Vec::from_iter([host.host.to_string(), host.name.clone()].into_iter().chain(cells))
+            Vec::from_iter([host.name.clone()].into_iter().chain(cells))
         };
-        output::matrix_text(
-            &[&["HOST", "NAME"], titles].concat(),
-            &Vec::from_iter(check.hosts.iter().map(row)),
-        )
+        output::matrix_text(&[&["HOST"], titles].concat(), &Vec::from_iter(check.hosts.iter().map(row)))
     }));
     let notes = [
         (

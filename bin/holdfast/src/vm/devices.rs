@@ -144,7 +144,7 @@ impl Disk {
                     (String::from(&name), String::from(volume)),
                     &RemoveVmDisk { delete },
                 )?;
-                let mut text = super::text(context, &done.vm);
+                let mut text = super::text(&done.vm);
                 if let Some(deleted) = &done.deleted {
                     text += &format!("\n\nVolume {volume} is deleted.{}", crate::bin::deleted_text(deleted));
                 }
@@ -268,5 +268,5 @@ impl Interface {
 
 /// Prints the updated VM.
 fn show(context: &Context, vm: &Vm) -> Result<(), Failure> {
-    if context.json() { output::json(vm) } else { output::line(&super::text(context, vm)) }
+    if context.json() { output::json(vm) } else { output::line(&super::text(vm)) }
 }

@@ -2,6 +2,7 @@
 
 use crate::failure::Failure;
 use crate::global::Context;
+use crate::host_names::HostNames;
 use crate::{output, task};
 use holdfast_api::checks::{CheckFinding, CheckReport};
 use holdfast_api::size::show;
@@ -25,7 +26,7 @@ pub fn report(context: &Context, name: &str) -> Result<CheckReport, Failure> {
 pub fn require_intact(context: &Context, name: &str) -> Result<(), Failure> {
     let report = report(context, name)?;
     if !report.findings.is_empty() && !context.json() {
-        output::line(&text(&report))?;
+        output::line(&text(&report, &context.host_names()?))?;
     }
     match report.findings.iter().filter(|finding| !finding.repaired).count() as u64 + report.omitted_blocks {
         0 => Ok(()),
@@ -37,7 +38,7 @@ pub fn run(context: &Context, name: &str) -> Result<(), Failure> {
     let report = report(context, name)?;
     match context.json() {
         true => output::json(&report)?,
-        false => output::line(&text(&report))?,
+        false => output::line(&text(&report, &context.host_names()?))?,
     }
     match report.findings.len() as u64 + report.omitted_blocks {
         0 => Ok(()),
@@ -45,7 +46,7 @@ pub fn run(context: &Context, name: &str) -> Result<(), Failure> {
     }
 }
 
-fn text(report: &CheckReport) -> String {
+fn text(report: &CheckReport, names: &HostNames) -> String {
     let mut text = format!("Compared {} segments, {} of each copy.", report.segments, show(report.bytes));
     report.skipped.iter().for_each(|s| text.push_str(&format!("\n  not compared: {}", output::printable(s))));
     let unsettled = match report.busy_blocks {
@@ -64,7 +65,7 @@ fn text(report: &CheckReport) -> String {
             f.segment.to_string(),
             f.offset.to_string(),
             show(f.len),
-            f.host.to_string(),
+            names.of(f.host),
             healed.into(),
             f.description.clone(),
         ]

@@ -470,7 +470,7 @@ fn a_token_admits_one_host_once() {
     assert_eq!(run(&mut map, spend(100, "n2")), Err(CommandError::TokenExpired));
     assert!(refused(&mut map, spend(99, "n1")).contains("there is a host named 'n1' already"));
     assert_eq!(ok(&mut map, spend(99, "n2")), CommandResult::Host(HostId(2)));
-    assert_eq!(run(&mut map, spend(99, "n3")), Err(CommandError::TokenUsed { by: HostId(2) }));
+    assert_eq!(run(&mut map, spend(99, "n3")), Err(CommandError::TokenUsed { by: "n2".into() }));
     assert_eq!(ok(&mut map, spend(99, "n2")), CommandResult::Host(HostId(2)), "the answer was lost");
     // A retried join presents a new key. The key can be replaced only until the host first starts.
     let again = |n| {
@@ -486,7 +486,7 @@ fn a_token_admits_one_host_once() {
     // Once the host has started, a retried join must fail even with the host's own key. Host keys are public,
     // so anyone who finds the spent token could supply that key.
     for key in [10, 11] {
-        assert_eq!(run(&mut map, again(key)), Err(CommandError::TokenUsed { by: HostId(2) }));
+        assert_eq!(run(&mut map, again(key)), Err(CommandError::TokenUsed { by: "n2".into() }));
     }
     assert_eq!(map.hosts[&HostId(2)].key, KeyHash([10; 32]));
 }
@@ -539,7 +539,7 @@ fn only_a_down_host_without_copies_can_be_removed() {
         (1..=3).map(HostId).find(|n| members.iter().all(|m| m.host != *n)).expect("three hosts, two copies");
     assert_eq!(
         run(&mut map, Command::Host(HostCommand::Remove { host: idle })),
-        Err(CommandError::HostAnswers { host: idle })
+        Err(CommandError::HostAnswers { host: map.host_name(idle) })
     );
     down(&mut map, busy);
     assert!(

@@ -146,11 +146,11 @@ pub(crate) fn remove(map: &mut ClusterMap, host: HostId) -> Outcome {
     }
     let state = map.hosts.get(&host).ok_or(CommandError::NoSuchHost(host))?.state;
     if state.is_responsive() {
-        return Err(CommandError::HostAnswers { host });
+        return Err(CommandError::HostAnswers { host: map.host_name(host) });
     }
     match count_segments_with_copy(map, |copy| copy.host == host) {
         0 => {}
-        copies => return Err(CommandError::HostInUse { host, copies }),
+        copies => return Err(CommandError::HostInUse { host: map.host_name(host), copies }),
     }
     leases::check_no_endless_lease(map, host)?;
     map.hosts.remove(&host);
@@ -224,7 +224,11 @@ fn current(
 ) -> Result<&mut Host, CommandError> {
     let n = find(map, host)?;
     if n.incarnation != incarnation {
-        return Err(CommandError::StaleHost { host, given: incarnation.0, current: n.incarnation.0 });
+        return Err(CommandError::StaleHost {
+            host: n.name.clone(),
+            given: incarnation.0,
+            current: n.incarnation.0,
+        });
     }
     Ok(n)
 }

@@ -43,7 +43,7 @@ pub(crate) fn expel(map: &mut ClusterMap, host: HostId, accept_loss: bool, now: 
 
 /// Refuses a command of an expelled host, which may have been on its way during the expulsion.
 pub(crate) fn check_not_expelled(map: &ClusterMap, host: HostId) -> Result<(), CommandError> {
-    if map.is_expelled(host) { Err(CommandError::HostExpelled(host)) } else { Ok(()) }
+    if map.is_expelled(host) { Err(CommandError::HostExpelled(map.host_name(host))) } else { Ok(()) }
 }
 
 /// Returns the expelled host that has `name`, and the name that it takes when a new host joins under the old one.

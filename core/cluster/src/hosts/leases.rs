@@ -154,7 +154,7 @@ pub(crate) fn confirm_off(map: &mut ClusterMap, id: HostId) -> Outcome {
     let host = find(map, id)?;
     // A crash loop is the only fault that stays on record when a host falls silent.
     if host.state.is_responsive() || host.service.fault.is_some_and(|fault| fault != HostFault::CrashLoop) {
-        return Err(CommandError::HostIsOn { host: id });
+        return Err(CommandError::HostIsOn { host: map.host_name(id) });
     }
     set(&mut host.is_confirmed_off, true)
 }
@@ -162,7 +162,9 @@ pub(crate) fn confirm_off(map: &mut ClusterMap, id: HostId) -> Outcome {
 /// Refuses to forget a host on which a guest may still run.
 pub(crate) fn check_no_endless_lease(map: &ClusterMap, host_id: HostId) -> Result<(), CommandError> {
     match guests(map, .., |host, vm| host == host_id && map.may_hold_endless_lease(host_id, vm)).first() {
-        Some((_, vm)) => Err(CommandError::GuestMayRun { name: map.vms[vm].name.clone(), host: host_id }),
+        Some((_, vm)) => {
+            Err(CommandError::GuestMayRun { name: map.vms[vm].name.clone(), host: map.host_name(host_id) })
+        }
         None => Ok(()),
     }
 }

@@ -191,7 +191,12 @@ impl ClusterMap {
 
     /// Returns a host's name for messages, or its ID if it has left the cluster.
     pub fn host_name(&self, host: HostId) -> String {
-        self.hosts.get(&host).map_or_else(|| alloc::format!("host {host}"), |host| host.name.clone())
+        holdfast_alarm::host_label(host, self.hosts.get(&host).map(|host| host.name.as_str()))
+    }
+
+    /// Returns the names of several hosts for messages, separated by commas.
+    pub fn host_names(&self, hosts: impl IntoIterator<Item = HostId>) -> String {
+        Vec::from_iter(hosts.into_iter().map(|host| self.host_name(host))).join(", ")
     }
 
     /// Returns the reason why a running host is the last choice for VMs after repeated resets.

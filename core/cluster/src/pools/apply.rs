@@ -24,7 +24,7 @@ pub(crate) fn delete_pool(map: &mut ClusterMap, name: String) -> Outcome {
         return Err(CommandError::PoolHasVolume { name, volume: volume.name.clone() });
     }
     if let Some(disk) = map.disks.values().find(|disk| disk.pool == name) {
-        return Err(CommandError::PoolHasDisk { name, disk: disk.id, host: disk.host });
+        return Err(CommandError::PoolHasDisk { name, disk: disk.id, host: map.host_name(disk.host) });
     }
     map.pools.remove(&name);
     Ok((SingleResult::Done, Changed::Yes))

@@ -19,7 +19,8 @@ pub(crate) fn register(map: &mut ClusterMap, key: SessionKey, me: FenceTarget, s
     if !map.volumes.contains_key(&key.volume) {
         return Err(CommandError::NoSuchVolume(key.volume));
     }
-    let superseded = CommandError::NoSuchSession { host: me.gateway.host, session: me.session.0 };
+    let superseded =
+        CommandError::NoSuchSession { host: map.host_name(me.gateway.host), session: me.session.0 };
     let FenceTarget { gateway, session } = me;
     // Record the session under the version that the map will have after this command.
     let registered = map.version + 1;
@@ -55,7 +56,8 @@ pub(crate) fn register(map: &mut ClusterMap, key: SessionKey, me: FenceTarget, s
 /// Fails if a later login replaced the session. Also fails if the initiator has or had a session to the
 /// volume through another host, because multipath initiators switch paths without notice.
 pub(crate) fn renew(map: &mut ClusterMap, key: SessionKey, me: FenceTarget, was: GatewayId) -> Outcome {
-    let superseded = CommandError::NoSuchSession { host: me.gateway.host, session: me.session.0 };
+    let superseded =
+        CommandError::NoSuchSession { host: map.host_name(me.gateway.host), session: me.session.0 };
     let is_elsewhere = map.sessions.iter().any(|(k, s)| is_other_path((k, s), &key, me.gateway));
     let forgotten = map.sessions_forgotten;
     let Some(have) = map.sessions.get_mut(&key).filter(|s| !s.ended && s.session == me.session) else {
@@ -106,7 +108,9 @@ pub(crate) fn fenced(
 ) -> Outcome {
     let have = map.sessions.get_mut(&SessionKey { nexus, volume });
     let have = have.filter(|s| s.gateway == gateway && s.session == session && !s.ended);
-    let have = have.ok_or(CommandError::NoSuchSession { host: gateway.host, session: session.0 })?;
+    let Some(have) = have else {
+        return Err(CommandError::NoSuchSession { host: map.host_name(gateway.host), session: session.0 });
+    };
     let changed = if have.unfenced.is_empty() { Changed::No } else { Changed::Yes };
     have.unfenced.clear();
     Ok((SingleResult::Done, changed))

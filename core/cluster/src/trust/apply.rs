@@ -104,17 +104,19 @@ pub(super) fn rejoin(
 ) -> Outcome {
     let Token { expires, used } = *map.tokens.get(&hash).ok_or(CommandError::NoSuchToken)?;
     if map.is_former_member(host) {
-        return Err(CommandError::CannotRejoin { host });
+        return Err(CommandError::CannotRejoin { host: map.host_name(host) });
     }
     let absent = map.hosts.values().filter(|it| it.id == host || !it.state.is_responsive());
     let is_needed = !map.trusts_majority(voters, &absent.map(|it| it.id).collect());
     let record = hosts::find(map, host)?;
     match used {
         Some(by) if by == host && record.key == key => return Ok((SingleResult::Host(host), Changed::No)),
-        Some(by) => return Err(CommandError::TokenUsed { by }),
+        Some(by) => return Err(CommandError::TokenUsed { by: map.host_name(by) }),
         None if expires <= now => return Err(CommandError::TokenExpired),
-        None if record.state.is_responsive() => return Err(CommandError::HostAnswers { host }),
-        None if is_needed => return Err(CommandError::RejoinNeedsMajority { host }),
+        None if record.state.is_responsive() => {
+            return Err(CommandError::HostAnswers { host: map.host_name(host) });
+        }
+        None if is_needed => return Err(CommandError::RejoinNeedsMajority { host: map.host_name(host) }),
         None => record.key = key,
     }
     map.tokens.insert(hash, Token { expires, used: Some(host) });

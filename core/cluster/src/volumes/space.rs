@@ -163,7 +163,7 @@ impl<'a> Room<'a> {
         let d = self.map.disks.get(&disk).filter(|_| needed > self.on(disk))?;
         let (free, reserve, promised) = (d.free, d.job_reserve(), self.promised(disk));
         Some(Shortage {
-            disk: format!("disk {} of host {}", d.path, d.host),
+            disk: format!("disk {} of {}", d.path, self.map.host_name(d.host)),
             needed,
             free,
             reserve,

@@ -23,7 +23,7 @@ fn a_host_that_is_lost_is_replaced_at_once_and_only_if_others_have_everything() 
     let carriers: Vec<u16> = info(&map, 0).members.iter().map(|m| m.host.0).collect();
     assert_eq!(
         lose(&mut map, carriers[1], false),
-        Err(CommandError::HostAnswers { host: HostId(carriers[1]) })
+        Err(CommandError::HostAnswers { host: map.host_name(HostId(carriers[1])) })
     );
     // Take two of the five hosts down. With more than a third down, their copies are replaced only after the
     // hosts are declared lost.

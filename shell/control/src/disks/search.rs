@@ -84,8 +84,8 @@ impl DiskSearch {
                     0 => return Ok(disk.path.clone()),
                     _ => format!("{path} holds an older state of it, which is left unchanged"),
                 },
-                Content::Disk(DiskIdentity { disk, host, cluster, .. }, _) => {
-                    format!("{path} holds disk {disk} of host {host} in cluster {cluster}")
+                Content::Disk(DiskIdentity { disk, cluster, .. }, _) => {
+                    format!("{path} holds disk {disk} of cluster {cluster}")
                 }
                 // The store explains what to do with a disk of another format.
                 Content::NoSuperblock(SuperblockError::Version(_)) => return Ok(disk.path.clone()),

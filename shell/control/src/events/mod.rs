@@ -3,6 +3,7 @@
 pub mod log;
 pub mod refused_connections;
 pub(crate) mod repeats;
+mod replication;
 
 use crate::callers::{Caller, SessionRejection};
 use crate::events::log::EventLog;
@@ -101,6 +102,12 @@ impl Events {
         let map = self.map.as_ref().map(|map| map.borrow().clone());
         let name_of = |host| Some(map.as_ref()?.hosts.get(&host)?.name.clone());
         event.describe(&Hosts::new(HostId(self.log.host()), &name_of))
+    }
+
+    fn host_name(&self, host: HostId) -> String {
+        self.map
+            .as_ref()
+            .map_or_else(|| holdfast_alarm::host_label(host, None), |map| map.borrow().host_name(host))
     }
 
     fn repeats(&self) -> MutexGuard<'_, Repeats> {
@@ -203,7 +210,7 @@ impl Events {
             segment: first.segment,
             bad: findings.len() as u64 + unlisted,
             repaired: findings.iter().filter(|finding| finding.repaired).count() as u64,
-            first: format!("byte {offset} on host {host}, disk {disk}: {description}"),
+            first: format!("byte {offset} on {}, disk {disk}: {description}", self.host_name(HostId(*host))),
         });
     }
 
@@ -325,7 +332,7 @@ impl Events {
             let summaries = self.repeats().end(Instant::now(), segment);
             self.append_all(summaries);
         }
-        let report = event.to_string();
+        let report = replication::report(event, |host| self.host_name(host));
         let logged: Event = match event {
             ReplicationEvent::Stalled { since, .. } => {
                 StallEvent::Stalled { segment, waited_ms: since.as_millis(), report }.into()

@@ -73,6 +73,7 @@ impl PeerClient {
     /// Sends a request to a host, which may be this one.
     pub async fn call_host(&self, host: HostId, request: &HostRequest) -> Result<HostAnswer, ApiError> {
         let body: Bytes = serde_json::to_vec(request).unwrap_or_default().into();
+        let name = || self.maps.borrow().host_name(host);
         let answer = if host == self.host {
             let (reply, answer) = oneshot::channel();
             // A failed send drops the reply channel, which the next line reports.
@@ -82,11 +83,10 @@ impl PeerClient {
             let address = self.maps.borrow().hosts.get(&host).map(|n| n.address.clone());
             let address = address.ok_or_else(|| ApiError::not_found(ObjectType::Host, &host.to_string()))?;
             let answer = self.rpc.request(host, &address, RpcKind::Host, body).await;
-            answer.map_err(|e| ApiError::new(ErrorKind::Unreachable, e.to_string()))?
+            answer.map_err(|e| ApiError::new(ErrorKind::Unreachable, format!("{} {}", name(), e.fault)))?
         };
-        serde_json::from_slice(&answer).map_err(|e| {
-            ApiError::new(ErrorKind::Internal, format!("invalid response from host {host}: {e}"))
-        })
+        serde_json::from_slice(&answer)
+            .map_err(|e| ApiError::new(ErrorKind::Internal, format!("invalid response from {}: {e}", name())))
     }
 
     /// Sends each of `hosts` its `request`, and extracts the result from each answer with `read`. Does not wait

@@ -50,7 +50,9 @@ pub fn balance_state(map: &ClusterMap, pool: &str) -> (BalanceState, String) {
     }
     let reason = match map.move_obstacle(pool) {
         None => return moving,
-        Some(MoveObstacle::HostAway(host)) => format!("host {host} is not up, or is in maintenance"),
+        Some(MoveObstacle::HostAway(host)) => {
+            format!("{} is not up, or is in maintenance", map.host_name(host))
+        }
         Some(MoveObstacle::Repair) => "copies must first be rebuilt or evacuated".into(),
     };
     (BalanceState::Waiting, reason)

@@ -34,10 +34,9 @@ pub async fn open(
     let address = address.ok_or_else(|| ApiError::not_found(ObjectType::Host, &run.host.to_string()))?;
     let reached = remote::connect(services, (run.host, address), which, run.process).await;
     let stream = reached.map_err(|e| unreachable(e.to_string()))?;
-    Ok(Box::new(
-        stream
-            .ok_or_else(|| unreachable(format!("the VM's {which} is not available on host {}", run.host)))?,
-    ))
+    Ok(Box::new(stream.ok_or_else(|| {
+        unreachable(format!("the VM's {which} is not available on {}", map.host_name(run.host)))
+    })?))
 }
 
 async fn open_local(process: &Process, which: Purpose) -> io::Result<Console> {

@@ -109,7 +109,7 @@ impl Source<'_> {
 /// Connects to the target process, waiting until it has started.
 async fn connect_to_target(shared: &Shared, target: Migration) -> Result<HostStream, String> {
     let address = shared.map().hosts.get(&target.host).and_then(|n| n.address.parse().ok());
-    let address = address.ok_or_else(|| format!("host {} no longer exists", target.host))?;
+    let address = address.ok_or("the destination was removed from the cluster")?;
     let reached = remote::connect(shared, (target.host, address), Purpose::Memory, target.process).await;
     reached
         .map_err(|e| e.to_string())?

@@ -56,6 +56,7 @@ pub fn vm(
         state,
         reason,
         host: vm.run.map(|run| run.host.0),
+        host_name: vm.run.map(|run| map.host_name(run.host)),
         generation: writer
             .map_or(0, |writer| if writer.since.0 > 0 { writer.since } else { writer.generation }.version()),
         generation_id: uuid_text(vm.generation_id),
@@ -103,6 +104,7 @@ pub fn vm(
             .into(),
             reason: ended.reason.clone(),
             host: ended.host.0,
+            host_name: map.host_name(ended.host),
             at_ms: ended.at.as_millis(),
         }),
         created_ms: vm.created.as_millis(),

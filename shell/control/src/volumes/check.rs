@@ -239,9 +239,9 @@ pub(crate) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId)
     }
     let map = services.map();
     report.skipped = skipped.iter().map(|host| why_skipped(&map, *host)).collect();
-    report
-        .skipped
-        .extend(behind.difference(&skipped).map(|host| format!("a copy on host {host} is not in sync")));
+    report.skipped.extend(
+        behind.difference(&skipped).map(|host| format!("a copy on {} is not in sync", map.host_name(*host))),
+    );
     report.skipped_hosts = skipped.union(&behind).map(|host| host.0).collect();
     Ok(json!(report).to_string())
 }
@@ -286,8 +286,8 @@ fn worth_waiting(map: &ClusterMap, skipped: &BTreeSet<HostId>) -> Vec<u16> {
 }
 
 fn why_skipped(map: &ClusterMap, host: HostId) -> String {
-    let Some(entry) = map.hosts.get(&host) else { return format!("host {host} was removed") };
-    let who = format!("host {host} ({})", entry.name);
+    let who = map.host_name(host);
+    let Some(entry) = map.hosts.get(&host) else { return format!("{who} was removed") };
     match entry.state {
         HostState::Down => format!("{who} does not answer; start its daemon and check again"),
         HostState::Stopping | HostState::Stopped => {

@@ -141,7 +141,8 @@ impl Context {
         }
         if let Some(host) = request.abandoned_by(&map) {
             let what = format!(
-                "host {host} stopped while it executed the first attempt, which may have taken effect"
+                "{} stopped while it executed the first attempt, which may have taken effect",
+                map.host_name(host)
             );
             return Err(ApiError::new(ErrorKind::Unknown, what)
                 .hint("check the outcome; if necessary, repeat the request with a new Idempotency-Key"));

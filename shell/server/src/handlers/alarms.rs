@@ -134,7 +134,11 @@ impl Context {
 
     /// Temporarily suppresses notifications for matching alarms.
     async fn mute(self, request: CreateMute) -> Result<(), ApiError> {
-        let CreateMute { code, subject, seconds, reason } = request;
+        let CreateMute { code, mut subject, seconds, reason } = request;
+        if let Some(host) = subject.as_mut().filter(|it| it.object_type == ObjectType::Host) {
+            // Alarms identify a host by its ID, but people know its name.
+            host.id = self.find_host(&host.id)?.to_string();
+        }
         let invalid = |field: &str, what: &str| Err(ApiError::new(ErrorKind::Invalid, what).field(field));
         if !(1..=MAX_MUTE_SECONDS).contains(&seconds) {
             return invalid("seconds", "a mute must last between 1 second and 30 days");

@@ -44,7 +44,7 @@ impl Context {
             .await;
         let answer = answers.answered.remove(&host).unwrap_or_else(|| Err("it does not answer".into()));
         answer.map_err(|why| {
-            ApiError::new(ErrorKind::Unreachable, format!("host {host} sent no logs: {why}"))
+            ApiError::new(ErrorKind::Unreachable, format!("{} sent no logs: {why}", map.host_name(host)))
                 .hint("run `holdfast collect` on that host")
         })
     }

@@ -59,7 +59,10 @@ impl Context {
             [] => Err(ApiError::not_found(ObjectType::Disk, text)),
             [disk] => Ok(disk.clone()),
             _ => {
-                let each = found.iter().map(|d| format!("{} on host {}", d.id, d.host)).collect::<Vec<_>>();
+                let each = found
+                    .iter()
+                    .map(|d| format!("{} on {}", d.id, map.host_name(d.host)))
+                    .collect::<Vec<_>>();
                 let what = format!("{text:?} matches {} disks: {}", found.len(), each.join(", "));
                 Err(ApiError::new(ErrorKind::Invalid, what).hint("specify the full disk ID"))
             }
@@ -130,7 +133,8 @@ impl Context {
         let (services, id) = (&self.services, known.id);
         let what = format!("{} holds disk {id}", path.display());
         if known.host != services.host {
-            return Err(refused(format!("{what}, which belongs to host {}", known.host)).hint(format!(
+            let owner = services.map().host_name(known.host);
+            return Err(refused(format!("{what}, which belongs to {owner}")).hint(format!(
                 "return it to that host, or give up its content with `holdfast disk lost {id}`"
             )));
         }
@@ -237,6 +241,6 @@ pub(super) fn check_may_wipe(map: &ClusterMap, id: DiskId) -> Result<(), ApiErro
             format!("use another disk, or give up its content first with `holdfast disk lost {id}`"),
         ),
     };
-    Err(refused(format!("disk {id} ({} on host {}) {why} and was not wiped", disk.path, disk.host))
+    Err(refused(format!("disk {id} ({} on {}) {why} and was not wiped", disk.path, map.host_name(disk.host)))
         .hint(next))
 }

@@ -138,7 +138,8 @@ impl Context {
         {
             if Instant::now() >= deadline {
                 let what = format!(
-                    "host {host} is expelled, but it still has a vote or the new admin token is missing"
+                    "{} is expelled, but it still has a vote or the new admin token is missing",
+                    services.map().host_name(host)
                 );
                 return Err(ApiError::new(ErrorKind::Unknown, what)
                     .hint("the leader keeps trying; see `holdfast status`, and repeat the command"));

@@ -57,7 +57,7 @@ impl Context {
         if services.control.has_left(host, VOTER_REMOVAL_TIMEOUT).await {
             return Ok(());
         }
-        let what = format!("host {host} was removed, but is still a voter in the control plane");
+        let what = format!("{name} was removed, but is still a voter in the control plane");
         Err(ApiError::new(ErrorKind::Unknown, what).hint(
             "the leader retries automatically; `holdfast status` reports the voter until it is removed",
         ))
@@ -120,8 +120,11 @@ impl Context {
     async fn end_quarantine(self, name: String) -> Result<(), ApiError> {
         let (map, host) = (self.confirmed_map().await?, self.find_host(&name)?);
         if map.quarantine_reason(host).is_none() {
-            return Err(ApiError::new(ErrorKind::Refused, format!("host {name} is not quarantined"))
-                .hint("`holdfast host ls` shows the state of each host"));
+            return Err(ApiError::new(
+                ErrorKind::Refused,
+                format!("{} is not quarantined", map.host_name(host)),
+            )
+            .hint("`holdfast host ls` shows the state of each host"));
         }
         self.propose(Command::Host(HostCommand::EndQuarantine { host })).await?;
         self.audit(ClusterAction::QuarantineEnded { host });

@@ -53,7 +53,7 @@ impl Context {
         let has_not_started = |host: &HostId| map.hosts.get(host).is_some_and(|n| n.incarnation.0 == 0);
         match token.used.filter(|host| !has_not_started(host)) {
             _ if token.expires <= unix_seconds() => Err(rejected(CommandError::TokenExpired)),
-            Some(by) => Err(rejected(CommandError::TokenUsed { by })),
+            Some(by) => Err(rejected(CommandError::TokenUsed { by: map.host_name(by) })),
             None => Ok(map),
         }
     }
@@ -62,7 +62,9 @@ impl Context {
     async fn check_rejoin(&self, rejoin: &Rejoin) -> Result<Vec<HostId>, ApiError> {
         let (host, voters) = (HostId(rejoin.host), self.settled_voters().await?);
         if !self.services.map().trusts_majority(&voters, &[host].into()) {
-            return Err(rejected(CommandError::RejoinNeedsMajority { host }));
+            return Err(rejected(CommandError::RejoinNeedsMajority {
+                host: self.services.map().host_name(host),
+            }));
         }
         // The host is stopped, so this proves a majority without it. Its own vote must not commit the command later.
         let map = self.confirmed_map().await?;
@@ -74,9 +76,10 @@ impl Context {
             Some(_) => "ran in a fork of the cluster",
             None => "has an unreadable control database, and may have run in a fork of the cluster",
         };
-        let what = format!("{} {finding}, so its copies may hold an intruder's writes", map.host_name(host));
+        let name = map.host_name(host);
+        let what = format!("{name} {finding}, so its copies may hold an intruder's writes");
         Err(ApiError::new(ErrorKind::Refused, what).hint(format!(
-            "give up its copies with `holdfast host lost {host}` on a running host, and repeat this command; \
+            "give up its copies with `holdfast host lost {name}` on a running host, and repeat this command; \
              see \"After a break-in\" in the manual"
         )))
     }

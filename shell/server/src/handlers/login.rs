@@ -45,7 +45,7 @@ impl Context {
         answers.answered.remove(&creator).ok_or_else(|| {
             ApiError::new(
                 ErrorKind::Unreachable,
-                format!("host {creator} created this link, but does not answer"),
+                format!("{} created this link, but does not answer", self.services.map().host_name(creator)),
             )
             .hint("run `holdfast console` on another host to get a new link")
         })?

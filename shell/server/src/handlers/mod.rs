@@ -32,6 +32,7 @@ mod rehearsals;
 mod restores;
 mod site_restore;
 mod snapshots;
+mod stated;
 mod stats;
 mod tasks;
 mod trust;

@@ -78,7 +78,11 @@ impl Context {
                 let refused = answer.map_err(api_error);
                 return match listed.disks.is_empty() {
                     true => refused,
-                    false => refused.map_err(|e| e.hint(still_preparing_hint(&listed.disks))),
+                    false => refused.map_err(|e| {
+                        e.hint(still_preparing_hint(&listed.disks, |host| {
+                            self.services.map().host_name(host)
+                        }))
+                    }),
                 };
             }
             before = Some(listed);
@@ -153,8 +157,8 @@ fn lacks_disks(error: &ProposeError) -> bool {
     matches!(error, ProposeError::Rejected(NotEnoughDisks { .. } | PoolTooSmall { .. }))
 }
 
-fn still_preparing_hint(listed: &[PreparingDisk]) -> String {
-    let each = listed.iter().map(|d| format!("{} on host {}", d.path.display(), d.host));
+fn still_preparing_hint(listed: &[PreparingDisk], name_of: impl Fn(HostId) -> String) -> String {
+    let each = listed.iter().map(|d| format!("{} on {}", d.path.display(), name_of(d.host)));
     let each = each.collect::<Vec<_>>().join(", ");
     format!(
         "still being prepared: {each}; try again when `holdfast disk ls` shows that preparation has finished"
@@ -170,8 +174,8 @@ mod tests {
         let disk =
             |n, path: &str| PreparingDisk { host: HostId(n), path: path.into(), pool: "default".into() };
         assert_eq!(
-            still_preparing_hint(&[disk(1, "/dev/sdb"), disk(3, "/srv/disk")]),
-            "still being prepared: /dev/sdb on host 1, /srv/disk on host 3; try again when \
+            still_preparing_hint(&[disk(1, "/dev/sdb"), disk(3, "/srv/disk")], |host| format!("kvm{host}")),
+            "still being prepared: /dev/sdb on kvm1, /srv/disk on kvm3; try again when \
              `holdfast disk ls` shows that preparation has finished"
         );
     }

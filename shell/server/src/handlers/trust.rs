@@ -54,7 +54,7 @@ impl Context {
         {
             return Err(ApiError::new(
                 ErrorKind::Refused,
-                format!("host {} answers, so it is not locked out", host.name),
+                format!("{} answers, so it is not locked out", host.name),
             )
             .hint("leave it out; if you do not trust it, run `holdfast host expel` first")
             .field("lock_out"));

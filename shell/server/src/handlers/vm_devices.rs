@@ -1,5 +1,6 @@
 //! API handlers that change a VM's hardware.
 
+use super::stated::stated;
 use super::vms::{fits_a_host, uefi_variables};
 use crate::context::Context;
 use crate::routes::Routes;
@@ -83,13 +84,6 @@ fn interface_change(mac: &str, request: ChangeInterface) -> Result<InterfaceChan
         allow: allow.into_iter().collect(),
         deny: deny.into_iter().collect(),
     })
-}
-
-/// Lists the values that a request states, for the VM's history.
-fn stated(request: &impl serde::Serialize) -> String {
-    let fields = serde_json::to_value(request).unwrap_or_default();
-    let given = fields.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
-    given.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(", ")
 }
 
 fn parse_mac(text: &str) -> Result<[u8; 6], ApiError> {
@@ -258,7 +252,10 @@ impl Context {
         let Some((host, why)) = missing(&self.services.map()) else { return Ok(()) };
         Err(ApiError::new(
             ErrorKind::Refused,
-            format!("the VM runs on host {host}, which lacks network {network}: {why}"),
+            format!(
+                "the VM runs on {}, which lacks network {network}: {why}",
+                self.services.map().host_name(host)
+            ),
         )
         .hint("set the network up there, or migrate the VM to a host that has it; see `holdfast network ls`"))
     }

@@ -311,7 +311,7 @@ impl Context {
                 let to = self.find_host(&host)?;
                 HostIndex::new(&map).can_take(vm, to).map_err(|why| {
                     let next = "omit --to to choose a host automatically";
-                    refused(format!("host {to} cannot take virtual machine {name}: {why}"), next)
+                    refused(format!("{} cannot take virtual machine {name}: {why}", map.host_name(to)), next)
                 })?;
                 to
             }

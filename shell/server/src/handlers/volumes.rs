@@ -92,14 +92,16 @@ impl Context {
                 sessions = recorded_sessions(&map, volume.id, &volume.name);
             }
             if !sessions.is_empty() {
-                return Err(ApiError::in_use(&volume.name, &sessions, way_out));
+                return Err(ApiError::in_use(&volume.name, &sessions, way_out, |host| {
+                    map.host_name(HostId(host))
+                }));
             }
         }
-        let silent: Vec<String> = silent.iter().map(HostId::to_string).collect();
+        let silent: Vec<String> = silent.iter().map(|host| map.host_name(*host)).collect();
         let (name, why) = match (volumes.first(), &silent[..]) {
             (None, _) | (_, []) => return Ok(()),
-            (Some(volume), [host]) => (&volume.name, format!("host {host} does not answer")),
-            (Some(volume), hosts) => (&volume.name, format!("hosts {} do not answer", hosts.join(", "))),
+            (Some(volume), [host]) => (&volume.name, format!("{host} does not answer")),
+            (Some(volume), hosts) => (&volume.name, format!("{} do not answer", hosts.join(", "))),
         };
         Err(ApiError::new(
             ErrorKind::Conflict,

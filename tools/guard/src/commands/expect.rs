@@ -179,7 +179,7 @@ fn gap_in_cluster(approval: &Approval, cluster: Option<&SharedApprovals>) -> Opt
     let Some((_, behind)) = cluster.own.iter().find(|(it, _)| it == approval) else {
         return Some("no other host knows this yet; see `holdfast status` for a lost majority".into());
     };
-    let hosts = Vec::from_iter(behind.iter().map(|host| format!("host {host}"))).join(", ");
+    let hosts = behind.join(", ");
     (!behind.is_empty()).then(|| {
         format!("these hosts have not confirmed this yet: {hosts}; check their guards and their clocks")
     })

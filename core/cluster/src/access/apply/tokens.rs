@@ -39,7 +39,7 @@ pub(crate) fn spend(map: &mut ClusterMap, hash: TokenHash, now: UnixSeconds, new
                 host.key = new.key;
                 Ok((SingleResult::Host(by), Changed::Yes))
             }
-            None => Err(CommandError::TokenUsed { by }),
+            None => Err(CommandError::TokenUsed { by: map.host_name(by) }),
         };
     }
     if token.expires <= now {

@@ -30,7 +30,7 @@ pub(crate) fn add(map: &mut ClusterMap, new: NewDisk) -> Outcome {
     if let Some(have) = map.disks.get(&new.disk) {
         return match have.host == new.host {
             true => Ok((SingleResult::DiskIncarnation(have.incarnation), Changed::No)),
-            false => Err(CommandError::DiskTaken { disk: new.disk, host: have.host }),
+            false => Err(CommandError::DiskTaken { disk: new.disk, host: map.host_name(have.host) }),
         };
     }
     check_not_expelled(map, new.host)?;

@@ -45,7 +45,7 @@ pub(crate) fn resolve(map: &mut ClusterMap, volume: VolumeId, host: HostId) -> O
     if !map.has_difference(volume) {
         return Err(CommandError::CopiesAreEqual { name });
     }
-    let mut result = Err(CommandError::NothingToResolve { name, host });
+    let mut result = Err(CommandError::NothingToResolve { name, host: map.host_name(host) });
     for info in map.segments_of(volume).cloned().collect::<Vec<_>>() {
         let is_chosen = |copy: &&ReplicaRef| {
             copy.host == host && is_available(map, &info, copy) && info.granted.set.contains(copy)

@@ -12,7 +12,7 @@ use holdfast_types::{DiskId, HostId, SegmentId, SegmentInfo, VolumeId};
 pub(crate) fn host(map: &mut ClusterMap, host: HostId, accept_loss: bool) -> Outcome {
     let state = map.hosts.get(&host).ok_or(CommandError::NoSuchHost(host))?.state;
     if state.is_responsive() {
-        return Err(CommandError::HostAnswers { host });
+        return Err(CommandError::HostAnswers { host: map.host_name(host) });
     }
     let disks = map.disks_of(host).map(|d| d.id).collect();
     declare_lost(map, &disks, accept_loss)

@@ -210,7 +210,7 @@ pub(crate) fn start(
         .map(|run| run.host)
         .filter(|old| !map.is_indispensable(*old) && map.may_hold_endless_lease(*old, vm))
     {
-        return Err(CommandError::GuestMayRun { name: vm.name.clone(), host: host_id });
+        return Err(CommandError::GuestMayRun { name: vm.name.clone(), host: map.host_name(host_id) });
     }
     migration::abort(map, id, "the machine was started anew meanwhile", now);
     devices::apply_pending_changes(map, id);

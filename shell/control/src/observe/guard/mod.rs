@@ -71,7 +71,7 @@ async fn follow(shared: &Shared, latest: &watch::Sender<Option<GuardSummary>>) {
 fn approvals(shared: &Shared) -> SharedApprovals {
     let map = shared.map();
     let guards = map.guards().map(|(host, summary)| (*host, map.is_responsive(*host), &**summary));
-    SharedApprovals::collect(unix_seconds(), shared.host, &Vec::from_iter(guards))
+    SharedApprovals::collect(unix_seconds(), shared.host, &Vec::from_iter(guards), |host| map.host_name(host))
 }
 
 async fn publish(shared: &Shared, mut latest: watch::Receiver<Option<GuardSummary>>) {

@@ -99,6 +99,7 @@ pub(super) async fn fetch(services: &Arc<Services>) {
                 _ => JournalReply::Silent,
             };
             map.alarms.iter().for_each(|registry| it.witness.follow_alarms(registry));
+            map.hosts.get(host).into_iter().for_each(|member| it.witness.rename(&member.name));
             let new = it.witness.observe(boot_time(), unix_seconds(), map.guard(*host).is_some(), reply);
             if new.len() + 1 >= PAGE_ENTRIES {
                 ticks.reset_immediately();
@@ -127,8 +128,11 @@ async fn choose_hosts(services: &Services, map: &ClusterMap) -> BTreeMap<HostId,
             );
             let (name, saved) = loaded.unwrap_or_default();
             let saved_name = Some(name).filter(|name| !name.is_empty());
-            let witness =
-                if rank < WITNESSES { Witness::new } else { Witness::substitute }(host, saved.clone());
+            let witness = if rank < WITNESSES { Witness::new } else { Witness::substitute }(
+                host,
+                map.host_name(host),
+                saved.clone(),
+            );
             services.witnesses.lock().insert(
                 host,
                 Witnessed { witness, unsaved: Vec::new(), saved, saved_name, write_error: None },
@@ -161,8 +165,10 @@ pub(super) async fn store(services: &Services) {
                     (it.saved, it.saved_name, it.write_error) = (memory, Some(name), None);
                 }
                 Err(error) => {
-                    it.write_error =
-                        Some(format!("host {} cannot store this host's journal: {error}", services.host))
+                    it.write_error = Some(format!(
+                        "{} cannot store this host's journal: {error}",
+                        map.host_name(services.host)
+                    ))
                 }
             });
         }

@@ -33,7 +33,7 @@ impl Test {
         let map = self.begin("checking KVM and the clocks").await;
         let hosts = alarms::ask_hosts(&self.host.services, &map).await.answered;
         let mut problems =
-            holdfast_health::host_problems(&Vec::from_iter(hosts.values().cloned()), unix_seconds());
+            holdfast_health::host_problems(&map, &Vec::from_iter(hosts.values().cloned()), unix_seconds());
         problems.extend(holdfast_health::unfit_hosts(&map));
         let problem = |member: &Host, codes: &[Code]| {
             problems.iter().find(|it| codes.contains(&it.code) && it.subject.hosts().eq([member.id]))
