@@ -15,6 +15,7 @@ pub mod liveness;
 pub mod membership;
 pub mod observe;
 pub mod procedures;
+mod progress;
 pub mod rejection;
 pub mod rpc;
 pub mod services;
@@ -32,9 +33,10 @@ use config::{Config, DataDir, RunOptions};
 use events::Events;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Command, CommandResult, UnixSeconds};
-use holdfast_consensus::{Control, ProposeError, blocking};
+use holdfast_consensus::{Control, MembershipStatus, ProposeError, blocking};
 use holdfast_data::DataHandle;
 use holdfast_engine::EngineConfig;
+use holdfast_events::Exclusion;
 use holdfast_net::Identity;
 use holdfast_types::HostId;
 use rpc::peers::PeerClient;
@@ -61,6 +63,8 @@ pub struct Shared {
     pub data: DataHandle,
     pub replies: rpc::engine_replies::EngineReplies,
     pub events: Events,
+    pub tasks: progress::RunningTasks,
+    pub backup_program: system::programs::BackupProgram,
 }
 
 impl Shared {
@@ -116,7 +120,7 @@ impl Shared {
 
     /// Fails with an explanation if this host is no longer a cluster member.
     pub fn check_membership(&self) -> Result<(), ApiError> {
-        match membership::raft_group::exclusion(*self.control.membership_status().borrow()) {
+        match exclusion(*self.control.membership_status().borrow()) {
             Some(exclusion) => Err(ApiError::new(ErrorKind::Refused, exclusion.advice())),
             None => Ok(()),
         }
@@ -130,4 +134,13 @@ pub fn unix_seconds() -> UnixSeconds {
 pub fn unix_ms() -> u64 {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     now.unwrap_or_default().as_millis() as u64
+}
+
+/// Returns the reason why the host is excluded, or `None` if it is a member.
+fn exclusion(standing: MembershipStatus) -> Option<Exclusion> {
+    match standing {
+        MembershipStatus::Member => None,
+        MembershipStatus::Removed => Some(Exclusion::Removed),
+        MembershipStatus::Superseded => Some(Exclusion::Superseded),
+    }
 }

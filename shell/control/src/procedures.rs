@@ -1,11 +1,13 @@
 //! Drives the state machines of `holdfast-procedures` with the real clock, consensus and peers.
 
 use crate::Shared;
-use crate::dispatch::host_requests;
+use crate::rpc::fences::Fence;
 use futures::future::{BoxFuture, OptionFuture, abortable};
 use futures::stream::{FuturesUnordered, StreamExt};
+use holdfast_cluster::FenceTarget;
 use holdfast_data::boot_time;
 use holdfast_procedures::{Answer, Order, Output, Procedure, Running};
+use holdfast_types::{HostId, SegmentKey};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,8 +69,14 @@ fn execute<'a, A>(
             map.map_or(Answer::Unknown, Answer::Map)
         }),
         Order::Fence { owner, segment, target } => {
-            Box::pin(async move { Answer::Is(host_requests::fence(shared, owner, segment, target).await) })
+            Box::pin(async move { Answer::Is(fence(shared, owner, segment, target).await) })
         }
         Order::Act(action) => act(action),
     }
+}
+
+/// Returns false if the owner has not committed the fence yet. The procedure then retries.
+async fn fence(shared: &Shared, owner: HostId, segment: SegmentKey, target: FenceTarget) -> bool {
+    let request = Fence { segment, gateway: target.gateway, session: target.session };
+    shared.peers.call_host(owner, &request).await.unwrap_or(false)
 }

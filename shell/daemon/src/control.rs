@@ -12,17 +12,17 @@ use holdfast_cluster::{
 use holdfast_consensus::{Director, DirectorConfig};
 use holdfast_control::access::token_sync;
 use holdfast_control::config::{Bootstrap, BootstrapMode};
-use holdfast_control::disks::reports;
-use holdfast_control::disks::{add_first_disks, fresh_nonce, open_disks};
+use holdfast_control::disks::{add_first_disks, fresh_nonce, open_disks, reports};
 use holdfast_control::dispatch::data_thread::{forward_maps, handle_reports};
 use holdfast_control::dispatch::host_requests::{self, work_for_peers};
 use holdfast_control::dispatch::scheduler;
+use holdfast_control::dispatch::tasks::start_assigned;
 use holdfast_control::events::refused_connections;
 use holdfast_control::liveness::Liveness;
 use holdfast_control::liveness::probes::Probed;
 use holdfast_control::membership::members::{self, renew_certificate};
 use holdfast_control::membership::raft_group;
-use holdfast_control::observe::{alarms, guard, network_check, recorder, usage};
+use holdfast_control::observe::{alarms, guard, health, network_check, recorder, usage};
 use holdfast_control::rpc::peers::OwnRequest;
 use holdfast_control::services::Services;
 use holdfast_control::volumes::{proposals, scrub, sessions};
@@ -51,17 +51,18 @@ pub async fn run(
     listener: Listener,
     liveness: Liveness,
 ) -> anyhow::Result<()> {
+    let Services { shared, accepted, vms, findings, listeners, .. } = &*services;
     let (record, to_record) = std::sync::mpsc::sync_channel(usage::QUEUE_LEN);
-    let _recorder = recorder::start(&services, to_record);
+    let _recorder = recorder::start(shared, to_record);
     // Check for lost Raft state before accepting connections. After that, other hosts may readmit this host,
     // which clears the flag.
-    let had_forgotten = services.control.has_lost_state();
+    let had_forgotten = shared.control.has_lost_state();
     let mut tasks = tokio::task::JoinSet::new();
     let (work, to_do) = mpsc::channel(PEER_WORK_QUEUE);
     tasks.spawn(liveness.clone().serve_peers(
         listener,
-        services.control.clone(),
-        services.peers.heartbeats().clone(),
+        shared.control.clone(),
+        shared.peers.heartbeats().clone(),
         work,
     ));
     tasks.spawn(host_requests::answer_own(services.clone(), own_requests));
@@ -69,48 +70,50 @@ pub async fn run(
     // The two unbounded channels below cannot grow without limit. Each segment owner has at most one proposal
     // (grant or activation) in flight, and a host can free only the copies that it holds.
     let (propose, to_propose) = mpsc::unbounded_channel();
-    tasks.spawn(proposals::run(services.shared(), to_propose));
+    tasks.spawn(proposals::run(shared.clone(), to_propose));
     let (free, to_free) = mpsc::unbounded_channel();
-    tasks.spawn(proposals::run_freed(services.shared(), to_free));
+    tasks.spawn(proposals::run_freed(shared.clone(), to_free));
     tasks.spawn(handle_reports(services.clone(), reports, propose, free));
-    tasks.spawn(forward_maps(services.shared()));
-    tasks.spawn(token_sync::sync_admin_token(services.clone()));
-    tasks.spawn(token_sync::sync_named_tokens(services.clone()));
-    tasks.spawn(holdfast_control::access::trust::run(services.clone()));
-    tasks.spawn(alarms::run(services.clone()));
-    tasks.spawn(holdfast_control::observe::health::watch_clients(services.clone()));
-    tasks.spawn(guard::run(services.clone()));
-    tasks.spawn(network_check::run(services.clone()));
-    tasks.spawn(members::follow_map(services.shared()));
-    tasks.spawn(members::refresh_on_unknown_peer(services.shared()));
-    tasks.spawn(raft_group::reconcile(services.shared()));
-    tasks.spawn(raft_group::notice_removal(services.shared()));
-    tasks.spawn(raft_group::report_reversions(services.shared()));
-    tasks.spawn(raft_group::report_write_failures(services.shared()));
-    let control = services.control.clone();
+    tasks.spawn(forward_maps(shared.clone()));
+    tasks.spawn(token_sync::sync_admin_token(shared.clone(), accepted.clone()));
+    tasks.spawn(token_sync::sync_named_tokens(shared.clone(), accepted.clone()));
+    tasks.spawn(holdfast_control::access::trust::run(shared.clone(), accepted.clone()));
+    tasks.spawn(alarms::run(shared.clone(), findings.clone()));
+    tasks.spawn(health::watch_clients(shared.clone(), vms.clone(), findings.clone()));
+    tasks.spawn(guard::run(shared.clone(), services.guard.clone(), services.witnesses.clone()));
+    tasks.spawn(network_check::run(shared.clone(), vms.clone(), findings.clone(), listeners.clone()));
+    tasks.spawn(members::follow_map(shared.clone()));
+    tasks.spawn(members::refresh_on_unknown_peer(shared.clone()));
+    tasks.spawn(raft_group::reconcile(shared.clone()));
+    tasks.spawn(raft_group::notice_removal(shared.clone()));
+    tasks.spawn(raft_group::report_reversions(shared.clone()));
+    tasks.spawn(raft_group::report_write_failures(shared.clone()));
+    let control = shared.control.clone();
     tasks.spawn(async move {
         control.follow_while_stalled().await;
         Ok(())
     });
-    tasks.spawn(renew_certificate(services.shared()));
-    tasks.spawn(reports::report(services.clone()));
-    tasks.spawn(holdfast_control::disks::smart::report(services.shared()));
-    tasks.spawn(usage::record(services.clone(), record));
-    tasks.spawn(refused_connections::report(services.shared()));
-    tasks.spawn(refused_connections::report_browsers(services.clone()));
-    tasks.spawn(services.events.clone().log_repeats());
-    tasks.spawn(services.events.clone().log_continuations());
-    tasks.spawn(scrub::run(services.clone()));
-    tasks.spawn(holdfast_control::backups::pictures::sweep_regularly(services.shared()));
-    tasks.spawn(scheduler::take_snapshots(services.shared()));
-    tasks.spawn(holdfast_control::backups::site::keep_described(services.clone()));
-    tasks.spawn(scheduler::start_backup_jobs(services.shared()));
-    tasks.spawn(snapshots::shortage::report(services.shared()));
+    tasks.spawn(renew_certificate(shared.clone()));
+    tasks.spawn(reports::report(shared.clone(), services.disk_reports.clone()));
+    tasks.spawn(holdfast_control::disks::smart::report(shared.clone()));
+    tasks.spawn(usage::record(shared.clone(), vms.clone(), record));
+    tasks.spawn(refused_connections::report(shared.events.clone(), shared.peers.refusals().clone()));
+    tasks.spawn(refused_connections::report_browsers(shared.events.clone(), accepted.clone()));
+    tasks.spawn(shared.events.clone().log_repeats());
+    tasks.spawn(shared.events.clone().log_continuations());
+    tasks.spawn(scrub::run(shared.clone(), services.scrubbed.clone()));
+    tasks.spawn(holdfast_control::backups::pictures::sweep_regularly(shared.clone()));
+    tasks.spawn(scheduler::take_snapshots(shared.clone()));
+    tasks.spawn(holdfast_control::backups::site::keep_described(shared.clone()));
+    tasks.spawn(scheduler::start_backup_jobs(shared.clone()));
+    tasks.spawn(snapshots::shortage::report(shared.clone()));
     tasks.spawn(listen::serve(services.clone()));
-    let (leases, renewals) = vms::leases::start(services.clone())?;
+    let (leases, renewals) = vms::leases::start(shared.clone(), vms.clone())?;
     tasks.spawn(renewals);
-    tasks.spawn(vms::run(services.clone()));
-    tasks.spawn(vms::networks::maintain_bridges(services.clone()));
+    let all = services.clone();
+    let start_tasks = move |map: &Arc<ClusterMap>| start_assigned(&all, map);
+    tasks.spawn(vms::run(shared.clone(), vms.clone(), services.disk_sockets.clone(), start_tasks));
+    tasks.spawn(vms::networks::maintain_bridges(shared.clone(), vms.clone()));
     tasks.spawn(start_up(services.clone(), liveness, had_forgotten));
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
     let mut interrupt = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::interrupt())?;
@@ -118,7 +121,7 @@ pub async fn run(
         tokio::select! {
             _ = terminate.recv() => break Ok(()),
             _ = interrupt.recv() => break Ok(()),
-            () = services.stop_requested() => break Ok(()),
+            () = services.stop.notified() => break Ok(()),
             Some(ended) = tasks.join_next() => {
                 // Stop the daemon if a task fails. The fault must be local, because no task fails on a loss
                 // of peers or quorum.
@@ -131,7 +134,7 @@ pub async fn run(
         }
     };
     if result.is_ok() {
-        services.network_check.stop().await;
+        findings.network_check.stop().await;
         stop::stop(&services, &leases).await;
     }
     result
@@ -139,24 +142,25 @@ pub async fn run(
 
 /// Registers this daemon incarnation, and then takes part in failure detection and opens the disks.
 async fn start_up(services: Arc<Services>, liveness: Liveness, had_forgotten: bool) -> anyhow::Result<()> {
-    let bootstrap = services.with_dir(|dir| dir.load_bootstrap()).await?;
+    let shared = &services.shared;
+    let bootstrap = shared.with_dir(|dir| dir.load_bootstrap()).await?;
     match &bootstrap {
         Some(bootstrap) if matches!(bootstrap.start, BootstrapMode::Init { .. }) => {
-            first_run(&services, bootstrap).await?
+            first_run(shared, bootstrap).await?
         }
         // Make the engine reject logins while a new host waits to be admitted. Do not do this for a former
         // member that rejoins after `holdfast recover --follow`, because its initiators must keep waiting.
-        Some(_) if !services.control.has_joined().await => services.data.input(Input::NotJoined),
+        Some(_) if !shared.control.has_joined().await => shared.data.input(Input::NotJoined),
         _ => {}
     }
     let announcement = members::Announcement {
-        host: services.host,
+        host: shared.host,
         boot_nonce: fresh_nonce(),
-        address: services.config.host_address().to_string(),
+        address: shared.config.host_address().to_string(),
     };
     let registered = tokio::select! {
-        registered = services.propose_until_done(announcement.command()) => registered?,
-        never = members::announce_through_members(&services, &announcement) => match never {},
+        registered = shared.propose_until_done(announcement.command()) => registered?,
+        never = members::announce_through_members(shared, &announcement) => match never {},
     };
     let CommandResult::Incarnation(incarnation) = registered else {
         anyhow::bail!("unexpected response from the control plane: expected a process incarnation");
@@ -166,29 +170,29 @@ async fn start_up(services: Arc<Services>, liveness: Liveness, had_forgotten: bo
     let storage = async {
         // Give the engine the latest map before opening the disks, because opening needs the cluster ID. With a
         // stale map, the engine would refuse recently created volumes.
-        let map = services.wait_for_newest_map().await;
-        services.data.input(Input::Map(map.clone()));
-        services.data.input(Input::Started(incarnation));
-        tracing::info!(host = services.host.0, incarnation = incarnation.0, "started");
-        services.events.record(HostEvent::Started { run: incarnation.0 });
+        let map = shared.wait_for_newest_map().await;
+        shared.data.input(Input::Map(map.clone()));
+        shared.data.input(Input::Started(incarnation));
+        tracing::info!(host = shared.host.0, incarnation = incarnation.0, "started");
+        shared.events.record(HostEvent::Started { run: incarnation.0 });
         if had_forgotten {
-            services.events.record(MemberEvent::Readmitted);
+            shared.events.record(MemberEvent::Readmitted);
         }
-        open_disks(&services, bootstrap.as_ref(), &map).await?;
-        add_first_disks(&services, bootstrap.as_ref()).await?;
+        open_disks(shared, &services.disks, bootstrap.as_ref(), &map).await?;
+        add_first_disks(shared, &services.disks, bootstrap.as_ref()).await?;
         let opened = async {
-            reports::wait_until_opened(&services).await;
+            reports::wait_until_opened(shared).await;
             started.send_replace(true);
             services.is_new.store(false, Ordering::Relaxed);
         };
-        tokio::join!(opened, sessions::end_abandoned_sessions(services.shared()));
+        tokio::join!(opened, sessions::end_abandoned_sessions(shared.clone()));
         Ok(())
     };
     // Other hosts expect heartbeats from now on, however long the disks take.
     tokio::try_join!(
         direct(&services, liveness, incarnation, has_started),
         storage,
-        fail_if_superseded(&services, incarnation)
+        fail_if_superseded(shared, incarnation)
     )?;
     Ok(())
 }
@@ -212,6 +216,7 @@ async fn direct(
     incarnation: ProcessIncarnation,
     has_started: tokio::sync::watch::Receiver<bool>,
 ) -> anyhow::Result<()> {
+    let shared = &services.shared;
     let (events, mut directed) = mpsc::channel(DIRECTOR_EVENTS);
     let config = DirectorConfig {
         detector: holdfast_liveness::DetectorConfig::default(),
@@ -220,27 +225,26 @@ async fn direct(
         max_format: Format::KNOWN,
         terms: LeaderTimeouts {
             stuck_after: ACTIVATION_TIMEOUT,
-            replace_after: holdfast_types::Duration(services.options.replace_after.as_nanos() as u64),
+            replace_after: holdfast_types::Duration(shared.options.replace_after.as_nanos() as u64),
             balance_pause: Some(BALANCE_PAUSE),
-            evacuate_after: (!services.options.evacuate_after.is_zero())
-                .then_some(holdfast_types::Duration(services.options.evacuate_after.as_nanos() as u64)),
+            evacuate_after: (!shared.options.evacuate_after.is_zero())
+                .then_some(holdfast_types::Duration(shared.options.evacuate_after.as_nanos() as u64)),
         },
         service: liveness.probe(Probed {
-            data: services.data.clone(),
+            data: shared.data.clone(),
             control_thread: tokio::runtime::Handle::current(),
-            control: services.control.clone(),
+            control: shared.control.clone(),
             renewals: services.vms.renewals(),
             has_started,
             follows_clean_stop: services.vms.follows_clean_stop(),
         }),
-        clients: services.clients.subscribe(),
+        clients: services.findings.clients.subscribe(),
         now: boot_time,
     };
-    let director =
-        Director::new(services.control.clone(), services.peers.heartbeats().clone(), config, events);
+    let director = Director::new(shared.control.clone(), shared.peers.heartbeats().clone(), config, events);
     let log = async {
         while let Some(event) = directed.recv().await {
-            services.events.director(&services.map(), &event);
+            shared.events.director(&shared.map(), &event);
         }
         Ok(())
     };

@@ -19,6 +19,7 @@ use holdfast_control::liveness::{Liveness, LivenessThread};
 use holdfast_control::membership::members;
 use holdfast_control::rpc::peers::PeerClient;
 use holdfast_control::services::Services;
+use holdfast_control::system::programs::BackupProgram;
 use holdfast_data::{DataHandle, DataOptions, Portal, PortalSocket};
 use holdfast_disk::Backend;
 use holdfast_engine::{EngineConfig, FrontEndKind};
@@ -127,17 +128,31 @@ async fn run_host(
     let heartbeats = Heartbeats::new(identity.clone(), events.clone());
     let (peers, own_requests) = PeerClient::new(host, control.map(), caller, heartbeats, refusals);
     let (options, replies) = (options.clone(), Default::default());
-    let shared =
-        Shared { host, dir, config, options, engine, identity, control, peers, data, replies, events };
+    let shared = Shared {
+        host,
+        dir,
+        config,
+        options,
+        engine,
+        identity,
+        control,
+        peers,
+        data,
+        replies,
+        events,
+        tasks: Default::default(),
+        backup_program: BackupProgram::open(),
+    };
     let services = Services::new(shared, accepted, disk_sockets);
-    if services.control.has_lost_state() {
-        services.events.raft_state_lost(services.control.damage());
-    } else if let Some(damage) = services.control.damage() {
-        services.events.raft_state_repaired(damage);
+    let shared = &services.shared;
+    if shared.control.has_lost_state() {
+        shared.events.raft_state_lost(shared.control.damage());
+    } else if let Some(damage) = shared.control.damage() {
+        shared.events.raft_state_repaired(damage);
     }
-    services.is_new.store(services.dir.load_bootstrap()?.is_some(), Ordering::Relaxed);
-    members::init_roster(&services).await?;
-    *services.disks.lock().await = LocalDisks::load(&services)?;
+    services.is_new.store(shared.dir.load_bootstrap()?.is_some(), Ordering::Relaxed);
+    members::init_roster(shared).await?;
+    *services.disks.local.lock().await = LocalDisks::load(shared)?;
     control::run(services, reports, own_requests, listener, liveness).await
 }
 

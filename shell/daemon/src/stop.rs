@@ -16,46 +16,48 @@ const RECORD_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// Hands over this host's segments, writes back all data, and shuts down consensus.
 pub async fn stop(services: &Arc<Services>, leases: &vms::leases::LeaseThread) {
+    let shared = &services.shared;
     let began = boot_time();
-    let procedure = PlannedStop::new(began, &services.map(), services.host);
+    let procedure = PlannedStop::new(began, &shared.map(), shared.host);
     // The stop was requested even if its steps time out, as they do without a majority.
-    let recorded = tokio::time::timeout(RECORD_TIMEOUT, vms::boots::record_clean_stop(services));
-    match tokio::join!(drive(services, procedure, |action| Box::pin(act(services, leases, action))), recorded)
-        .0
+    let recorded = tokio::time::timeout(RECORD_TIMEOUT, vms::boots::record_clean_stop(shared));
+    match tokio::join!(drive(shared, procedure, |action| Box::pin(act(services, leases, action))), recorded).0
     {
         StopOutcome::Clean => tracing::info!(ms = boot_time().since(began).as_millis(), "handed over"),
         StopOutcome::TimedOut => tracing::warn!("the clean shutdown timed out; stopping anyway"),
     }
-    if has_unreported_exit(services, &services.map()) {
+    if has_unreported_exit(services, &shared.map()) {
         tracing::warn!("cannot report the exit of a VM; it will restart on another host after a delay");
     }
 }
 
 async fn act(services: &Services, leases: &vms::leases::LeaseThread, action: StopAction) -> Answer {
+    let shared = &services.shared;
     match action {
         StopAction::CountOwnedSegments => {
-            return Answer::Count(services.data.status().await.map_or(0, |status| status.owned.len()));
+            return Answer::Count(shared.data.status().await.map_or(0, |status| status.owned.len()));
         }
-        StopAction::HandOverSegments => services.data.input(Input::HandOver),
+        StopAction::HandOverSegments => shared.data.input(Input::HandOver),
         StopAction::AwaitExitReports => {
-            _ = services.control.map().wait_for(|map| !has_unreported_exit(services, map)).await
+            _ = shared.control.map().wait_for(|map| !has_unreported_exit(services, map)).await
         }
         StopAction::ExtendLeases { asked_at } => leases.extend_for_stop(asked_at).await,
         StopAction::HandOverLead => {
-            services.control.hand_over_lead(&BTreeSet::new()).await;
+            shared.control.hand_over_lead(&BTreeSet::new()).await;
         }
-        StopAction::WriteBack => services.data.checkpoint().await,
+        StopAction::WriteBack => shared.data.checkpoint().await,
         StopAction::Close => {
-            services.events.stopped();
-            services.control.stop().await;
+            shared.events.stopped();
+            shared.control.stop().await;
         }
     }
     Answer::Done
 }
 
 fn has_unreported_exit(services: &Services, map: &ClusterMap) -> bool {
+    let shared = &services.shared;
     let is_gone = |run: VmRun| {
-        run.host == services.host && services.vms.process(run.process).is_some_and(|p| p.is_gone())
+        run.host == shared.host && services.vms.process(run.process).is_some_and(|p| p.is_gone())
     };
     map.vms.values().filter_map(|vm| vm.run).any(is_gone)
 }

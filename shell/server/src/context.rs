@@ -11,6 +11,7 @@ use holdfast_cluster::{
     ClusterMap, Command, CommandError, CommandResult, ResultOf, SingleCommand, SingleResult, apply,
 };
 use holdfast_consensus::ProposeError;
+use holdfast_control::Shared;
 use holdfast_control::callers::Caller;
 use holdfast_control::rejection::{api_error, rejected, unexpected_result};
 use holdfast_control::services::Services;
@@ -31,6 +32,7 @@ struct RequestState {
 /// The host as one request sees it. The handlers are its methods.
 #[derive(Clone)]
 pub(crate) struct Context {
+    pub(crate) shared: Arc<Shared>,
     pub(crate) services: Arc<Services>,
     pub(crate) server: Arc<ServerState>,
     request: Arc<RequestState>,
@@ -48,7 +50,8 @@ pub(crate) struct ServerState {
 
 impl Context {
     pub(crate) fn new(services: &Arc<Services>) -> Self {
-        Self { services: services.clone(), server: Arc::default(), request: Arc::default() }
+        let (shared, services) = (services.shared.clone(), services.clone());
+        Self { shared, services, server: Arc::default(), request: Arc::default() }
     }
 
     /// Returns the context for a new request of `caller`.

@@ -3,6 +3,7 @@
 //! A link is stored under a hash of its code and the session key. A new session key thus voids all links.
 
 use crate::callers::{Caller, now_seconds};
+use crate::rpc::host_requests;
 use crate::view::console_url;
 use holdfast_api::endpoint::Role;
 use holdfast_api::login::{CreateLoginLink, LINK_SECONDS, LoginLink};
@@ -18,6 +19,11 @@ use std::sync::{Mutex, MutexGuard};
 
 /// Maximum number of unused login links of one token on a host. A further link invalidates its oldest.
 const MAX_LINKS: usize = 64;
+
+host_requests! {
+    /// Redeems a login link that the host has created.
+    OpenLoginLink { proof: String } -> Result<ConsoleUser, ApiError>;
+}
 
 /// The identity that a login link grants.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,9 +5,8 @@
 //! never appears in a log.
 
 use crate::Shared;
-use crate::callers::NamedToken;
-use crate::dispatch::host_requests::{HostAnswer, HostRequest};
-use crate::services::Services;
+use crate::callers::{AcceptedTokens, NamedToken};
+use crate::rpc::host_requests;
 use crate::view::api_role;
 use anyhow::Context;
 use holdfast_api::token::{AdminToken, Secret};
@@ -26,6 +25,11 @@ const FETCH_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Timeout for another host's answer with the admin token.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 
+host_requests! {
+    /// Requests the current admin token, which the host may lack.
+    GetAdminToken {} -> Option<String>;
+}
+
 /// Returns the admin token stored on this host, unless it is outdated or unreadable.
 pub async fn current(shared: &Shared) -> Option<AdminToken> {
     let token = shared.with_dir(|dir| dir.load_admin_token()).await.ok()?;
@@ -35,12 +39,12 @@ pub async fn current(shared: &Shared) -> Option<AdminToken> {
 
 /// Makes the API accept the named tokens in the cluster map, and reports their use to the control plane. Runs
 /// until the host stops.
-pub async fn sync_named_tokens(services: Arc<Services>) -> anyhow::Result<()> {
-    let mut maps = crate::membership::members::recent_maps(&services).await?;
+pub async fn sync_named_tokens(shared: Arc<Shared>, accepted: AcceptedTokens) -> anyhow::Result<()> {
+    let mut maps = crate::membership::members::recent_maps(&shared).await?;
     let mut known = None;
     loop {
         let map = maps.borrow_and_update().clone();
-        services.accepted.set_logouts(&map.logouts);
+        accepted.set_logouts(&map.logouts);
         if known.as_ref() != Some(&map.api_tokens) {
             let token = |token: &Growing<ApiToken>| NamedToken {
                 name: token.name.clone(),
@@ -48,16 +52,16 @@ pub async fn sync_named_tokens(services: Arc<Services>) -> anyhow::Result<()> {
                 role: api_role(token.role),
                 expires: token.expires.map(|at| at.0),
             };
-            services.accepted.set_named_tokens(map.api_tokens.values().map(token).collect());
+            accepted.set_named_tokens(map.api_tokens.values().map(token).collect());
             known = Some(map.api_tokens.clone());
         }
-        for (name, at) in services.accepted.take_used() {
+        for (name, at) in accepted.take_used() {
             let is_news = map
                 .api_tokens
                 .get(&name)
                 .is_some_and(|token| token.used.is_none_or(|used| at >= used.0 + USAGE_REPORT_SECONDS));
             let command = Command::Access(AccessCommand::ApiTokenUsed { name, at: UnixSeconds(at) });
-            if is_news && let Err(error) = services.control.propose(command).await {
+            if is_news && let Err(error) = shared.control.propose(command).await {
                 tracing::debug!(%error, "cannot record the use of a token in the control plane");
             }
         }
@@ -68,21 +72,21 @@ pub async fn sync_named_tokens(services: Arc<Services>) -> anyhow::Result<()> {
 }
 
 /// Keeps the accepted admin token and its file in sync with the cluster map. Runs until the host stops.
-pub async fn sync_admin_token(services: Arc<Services>) -> anyhow::Result<()> {
-    let mut maps = crate::membership::members::recent_maps(&services).await?;
+pub async fn sync_admin_token(shared: Arc<Shared>, accepted: AcceptedTokens) -> anyhow::Result<()> {
+    let mut maps = crate::membership::members::recent_maps(&shared).await?;
     let mut settled = None;
     loop {
         let counts = maps.borrow_and_update().admin_token;
         if counts == Some(TokenHash::REVOKED) {
             // The hash also signs console sessions, so the expelled host must not know it.
-            services.accepted.set_admin_hash(Secret::generate().hash());
-            if let Err(error) = replace_revoked(&services).await {
+            accepted.set_admin_hash(Secret::generate().hash());
+            if let Err(error) = replace_revoked(&shared).await {
                 tracing::warn!(%error, "cannot replace the revoked admin token yet");
             }
         } else if let Some(hash) = counts {
-            services.accepted.set_admin_hash(hash.0);
+            accepted.set_admin_hash(hash.0);
         }
-        if settled != counts && (current(&services).await.is_some() || fetch(&services).await) {
+        if settled != counts && (current(&shared).await.is_some() || fetch(&shared).await) {
             settled = counts;
         }
         if settled == counts {
@@ -120,14 +124,11 @@ async fn fetch(shared: &Arc<Shared>) -> bool {
     if map.lacks_authority() {
         return false;
     }
-    let read = |_, answer| match answer {
-        HostAnswer::AdminToken(text) => text?.parse::<AdminToken>().ok(),
-        _ => None,
-    };
+    let read = |text: Option<String>| text?.parse::<AdminToken>().ok();
     let others = map.hosts.keys().copied().filter(|host| *host != shared.host).collect();
     // The caller repeats the request until a host with the token answers.
     let tokens =
-        shared.peers.ask_hosts(&map, others, FETCH_TIMEOUT, |_| HostRequest::AdminToken, read).await.answered;
+        shared.peers.ask_hosts(&map, others, FETCH_TIMEOUT, |_| GetAdminToken {}, read).await.answered;
     let is_current = |token: &AdminToken| Some(TokenHash(token.secret.hash())) == shared.map().admin_token;
     let Some(token) = tokens.into_values().find(is_current) else { return false };
     let saved = shared.with_dir(move |dir| dir.save_admin_token(&token)).await;

@@ -2,10 +2,10 @@
 
 use crate::Shared;
 use crate::access::token_sync;
-use crate::dispatch::host_requests::{HostAnswer, HostRequest};
+use crate::callers::AcceptedTokens;
 use crate::membership::members;
+use crate::rpc::host_requests;
 use crate::rpc::peers::REPORT_TIMEOUT;
-use crate::services::Services;
 use anyhow::Context;
 use holdfast_api::token::{AdminToken, Secret};
 use holdfast_cluster::{AccessCommand, ClusterMap, Command, TokenHash, TrustCommand, TrustFacts, TrustStep};
@@ -19,6 +19,11 @@ use tokio::time::{Instant, sleep};
 
 /// Delay before a host that waits, or whose step has failed, looks again.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+host_requests! {
+    /// Requests the authority that a trust reset has created, which the host may lack.
+    GetAuthority {} -> Option<AuthorityPem>;
+}
 
 /// An authority on its way to another host. `Debug` hides it.
 #[derive(Serialize, Deserialize)]
@@ -51,15 +56,15 @@ pub(crate) async fn share_authority(shared: &Shared) -> Option<AuthorityPem> {
 }
 
 /// Takes part in trust resets until the host stops.
-pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
-    let mut maps = services.control.map();
+pub async fn run(shared: Arc<Shared>, accepted: AcceptedTokens) -> anyhow::Result<()> {
+    let mut maps = shared.control.map();
     let has_work = |map: &Arc<ClusterMap>| {
-        map.trust.reset.is_some() || map.trust.authority.is_some_and(|it| it != services.identity.pin().0)
+        map.trust.reset.is_some() || map.trust.authority.is_some_and(|it| it != shared.identity.pin().0)
     };
     let (mut seen, mut since, mut has_failed) = (None, Instant::now(), false);
     loop {
         drop(maps.wait_for(has_work).await.context("consensus has ended")?);
-        let Some(map) = services.control.linearizable_map().await else {
+        let Some(map) = shared.control.linearizable_map().await else {
             // Time without a majority counts against no host.
             seen = None;
             sleep(POLL_INTERVAL).await;
@@ -69,7 +74,7 @@ pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
         if seen != state {
             (seen, since) = (state, Instant::now());
         }
-        let stepped = step(&services, map, since.elapsed()).await;
+        let stepped = step(&shared, &accepted, map, since.elapsed()).await;
         if let (Err(error), false) = (&stepped, has_failed) {
             tracing::warn!(
                 error = format!("{error:#}"),
@@ -106,33 +111,38 @@ async fn read_facts(shared: &Shared, map: &ClusterMap, waited: Duration) -> anyh
 }
 
 /// Executes the next step. Returns false if the host has to wait.
-async fn step(services: &Services, map: Arc<ClusterMap>, waited: Duration) -> anyhow::Result<bool> {
-    let Some(step) = read_facts(services, &map, waited).await?.next_step(&map) else {
+async fn step(
+    shared: &Shared,
+    accepted: &AcceptedTokens,
+    map: Arc<ClusterMap>,
+    waited: Duration,
+) -> anyhow::Result<bool> {
+    let Some(step) = read_facts(shared, &map, waited).await?.next_step(&map) else {
         return Ok(false);
     };
     tracing::debug!(?step, "trust reset");
-    let identity = services.identity.clone();
+    let identity = shared.identity.clone();
     match step {
         TrustStep::CreateKey { reset } => {
             // A starting daemon accepts the stored token until it has read the map.
-            store_new_token(services).await?;
-            services.with_dir(move |dir| replacement::create_next_key(&dir.identity(), reset)).await?;
+            store_new_token(shared).await?;
+            shared.with_dir(move |dir| replacement::create_next_key(&dir.identity(), reset)).await?;
         }
         // `members::follow_map` is the only writer of that file, and retries by itself.
         TrustStep::StoreRoster => return Ok(false),
         TrustStep::SwitchKey { reset } => {
-            let key = services.with_dir(move |dir| replacement::next_key(&dir.identity(), reset)).await?;
+            let key = shared.with_dir(move |dir| replacement::next_key(&dir.identity(), reset)).await?;
             let key = key.context("the new key has vanished")?;
             blocking(move || identity.replace_key(&key)).await?;
         }
         TrustStep::CreateAuthority { stage } => {
-            install(services, Authority::create(identity.cluster())?).await?;
-            let (token, replaces) = (store_new_token(services).await?, map.trust.authority);
-            propose(services, TrustCommand::Issue { stage, replaces, authority: identity.pin().0, token })
+            install(shared, accepted, Authority::create(identity.cluster())?).await?;
+            let (token, replaces) = (store_new_token(shared).await?, map.trust.authority);
+            propose(shared, TrustCommand::Issue { stage, replaces, authority: identity.pin().0, token })
                 .await?;
         }
-        TrustStep::FetchAuthority => install(services, fetch_authority(services, &map).await?).await?,
-        TrustStep::Propose(command) => propose(services, command).await?,
+        TrustStep::FetchAuthority => install(shared, accepted, fetch_authority(shared, &map).await?).await?,
+        TrustStep::Propose(command) => propose(shared, command).await?,
     }
     Ok(true)
 }
@@ -148,21 +158,17 @@ async fn store_new_token(shared: &Shared) -> anyhow::Result<TokenHash> {
     Ok(TokenHash(token.secret.hash()))
 }
 
-async fn install(services: &Services, authority: Authority) -> anyhow::Result<()> {
-    let (identity, secret) = (services.identity.clone(), session_secret(&authority));
+async fn install(shared: &Shared, accepted: &AcceptedTokens, authority: Authority) -> anyhow::Result<()> {
+    let (identity, secret) = (shared.identity.clone(), session_secret(&authority));
     blocking(move || identity.replace_authority(&authority)).await?;
-    services.accepted.set_session_secret(secret);
-    tracing::info!(authority = %services.identity.pin(), key = %services.identity.key(), "this host has a new authority");
+    accepted.set_session_secret(secret);
+    tracing::info!(authority = %shared.identity.pin(), key = %shared.identity.key(), "this host has a new authority");
     Ok(())
 }
 
 async fn fetch_authority(shared: &Shared, map: &ClusterMap) -> anyhow::Result<Authority> {
-    let read = |_, answer| match answer {
-        HostAnswer::Authority(pem) => pem,
-        _ => None,
-    };
     let others = map.trusted_hosts().filter(|host| *host != shared.host).collect();
-    let answers = shared.peers.ask_hosts(map, others, REPORT_TIMEOUT, |_| HostRequest::Authority, read).await;
+    let answers = shared.peers.ask_hosts(map, others, REPORT_TIMEOUT, |_| GetAuthority {}, |pem| pem).await;
     let mut parsed =
         answers.answered.into_values().filter_map(|pem| Authority::from_pem(&pem.certificate, &pem.key).ok());
     parsed.find(|it| Some(it.pin().0) == map.trust.authority).context("no host has sent the new authority")

@@ -76,7 +76,7 @@ impl Repository<'_> {
             reason.filter(|_| self.target.repository.is_some() && !(is_check && result.is_ok()))
         {
             let bad_packs = bad_packs.into_iter().take(MAX_FINDINGS).collect();
-            let map = self.services.map();
+            let map = self.shared.map();
             let is_expected = map
                 .backup_damage(self.name)
                 .zip(backup)
@@ -99,14 +99,14 @@ impl Repository<'_> {
         let command =
             BackupCommand::Damaged { target, reason, differing, vanished, bad_packs, has_spread, now };
         // This command is never refused.
-        let _ = self.services.propose_until_done(Command::Backup(command)).await;
+        let _ = self.shared.propose_until_done(Command::Backup(command)).await;
     }
 
     /// Returns the backups, oldest first, and a description of those that have vanished. Records these as damage.
     pub(super) async fn list_with_vanished(&self) -> Result<(Listing, Option<String>), ApiError> {
         // A backup is recorded after it is stored, and its record is dropped before it is deleted. The repository
         // must therefore have those that are recorded both before and after the listing.
-        let before = self.services.wait_for_newest_map().await;
+        let before = self.shared.wait_for_newest_map().await;
         let mut listing: Listing = self.run(Operation::ListReadable).await?;
         super::site::adoption::claim(&before, self.name, &mut listing.readable);
         if let Some(error) = listing.withheld.values().next() {
@@ -115,7 +115,7 @@ impl Repository<'_> {
             return Ok((listing, None));
         }
         let all = &listing.readable;
-        let after = self.services.wait_for_newest_map().await;
+        let after = self.shared.wait_for_newest_map().await;
         let recorded = before.last_backups(self.name).filter(|(subject, last)| {
             after
                 .backup_state(*subject, self.name)
@@ -160,7 +160,7 @@ impl Repository<'_> {
         if !new.is_empty() || !gone.is_empty() {
             let command = BackupCommand::Listed { target: self.name.into(), begun, new, gone };
             // This command is never refused.
-            let _ = self.services.propose_until_done(Command::Backup(command)).await;
+            let _ = self.shared.propose_until_done(Command::Backup(command)).await;
         }
     }
 
@@ -171,7 +171,7 @@ impl Repository<'_> {
             let command =
                 BackupCommand::Release { target: self.name.into(), backups: some.iter().copied().collect() };
             // This command is never refused.
-            let _ = self.services.propose_until_done(Command::Backup(command)).await;
+            let _ = self.shared.propose_until_done(Command::Backup(command)).await;
         }
     }
 
@@ -185,7 +185,7 @@ impl Repository<'_> {
     pub(super) async fn check(&self, reading: Reading) -> Result<(TargetReport, u64), ApiError> {
         let (listing, vanished) = self.list_with_vanished().await?;
         let all = listing.complete()?;
-        let map = self.services.wait_for_newest_map().await;
+        let map = self.shared.wait_for_newest_map().await;
         let Findings { files, snapshots, backups, bad_packs, unread_from, read_bytes } = self
             .run(Operation::Check { reading, is_damaged: map.backup_damage(self.name).is_some() })
             .await?;
@@ -225,8 +225,8 @@ impl Repository<'_> {
         };
         let command = BackupCommand::Checked { target: self.name.into(), result: result.into() };
         // This command is never refused.
-        let _ = self.services.propose_until_done(Command::Backup(command)).await;
-        match self.services.wait_for_newest_map().await.backup_damage(self.name) {
+        let _ = self.shared.propose_until_done(Command::Backup(command)).await;
+        match self.shared.wait_for_newest_map().await.backup_damage(self.name) {
             None => Ok((
                 TargetReport {
                     target: self.name.into(),

@@ -44,7 +44,7 @@ impl Repository<'_> {
 
     /// The last backup of a subject keeps its name and place, so that the name does not lead to an older one.
     fn show_withheld(&self, id: String, error: &Error) -> api::Backup {
-        let map = self.services.map();
+        let map = self.shared.map();
         let known = map.last_backups(self.name).find(|(_, last)| last.id == id);
         api::Backup {
             id,

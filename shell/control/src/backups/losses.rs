@@ -3,8 +3,7 @@
 use super::listing::Listing;
 use super::store::{histories, owner};
 use super::{Repository, VM_OWNER};
-use crate::services::Services;
-use crate::unix_seconds;
+use crate::{Shared, unix_seconds};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::ClusterMap;
 use holdfast_director::backup_losses::{Comparison, Owner, describe, restored_subject, targets_to_count};
@@ -13,11 +12,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Returns a sentence for everything that the change from `before` to `after` deletes or leaves out.
-pub async fn between(services: &Arc<Services>, before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
+pub async fn between(shared: &Arc<Shared>, before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
     let (mut deletions, mut risks) = (BTreeMap::new(), Vec::new());
     for target in targets_to_count(before, after) {
         let comparison = Comparison { before, after, target, now: unix_seconds() };
-        let counted = match list(services, after, target).await.and_then(Listing::complete) {
+        let counted = match list(shared, after, target).await.and_then(Listing::complete) {
             Ok(listed) => {
                 let mut all = histories(&listed);
                 let count = |subject| {
@@ -44,23 +43,23 @@ pub async fn between(services: &Arc<Services>, before: &ClusterMap, after: &Clus
 
 /// Refuses a restore from `target` if the VM already has more backups there than its policies keep.
 pub async fn check_restore(
-    services: &Arc<Services>,
+    shared: &Arc<Shared>,
     before: &ClusterMap,
     after: &ClusterMap,
     target: &str,
 ) -> Result<(), ApiError> {
     let hint = "let its policies keep more, restore it with --new-identity, or add --force to accept this";
-    let loss = loss_by_restore(services, before, after, target).await?;
+    let loss = loss_by_restore(shared, before, after, target).await?;
     loss.map_or(Ok(()), |what| Err(ApiError::new(ErrorKind::Conflict, what).hint(hint)))
 }
 
 /// Refuses a restore from the bin if the object has more backups than its policies keep, or if they cannot be counted.
 pub async fn check_bin_restore(
-    services: &Arc<Services>,
+    shared: &Arc<Shared>,
     before: &ClusterMap,
     after: &ClusterMap,
 ) -> Result<(), ApiError> {
-    let each = after.backup_targets.keys().map(|target| loss_by_restore(services, before, after, target));
+    let each = after.backup_targets.keys().map(|target| loss_by_restore(shared, before, after, target));
     let counted =
         futures::future::try_join_all(each).await.map_err(|ApiError { kind, message, .. }| {
             let kind = if kind == ErrorKind::Unfinished { kind } else { ErrorKind::Refused };
@@ -76,20 +75,20 @@ pub async fn check_bin_restore(
 }
 
 async fn loss_by_restore(
-    services: &Arc<Services>,
+    shared: &Arc<Shared>,
     before: &ClusterMap,
     after: &ClusterMap,
     target: &str,
 ) -> Result<Option<String>, ApiError> {
     let Some(subject) = restored_subject(before, after, target) else { return Ok(None) };
     // A file that the target withholds must not prevent the restore of another backup.
-    let listed = list(services, after, target).await?.readable;
+    let listed = list(shared, after, target).await?.readable;
     let history = histories(&listed).remove(&owner(after, subject)).unwrap_or_default();
     Ok(Comparison { before, after, target, now: unix_seconds() }.restored(subject, &history))
 }
 
-async fn list(services: &Arc<Services>, map: &ClusterMap, target: &str) -> Result<Listing, ApiError> {
-    let mut listing: Listing = Repository::find(services, map, target)?.ask(Operation::ListReadable).await?;
+async fn list(shared: &Arc<Shared>, map: &ClusterMap, target: &str) -> Result<Listing, ApiError> {
+    let mut listing: Listing = Repository::find(shared, map, target)?.ask(Operation::ListReadable).await?;
     super::site::adoption::claim(map, target, &mut listing.readable);
     Ok(listing)
 }

@@ -16,9 +16,9 @@ mod store;
 pub mod targets;
 mod turns;
 
-use crate::services::Services;
 use crate::tasks::local_task;
 use crate::tasks::worker::{self, deleted, snapshot_export};
+use crate::vms::LocalVms;
 use crate::vms::blueprint::Blueprint;
 use crate::{Shared, unix_seconds};
 use holdfast_api::backups::{Backup, VerifyReport};
@@ -137,7 +137,7 @@ pub struct Description {
 
 /// A backup target, as seen from one task or request.
 pub struct Repository<'a> {
-    services: &'a Arc<Services>,
+    shared: &'a Arc<Shared>,
     name: &'a str,
     target: holdfast_backup_core::Target,
     /// The task that shows the worker's progress.
@@ -145,15 +145,15 @@ pub struct Repository<'a> {
 }
 
 impl<'a> Repository<'a> {
-    pub fn find(services: &'a Arc<Services>, map: &ClusterMap, name: &'a str) -> Result<Self, ApiError> {
+    pub fn find(shared: &'a Arc<Shared>, map: &ClusterMap, name: &'a str) -> Result<Self, ApiError> {
         let target = map
             .backup_targets
             .get(name)
             .ok_or_else(|| ApiError::not_found(ObjectType::BackupTarget, name))?;
-        Ok(Self::new(services, name, target))
+        Ok(Self::new(shared, name, target))
     }
 
-    pub fn new(services: &'a Arc<Services>, name: &'a str, target: &holdfast_cluster::BackupTarget) -> Self {
+    pub fn new(shared: &'a Arc<Shared>, name: &'a str, target: &holdfast_cluster::BackupTarget) -> Self {
         let holdfast_cluster::BackupTarget { location, password, credentials, repository, .. } =
             target.clone();
         // Only a target that is being added has no ID yet.
@@ -161,14 +161,14 @@ impl<'a> Repository<'a> {
         let options = holdfast_backup_core::Options {
             is_append_only: target.is_append_only,
             bytes_per_second: target.bytes_per_second,
-            user: Some((services.map().cluster.to_string(), target.adopted.number)),
+            user: Some((shared.map().cluster.to_string(), target.adopted.number)),
             ..Default::default()
         };
-        let cache = std::path::absolute(services.dir.backup_cache()).ok();
+        let cache = std::path::absolute(shared.dir.backup_cache()).ok();
         let cache = cache.and_then(|path| path.to_str().map(String::from));
         let target =
             holdfast_backup_core::Target { location, password, credentials, repository, options, cache };
-        Self { services, name, target, task: None }
+        Self { shared, name, target, task: None }
     }
 
     async fn run<T: DeserializeOwned>(&self, operation: Operation) -> Result<T, ApiError> {
@@ -178,7 +178,7 @@ impl<'a> Repository<'a> {
     /// Runs an operation, and records the damage that it meets.
     async fn outcome<T: DeserializeOwned>(&self, operation: Operation) -> Result<Result<T, Error>, ApiError> {
         // The target comes from the map, which any member can change.
-        self.target.host_files().try_for_each(|path| self.services.config.paths.check_ssh_file(path))?;
+        self.target.host_files().try_for_each(|path| self.shared.config.paths.check_ssh_file(path))?;
         let is_check = matches!(operation, Operation::Check { .. });
         let backup = match &operation {
             Operation::Store(source) => source.parent.clone(),
@@ -188,8 +188,8 @@ impl<'a> Repository<'a> {
             | Operation::Verify { backup, .. } => Some(backup.clone()),
             _ => None,
         };
-        let job = RepositoryJob::Run(self.target.clone(), operation, self.bad_packs(&self.services.map()));
-        let ended = worker::outcome(self.services, &job, self.task).await?;
+        let job = RepositoryJob::Run(self.target.clone(), operation, self.bad_packs(&self.shared.map()));
+        let ended = worker::outcome(self.shared, &job, self.task).await?;
         Ok(self.record_findings(ended, is_check, backup).await)
     }
 
@@ -199,7 +199,7 @@ impl<'a> Repository<'a> {
     }
 
     pub fn show(&self, backup: holdfast_backup_core::Backup) -> Backup {
-        let map = self.services.map();
+        let map = self.shared.map();
         let rejection = site::stored(&map, self.name)
             .has_rejected(&backup)
             .then_some("was left out of the adoption, so its content may be unwanted");
@@ -221,12 +221,13 @@ impl<'a> Repository<'a> {
 
 /// Executes the job of a task. Returns its result as JSON, or an empty string.
 pub(super) async fn execute(
-    services: &Arc<Services>,
+    shared: &Arc<Shared>,
+    vms: &LocalVms,
     map: &ClusterMap,
     task: TaskId,
 ) -> Result<String, ApiError> {
     let job = map.backup_job(task).ok_or_else(deleted)?;
-    let repository = Repository { task: Some(task), ..Repository::find(services, map, &job.target)? };
+    let repository = Repository { task: Some(task), ..Repository::find(shared, map, &job.target)? };
     match &job.work {
         &BackupWork::Store { subject, is_scheduled } => {
             Ok(json!(repository.store(subject, is_scheduled).await?).to_string())
@@ -239,7 +240,7 @@ pub(super) async fn execute(
         }
         BackupWork::Describe => repository.describe_site().await.map(|()| String::new()),
         BackupWork::Restore { backup, volumes, state } => match state.rehearsal {
-            Some(order) => Ok(json!(repository.rehearse(task, backup, order).await?).to_string()),
+            Some(order) => Ok(json!(repository.rehearse(vms, task, backup, order).await?).to_string()),
             None => Ok(json!(repository.restore(task, backup, volumes).await?).to_string()),
         },
         BackupWork::Prune | BackupWork::PruneNow => {
@@ -268,7 +269,7 @@ impl Repository<'_> {
             let (_, read_bytes) = self.check(reading).await?;
             room = target.check_bytes.map(|limit| limit.saturating_sub(read_bytes));
         }
-        let map = &*self.services.wait_for_newest_map().await;
+        let map = &*self.shared.wait_for_newest_map().await;
         let recorded: Vec<&StoredBackup> = map.last_backups(self.name).map(|(_, last)| last).collect();
         let in_turn = recorded.get(turn as usize % recorded.len().max(1));
         let (id, mut listing) = (id.or(in_turn.map(|last| last.id.as_str())), self.list().await?);
@@ -307,7 +308,7 @@ impl Repository<'_> {
         let Err(error) = self.outcome::<()>(verify(exports(map))).await? else {
             return Ok(exports(map).is_some());
         };
-        if exports(map) != exports(&*self.services.newest_map().await) {
+        if exports(map) != exports(&*self.shared.newest_map().await) {
             // The next backup has replaced the snapshots meanwhile. That says nothing against this one.
             return self.run(verify(None)).await.map(|()| false);
         }

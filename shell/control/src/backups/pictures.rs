@@ -2,7 +2,7 @@
 //! picture and their sum have a limit.
 
 use crate::Shared;
-use crate::dispatch::host_requests::{HostAnswer, HostRequest};
+use crate::rpc::host_requests;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use holdfast_api::rehearsals::RehearsalScreen;
 use holdfast_api::{ApiError, ErrorKind};
@@ -16,6 +16,11 @@ const MAX_PICTURE_BYTES: usize = 4 << 20;
 const MAX_FOLDER_BYTES: u64 = 256 << 20;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
+
+host_requests! {
+    /// Requests the picture that the host took in a rehearsal.
+    GetPicture { task: TaskId } -> Option<RehearsalScreen>;
+}
 
 fn path(folder: &Path, task: TaskId) -> PathBuf {
     folder.join(format!("{}.png", task.0))
@@ -49,16 +54,8 @@ pub async fn fetch(
     let Some((task, host_id)) = of.and_then(|it| Some((it.task, it.picture_on?))) else {
         return Err(error(ErrorKind::NotFound, "there is no picture from a rehearsal of this backup".into()));
     };
-    let read = |_, answer| if let HostAnswer::RehearsalScreen(screen) = answer { Some(screen) } else { None };
-    let asked = shared.peers.ask_hosts(
-        map,
-        [host_id].into(),
-        FETCH_TIMEOUT,
-        |_| HostRequest::RehearsalScreen { task },
-        read,
-    );
     let host = map.host_name(host_id);
-    let answer = asked.await.answered.remove(&host_id);
+    let answer = shared.peers.ask_host(map, host_id, FETCH_TIMEOUT, GetPicture { task }).await;
     answer
         .ok_or_else(|| error(ErrorKind::Refused, format!("the picture is on {host}, which does not answer")))?
         .ok_or_else(|| error(ErrorKind::NotFound, format!("{host} no longer has the picture")))

@@ -32,7 +32,7 @@ impl Repository<'_> {
                 .hint("close one, or use another host")
         })?;
         // The target comes from the map, which any member can change.
-        self.target.host_files().try_for_each(|path| self.services.config.paths.check_ssh_file(path))?;
+        self.target.host_files().try_for_each(|path| self.shared.config.paths.check_ssh_file(path))?;
         let failed = |e: io::Error| {
             ApiError::new(
                 ErrorKind::Refused,
@@ -55,9 +55,9 @@ impl Repository<'_> {
             }
             drop((child, turn));
         });
-        let (services, name) = (self.services.clone(), self.name.to_owned());
+        let (shared, name) = (self.shared.clone(), self.name.to_owned());
         tokio::spawn(async move {
-            let found = Repository::find(&services, &services.map(), &name);
+            let found = Repository::find(&shared, &shared.map(), &name);
             if let Ok(repository) = found {
                 // A worker that meets no damage ends without another report.
                 let _ = repository.next_report(&mut reports).await;
@@ -73,8 +73,8 @@ impl Repository<'_> {
         let (near, far) = std::os::unix::net::UnixStream::pair()?;
         near.set_nonblocking(true)?;
         let mut socket = UnixStream::from_std(near)?;
-        let mut child = worker::start_backup_worker(self.services, OwnedFd::from(far)).await?;
-        worker::send_job(self.services, &mut socket, job).await?;
+        let mut child = worker::start_backup_worker(self.shared, OwnedFd::from(far)).await?;
+        worker::send_job(self.shared, &mut socket, job).await?;
         let reports = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
         Ok((child, socket, BufReader::new(reports)))
     }

@@ -2,11 +2,11 @@
 //! (docs/decisions/0114). The map deletes the copy when the task ends, so nothing here cleans up.
 
 use super::{Description, Repository, pictures};
-use crate::dispatch::host_requests::{HostAnswer, HostRequest};
-use crate::services::Services;
+use crate::rpc::host_requests;
 use crate::tasks::worker::{api_error, deleted};
-use crate::unix_seconds;
+use crate::vms::LocalVms;
 use crate::vms::blueprint::{Identity, new_uuid};
+use crate::{Shared, unix_seconds};
 use holdfast_api::{ApiError, ErrorKind, rehearsals as api};
 use holdfast_backup_core::{ErrorKind as Kind, Manifest};
 use holdfast_cluster::{
@@ -28,6 +28,11 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time for which the guest may be starting or paused, or its QEMU silent.
 const MAX_STANDSTILL: Duration = Duration::from_secs(600);
 
+host_requests! {
+    /// Asks whether a guest's agent answers.
+    PingAgent { process: ProcessId } -> bool;
+}
+
 pub fn show(result: &Rehearsal) -> api::Rehearsal {
     api::Rehearsal {
         ended_ms: result.ended.date.as_millis(),
@@ -44,9 +49,9 @@ fn refused(reason: impl ToString) -> ApiError {
     ApiError::new(ErrorKind::Refused, reason.to_string())
 }
 
-async fn propose(services: &Services, step: RehearsalCommand) -> Result<Arc<ClusterMap>, ApiError> {
-    services.propose_until_done(Command::Backup(BackupCommand::Rehearsal(step))).await.map_err(refused)?;
-    Ok(services.wait_for_newest_map().await)
+async fn propose(shared: &Shared, step: RehearsalCommand) -> Result<Arc<ClusterMap>, ApiError> {
+    shared.propose_until_done(Command::Backup(BackupCommand::Rehearsal(step))).await.map_err(refused)?;
+    Ok(shared.wait_for_newest_map().await)
 }
 
 /// Returns the command that creates the copy. Its disks lie where those of the original do.
@@ -81,22 +86,23 @@ impl Repository<'_> {
     /// Runs a rehearsal and records its verdict. An error before that only postpones it.
     pub(super) async fn rehearse(
         &self,
+        vms: &LocalVms,
         task: TaskId,
         backup: &str,
         order: Rehearsing,
     ) -> Result<api::Rehearsal, ApiError> {
-        let (services, began) = (self.services, Instant::now());
+        let (shared, began) = (self.shared, Instant::now());
         let restored = self.restore_copy(task, backup, order.original).await?;
         let restore_seconds = began.elapsed().as_secs();
         let (verdict, boot_seconds, process) = match restored {
-            Ok(()) => boot(services, task, &order).await?,
+            Ok(()) => boot(shared, vms, task, &order).await?,
             Err(error) => (BootVerdict::Failed(format!("the backup cannot be restored: {error}")), 0, None),
         };
         let picture = async {
             let png = timeout(ANSWER_TIMEOUT, process?.screen()).await.ok()?.ok()?;
-            pictures::save(services, task, png).await.then_some(services.host)
+            pictures::save(shared, task, png).await.then_some(shared.host)
         };
-        let (picture_on, ended) = (picture.await, services.map().moment(unix_seconds()));
+        let (picture_on, ended) = (picture.await, shared.map().moment(unix_seconds()));
         let result = Rehearsal {
             task,
             ended,
@@ -106,8 +112,8 @@ impl Repository<'_> {
             boot_seconds,
             picture_on,
         };
-        propose(services, RehearsalCommand::Record(result.clone().into())).await?;
-        pictures::sweep(services).await;
+        propose(shared, RehearsalCommand::Record(result.clone().into())).await?;
+        pictures::sweep(shared).await;
         result.error().map_or(Ok(show(&result)), |error| Err(refused(error)))
     }
 
@@ -124,14 +130,14 @@ impl Repository<'_> {
             }
             other => other.map_err(api_error)?,
         };
-        let map = self.services.map();
+        let map = self.shared.map();
         let create = creation(&map, task, map.vms.get(&original).ok_or_else(deleted)?, &manifest)?;
-        let map = propose(self.services, create).await?;
+        let map = propose(self.shared, create).await?;
         let Some(BackupWork::Restore { volumes, .. }) = map.backup_job(task).map(|job| &job.work) else {
             return Err(deleted());
         };
         let restored = self.restore(task, backup, volumes).await;
-        let map = self.services.wait_for_newest_map().await;
+        let map = self.shared.wait_for_newest_map().await;
         map.rehearsal_copy(task).ok_or_else(deleted)?;
         match restored {
             // A server that is away, or a fault of this cluster, says nothing about the backup.
@@ -143,26 +149,27 @@ impl Repository<'_> {
 
 /// Starts the copy and watches it. Returns the verdict, the seconds for which the guest ran, and its process.
 async fn boot(
-    services: &Services,
+    shared: &Shared,
+    vms: &LocalVms,
     task: TaskId,
     order: &Rehearsing,
 ) -> Result<(BootVerdict, u64, Option<Arc<Process>>), ApiError> {
-    let original_agent_answers = ask_original(services, order.original).await;
+    let original_agent_answers = ask_original(shared, order.original).await;
     let mut facts = BootFacts { original_agent_answers, ..BootFacts::default() };
-    propose(services, RehearsalCommand::Boot { task, now: unix_seconds() }).await?;
+    propose(shared, RehearsalCommand::Boot { task, now: unix_seconds() }).await?;
     let (began, mut ran, mut process) = (Instant::now(), Duration::ZERO, None);
     while began.elapsed() < ran + MAX_STANDSTILL {
-        let (map, round) = (services.map(), Instant::now());
+        let (map, round) = (shared.map(), Instant::now());
         let copy = map.rehearsal_copy(task).map(|copy| &**copy);
         if let Some(verdict) = judge(order, copy, facts).map_err(refused)? {
             return Ok((verdict, facts.run_seconds, process));
         }
-        process = process.or_else(|| services.vms.process(copy?.run?.process));
+        process = process.or_else(|| vms.process(copy?.run?.process));
         sleep(POLL_INTERVAL).await;
         if let Some(process) = process.as_ref().filter(|it| *it.state().borrow() == Lifecycle::Running)
             && let Ok(Ok(read_bytes)) = timeout(ANSWER_TIMEOUT, process.most_read_bytes()).await
         {
-            let agent_answers = agent_answers(services, ProcessId(process.launch().process)).await;
+            let agent_answers = agent_answers(vms, ProcessId(process.launch().process)).await;
             ran += round.elapsed();
             facts = BootFacts { run_seconds: ran.as_secs(), read_bytes, agent_answers, ..facts };
         }
@@ -171,14 +178,14 @@ async fn boot(
 }
 
 /// Returns true if the agent of a guest on this host answers.
-pub(crate) async fn agent_answers(services: &Services, process: ProcessId) -> bool {
-    let Some(process) = services.vms.process(process) else { return false };
+pub(crate) async fn agent_answers(vms: &LocalVms, process: ProcessId) -> bool {
+    let Some(process) = vms.process(process) else { return false };
     matches!(timeout(ANSWER_TIMEOUT, process.ping_agent()).await, Ok(Ok(())))
 }
 
-async fn ask_original(services: &Services, vm: VmId) -> bool {
-    let Some(run) = services.map().vms.get(&vm).and_then(|vm| vm.run) else { return false };
-    let request = HostRequest::PingAgent { process: run.process };
-    let answer = timeout(ANSWER_TIMEOUT, services.peers.call_host(run.host, &request)).await;
-    matches!(answer, Ok(Ok(HostAnswer::Reached(true))))
+async fn ask_original(shared: &Shared, vm: VmId) -> bool {
+    let Some(run) = shared.map().vms.get(&vm).and_then(|vm| vm.run) else { return false };
+    let request = PingAgent { process: run.process };
+    let answer = timeout(ANSWER_TIMEOUT, shared.peers.call_host(run.host, &request)).await;
+    matches!(answer, Ok(Ok(true)))
 }

@@ -1,18 +1,15 @@
 //! Executes a restore, and continues it from its recorded point after a failure (docs/decisions/0087).
 
 use super::{Description, Repository};
-use crate::services::Services;
 use crate::snapshots::{take, timed_name};
 use crate::tasks::space;
 use crate::tasks::worker::{api_error, deleted, task_export};
 use crate::vms::images;
+use crate::vms::sources::Offers;
 use holdfast_api::backups::{LostRange, RestoreReport};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::ErrorKind as Kind;
-use holdfast_cluster::{
-    BackupCommand, ClusterMap, Command, RestoreCommand, RestorePoint, RestoreState, SpaceNeed, Subject,
-    TaskId, Vm,
-};
+use holdfast_cluster::{ClusterMap, RestorePoint, RestoreState, SpaceNeed, Subject, TaskId, Vm};
 use holdfast_types::{DiskRole, SnapshotKind, VolumeId};
 use holdfast_worker::Operation;
 use serde::de::DeserializeOwned;
@@ -27,14 +24,6 @@ const LOCAL_PATIENCE: Duration = Duration::from_secs(120);
 /// Limits for the pause between attempts, which grows with the outage.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
-
-/// Records the progress that a worker has reported.
-pub(crate) async fn advance(services: &Services, task: Option<TaskId>, point: RestorePoint) {
-    let Some(task) = task else { return };
-    let command = BackupCommand::Restoring(RestoreCommand::Advance { task, host: services.host, point });
-    // After a failure, an interruption only repeats more work.
-    let _ = services.control.propose(Command::Backup(command)).await;
-}
 
 /// Returns the name of the snapshot from before the first attempt to overwrite the volumes.
 fn former_snapshot(map: &ClusterMap, volumes: &[(VolumeId, u16)]) -> Option<String> {
@@ -89,14 +78,14 @@ impl Repository<'_> {
             }
             if let Some(subject) = state.in_place {
                 take(
-                    self.services,
+                    self.shared,
                     subject,
                     timed_name(&map, subject, "before-restore-"),
                     SnapshotKind::Rollback,
                 )
                 .await?;
             }
-            space::claim(self.services, task, need).await?;
+            space::claim(self.shared, task, need).await?;
         }
         let write = |map: &ClusterMap, state| {
             let disk =
@@ -115,7 +104,7 @@ impl Repository<'_> {
         let new_vm = map.vms.values().find(|vm| vm.creation_task == Some(task)).map(|vm| &**vm);
         if new_vm.is_some() {
             // A VM with a new identity gets a new cloud-init seed.
-            images::fill(self.services, &map, task)
+            images::fill(self.shared, &Offers::default(), &map, task)
                 .await
                 .map_err(|e| ApiError::new(ErrorKind::Refused, e))?;
         }
@@ -138,8 +127,8 @@ impl Repository<'_> {
         &self,
         task: TaskId,
     ) -> Result<(Arc<ClusterMap>, RestoreState), ApiError> {
-        let map = self.services.wait_for_newest_map().await;
-        let is_here = map.tasks.get(&task).is_some_and(|task| task.host == self.services.host);
+        let map = self.shared.wait_for_newest_map().await;
+        let is_here = map.tasks.get(&task).is_some_and(|task| task.host == self.shared.host);
         let state = map.restore_state(task).filter(|_| is_here).ok_or_else(deleted)?.clone();
         Ok((map, state))
     }
@@ -155,7 +144,7 @@ impl Repository<'_> {
             let (map, state) = self.own_restore(task).await?;
             // The target's credentials may have changed.
             let repository =
-                Repository { task: Some(task), ..Repository::find(self.services, &map, self.name)? };
+                Repository { task: Some(task), ..Repository::find(self.shared, &map, self.name)? };
             let (patience, error) = match repository.outcome(operation(&map, state.clone())?).await {
                 Ok(Ok(result)) => return Ok(result),
                 Ok(Err(error)) => match error.kind {

@@ -118,7 +118,7 @@ fn describe(
 impl Repository<'_> {
     /// Backs up the subject's current state. An interrupted backup is finished first, from its last checkpoint.
     pub async fn store(&self, subject: Subject, is_scheduled: bool) -> Result<BackupReport, ApiError> {
-        if self.services.map().backup_targets.get(self.name).is_some_and(|target| target.awaits_adoption) {
+        if self.shared.map().backup_targets.get(self.name).is_some_and(|target| target.awaits_adoption) {
             let what =
                 format!("backup target {} still belongs to the site that was restored from it", self.name);
             return Err(ApiError::new(ErrorKind::Refused, what)
@@ -126,7 +126,7 @@ impl Repository<'_> {
         }
         // Take no snapshot while the target is unreachable.
         let existing = self.list().await?.readable;
-        let map = self.services.wait_for_newest_map().await;
+        let map = self.shared.wait_for_newest_map().await;
         let resumed = match interrupted(&map, subject, self.name) {
             Some(ids) => match self.store_snapshots(subject, ids, &existing).await? {
                 // A new snapshot helps only if the old one cannot be read.
@@ -153,7 +153,7 @@ impl Repository<'_> {
         subject: Subject,
         is_scheduled: bool,
     ) -> Result<Vec<SnapshotId>, ApiError> {
-        let map = self.services.wait_for_newest_map().await;
+        let map = self.shared.wait_for_newest_map().await;
         if map.volumes_to_back_up(subject, self.name).is_empty() {
             let what = format!("{} has no disk to back up", map.describe(subject));
             return Err(ApiError::new(ErrorKind::Refused, what)
@@ -164,14 +164,14 @@ impl Repository<'_> {
         let name = format!("{name}-{}", self.task.unwrap_or_default().0);
         let prepare = BackupCommand::Prepare { subject, target: self.name.into(), snapshot: name.clone() };
         let refused = |error| ApiError::new(ErrorKind::Refused, format!("the backup cannot begin: {error}"));
-        self.services.propose_until_done(Command::Backup(prepare)).await.map_err(refused)?;
-        let all = snapshots::take(self.services, subject, name, SnapshotKind::Backup).await?;
-        let wanted = self.services.map().volumes_to_back_up(subject, self.name);
+        self.shared.propose_until_done(Command::Backup(prepare)).await.map_err(refused)?;
+        let all = snapshots::take(self.shared, subject, name, SnapshotKind::Backup).await?;
+        let wanted = self.shared.map().volumes_to_back_up(subject, self.name);
         let (ids, snapshots): (Vec<_>, Vec<_>) = all.into_iter().partition(|id| wanted.contains(&id.volume));
         if !snapshots.is_empty() {
             // The snapshot of an excluded disk would only hold space.
             let delete = Command::Snapshot(SnapshotCommand::Delete { snapshots });
-            self.services.propose_until_done(delete).await.map_err(refused)?;
+            self.shared.propose_until_done(delete).await.map_err(refused)?;
         }
         Ok(ids)
     }
@@ -183,8 +183,7 @@ impl Repository<'_> {
         ids: Vec<SnapshotId>,
         existing: &[Backup],
     ) -> Result<Result<BackupReport, holdfast_backup_core::Error>, ApiError> {
-        let source =
-            self.source(&*self.services.wait_for_newest_map().await, subject, &ids, existing).await?;
+        let source = self.source(&*self.shared.wait_for_newest_map().await, subject, &ids, existing).await?;
         let (backup, Statistics { read_bytes, added_bytes }) =
             match existing.iter().find(|b| b.source == source.source) {
                 // The interruption came after the repository had the backup.
@@ -206,7 +205,7 @@ impl Repository<'_> {
         let plans = plans(&backup);
         let backup = self.show(backup);
         let command = Command::Backup(BackupCommand::Stored { subject, backup: stored, plans });
-        let recorded = self.services.propose_until_done(command).await;
+        let recorded = self.shared.propose_until_done(command).await;
         recorded.map_err(|e| ApiError::new(ErrorKind::Refused, format!("the backup is stored, but {e}")))?;
         Ok(Ok(BackupReport { backup, read_bytes, added_bytes }))
     }
@@ -229,7 +228,7 @@ impl Repository<'_> {
             });
             // Read everything if the changes are unknown.
             let changed = match base {
-                Some(base) => queries::changed(self.services, map, *base, id).await.ok(),
+                Some(base) => queries::changed(self.shared, map, *base, id).await.ok(),
                 None => None,
             };
             let name = map.export_name(id.volume).ok_or_else(deleted)?;
@@ -269,7 +268,7 @@ impl Repository<'_> {
         // A withheld file only postpones the retention. The daily check and the pruning report it.
         let Ok(listed) = self.list().await?.complete() else { return Ok(()) };
         // Read the map last, so that it has the damage that the listing has found.
-        let map = self.services.wait_for_newest_map().await;
+        let map = self.shared.wait_for_newest_map().await;
         let mut backups = expired_ids(&map, self.name, subjects, &listed);
         // A backup that still runs may be listed already. Its predecessor would then count as vanished.
         let recorded: std::collections::BTreeSet<&String> =
@@ -288,7 +287,7 @@ impl Repository<'_> {
             if left.range::<String, _>(&passed.id..).next().is_none_or(|id| !id.starts_with(&passed.id)) {
                 let expired = BackupCommand::Expired { target: self.name.into(), backup: passed.id.clone() };
                 // After a failure, the next retention repeats this.
-                let _ = self.services.propose_until_done(Command::Backup(expired)).await;
+                let _ = self.shared.propose_until_done(Command::Backup(expired)).await;
             }
         }
         if backups.is_empty() { Ok(()) } else { self.run(Operation::Forget { backups }).await }

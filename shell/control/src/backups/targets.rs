@@ -1,8 +1,8 @@
 //! Opens, measures and prunes backup targets (docs/decisions/0086).
 
 use super::Repository;
-use crate::dispatch::host_requests::{HostAnswer, HostRequest};
-use crate::services::Services;
+use crate::Shared;
+use crate::rpc::host_requests;
 use holdfast_api::backups::PruneReport;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{BackupCommand, Command, Subject};
@@ -11,24 +11,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) async fn open_here(services: &Arc<Services>, name: &str) -> Result<(), ApiError> {
-    let map = services.newest_map().await;
-    Repository::find(services, &map, name)?.check_opens().await
+host_requests! {
+    /// Tests whether the host can open the repository of a backup target.
+    OpenBackupTarget { name: String } -> Result<(), ApiError>;
+}
+
+pub(crate) async fn open_here(shared: &Arc<Shared>, name: &str) -> Result<(), ApiError> {
+    let map = shared.newest_map().await;
+    Repository::find(shared, &map, name)?.check_opens().await
 }
 
 /// Lets all other hosts open a target. Returns those that failed, by name, each with the reason.
-pub async fn open_elsewhere(
-    services: &Arc<Services>,
-    name: &str,
-    within: Duration,
-) -> BTreeMap<String, String> {
-    let map = services.newest_map().await;
+pub async fn open_elsewhere(shared: &Arc<Shared>, name: &str, within: Duration) -> BTreeMap<String, String> {
+    let map = shared.newest_map().await;
     let others =
-        map.hosts.keys().copied().filter(|id| *id != services.host && !map.is_former_member(*id)).collect();
-    let request = |_| HostRequest::OpenBackupTarget { name: name.into() };
-    let read =
-        |_, answer| if let HostAnswer::BackupTargetOpened(result) = answer { Some(result) } else { None };
-    let answers = services.peers.ask_hosts(&map, others, within, request, read).await;
+        map.hosts.keys().copied().filter(|id| *id != shared.host && !map.is_former_member(*id)).collect();
+    let request = |_| OpenBackupTarget { name: name.into() };
+    let answers = shared.peers.ask_hosts(&map, others, within, request, Some).await;
     let failed =
         answers.answered.into_iter().filter_map(|(id, result)| Some((id, result.err()?.to_string())));
     let silent =
@@ -77,7 +76,7 @@ impl Repository<'_> {
     async fn record_size(&self, used_bytes: u64) {
         let command = BackupCommand::Measured { target: self.name.into(), used_bytes };
         // This command is never refused.
-        let _ = self.services.propose_until_done(Command::Backup(command)).await;
+        let _ = self.shared.propose_until_done(Command::Backup(command)).await;
     }
 
     pub(super) async fn prune(&self, is_now: bool) -> Result<PruneReport, ApiError> {
@@ -88,7 +87,7 @@ impl Repository<'_> {
             return Err(self.fail_with_damage(reason).await);
         }
         // No backup succeeds in a full target, so nothing else would apply a shorter retention.
-        let map = self.services.map();
+        let map = self.shared.map();
         let subjects: Vec<Subject> = map
             .vms
             .keys()

@@ -7,14 +7,13 @@
 pub mod new_disk;
 pub mod preparing;
 pub mod reports;
-pub(crate) mod search;
+mod search;
 pub mod smart;
 
 use crate::Shared;
 use crate::config::{Bootstrap, DataDir, LocalDisk};
 use crate::disks::new_disk::check_still_unused;
 use crate::procedures::drive;
-use crate::services::Services;
 use anyhow::Context;
 use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, Disk, DiskCommand, DiskState};
 use holdfast_data::boot_time;
@@ -44,7 +43,15 @@ const ATTACH_RETRY_DELAY: Duration = Duration::from_millis(300);
 /// Interval between two looks at the length of a disk file.
 const LENGTH_INTERVAL: Duration = Duration::from_secs(3);
 
-/// The control thread's state for this host's disks.
+/// The state of the service that opens and adds disks.
+#[derive(Default)]
+pub struct DiskService {
+    pub local: tokio::sync::Mutex<LocalDisks>,
+    pub adding: preparing::AddedDisk,
+    search: search::DiskSearch,
+}
+
+/// This host's disks and the nonces with which they were opened.
 #[derive(Default)]
 pub struct LocalDisks {
     /// The disks that a task keeps trying to open.
@@ -81,8 +88,8 @@ fn openings_file(shared: &Shared) -> PathBuf {
 
 impl LocalDisks {
     /// Loads the nonces of earlier openings from `openings.json`.
-    pub fn load(services: &Services) -> anyhow::Result<Self> {
-        let openings = match holdfast_atomic::read_checked(&openings_file(services)) {
+    pub fn load(shared: &Shared) -> anyhow::Result<Self> {
+        let openings = match holdfast_atomic::read_checked(&openings_file(shared)) {
             Ok(checked) => serde_json::from_str(&checked.content)?,
             Err(holdfast_atomic::CheckedError::Missing { .. }) => BTreeMap::new(),
             Err(error) => return Err(error.into()),
@@ -94,14 +101,14 @@ impl LocalDisks {
     /// again.
     async fn save_nonces(
         &mut self,
-        services: &Services,
+        shared: &Shared,
         disk: DiskId,
         openings: OpenNonces,
     ) -> anyhow::Result<()> {
         let mut all = self.openings.clone();
         all.insert(disk.to_string(), openings);
         let text = serde_json::to_string_pretty(&all)?;
-        let file = openings_file(services);
+        let file = openings_file(shared);
         spawn_blocking(move || {
             holdfast_atomic::write_checked(&file, &text, holdfast_atomic::PRIVATE)
                 .with_context(|| NonceFileError(file))
@@ -117,20 +124,27 @@ impl LocalDisks {
 
     /// Starts a task that opens a listed disk, unless one is trying already. `hold` is dropped when the disk is
     /// attached, hangs or was reported as missing.
-    fn start_opening(&mut self, services: &Arc<Services>, disk: DiskId, hold: Option<mpsc::Sender<()>>) {
+    fn start_opening(
+        &mut self,
+        shared: &Arc<Shared>,
+        service: &Arc<DiskService>,
+        disk: DiskId,
+        hold: Option<mpsc::Sender<()>>,
+    ) {
         if self.wanted.insert(disk) {
-            tokio::spawn(keep_opening(services.clone(), disk, hold));
+            tokio::spawn(keep_opening(shared.clone(), service.clone(), disk, hold));
         }
     }
 
     /// Lists one of this host's disks at the path that an operator has named, and tries to open it there.
     pub async fn adopt(
         &mut self,
-        services: &Arc<Services>,
+        shared: &Arc<Shared>,
+        service: &Arc<DiskService>,
         found: &DiskIdentity,
         path: &Path,
     ) -> anyhow::Result<()> {
-        let (map, disk) = (services.map(), locate(found.disk, path.into()).await?);
+        let (map, disk) = (shared.map(), locate(found.disk, path.into()).await?);
         map.check_may_open(disk.id)?;
         anyhow::ensure!(
             !self.nonces(disk.id).is_old_image(&map, found),
@@ -138,95 +152,92 @@ impl LocalDisks {
             path.display(),
             disk.id
         );
-        self.list(services, &disk).await?;
+        self.list(shared, &disk).await?;
         if !self.wanted.contains(&disk.id) {
-            services.data.detach(disk.id).await;
+            shared.data.detach(disk.id).await;
         }
-        self.start_opening(services, disk.id, None);
+        self.start_opening(shared, service, disk.id, None);
         Ok(())
     }
 
     /// Records a disk and its path in `disks.json`.
-    async fn list(&mut self, services: &Services, disk: &LocalDisk) -> anyhow::Result<()> {
-        let mut listed = services.with_dir(DataDir::load_disks).await?;
+    async fn list(&mut self, shared: &Shared, disk: &LocalDisk) -> anyhow::Result<()> {
+        let mut listed = shared.with_dir(DataDir::load_disks).await?;
         match listed.iter_mut().find(|known| known.id == disk.id) {
             Some(known) => known.clone_from(disk),
             None => listed.push(disk.clone()),
         }
-        Ok(services.with_dir(move |dir| dir.save_disks(&listed)).await?)
+        Ok(shared.with_dir(move |dir| dir.save_disks(&listed)).await?)
     }
 
     /// Fills parts of a new file-backed disk with zeros, so that later writes there change no file system
     /// metadata. This step is slow and can run out of space, so call it before registering the disk with the
     /// control plane.
-    pub async fn prewrite(&self, services: &Services, disk: &LocalDisk) -> anyhow::Result<()> {
-        let layout = holdfast_store::layout(disk_size(&disk.path).await?, &services.engine.store)?;
+    pub async fn prewrite(&self, shared: &Shared, disk: &LocalDisk) -> anyhow::Result<()> {
+        let layout = holdfast_store::layout(disk_size(&disk.path).await?, &shared.engine.store)?;
         let (path, ranges) = (disk.path.clone(), layout.prewrite());
         Ok(tokio::task::spawn_blocking(move || holdfast_disk::prewrite(&path, &ranges, &mut |_| {}))
             .await??)
     }
 
     /// Registers a new disk with the control plane, formats it with the assigned incarnation, and lists it.
-    pub async fn add(&mut self, services: &Services, disk: &LocalDisk, pool: &str) -> anyhow::Result<()> {
+    pub async fn add(&mut self, shared: &Arc<Shared>, disk: &LocalDisk, pool: &str) -> anyhow::Result<()> {
         let nonce = fresh_nonce();
         let size = disk_size(&disk.path).await?;
         let path = disk.path.display().to_string();
         let command = Command::Disk(DiskCommand::Add {
             disk: disk.id,
-            host: services.host,
+            host: shared.host,
             size,
             path,
             pool: pool.into(),
             boot_nonce: nonce,
         });
-        let CommandResult::DiskIncarnation(incarnation) = services.propose_until_done(command).await? else {
+        let CommandResult::DiskIncarnation(incarnation) = shared.propose_until_done(command).await? else {
             anyhow::bail!("unexpected response from the control plane: expected a disk incarnation");
         };
         // After a crash, the disk may already be registered with an earlier nonce. Use the nonce from the
         // map.
-        let known = services
-            .control
-            .linearizable_map()
-            .await
-            .and_then(|m| m.disks.get(&disk.id).map(|d| d.boot_nonce));
-        let (cluster, host, boot_nonce) = (services.map().cluster, services.host, known.unwrap_or(nonce));
-        self.save_nonces(services, disk.id, OpenNonces::accepted(boot_nonce)).await?;
+        let known =
+            shared.control.linearizable_map().await.and_then(|m| m.disks.get(&disk.id).map(|d| d.boot_nonce));
+        let (cluster, host, boot_nonce) = (shared.map().cluster, shared.host, known.unwrap_or(nonce));
+        self.save_nonces(shared, disk.id, OpenNonces::accepted(boot_nonce)).await?;
         let identity = DiskIdentity { cluster, host, disk: disk.id, incarnation, boot_nonce };
-        attach(services, disk.id, open_exclusively(&disk.path).await?, DiskOpen::Format(identity));
-        self.list(services, &locate(disk.id, disk.path.clone()).await?).await
+        attach(shared, disk.id, open_exclusively(&disk.path).await?, DiskOpen::Format(identity));
+        self.list(shared, &locate(disk.id, disk.path.clone()).await?).await
     }
 
     /// Detaches and unregisters a disk after adding it has failed.
-    pub async fn abort_add(&mut self, services: &Services, disk: &LocalDisk, why: &str) {
-        services.data.detach(disk.id).await;
-        if !services.wait_for_newest_map().await.disks.contains_key(&disk.id) {
+    pub async fn abort_add(&mut self, shared: &Shared, disk: &LocalDisk, why: &str) {
+        shared.data.detach(disk.id).await;
+        if !shared.wait_for_newest_map().await.disks.contains_key(&disk.id) {
             return;
         }
-        refuse_disk(services, disk.id, why).await;
+        refuse_disk(shared, disk.id, why).await;
         // Removal is rejected if copies were already placed on the disk. They are rebuilt elsewhere, and an
         // operator must remove the disk.
         if let Err(error) =
-            services.propose_until_done(Command::Disk(DiskCommand::Remove { disk: disk.id })).await
+            shared.propose_until_done(Command::Disk(DiskCommand::Remove { disk: disk.id })).await
         {
             tracing::warn!(%error, disk = %disk.id, "cannot remove a partially added disk");
         }
     }
 
     /// Reports as missing the disks that seem to serve at the path of `new`. Their files have been deleted.
-    pub async fn supersede(&mut self, services: &Services, new: &LocalDisk) {
+    pub async fn supersede(&mut self, shared: &Shared, new: &LocalDisk) {
         let path = new.path.display().to_string();
-        let map = services.map();
-        for disk in map.disks_of(services.host).filter(|d| d.path == path && d.id != new.id && d.serves()) {
-            refuse_disk(services, disk.id, &format!("disk {} was added at its path", new.id)).await;
+        let map = shared.map();
+        for disk in map.disks_of(shared.host).filter(|d| d.path == path && d.id != new.id && d.serves()) {
+            refuse_disk(shared, disk.id, &format!("disk {} was added at its path", new.id)).await;
         }
     }
 }
 
-fn attach(services: &Services, disk: DiskId, file: OpenDisk, open: DiskOpen) {
+fn attach(shared: &Arc<Shared>, disk: DiskId, file: OpenDisk, open: DiskOpen) {
     if let Some(length) = file.watch_length() {
-        tokio::spawn(refuse_if_cut(services.shared(), disk, length));
+        tokio::spawn(refuse_if_cut(shared.clone(), disk, length));
     }
-    services.data.attach(disk, file, open);
+    shared.data.attach(disk, file, open);
 }
 
 /// Takes a disk out of service if its file gets shorter. Otherwise only a read of the lost data would reveal that.
@@ -257,63 +268,74 @@ async fn locate(id: DiskId, path: PathBuf) -> anyhow::Result<LocalDisk> {
 
 /// Finds a listed disk, and takes it. Returns its new entry in `disks.json`, and the former one.
 async fn find(
-    services: &Services,
+    shared: &Shared,
+    service: &DiskService,
     id: DiskId,
     nonces: &OpenNonces,
 ) -> anyhow::Result<(LocalDisk, LocalDisk, OpenDisk)> {
-    let listed = services.with_dir(DataDir::load_disks).await?;
+    let listed = shared.with_dir(DataDir::load_disks).await?;
     let hint = listed.iter().find(|disk| disk.id == id).context("the disk is not listed in disks.json")?;
-    let path = services.disk_search.find(&services.map(), hint, nonces, &listed).await?;
+    let path = service.search.find(&shared.map(), hint, nonces, &listed).await?;
     let file = open_exclusively(&path).await?;
     Ok((locate(id, path).await?, hint.clone(), file))
 }
 
 /// Makes one attempt to open a listed disk. If the disk hangs, reports it as silent and drops `hold`.
-async fn open(services: &Services, id: DiskId, hold: &mut Option<mpsc::Sender<()>>) -> anyhow::Result<()> {
-    services.map().check_may_open(id)?;
-    let nonces = services.disks.lock().await.nonces(id);
-    let (since, mut finding) = (boot_time(), pin!(find(services, id, &nonces)));
+async fn open(
+    shared: &Arc<Shared>,
+    service: &DiskService,
+    id: DiskId,
+    hold: &mut Option<mpsc::Sender<()>>,
+) -> anyhow::Result<()> {
+    shared.map().check_may_open(id)?;
+    let nonces = service.local.lock().await.nonces(id);
+    let (since, mut finding) = (boot_time(), pin!(find(shared, service, id, &nonces)));
     let (disk, former, file) = match timeout(Duration::from_nanos(SILENT_AFTER.0), &mut finding).await {
         Ok(found) => found,
         Err(_) => {
             *hold = None;
-            services.events.engine(&EngineEvent::Store { disk: id, event: StoreEvent::DiskSilent { since } });
-            tokio::join!(report_silent(services, id), finding).1
+            shared.events.engine(&EngineEvent::Store { disk: id, event: StoreEvent::DiskSilent { since } });
+            tokio::join!(report_silent(shared, id), finding).1
         }
     }?;
     let (boot_nonce, path) = (fresh_nonce(), disk.path.display().to_string());
-    let mut disks = services.disks.lock().await;
+    let mut disks = service.local.lock().await;
     let mut openings = disks.nonces(id);
-    openings.begin_opening(&services.map(), id, boot_nonce)?;
-    disks.save_nonces(services, id, openings).await?;
+    openings.begin_opening(&shared.map(), id, boot_nonce)?;
+    disks.save_nonces(shared, id, openings).await?;
     if disk != former {
-        disks.list(services, &disk).await?;
+        disks.list(shared, &disk).await?;
     }
     if disk.path != former.path {
-        services.events.record(DiskEvent::Moved {
+        shared.events.record(DiskEvent::Moved {
             disk: id,
             from: former.path.display().to_string(),
             to: path.clone(),
         });
     }
     drop(disks);
-    if services
+    if shared
         .map()
         .disks
         .get(&id)
         .is_some_and(|known| known.path != path || known.state == DiskState::Missing)
     {
-        services.propose_until_done(Command::Disk(DiskCommand::Found { disk: id, path })).await?;
+        shared.propose_until_done(Command::Disk(DiskCommand::Found { disk: id, path })).await?;
     }
-    attach(services, id, file, DiskOpen::Existing { boot_nonce });
+    attach(shared, id, file, DiskOpen::Existing { boot_nonce });
     Ok(())
 }
 
 /// Tries to open a disk until it is attached or removed, and reports why it cannot be opened.
-async fn keep_opening(services: Arc<Services>, disk: DiskId, mut hold: Option<mpsc::Sender<()>>) {
+async fn keep_opening(
+    shared: Arc<Shared>,
+    service: Arc<DiskService>,
+    disk: DiskId,
+    mut hold: Option<mpsc::Sender<()>>,
+) {
     let (mut tries, mut said) = (0, String::new());
-    while services.map().disks.contains_key(&disk)
-        && let Err(error) = open(&services, disk, &mut hold).await
+    while shared.map().disks.contains_key(&disk)
+        && let Err(error) = open(&shared, &service, disk, &mut hold).await
     {
         tries += 1;
         // A daemon that was just killed may still hold the disk's lock, and a device may be about to appear.
@@ -323,20 +345,20 @@ async fn keep_opening(services: Arc<Services>, disk: DiskId, mut hold: Option<mp
         }
         let why = describe_open_failure(&error);
         if why != said {
-            report_open_failure(&services, disk, &error, &why).await;
+            report_open_failure(&shared, disk, &error, &why).await;
             said = why;
         }
         hold = None;
         sleep(Duration::from_nanos(OPEN_RETRY_DELAY.0)).await;
     }
-    services.disks.lock().await.wanted.remove(&disk);
+    service.local.lock().await.wanted.remove(&disk);
 }
 
 /// Closes a disk's old incarnation, and formats the new one.
-async fn reformat(services: &Services, identity: DiskIdentity) -> anyhow::Result<()> {
-    services.data.detach(identity.disk).await;
-    let nonces = services.disks.lock().await.nonces(identity.disk);
-    let (.., file) = find(services, identity.disk, &nonces).await?;
+async fn reformat(shared: &Arc<Shared>, service: &DiskService, identity: DiskIdentity) -> anyhow::Result<()> {
+    shared.data.detach(identity.disk).await;
+    let nonces = service.local.lock().await.nonces(identity.disk);
+    let (.., file) = find(shared, service, identity.disk, &nonces).await?;
     // The path may have passed to another device since the search.
     let (head, file) =
         spawn_blocking(move || (file.read_head(SUPERBLOCK_OFFSETS[1] as usize + BLOCK_BYTES), file)).await?;
@@ -346,7 +368,7 @@ async fn reformat(services: &Services, identity: DiskIdentity) -> anyhow::Result
         found.is_ok_and(|it| it.identity.disk == identity.disk),
         "its device was exchanged, and is left unchanged"
     );
-    attach(services, identity.disk, file, DiskOpen::Format(identity));
+    attach(shared, identity.disk, file, DiskOpen::Format(identity));
     Ok(())
 }
 
@@ -380,34 +402,46 @@ fn describe_open_failure(error: &anyhow::Error) -> String {
 }
 
 /// Validates a newly opened disk with the control plane, retrying after temporary errors.
-pub(crate) async fn disk_opened(services: Arc<Services>, disk: DiskId, report: OpenReport) {
-    let procedure = AcceptDisk::new(&report, services.disks.lock().await.nonces(disk));
-    match drive(&services, procedure, |action| Box::pin(act(&services, disk, action))).await {
-        Ok(outcome) => services.events.disk_opened(disk, &report, outcome == OpenOutcome::Regressed),
-        Err(error) => refuse_disk(&services, disk, &error.to_string()).await,
+pub(crate) async fn disk_opened(
+    shared: Arc<Shared>,
+    service: Arc<DiskService>,
+    disk: DiskId,
+    report: OpenReport,
+) {
+    let procedure = AcceptDisk::new(&report, service.local.lock().await.nonces(disk));
+    match drive(&shared, procedure, |action| Box::pin(act(&shared, &service, disk, action))).await {
+        Ok(outcome) => shared.events.disk_opened(disk, &report, outcome == OpenOutcome::Regressed),
+        Err(error) => refuse_disk(&shared, disk, &error.to_string()).await,
     }
 }
 
 /// Reports a disk that the store has refused, unless its reformatting only has to be repeated.
-pub(crate) async fn disk_refused(services: Arc<Services>, disk: DiskId, error: OpenError) {
-    let nonces = services.disks.lock().await.nonces(disk);
-    let Some(procedure) = AcceptDisk::after_refusal(&services.map(), disk, &error, nonces) else {
-        return refuse_disk(&services, disk, &error.to_string()).await;
+pub(crate) async fn disk_refused(
+    shared: Arc<Shared>,
+    service: Arc<DiskService>,
+    disk: DiskId,
+    error: OpenError,
+) {
+    let nonces = service.local.lock().await.nonces(disk);
+    let Some(procedure) = AcceptDisk::after_refusal(&shared.map(), disk, &error, nonces) else {
+        return refuse_disk(&shared, disk, &error.to_string()).await;
     };
     tracing::warn!(%disk, "the reformatting of a disk was interrupted, and is repeated");
-    if let Err(error) = drive(&services, procedure, |action| Box::pin(act(&services, disk, action))).await {
-        refuse_disk(&services, disk, &error.to_string()).await;
+    if let Err(error) =
+        drive(&shared, procedure, |action| Box::pin(act(&shared, &service, disk, action))).await
+    {
+        refuse_disk(&shared, disk, &error.to_string()).await;
     }
 }
 
-async fn act(services: &Services, disk: DiskId, action: DiskAction) -> Answer {
+async fn act(shared: &Arc<Shared>, service: &DiskService, disk: DiskId, action: DiskAction) -> Answer {
     match action {
         DiskAction::SaveNonces(disk, nonces) => {
-            services.disks.lock().await.save_nonces(services, disk, nonces).await.into()
+            service.local.lock().await.save_nonces(shared, disk, nonces).await.into()
         }
-        DiskAction::Format(identity) => reformat(services, identity).await.into(),
+        DiskAction::Format(identity) => reformat(shared, service, identity).await.into(),
         DiskAction::Report(Obstacle::StillNeeded(error)) => {
-            refuse_disk(services, disk, &describe_open_failure(&error.into())).await;
+            refuse_disk(shared, disk, &describe_open_failure(&error.into())).await;
             Answer::Done
         }
         // Only warn, because the control plane has accepted the disk and it is in use.
@@ -423,53 +457,55 @@ async fn act(services: &Services, disk: DiskId, action: DiskAction) -> Answer {
 /// A disk is registered with the control plane before it is listed. A listed disk that is absent from `map`
 /// was therefore removed, and is not opened.
 pub async fn open_disks(
-    services: &Arc<Services>,
+    shared: &Arc<Shared>,
+    service: &Arc<DiskService>,
     bootstrap: Option<&Bootstrap>,
     map: &ClusterMap,
 ) -> anyhow::Result<()> {
-    let (listed, removed): (Vec<_>, Vec<_>) = services
-        .with_dir(DataDir::load_disks)
-        .await?
-        .into_iter()
-        .partition(|d| map.disks.contains_key(&d.id));
+    let (listed, removed): (Vec<_>, Vec<_>) =
+        shared.with_dir(DataDir::load_disks).await?.into_iter().partition(|d| map.disks.contains_key(&d.id));
     removed.iter().for_each(|disk| {
-        services.events.record(DiskEvent::Skipped { disk: disk.id, path: disk.path.display().to_string() })
+        shared.events.record(DiskEvent::Skipped { disk: disk.id, path: disk.path.display().to_string() })
     });
     let (hold, mut holds) = mpsc::channel(1);
-    let mut disks = services.disks.lock().await;
-    listed.iter().for_each(|disk| disks.start_opening(services, disk.id, Some(hold.clone())));
+    let mut disks = service.local.lock().await;
+    listed.iter().for_each(|disk| disks.start_opening(shared, service, disk.id, Some(hold.clone())));
     drop((disks, hold));
     holds.recv().await;
     // Report this host's disks as missing if they are in the cluster map but not in `disks.json`.
     let first = bootstrap.map_or(&[][..], |b| &b.disks);
     let is_unknown = |d: &&Disk| !listed.iter().chain(first).any(|of| of.id == d.id);
     let serves = |d: &&Disk| !matches!(d.state, DiskState::Failed | DiskState::Missing);
-    for disk in map.disks_of(services.host).filter(is_unknown).filter(serves) {
+    for disk in map.disks_of(shared.host).filter(is_unknown).filter(serves) {
         let why = format!(
             "{} is not listed in this host's disks.json: `holdfast disk add` was \
             interrupted, or disks.json was lost; `holdfast disk add PATH` takes the disk back",
             disk.path
         );
-        refuse_disk(services, disk.id, &why).await;
+        refuse_disk(shared, disk.id, &why).await;
     }
     Ok(())
 }
 
 /// Formats the disks that were given to `init` or `join`, which completes the first start.
-pub async fn add_first_disks(services: &Services, bootstrap: Option<&Bootstrap>) -> anyhow::Result<()> {
+pub async fn add_first_disks(
+    shared: &Arc<Shared>,
+    service: &DiskService,
+    bootstrap: Option<&Bootstrap>,
+) -> anyhow::Result<()> {
     let Some(bootstrap) = bootstrap else { return Ok(()) };
-    let mut disks = services.disks.lock().await;
-    let listed = services.with_dir(DataDir::load_disks).await?;
+    let mut disks = service.local.lock().await;
+    let listed = shared.with_dir(DataDir::load_disks).await?;
     for disk in &bootstrap.disks {
         if listed.iter().any(|d| d.id == disk.id) {
             continue;
         }
-        let (first, resumes) = (disk.clone(), services.map().disks.contains_key(&disk.id));
+        let (first, resumes) = (disk.clone(), shared.map().disks.contains_key(&disk.id));
         tokio::task::spawn_blocking(move || check_still_unused(&first, resumes)).await??;
-        disks.prewrite(services, disk).await?;
-        disks.add(services, disk, &bootstrap.pool).await?;
+        disks.prewrite(shared, disk).await?;
+        disks.add(shared, disk, &bootstrap.pool).await?;
     }
-    Ok(services.with_dir(DataDir::remove_bootstrap).await?)
+    Ok(shared.with_dir(DataDir::remove_bootstrap).await?)
 }
 
 pub(crate) async fn refuse_disk(shared: &Shared, disk: DiskId, why: &str) {

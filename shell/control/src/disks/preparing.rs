@@ -4,7 +4,8 @@
 //! Volume creation waits for these disks if it needs them, so operators can ignore this step. Only the host
 //! itself knows which disks it is preparing, so all running hosts are queried.
 
-use crate::services::Services;
+use crate::Shared;
+use crate::disks::DiskService;
 use holdfast_types::HostId;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -32,17 +33,17 @@ impl AddedDisk {
 }
 
 /// Returns the disks that this host is preparing, for `disk add` or for its first start.
-pub(crate) async fn local_disks(services: &Services) -> Vec<PreparingDisk> {
-    let added = services.adding.0.lock().unwrap_or_else(|e| e.into_inner()).upgrade();
-    let map = services.map();
+pub(crate) async fn local_disks(shared: &Shared, service: &DiskService) -> Vec<PreparingDisk> {
+    let added = service.adding.0.lock().unwrap_or_else(|e| e.into_inner()).upgrade();
+    let map = shared.map();
     // A report must not wait for a disk that hangs, so a host looks only while it may be adding its first disks.
-    let first = match map.disks_of(services.host).next().is_none() || services.disks.try_lock().is_err() {
-        true => services.with_dir(|dir| dir.load_bootstrap()).await.ok().flatten(),
+    let first = match map.disks_of(shared.host).next().is_none() || service.local.try_lock().is_err() {
+        true => shared.with_dir(|dir| dir.load_bootstrap()).await.ok().flatten(),
         false => None,
     };
     let of_first = first.iter().flat_map(|first| {
         let disks = first.disks.iter().filter(|d| !map.disks.contains_key(&d.id));
-        disks.map(|d| PreparingDisk { host: services.host, path: d.path.clone(), pool: first.pool.clone() })
+        disks.map(|d| PreparingDisk { host: shared.host, path: d.path.clone(), pool: first.pool.clone() })
     });
     added.as_deref().cloned().into_iter().chain(of_first).collect()
 }

@@ -6,7 +6,6 @@
 //! changes by 1% of its size. The sizes of owned segments, damaged copies, damaged extents and unreadable
 //! blocks are reported too.
 
-use crate::services::Services;
 use crate::{Shared, unix_seconds};
 use holdfast_cluster::{
     Command, CopyCommand, Disk, DiskCommand, DiskState, FAILING_EXTENTS, MAX_BATCH, SingleCommand,
@@ -46,16 +45,15 @@ impl DiskReports {
 }
 
 /// Reports disk changes. Never returns.
-pub async fn report(services: Arc<Services>) -> anyhow::Result<()> {
+pub async fn report(shared: Arc<Shared>, pending: Arc<DiskReports>) -> anyhow::Result<()> {
     loop {
-        let _ =
-            tokio::time::timeout(POLL_INTERVAL, services.disk_reports.disk_health_changed.notified()).await;
-        let Some(status) = services.data.partial_disk_status().await else { continue };
+        let _ = tokio::time::timeout(POLL_INTERVAL, pending.disk_health_changed.notified()).await;
+        let Some(status) = shared.data.partial_disk_status().await else { continue };
         // Report sizes first, so that no plan explains the used space by copies that seem smaller than they are.
         for report in status.size_reports {
-            try_propose(&services, Command::Batch(vec![report])).await;
+            try_propose(&shared, Command::Batch(vec![report])).await;
         }
-        let map = services.map();
+        let map = shared.map();
         for (id, phase, usage) in &status.disks {
             let Some(disk) = map.disks.get(id).filter(|d| in_use(d, *phase)) else { continue };
             let incarnation = disk.incarnation;
@@ -64,30 +62,29 @@ pub async fn report(services: Arc<Services>) -> anyhow::Result<()> {
             if usage.is_silent != (disk.state == DiskState::Silent) && (is_open || usage.is_silent) {
                 let command =
                     Command::Disk(DiskCommand::Silent { disk: *id, incarnation, silent: usage.is_silent });
-                try_propose(&services, command).await;
+                try_propose(&shared, command).await;
                 continue;
             }
             if usage.is_slow != disk.slow && is_open {
                 try_propose(
-                    &services,
+                    &shared,
                     Command::Disk(DiskCommand::Slow { disk: *id, incarnation, slow: usage.is_slow }),
                 )
                 .await;
             }
             let Some(free) = free_space_to_report(disk, usage).filter(|_| is_open) else { continue };
-            services.events.disk_space_changed(disk, free);
+            shared.events.disk_space_changed(disk, free);
             let command =
                 Command::Disk(DiskCommand::Free { disk: *id, size: disk.size.max(usage.disk_bytes), free });
-            try_propose(&services, command).await;
+            try_propose(&shared, command).await;
         }
-        let found =
-            std::mem::take(&mut *services.disk_reports.unreadable.lock().unwrap_or_else(|e| e.into_inner()));
+        let found = std::mem::take(&mut *pending.unreadable.lock().unwrap_or_else(|e| e.into_inner()));
         for segment in found {
-            report_unreadable(&services, segment, true).await;
+            report_unreadable(&shared, segment, true).await;
         }
-        report_damage(&services).await;
+        report_damage(&shared, &pending).await;
         if !status.copy_reports.is_empty() {
-            try_propose(&services, Command::Batch(status.copy_reports.into_iter().take(MAX_BATCH).collect()))
+            try_propose(&shared, Command::Batch(status.copy_reports.into_iter().take(MAX_BATCH).collect()))
                 .await;
         }
     }
@@ -107,7 +104,7 @@ pub async fn wait_until_opened(shared: &Shared) {
 
 /// Remembers the damaged extent that an event reveals, if any. The disk may belong to another host, because
 /// owners repair the blocks of all copies.
-pub fn note_damage(services: &Services, event: &EngineEvent) {
+pub fn note_damage(pending: &DiskReports, event: &EngineEvent) {
     let (disk, segment, extent) = match event {
         EngineEvent::Replication { segment, event: ReplicationEvent::Healed { replica, block, .. } } => {
             (replica.disk, segment, block.extent())
@@ -127,7 +124,7 @@ pub fn note_damage(services: &Services, event: &EngineEvent) {
         }
         _ => return,
     };
-    let mut damage = services.disk_reports.damage.lock().unwrap_or_else(|e| e.into_inner());
+    let mut damage = pending.damage.lock().unwrap_or_else(|e| e.into_inner());
     let extents = damage.entry(disk).or_default();
     if extents.len() < FAILING_EXTENTS {
         extents.insert((segment.segment, extent));
@@ -135,15 +132,15 @@ pub fn note_damage(services: &Services, event: &EngineEvent) {
 }
 
 /// Reports the remembered damage. A report that fails is dropped, because a failing disk will have more.
-async fn report_damage(services: &Services) {
-    let found = std::mem::take(&mut *services.disk_reports.damage.lock().unwrap_or_else(|e| e.into_inner()));
-    let (map, now) = (services.map(), unix_seconds());
+async fn report_damage(shared: &Shared, pending: &DiskReports) {
+    let found = std::mem::take(&mut *pending.damage.lock().unwrap_or_else(|e| e.into_inner()));
+    let (map, now) = (shared.map(), unix_seconds());
     for (disk, extents) in found {
         if map.wants_damage_reports(disk) {
             let report = |(segment, extent)| {
                 SingleCommand::Disk(DiskCommand::ReportDamage { disk, segment, extent, now })
             };
-            try_propose(services, Command::Batch(extents.into_iter().map(report).collect())).await;
+            try_propose(shared, Command::Batch(extents.into_iter().map(report).collect())).await;
         }
     }
 }

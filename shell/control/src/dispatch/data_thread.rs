@@ -1,7 +1,6 @@
 //! Passes new maps to the data thread, and dispatches its reports to the services.
 
-use crate::disks::reports;
-use crate::disks::{self, disk_failed};
+use crate::disks::{self, disk_failed, reports};
 use crate::services::Services;
 use crate::volumes::{check, proposals, sessions};
 use crate::{RETRY_DELAY, Shared};
@@ -47,6 +46,7 @@ pub async fn handle_reports(
     proposals: mpsc::UnboundedSender<proposals::Proposal>,
     freed: mpsc::UnboundedSender<CopyCommand>,
 ) -> anyhow::Result<()> {
+    let shared = &services.shared;
     let mut registrations = sessions::Registrations::default();
     while let Some(report) = reports.recv().await {
         match report {
@@ -56,39 +56,39 @@ pub async fn handle_reports(
             }
             // A host that owns segments but cannot serve them must not appear alive.
             Report::Ended(shard) => anyhow::bail!("data thread {} has ended", shard.0),
-            Report::RefreshMap(shard) => drop(tokio::spawn(fetch_map_for_engine(services.shared(), shard))),
+            Report::RefreshMap(shard) => drop(tokio::spawn(fetch_map_for_engine(shared.clone(), shard))),
             Report::RenewGateway { ended } => {
-                if services.data.begins_renewal(ended) {
-                    tokio::spawn(renew_gateway(services.shared()));
+                if shared.data.begins_renewal(ended) {
+                    tokio::spawn(renew_gateway(shared.clone()));
                 }
             }
             Report::RegisterSession { connection, registration } => {
-                registrations.begin(&services, connection, registration);
+                registrations.begin(shared, connection, registration);
             }
-            Report::EndSession(registration) => registrations.end(&services, registration),
+            Report::EndSession(registration) => registrations.end(shared, registration),
             Report::SessionFenced { number, done } => {
-                services.replies.fences.complete(number, done);
+                shared.replies.fences.complete(number, done);
             }
             Report::Freed { segment, disk, map_version } => {
                 drop(freed.send(CopyCommand::Freed { segment, disk, map_version }))
             }
             Report::DiskOpened { disk, report } => {
-                tokio::spawn(disks::disk_opened(services.clone(), disk, report));
+                tokio::spawn(disks::disk_opened(shared.clone(), services.disks.clone(), disk, report));
             }
             Report::DiskRefused { disk, error } => {
-                tokio::spawn(disks::disk_refused(services.clone(), disk, error));
+                tokio::spawn(disks::disk_refused(shared.clone(), services.disks.clone(), disk, error));
             }
-            Report::Checked { number, report } => services.replies.checks.complete(number, report),
+            Report::Checked { number, report } => shared.replies.checks.complete(number, report),
             Report::SnapshotsQueried { number, answer } => {
-                services.replies.snapshot_queries.complete(number, answer)
+                shared.replies.snapshot_queries.complete(number, answer)
             }
-            Report::Rewritten { number, result } => services.replies.rewrites.complete(number, result),
+            Report::Rewritten { number, result } => shared.replies.rewrites.complete(number, result),
             Report::Event(event) => {
-                services.events.engine(&event);
-                reports::note_damage(&services, &event);
+                shared.events.engine(&event);
+                reports::note_damage(&services.disk_reports, &event);
                 match event {
                     EngineEvent::Store { disk, event: StoreEvent::DiskFailed { .. } } => {
-                        tokio::spawn(disk_failed(services.shared(), disk));
+                        tokio::spawn(disk_failed(shared.clone(), disk));
                     }
                     EngineEvent::Store {
                         event:
@@ -105,7 +105,7 @@ pub async fn handle_reports(
                         segment,
                         event: ReplicationEvent::ResyncConflicts { replica },
                     } => {
-                        tokio::spawn(check::report_conflict(services.shared(), segment, replica));
+                        tokio::spawn(check::report_conflict(shared.clone(), segment, replica));
                     }
                     _ => {}
                 }

@@ -11,42 +11,44 @@ use holdfast_cluster::{ClusterMap, Command, TaskCommand, TaskId, TaskWork};
 use std::sync::Arc;
 
 /// Starts each task that the map assigns to this daemon incarnation, exactly once.
-pub(crate) fn start_assigned(services: &Arc<Services>, map: &Arc<ClusterMap>) {
+pub fn start_assigned(services: &Arc<Services>, map: &Arc<ClusterMap>) {
+    let shared = &services.shared;
     for task in map.tasks.values().filter(|task| services.executes(task)) {
         // The API's server executes a test, because the test makes the requests that an operator would.
-        if task.work.test_guest().is_none() && services.vms.begin_task(task.id) {
+        if task.work.test_guest().is_none() && shared.tasks.begin(task.id) {
             tokio::spawn(execute(services.clone(), map.clone(), task.id, task.work.clone()));
         }
     }
 }
 
 async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, work: TaskWork) {
+    let shared = &services.shared;
     let logs_success = matches!(work, TaskWork::Rollback(_) | TaskWork::Backup(_));
     let done = match work {
         TaskWork::TestCluster(_) => return,
-        TaskWork::Check(volume) => check::volume(&services, volume, task).await,
+        TaskWork::Check(volume) => check::volume(shared, volume, task).await,
         TaskWork::Rollback(subject) => {
-            until_ended(&services, task, rollback::execute(&services, subject, task))
-                .await
-                .map(|()| String::new())
+            until_ended(shared, task, rollback::execute(shared, subject, task)).await.map(|()| String::new())
         }
-        TaskWork::Flatten(volume) => until_ended(&services, task, flatten::execute(&services, volume, task))
-            .await
-            .map(|()| String::new()),
-        TaskWork::Backup(_) => until_ended(&services, task, backups::execute(&services, &map, task)).await,
+        TaskWork::Flatten(volume) => {
+            until_ended(shared, task, flatten::execute(shared, volume, task)).await.map(|()| String::new())
+        }
+        TaskWork::Backup(_) => {
+            until_ended(shared, task, backups::execute(shared, &services.vms, &map, task)).await
+        }
         TaskWork::Migrate(_) => match holdfast_agent::OutgoingMigration::of_task(&map, task) {
-            Some(outgoing) => migration::send(&services, &outgoing).await.map(|()| String::new()),
+            Some(outgoing) => migration::send(shared, &services.vms, &outgoing).await.map(|()| String::new()),
             None => Err("the virtual machine is no longer migrating".into()),
         },
         TaskWork::CreateVm(_) | TaskWork::CreateImage => {
-            images::fill(&services, &map, task).await.map(|()| String::new())
+            images::fill(shared, &services.offers, &map, task).await.map(|()| String::new())
         }
     };
     if map.restore_state(task).is_some()
-        && services.wait_for_newest_map().await.tasks.get(&task).is_some_and(|now| now.host != services.host)
+        && shared.wait_for_newest_map().await.tasks.get(&task).is_some_and(|now| now.host != shared.host)
     {
         // Another host continues the restore.
-        services.vms.progress.lock().unwrap_or_else(|e| e.into_inner()).remove(&task.0);
+        shared.tasks.end(task);
         return;
     }
     let now = unix_seconds();
@@ -55,23 +57,23 @@ async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, wo
         Ok(result) => Command::Task(TaskCommand::Done { task, result, now }),
         Err(error) => {
             // If the cluster has ended the task, the map has the cause and `error` is only its effect.
-            let cause = services.map().tasks.get(&task).and_then(|task| task.error.clone());
-            services.events.task_failed(&map, task, cause.as_ref().unwrap_or(&error));
+            let cause = shared.map().tasks.get(&task).and_then(|task| task.error.clone());
+            shared.events.task_failed(&map, task, cause.as_ref().unwrap_or(&error));
             Command::Task(TaskCommand::End { task, error: Some(error), now })
         }
     };
-    if let Err(error) = services.propose_until_done(command).await {
+    if let Err(error) = shared.propose_until_done(command).await {
         tracing::warn!(%error, task = task.0, "cannot report a finished task to the control plane");
     }
     // Wait until the local map shows that the task has ended. With a stale map, `start_assigned` would start
     // it again.
-    services.wait_for_newest_map().await;
+    shared.wait_for_newest_map().await;
     if logs_success
-        && services.map().tasks.get(&task).is_some_and(|task| task.ended.is_some() && task.error.is_none())
+        && shared.map().tasks.get(&task).is_some_and(|task| task.ended.is_some() && task.error.is_none())
     {
-        services.events.task_succeeded(&map, task);
+        shared.events.task_succeeded(&map, task);
     }
-    services.vms.progress.lock().unwrap_or_else(|e| e.into_inner()).remove(&task.0);
+    shared.tasks.end(task);
 }
 
 /// Runs `work`, and drops it if the task is cancelled or its space runs out.

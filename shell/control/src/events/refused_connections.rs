@@ -4,14 +4,13 @@
 //! The first refusal is logged immediately. Later ones are rate-limited, because peers reconnect many times
 //! per second. Port scans and probes that hang up are only counted in the metrics.
 
-use crate::Shared;
+use crate::callers::AcceptedTokens;
 use crate::events::Events;
-use crate::services::Services;
 use holdfast_events::PathChange;
-use holdfast_net::{ConnectError, RefusalReason, RefusalStats};
+use holdfast_net::{ConnectError, RefusalReason, RefusalStats, Refusals};
 use holdfast_types::HostId;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -21,25 +20,25 @@ const LOG_INTERVAL: Duration = Duration::from_secs(600);
 const BROWSER_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Logs refused incoming connections. Never returns.
-pub async fn report(shared: Arc<Shared>) -> anyhow::Result<()> {
+pub async fn report(events: Events, refusals: Refusals) -> anyhow::Result<()> {
     let mut told = LoggedRefusals::default();
     loop {
-        shared.peers.refusals().changed().await;
+        refusals.changed().await;
         let now = Instant::now();
-        for (refusal, refused) in shared.peers.refusals().snapshot() {
+        for (refusal, refused) in refusals.snapshot() {
             if let Some(count) = told.take_unlogged(now, refusal, refused) {
-                shared.events.refused(refusal, count, refused.last.ip());
+                events.refused(refusal, count, refused.last.ip());
             }
         }
     }
 }
 
 /// Logs refused browser requests: forged session cookies and cross-site requests. Never returns.
-pub async fn report_browsers(services: Arc<Services>) -> anyhow::Result<()> {
+pub async fn report_browsers(events: Events, accepted: AcceptedTokens) -> anyhow::Result<()> {
     let (mut when, mut untold) = (RateLimiter::default(), BTreeMap::new());
     loop {
         tokio::time::sleep(BROWSER_POLL_INTERVAL).await;
-        for (stranger, (count, from)) in services.accepted.take_rejections() {
+        for (stranger, (count, from)) in accepted.take_rejections() {
             let (before, last) = untold.entry(stranger).or_insert((0, None));
             (*before, *last) = (*before + count, from);
         }
@@ -47,7 +46,7 @@ pub async fn report_browsers(services: Arc<Services>) -> anyhow::Result<()> {
         untold.retain(|stranger, (count, from)| {
             let is_told = when.try_acquire(now, *stranger);
             if is_told {
-                services.events.browser_refused(*stranger, *count, *from);
+                events.browser_refused(*stranger, *count, *from);
             }
             !is_told
         });

@@ -7,9 +7,9 @@
 //! after `holdfast recover --follow` has discarded its Raft state.
 
 use crate::Shared;
-use crate::dispatch::host_requests::{HostAnswer, HostRequest};
 use crate::liveness::Liveness;
 use crate::liveness::rpc::{RpcClient, RpcKind};
+use crate::rpc::{HostRequest, host_requests};
 use anyhow::Context;
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -37,6 +37,17 @@ const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(3);
 /// Interval between checks whether the certificate needs renewal. It is short, because a corrected clock can make
 /// the certificate expire at any moment.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
+
+host_requests! {
+    /// Requests the cluster members according to the host's map.
+    GetMembers {} -> Roster;
+    /// Asks whether a daemon of `host` answers the receiver.
+    Reach { host: HostId } -> bool;
+    /// Registers a daemon that has a new address and cannot find the leader. The leader later tells it the outcome.
+    Announce { announcement: Announcement } -> ();
+    /// Makes the host hand over its segments and stop.
+    Stop {} -> ();
+}
 
 /// The registration of a daemon that has just started.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -153,7 +164,7 @@ pub async fn refresh_on_unknown_peer(shared: Arc<Shared>) -> anyhow::Result<()> 
         members.unknown_peer_seen().await;
         let Some(known) = members.roster() else { continue };
         let others = known.members.iter().filter(|(host, _)| **host != shared.host);
-        let asked = others.map(|(host, member)| fetch_roster(&shared, *host, &member.address));
+        let asked = others.map(|(host, member)| ask(&shared, *host, &member.address, &GetMembers {}));
         let newest = join_all(asked).await.into_iter().flatten().max_by_key(|r| r.version);
         // Read the local roster's version again, because a map update may have installed a newer roster
         // during the requests.
@@ -175,7 +186,7 @@ pub async fn announce_through_members(shared: &Shared, announcement: &Announceme
     for (host, member) in known.members.iter().filter(|(host, _)| has_moved && **host != shared.host).cycle()
     {
         sleep(ANNOUNCE_INTERVAL).await;
-        ask(shared, *host, &member.address, &HostRequest::Announce(announcement.clone())).await;
+        ask(shared, *host, &member.address, &Announce { announcement: announcement.clone() }).await;
     }
     std::future::pending().await
 }
@@ -197,21 +208,13 @@ fn keeping_known_members(mut newer: Roster, own: &Roster, map: &ClusterMap) -> R
     newer
 }
 
-async fn fetch_roster(shared: &Shared, host: HostId, address: &str) -> Option<Roster> {
-    match ask(shared, host, address, &HostRequest::Members).await? {
-        HostAnswer::Members(roster) => Some(roster),
-        _ => None,
-    }
-}
-
 /// Sends a request to a member of the roster, which the map may not list.
-async fn ask(shared: &Shared, host: HostId, address: &str, request: &HostRequest) -> Option<HostAnswer> {
+async fn ask<R: HostRequest>(shared: &Shared, host: HostId, address: &str, request: &R) -> Option<R::Reply> {
     timeout(QUERY_TIMEOUT, send(shared.peers.rpc(), host, address, request)).await.ok()?
 }
 
-async fn send(rpc: &RpcClient, host: HostId, address: &str, request: &HostRequest) -> Option<HostAnswer> {
-    let request = serde_json::to_vec(request).ok()?;
-    serde_json::from_slice(&rpc.request(host, address, RpcKind::Host, request.into()).await.ok()?).ok()
+async fn send<R: HostRequest>(rpc: &RpcClient, host: HostId, address: &str, request: &R) -> Option<R::Reply> {
+    serde_json::from_slice(&rpc.request(host, address, RpcKind::Host, request.encode()).await.ok()?).ok()
 }
 
 /// Returns a member through which another daemon of this host answers. Call this before this daemon listens.
@@ -235,13 +238,13 @@ pub async fn find_duplicate(dir: &crate::config::DataDir, liveness: &Liveness) -
 /// Asks the other members whether they reach a daemon of `me`. The first answer decides, and silence counts as "no",
 /// because neither a dead host nor a lost majority may hold up a start.
 async fn is_said_to_run(rpc: &RpcClient, roster: &Roster, me: HostId) -> bool {
-    let request = &HostRequest::Reach { host: me };
+    let request = &Reach { host: me };
     let others = roster.members.iter().filter(|(host, _)| **host != me);
     let mut answers: FuturesUnordered<_> =
         others.map(|(host, member)| send(rpc, *host, &member.address, request)).collect();
     let first = async {
         while let Some(answer) = answers.next().await {
-            if let Some(HostAnswer::Reached(is_reached)) = answer {
+            if let Some(is_reached) = answer {
                 return is_reached;
             }
         }
@@ -252,13 +255,7 @@ async fn is_said_to_run(rpc: &RpcClient, roster: &Roster, me: HostId) -> bool {
 
 /// Returns true if a daemon of `host` answers this one.
 pub(crate) async fn reaches(shared: &Shared, host: HostId) -> bool {
-    let (map, request) = (shared.map(), |_| HostRequest::Members);
-    shared
-        .peers
-        .ask_hosts(&map, [host].into(), DUPLICATE_TIMEOUT, request, |_, _| Some(()))
-        .await
-        .silent
-        .is_empty()
+    shared.peers.ask_host(&shared.map(), host, DUPLICATE_TIMEOUT, GetMembers {}).await.is_some()
 }
 
 /// Renews this host's certificate before it expires.

@@ -5,12 +5,13 @@
 //! removed, if a recovery superseded its group, or if it cannot write its Raft state.
 
 use crate::Shared;
-use crate::dispatch::host_requests;
+use crate::rpc::host_requests;
+use crate::rpc::peers::REPORT_TIMEOUT;
 use anyhow::Context;
 use holdfast_cluster::ClusterMap;
-use holdfast_consensus::{ControlMetrics, MAX_VOTERS, MembershipError, MembershipStatus};
+use holdfast_consensus::{ControlMetrics, MAX_VOTERS, MembershipError};
 use holdfast_director::VoterPlanner;
-use holdfast_events::{DatabaseEvent, Exclusion, MemberEvent};
+use holdfast_events::{DatabaseEvent, MemberEvent};
 use holdfast_types::HostId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,6 +24,11 @@ const RECONCILE_INTERVAL: Duration = Duration::from_millis(500);
 const WRITE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval at which a host that receives no heartbeats queries whether it is still a member.
 const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+host_requests! {
+    /// Asks whether the host's first start after `init` or `join` has yet to open its disks.
+    IsNew {} -> bool;
+}
 
 /// The membership changes needed to make the Raft group match the cluster map.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -75,9 +81,9 @@ pub async fn reconcile(shared: Arc<Shared>) -> anyhow::Result<()> {
                 let Some(entry) = map.hosts.get(host) else { continue };
                 // Skip hosts that do not reply, because adding a voter that is not running could cost the
                 // group its quorum.
-                let Some(report) = host_requests::fetch_report(&shared, *host).await else { continue };
+                let Some(is_new) = ask_if_new(&shared, *host).await else { continue };
                 // The daemon of a new host may yet exit because of its disks.
-                let added = match report.is_new {
+                let added = match is_new {
                     true if group.learners.contains(host) => continue,
                     true => shared.control.add_learner(*host, entry.address.clone()),
                     false => shared.control.add_voter(*host, entry.address.clone()),
@@ -130,7 +136,7 @@ async fn swap_voter(shared: &Arc<Shared>, planner: &mut VoterPlanner) {
         && group.is_leader
         && !group.joint
     {
-        if host_requests::fetch_report(shared, swap.to).await.is_none_or(|report| report.is_new) {
+        if ask_if_new(shared, swap.to).await != Some(false) {
             candidates.retain(|host| *host != swap.to);
             continue;
         }
@@ -193,27 +199,22 @@ pub async fn notice_removal(shared: Arc<Shared>) -> anyhow::Result<()> {
         }
     };
     tokio::select! {
-        told = standing.wait_for(|standing| exclusion(*standing).is_some()) => {
+        told = standing.wait_for(|standing| crate::exclusion(*standing).is_some()) => {
             drop(told.context("consensus has ended")?);
         }
         () = asking => {}
     }
-    if let Some(exclusion) = exclusion(*standing.borrow()) {
+    if let Some(exclusion) = crate::exclusion(*standing.borrow()) {
         tracing::error!(host = shared.host.0, "{}", exclusion.advice());
         shared.events.record(MemberEvent::Excluded { exclusion });
     }
     Ok(())
 }
 
-/// Returns the reason why the host is excluded, or `None` if it is a member.
-pub fn exclusion(standing: MembershipStatus) -> Option<Exclusion> {
-    match standing {
-        MembershipStatus::Member => None,
-        MembershipStatus::Removed => Some(Exclusion::Removed),
-        MembershipStatus::Superseded => Some(Exclusion::Superseded),
-    }
+/// Returns `None` if the host's daemon does not reply. Asks even a host that the map shows as down.
+async fn ask_if_new(shared: &Shared, host: HostId) -> Option<bool> {
+    timeout(REPORT_TIMEOUT, shared.peers.call_host(host, &IsNew {})).await.ok()?.ok()
 }
-
 #[cfg(test)]
 mod tests {
     use super::*;

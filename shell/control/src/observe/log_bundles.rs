@@ -1,9 +1,9 @@
 //! Collects this host's logs for other hosts. A child process does the work, so the daemon parses no log.
 
 use crate::Shared;
+use crate::rpc::host_requests;
 use crate::system::programs::{bundle, sibling_program, time_argument};
 use holdfast_api::diagnosis::LogBundle;
-use serde::{Deserialize, Serialize};
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::Command;
@@ -19,24 +19,25 @@ pub const RUN_TIMEOUT: Duration = Duration::from_secs(45);
 const NICE: i32 = 5;
 const OOM_SCORE: &str = "500";
 
+host_requests! {
+    GetLogs { at_ms: Option<u64>, max_kib: usize } -> Result<LogBundle, String>;
+}
+
 /// Locks that let one collection and one diagnosis run at a time, which bounds their memory.
 static COLLECTING: Mutex<()> = Mutex::const_new(());
 
-/// A request for a host's logs.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct LogRequest {
-    pub at_ms: Option<u64>,
-    pub max_kib: usize,
-}
-
 /// Collects this host's logs. An error is a message for the operator.
-pub(crate) async fn collect(shared: &Shared, request: LogRequest) -> Result<LogBundle, String> {
+pub(crate) async fn collect(
+    shared: &Shared,
+    at_ms: Option<u64>,
+    max_kib: usize,
+) -> Result<LogBundle, String> {
     let deadline = Instant::now() + RUN_TIMEOUT;
     let _turn =
         timeout_at(deadline, COLLECTING.lock()).await.map_err(|_| "it is busy with other collections")?;
     let mut command = Command::new(sibling_program(PROGRAM));
-    command.args(["collect", "--output=-", "--max-kib", &request.max_kib.min(MAX_HOST_KIB).to_string()]);
-    command.arg("--dir").arg(shared.dir.path()).args(time_argument("at", request.at_ms));
+    command.args(["collect", "--output=-", "--max-kib", &max_kib.min(MAX_HOST_KIB).to_string()]);
+    command.arg("--dir").arg(shared.dir.path()).args(time_argument("at", at_ms));
     Some(run(command, deadline).await?)
         .filter(|bytes| bytes.len() <= MAX_HOST_KIB << 10)
         .map(|bytes| bundle(&bytes))

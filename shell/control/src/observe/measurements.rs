@@ -1,7 +1,7 @@
 //! A host's part in `holdfast cluster test`: the counters of its disks, the speed of its links, and test data.
 
 use crate::Shared;
-use crate::services::Services;
+use crate::rpc::host_requests;
 use crate::tasks::worker;
 use anyhow::Context;
 use holdfast_api::ApiError;
@@ -18,6 +18,12 @@ use tokio::time::{Instant, timeout};
 const LINK_TIME: Duration = Duration::from_secs(2);
 pub const LINK_TIMEOUT: Duration = Duration::from_secs(30);
 const CHUNK_BYTES: usize = 64 << 10;
+
+host_requests! {
+    /// Requests the counters of the host's disks, and of its clients' reads from one volume.
+    GetCounters { volume: Option<VolumeId> } -> Option<Counters>;
+    MeasureLink { to: HostId } -> Result<Link, String>;
+}
 
 /// A host's counters since its daemon started.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -82,13 +88,13 @@ pub(crate) async fn receive(mut stream: HostStream) -> std::io::Result<()> {
 }
 
 /// Overwrites the start of temporary volumes, one durable block after the other.
-pub async fn write_test_data(services: &Services, volumes: &[VolumeId]) -> Result<(), ApiError> {
-    let map = services.newest_map().await;
+pub async fn write_test_data(shared: &Shared, volumes: &[VolumeId]) -> Result<(), ApiError> {
+    let map = shared.newest_map().await;
     let export = |volume: &VolumeId| {
         worker::task_export(&map, *volume).or_else(|_| worker::volume_export(&map, *volume))
     };
     worker::run(
-        services,
+        shared,
         &VolumeJob::WriteTestData(volumes.iter().map(export).collect::<Result<_, _>>()?),
         None,
     )
@@ -96,8 +102,8 @@ pub async fn write_test_data(services: &Services, volumes: &[VolumeId]) -> Resul
 }
 
 /// Returns true unless the place of the test data reads as zeros.
-pub async fn has_test_data(services: &Services, volume: VolumeId) -> Result<bool, ApiError> {
-    let export = worker::volume_export(&*services.newest_map().await, volume)?;
+pub async fn has_test_data(shared: &Shared, volume: VolumeId) -> Result<bool, ApiError> {
+    let export = worker::volume_export(&*shared.newest_map().await, volume)?;
     let job = VolumeJob::FindZeros { export, segment: 0, extents: vec![ExtentIndex(0)] };
-    Ok(worker::run::<Vec<ExtentIndex>>(services, &job, None).await?.is_empty())
+    Ok(worker::run::<Vec<ExtentIndex>>(shared, &job, None).await?.is_empty())
 }

@@ -3,10 +3,11 @@
 pub mod alarms;
 pub mod guard;
 pub mod health;
+pub mod history;
 pub(crate) mod listeners;
 pub mod log_bundles;
 pub mod measurements;
 pub mod network_check;
 pub mod recorder;
+pub mod report;
 pub mod usage;
-pub mod why;

@@ -1,20 +1,20 @@
 //! Runs this host's network probes and, on the leader, the rounds that judge them (docs/decisions/0076).
 
-use crate::dispatch::host_requests::{HostAnswer, HostRequest};
-use crate::observe::{guard, health};
+use crate::observe::guard;
+use crate::observe::health::Findings;
+use crate::observe::listeners::Listeners;
+use crate::rpc::host_requests;
 use crate::rpc::peers::REPORT_TIMEOUT;
-use crate::services::Services;
+use crate::vms::LocalVms;
 use crate::{Shared, unix_ms, unix_seconds, view};
 use holdfast_alarm::{Alarm, Code, Problem};
 use holdfast_api::network_check::{HostNetworks, NetworkCheck, NetworkState};
 use holdfast_cluster::{ClusterMap, Host, HostState, Network};
-use holdfast_health::SegmentHealth;
 use holdfast_net::{Authority, pin};
 use holdfast_netcheck::{CellState, GuestNetwork, HostReport, Judge, Key, Order, Scope, Topology};
 use holdfast_network::Vlans;
 use holdfast_probes::{HostProbes, ProbedNetwork, Situation};
 use holdfast_types::HostId;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::time::{Duration, sleep, timeout};
@@ -28,22 +28,13 @@ const TABLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time that a stopping daemon spends on its taps. The next daemon takes over the rest.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The three steps of a round, each with the round's key, and the question for the leader's results.
-#[derive(Debug, Serialize, Deserialize)]
-pub enum CheckRequest {
-    Listen(Key),
-    Send(Key, BTreeMap<u64, Order>),
-    Report(Key),
-    Table,
-}
-
-/// The reply to a [`CheckRequest`].
-#[derive(Debug, Serialize, Deserialize)]
-pub enum CheckReply {
-    Listening(BTreeSet<u64>),
-    Sent,
-    Report(HostReport),
-    Table(NetworkCheck),
+host_requests! {
+    /// The three steps of a round, each with the round's key. A host that does not probe replies `None` or false.
+    ListenForProbes { key: Key } -> Option<BTreeSet<u64>>;
+    SendProbes { key: Key, orders: BTreeMap<u64, Order> } -> bool;
+    ReportProbes { key: Key } -> Option<HostReport>;
+    /// Requests the results, which only the leader has.
+    GetNetworkTable {} -> Option<NetworkCheck>;
 }
 
 /// This host's probes, and the leader's results.
@@ -64,6 +55,23 @@ impl NetworkChecker {
         self.probes.get().map(HostProbes::storage_devices).unwrap_or_default()
     }
 
+    pub(crate) fn listen(&self, key: Key) -> Option<BTreeSet<u64>> {
+        Some(self.probes.get()?.listen(key))
+    }
+
+    pub(crate) async fn send(&self, key: Key, orders: BTreeMap<u64, Order>) -> bool {
+        let Some(probes) = self.probes.get() else { return false };
+        probes.send(key, orders).await;
+        true
+    }
+
+    pub(crate) fn report(&self, shared: &Shared, key: Key) -> Option<HostReport> {
+        let (map, broken, me) = (shared.map(), shared.peers.heartbeats().broken_paths(), shared.host);
+        let is_up = |host| map.hosts.get(&host).is_some_and(|it| it.state != HostState::Down);
+        let has_direct_path = |host| is_up(host) && !broken.contains(&(me.min(host), me.max(host)));
+        Some(self.probes.get()?.report(key, has_direct_path))
+    }
+
     pub async fn stop(&self) {
         if let Some(probes) = self.probes.get() {
             let _ = timeout(STOP_TIMEOUT, probes.stop()).await;
@@ -76,17 +84,22 @@ impl NetworkChecker {
 }
 
 /// Checks the networks until the host stops.
-pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
+pub async fn run(
+    shared: Arc<Shared>,
+    vms: Arc<LocalVms>,
+    findings: Arc<Findings>,
+    listeners: Arc<Listeners>,
+) -> anyhow::Result<()> {
     let lead = async {
         loop {
             sleep(ROUND_PAUSE).await;
-            match services.control.is_leader() {
-                true => round(&services).await,
-                false => *services.network_check.judge() = Judge::default(),
+            match shared.control.is_leader() {
+                true => round(&shared, &findings).await,
+                false => *findings.network_check.judge() = Judge::default(),
             }
         }
     };
-    tokio::join!(probe(&services), lead);
+    tokio::join!(probe(&shared, &vms, &findings, &listeners), lead);
     Ok(())
 }
 
@@ -94,35 +107,34 @@ fn probe_key(authority: &Authority) -> Key {
     Key::new(pin::sha256(authority.secret_for("network probes").as_bytes()))
 }
 
-async fn probe(services: &Services) {
-    let mut keyed_for = services.identity.pin();
-    let key = match services.with_dir(|dir| Authority::load(&dir.identity())).await {
+async fn probe(shared: &Shared, vms: &LocalVms, findings: &Findings, listeners: &Listeners) {
+    let mut keyed_for = shared.identity.pin();
+    let key = match shared.with_dir(|dir| Authority::load(&dir.identity())).await {
         Ok(authority) => probe_key(&authority),
         Err(error) => return tracing::warn!(%error, "cannot check this host's networks"),
     };
-    let new = || HostProbes::new(key, services.host, services.config.host_address(), services.vms.bridges());
-    let probes = services.network_check.probes.get_or_init(new);
+    let new = || HostProbes::new(key, shared.host, shared.config.host_address(), vms.bridges());
+    let probes = findings.network_check.probes.get_or_init(new);
     let peers = || {
-        let map = services.map();
-        let others = map.members().filter(|host| host.id != services.host);
+        let map = shared.map();
+        let others = map.members().filter(|host| host.id != shared.host);
         others.filter_map(|host| Some((host.id, host.address.parse().ok()?))).collect()
     };
     let look = async {
         loop {
-            let current = services.identity.pin();
+            let current = shared.identity.pin();
             if current != keyed_for
-                && let Ok(authority) = services.with_dir(|dir| Authority::load(&dir.identity())).await
+                && let Ok(authority) = shared.with_dir(|dir| Authority::load(&dir.identity())).await
             {
                 probes.set_ping_key(probe_key(&authority));
                 keyed_for = current;
             }
-            probes.look(situation(&services.map(), services.host), guard::raised_links(services)).await;
+            probes.look(situation(&shared.map(), shared.host), guard::raised_links(shared)).await;
             sleep(LOOK_INTERVAL).await;
         }
     };
     let ping = async {
-        let socket =
-            services.listeners.bind_with(services.config.host_address(), holdfast_probes::ping_socket).await;
+        let socket = listeners.bind_with(shared.config.host_address(), holdfast_probes::ping_socket).await;
         probes.ping(socket, unix_ms(), peers).await;
     };
     tokio::join!(ping, look);
@@ -171,65 +183,34 @@ fn alarmed(map: &ClusterMap) -> Vec<Problem> {
     active.filter(|alarm| alarm.code.is_from_network_check()).map(Alarm::last_problem).collect()
 }
 
-async fn round(services: &Arc<Services>) {
-    let (map, mut secret) = (services.map(), [0; 32]);
+async fn round(shared: &Arc<Shared>, findings: &Findings) {
+    let (peers, map, mut secret) = (&shared.peers, shared.map(), [0; 32]);
     pin::random(&mut secret);
     let (key, topology) = (Key::new(secret), topology(&map));
     let all = BTreeSet::from_iter(map.members().map(|host| host.id));
     let probing = if map.networks.is_empty() { BTreeSet::new() } else { all.clone() };
-    let read = |reply| if let CheckReply::Listening(networks) = reply { Some(networks) } else { None };
-    let listening = ask(services, probing, REPORT_TIMEOUT, |_| CheckRequest::Listen(key), read).await;
-    let orders = services.network_check.judge().plan(&topology, &listening);
-    let send = |host| CheckRequest::Send(key, orders[&host].clone());
-    let sent = ask(services, orders.keys().copied().collect(), REPORT_TIMEOUT, send, Some).await;
+    let listening =
+        peers.ask_hosts(&map, probing, REPORT_TIMEOUT, |_| ListenForProbes { key }, |it| it).await;
+    let orders = findings.network_check.judge().plan(&topology, &listening.answered);
+    let send = |host| SendProbes { key, orders: orders[&host].clone() };
+    let (senders, has_sent) = (orders.keys().copied().collect(), |has: bool| has.then_some(()));
+    let sent = peers.ask_hosts(&shared.map(), senders, REPORT_TIMEOUT, send, has_sent).await.answered;
     sleep(TRAVEL_TIME).await;
-    let read = |reply| if let CheckReply::Report(report) = reply { Some(report) } else { None };
-    let mut reports = ask(services, all, REPORT_TIMEOUT, |_| CheckRequest::Report(key), read).await;
+    let mut reports =
+        peers.ask_hosts(&shared.map(), all, REPORT_TIMEOUT, |_| ReportProbes { key }, |it| it).await.answered;
     // The frames of a late host may still be under way.
     reports
         .iter_mut()
         .filter(|(host, _)| !sent.contains_key(host))
         .for_each(|(_, report)| report.taps.clear());
-    services.network_check.judge().conclude(&topology, reports, &alarmed(&services.map()));
+    findings.network_check.judge().conclude(&topology, reports, &alarmed(&shared.map()));
 }
 
-async fn ask<T>(
-    shared: &Arc<Shared>,
-    hosts: BTreeSet<HostId>,
-    within: Duration,
-    request: impl Fn(HostId) -> CheckRequest,
-    read: impl Fn(CheckReply) -> Option<T>,
-) -> BTreeMap<HostId, T> {
-    let read = |_, answer| if let HostAnswer::Network(reply) = answer { read(reply?) } else { None };
-    let request = |host| HostRequest::Network(request(host));
-    shared.peers.ask_hosts(&shared.map(), hosts, within, request, read).await.answered
-}
-
-/// Serves another host's request. Returns `None` if this host does not probe, or is not the leader.
-pub(crate) async fn serve(services: &Services, request: CheckRequest) -> Option<CheckReply> {
-    let probes = services.network_check.probes.get();
-    match request {
-        CheckRequest::Listen(key) => Some(CheckReply::Listening(probes?.listen(key))),
-        CheckRequest::Send(key, orders) => {
-            probes?.send(key, orders).await;
-            Some(CheckReply::Sent)
-        }
-        CheckRequest::Report(key) => {
-            let (map, broken, me) =
-                (services.map(), services.peers.heartbeats().broken_paths(), services.host);
-            let is_up = |host| map.hosts.get(&host).is_some_and(|it| it.state != HostState::Down);
-            let has_direct_path = |host| is_up(host) && !broken.contains(&(me.min(host), me.max(host)));
-            Some(CheckReply::Report(probes?.report(key, has_direct_path)))
-        }
-        CheckRequest::Table => services.control.is_leader().then(|| CheckReply::Table(table(services))),
-    }
-}
-
-fn table(services: &Services) -> NetworkCheck {
-    let map = view::observed_map(services);
-    let mut faults = health::problems(services, &map, &SegmentHealth::new(&map), None, Vec::new());
+pub(crate) fn table(shared: &Shared, findings: &Findings) -> NetworkCheck {
+    let map = view::observed_map(shared);
+    let mut faults = findings.problems(shared, &map, None);
     faults.retain(|problem| problem.code.is_network_fault());
-    let judge = services.network_check.judge();
+    let judge = findings.network_check.judge();
     let result = |member, scope, is_missing| match judge.cell(member, scope) {
         CellState::Faulty(code) => code.into(),
         _ if is_missing => NetworkState::Missing.into(),
@@ -260,8 +241,5 @@ fn table(services: &Services) -> NetworkCheck {
 
 /// Asks the leader for the state of every network. Returns `None` if it does not answer.
 pub async fn fetch_table(shared: &Arc<Shared>) -> Option<NetworkCheck> {
-    let leader = shared.control.leader().into_iter().collect();
-    let read = |reply| if let CheckReply::Table(table) = reply { Some(table) } else { None };
-    let tables = ask(shared, leader, TABLE_TIMEOUT, |_| CheckRequest::Table, read).await;
-    tables.into_values().next()
+    shared.peers.ask_host(&shared.map(), shared.control.leader()?, TABLE_TIMEOUT, GetNetworkTable {}).await?
 }

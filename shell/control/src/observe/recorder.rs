@@ -2,6 +2,7 @@
 
 use crate::Shared;
 use crate::liveness::heartbeat::Heartbeats;
+use crate::rpc::host_requests;
 use holdfast_cluster::ClusterMap;
 use holdfast_recorder::{Peer, RecordData, Recorder, SampleSource, StatsRequest, Sums, records, stats};
 use holdfast_types::HostId;
@@ -10,6 +11,10 @@ use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
+
+host_requests! {
+    GetStats { asked: StatsRequest } -> Option<Vec<Sums>>;
+}
 
 /// Semaphore that allows one reader of the flight recorder at a time, because each reader loads the whole 64
 /// MiB file.

@@ -2,8 +2,8 @@
 //!
 //! All hosts sample on the full minute of their wall clock, so that their records can be added up.
 
-use crate::services::Services;
-use crate::unix_ms;
+use crate::vms::LocalVms;
+use crate::{Shared, unix_ms};
 use holdfast_engine::gateway::traffic::VolumeTraffic;
 use holdfast_qemu::Load;
 use holdfast_recorder::{Io, MINUTE_MS, RecordData, VmLoad, VmUse, VolumeUse};
@@ -28,24 +28,28 @@ struct Totals {
 }
 
 /// Sends usage records to the flight recorder every minute until the host stops.
-pub async fn record(services: Arc<Services>, recorder: SyncSender<Vec<RecordData>>) -> anyhow::Result<()> {
-    let mut before = totals(&services).await;
+pub async fn record(
+    shared: Arc<Shared>,
+    vms: Arc<LocalVms>,
+    recorder: SyncSender<Vec<RecordData>>,
+) -> anyhow::Result<()> {
+    let mut before = totals(&shared, &vms).await;
     loop {
         let minute = unix_ms() / MINUTE_MS;
         // Sleep until the next full minute. Loop because the wall clock may be adjusted during the sleep.
         while unix_ms() / MINUTE_MS == minute {
             tokio::time::sleep(Duration::from_millis(MINUTE_MS - unix_ms() % MINUTE_MS)).await;
         }
-        let now = totals(&services).await;
+        let now = totals(&shared, &vms).await;
         // The recorder may not be running; ignore the error.
         let _ = recorder.try_send(notes(minute, &before, &now));
         before = now;
     }
 }
 
-async fn totals(services: &Services) -> Totals {
-    let status = services.data.status().await;
-    let map = services.map();
+async fn totals(shared: &Shared, vms: &LocalVms) -> Totals {
+    let status = shared.data.status().await;
+    let map = shared.map();
     let load = |process: Arc<holdfast_qemu::Process>| {
         let launch = process.launch();
         let vm = map.vms.values().find(|vm| vm.uuid == launch.uuid)?;
@@ -53,7 +57,7 @@ async fn totals(services: &Services) -> Totals {
     };
     Totals {
         volumes: status.map(|status| status.traffic.into_iter().collect()).unwrap_or_default(),
-        vms: services.vms.all().map(|all| all.into_iter().filter_map(load).collect()),
+        vms: vms.all().map(|all| all.into_iter().filter_map(load).collect()),
     }
 }
 

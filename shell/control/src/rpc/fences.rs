@@ -5,8 +5,9 @@
 //! stayed open so long could fill the connection that consensus also uses. The caller therefore promptly gets
 //! the reply "not yet", and must retry.
 
-use crate::Shared;
 use crate::rpc::engine_replies::NEXT_REQUEST_ID;
+use crate::rpc::host_requests;
+use holdfast_data::DataHandle;
 use holdfast_engine::Input;
 use holdfast_types::{GatewayId, SegmentKey, SessionId};
 use std::collections::BTreeMap;
@@ -17,6 +18,11 @@ use tokio::sync::watch;
 
 /// Time to wait for a fence to commit before replying "not yet".
 const REPLY_TIMEOUT: Duration = Duration::from_millis(200);
+
+host_requests! {
+    /// Asks the owner of a segment for a fence. The reply is that of [`fence`].
+    Fence { segment: SegmentKey, gateway: GatewayId, session: SessionId } -> bool;
+}
 
 /// The segment and the session to fence.
 type Target = (SegmentKey, GatewayId, SessionId);
@@ -44,9 +50,9 @@ impl Fences {
 
 /// Starts a fence or joins the one in progress. Returns true once it is committed; otherwise the caller must
 /// retry.
-pub async fn fence(shared: &Shared, target: Target) -> bool {
+pub async fn fence(fences: &Fences, data: &DataHandle, target: Target) -> bool {
     let mut wait = {
-        let mut under_way = shared.replies.fences.lock();
+        let mut under_way = fences.lock();
         match under_way.values().find(|(of, _)| *of == target) {
             Some((_, told)) => told.subscribe(),
             None => {
@@ -54,7 +60,7 @@ pub async fn fence(shared: &Shared, target: Target) -> bool {
                 let number = NEXT_REQUEST_ID.fetch_add(1, Ordering::Relaxed);
                 under_way.insert(number, (target, told));
                 let (segment, gateway, session) = target;
-                shared.data.input(Input::FenceSession { number, segment, gateway, session });
+                data.input(Input::FenceSession { number, segment, gateway, session });
                 wait
             }
         }

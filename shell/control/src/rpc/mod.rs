@@ -1,5 +1,36 @@
 //! Sends requests to other hosts and to the data thread, and waits for their replies.
 
-pub(crate) mod engine_replies;
+pub mod engine_replies;
 pub mod fences;
 pub mod peers;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+/// A request from one host to another, outside consensus. Both directions use JSON, because the hosts may run
+/// different versions during an upgrade.
+pub trait HostRequest: Serialize + DeserializeOwned {
+    const NAME: &'static str;
+    type Reply: Serialize + DeserializeOwned;
+
+    fn encode(&self) -> Bytes {
+        format!("{} {}", Self::NAME, serde_json::to_string(self).unwrap_or_default()).into()
+    }
+}
+
+/// Declares a struct for each request, and the type of its reply. Other hosts know a request by the struct's name.
+/// Each request also needs a line in `dispatch/host_requests.rs`.
+macro_rules! host_requests {
+    ($($(#[$doc:meta])* $name:ident { $($field:ident: $kind:ty),* } -> $reply:ty;)*) => {$(
+        $(#[$doc])*
+        #[derive(serde::Serialize, serde::Deserialize)]
+        pub struct $name { $(pub $field: $kind),* }
+
+        impl $crate::rpc::HostRequest for $name {
+            const NAME: &'static str = stringify!($name);
+            type Reply = $reply;
+        }
+    )*};
+}
+pub(crate) use host_requests;

@@ -3,7 +3,7 @@
 //! A host that does not answer has not said "no". The result therefore always lists the silent hosts, and the
 //! caller decides what their silence means.
 
-use crate::dispatch::host_requests::{HostAnswer, HostReport, HostRequest};
+use super::HostRequest;
 use crate::liveness::heartbeat::Heartbeats;
 use crate::liveness::rpc::{RpcClient, RpcKind};
 use bytes::Bytes;
@@ -71,8 +71,8 @@ impl PeerClient {
     }
 
     /// Sends a request to a host, which may be this one.
-    pub async fn call_host(&self, host: HostId, request: &HostRequest) -> Result<HostAnswer, ApiError> {
-        let body: Bytes = serde_json::to_vec(request).unwrap_or_default().into();
+    pub async fn call_host<R: HostRequest>(&self, host: HostId, request: &R) -> Result<R::Reply, ApiError> {
+        let body = request.encode();
         let name = || self.maps.borrow().host_name(host);
         let answer = if host == self.host {
             let (reply, answer) = oneshot::channel();
@@ -85,38 +85,45 @@ impl PeerClient {
             let answer = self.rpc.request(host, &address, RpcKind::Host, body).await;
             answer.map_err(|e| ApiError::new(ErrorKind::Unreachable, format!("{} {}", name(), e.fault)))?
         };
+        if answer.is_empty() {
+            let what = format!("{} did not accept the request", name());
+            return Err(ApiError::new(ErrorKind::Internal, what)
+                .hint("check that both hosts are members, and run the same version"));
+        }
         serde_json::from_slice(&answer)
             .map_err(|e| ApiError::new(ErrorKind::Internal, format!("invalid response from {}: {e}", name())))
     }
 
-    /// Sends each of `hosts` its `request`, and extracts the result from each answer with `read`. Does not wait
-    /// for hosts that `map` shows as down.
-    pub async fn ask_hosts<T>(
+    /// Returns `None` if the host does not reply in time. Does not wait for a host that `map` shows as down.
+    pub async fn ask_host<R: HostRequest>(
+        &self,
+        map: &ClusterMap,
+        host: HostId,
+        within: Duration,
+        request: R,
+    ) -> Option<R::Reply> {
+        // A host that has just joined is not marked as up yet, but its daemon may be running.
+        let may_answer = |n: &holdfast_cluster::Host| n.state.is_responsive() || n.incarnation.0 == 0;
+        if host != self.host && !map.hosts.get(&host).is_some_and(may_answer) {
+            return None;
+        }
+        timeout(within, self.call_host(host, &request)).await.ok()?.ok()
+    }
+
+    /// Asks all `hosts` at once. `read` gets each reply as it arrives, and returns `None` to count its host as silent.
+    pub async fn ask_hosts<R: HostRequest, T>(
         &self,
         map: &ClusterMap,
         hosts: BTreeSet<HostId>,
         within: Duration,
-        request: impl Fn(HostId) -> HostRequest,
-        read: impl Fn(HostId, HostAnswer) -> Option<T>,
+        request: impl Fn(HostId) -> R,
+        read: impl Fn(R::Reply) -> Option<T>,
     ) -> Answers<T> {
         let (request, read) = (&request, &read);
-        let ask = |host: HostId| async move {
-            // A host that has just joined is not marked as up yet, but its daemon may be running.
-            let may_answer = |n: &holdfast_cluster::Host| n.state.is_responsive() || n.incarnation.0 == 0;
-            if host != self.host && !map.hosts.get(&host).is_some_and(may_answer) {
-                return None;
-            }
-            let answer = timeout(within, self.call_host(host, &request(host))).await.ok()?.ok()?;
-            Some((host, read(host, answer)?))
-        };
+        let ask =
+            |host| async move { Some((host, read(self.ask_host(map, host, within, request(host)).await?)?)) };
         let answered: BTreeMap<_, _> =
             join_all(hosts.iter().copied().map(ask)).await.into_iter().flatten().collect();
         Answers { silent: hosts.into_iter().filter(|host| !answered.contains_key(host)).collect(), answered }
-    }
-
-    /// Asks hosts for their sessions, VM processes and other current work.
-    pub async fn ask_for_reports(&self, map: &ClusterMap, hosts: BTreeSet<HostId>) -> Answers<HostReport> {
-        let read = |_, answer| if let HostAnswer::Report(report) = answer { Some(report) } else { None };
-        self.ask_hosts(map, hosts, REPORT_TIMEOUT, |_| HostRequest::Report, read).await
     }
 }

@@ -5,7 +5,6 @@
 use super::queries::blocks;
 use crate::Shared;
 use crate::rejection::{rejected, unexpected_result};
-use crate::services::Services;
 use crate::tasks::space;
 use crate::tasks::worker::{self, deleted, volume_export};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -23,29 +22,25 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const CONCURRENT_SEGMENTS: usize = 4;
 
 /// Flattens the volume. Stops if it is deleted, because copies into the bin would only take space.
-pub(crate) async fn execute(
-    services: &Arc<Services>,
-    volume: VolumeId,
-    task: TaskId,
-) -> Result<(), ApiError> {
-    let mut maps = services.control.map();
+pub(crate) async fn execute(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result<(), ApiError> {
+    let mut maps = shared.control.map();
     tokio::select! {
         biased;
         _ = maps.wait_for(|map| map.volumes_of(Subject::Volume(volume)).is_empty()) => {
             Err(ApiError::new(ErrorKind::NotFound, "the volume was deleted meanwhile"))
         }
-        done = flatten(services, volume, task) => done,
+        done = flatten(shared, volume, task) => done,
     }
 }
 
-async fn flatten(services: &Arc<Services>, volume: VolumeId, task: TaskId) -> Result<(), ApiError> {
-    let map = services.wait_for_newest_map().await;
-    services.data.input(Input::Map(map.clone()));
+async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result<(), ApiError> {
+    let map = shared.wait_for_newest_map().await;
+    shared.data.input(Input::Map(map.clone()));
     let segments = map.segments_to_flatten(volume).map_err(rejected)?;
     let salvages = map.lineages.get(&volume).ok_or_else(deleted)?.salvages;
     let measure = |segment| async move {
-        let plan = plan(services, segment).await?;
-        let own = blocks(services, segment, SnapshotQuery::Own).await?;
+        let plan = plan(shared, segment).await?;
+        let own = blocks(shared, segment, SnapshotQuery::Own).await?;
         Ok::<_, ApiError>((plan.bytes_to_copy(), (segment, plan.new_extents(&own))))
     };
     let measured = stream::iter(segments.clone()).map(measure).buffered(CONCURRENT_SEGMENTS);
@@ -55,35 +50,35 @@ async fn flatten(services: &Arc<Services>, volume: VolumeId, task: TaskId) -> Re
     new_extents
         .iter()
         .for_each(|(segment, extents)| need.add(*segment, (extents.len() * EXTENT_BYTES) as u64));
-    if services.map().check_space(&need).is_err() {
+    if shared.map().check_space(&need).is_err() {
         // The origin may hold written zeros, which are not copied. Only reading tells.
         need = SpaceNeed::default();
         for (segment, extents) in new_extents.into_iter().filter(|(_, extents)| !extents.is_empty()) {
             let (export, count) = (volume_export(&map, volume)?, extents.len());
             let job = VolumeJob::FindZeros { export, segment: segment.index, extents };
-            let zeros: Vec<ExtentIndex> = worker::run(services, &job, None).await?;
+            let zeros: Vec<ExtentIndex> = worker::run(shared, &job, None).await?;
             need.add(segment, ((count - zeros.len()) * EXTENT_BYTES) as u64);
             zeroed.insert(segment, zeros);
         }
     }
-    space::claim(services, task, need).await?;
+    space::claim(shared, task, need).await?;
     let (done, total_bytes, zeroed) = (&AtomicU64::new(0), to_copy.iter().sum(), &zeroed);
     // Plan each segment again, because the plans of a large volume would take much memory.
     let copy = |segment| async move {
-        for range in plan(services, segment).await?.ranges {
+        for range in plan(shared, segment).await?.ranges {
             // Even a rewrite of zeros reserves its extent for some seconds, and the claim does not cover these.
             if zeroed.get(&segment).is_none_or(|zeros| zeros.binary_search(&range.start.extent()).is_err()) {
-                rewrite(services, segment, range).await?;
+                rewrite(shared, segment, range).await?;
             }
             let bytes = range.bytes() as u64;
             let done_bytes = (done.fetch_add(bytes, Ordering::Relaxed) + bytes).min(total_bytes);
-            services.vms.set_progress(task, Progress { done_bytes, total_bytes });
+            shared.tasks.set_progress(task, Progress { done_bytes, total_bytes });
         }
         Ok::<_, ApiError>(())
     };
     stream::iter(segments).map(copy).buffer_unordered(CONCURRENT_SEGMENTS).try_collect::<()>().await?;
     let command = Command::Snapshot(SnapshotCommand::Flattened { volume, salvages });
-    let recorded = services.propose_until_done(command).await;
+    let recorded = shared.propose_until_done(command).await;
     recorded.map(drop).map_err(|error| ApiError::new(ErrorKind::Refused, error.to_string()))
 }
 

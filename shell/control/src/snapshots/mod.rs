@@ -5,10 +5,10 @@ pub mod queries;
 pub mod rollback;
 pub mod shortage;
 
-use crate::dispatch::host_requests::{HostAnswer, HostRequest};
 use crate::procedures::drive;
 use crate::rejection::{api_error, unexpected_result};
-use crate::services::Services;
+use crate::rpc::host_requests;
+use crate::vms::LocalVms;
 use crate::vms::guest_agent::SnapshotFreeze;
 use crate::{Shared, unix_seconds};
 use futures::future::BoxFuture;
@@ -23,6 +23,11 @@ use holdfast_procedures::snapshot::{
 use holdfast_types::{SnapshotId, SnapshotKind, VolumeId};
 use std::sync::Arc;
 use tokio::sync::Mutex;
+
+host_requests! {
+    /// Takes a snapshot, and freezes the guest for it if the guest runs on the host.
+    Snapshot { new: NewSnapshot } -> Result<Vec<SnapshotId>, ApiError>;
+}
 
 /// Returns a name from the current time that none of the subject's snapshots has, such as `auto-20261226-020000`.
 pub fn timed_name(map: &ClusterMap, subject: Subject, prefix: &str) -> String {
@@ -51,23 +56,23 @@ pub async fn take_new(shared: &Arc<Shared>, new: NewSnapshot) -> Result<Vec<Snap
     let map = shared.map();
     shared.check_membership()?;
     let host = responsible_host(&map, new.subject);
-    let answer = shared.peers.call_host(host.unwrap_or(shared.host), &HostRequest::Snapshot(new)).await?;
-    let HostAnswer::Snapshot(taken) = answer else { return Err(unexpected_result()) };
+    let taken = shared.peers.call_host(host.unwrap_or(shared.host), &Snapshot { new }).await?;
     shared.newest_map().await;
     taken
 }
 
 /// Takes a snapshot from this host. It continues even if the caller goes away, because clients may wait for it.
 pub(super) fn take_here(
-    services: Arc<Services>,
+    shared: Arc<Shared>,
+    vms: Arc<LocalVms>,
     new: NewSnapshot,
 ) -> BoxFuture<'static, Result<Vec<SnapshotId>, ApiError>> {
     let work = async move {
         let (subject, freeze) = (new.subject, Mutex::new(None));
         let procedure = TakeSnapshot::new(boot_time(), NewSnapshot { now: unix_seconds(), ..new });
-        let taken = drive(&services, procedure, |action| Box::pin(act(&services, &freeze, action))).await;
+        let taken = drive(&shared, procedure, |action| Box::pin(act(&shared, &vms, &freeze, action))).await;
         taken.map_err(|error| match error {
-            SnapshotError::Stalled => unavailable(&services.map(), subject),
+            SnapshotError::Stalled => unavailable(&shared.map(), subject),
             SnapshotError::Proposal(error) => api_error(error),
             SnapshotError::UnexpectedResult => unexpected_result(),
         })
@@ -75,12 +80,17 @@ pub(super) fn take_here(
     Box::pin(async { tokio::spawn(work).await.map_err(|_| unexpected_result())? })
 }
 
-async fn act(services: &Services, freeze: &Mutex<Option<SnapshotFreeze>>, action: SnapshotAction) -> Answer {
+async fn act(
+    shared: &Shared,
+    vms: &LocalVms,
+    freeze: &Mutex<Option<SnapshotFreeze>>,
+    action: SnapshotAction,
+) -> Answer {
     match action {
         SnapshotAction::Freeze(process) => {
-            *freeze.lock().await = Some(SnapshotFreeze::begin(services, Some(process)).await)
+            *freeze.lock().await = Some(SnapshotFreeze::begin(vms, Some(process)).await)
         }
-        SnapshotAction::UpdateEngine => services.data.input(Input::Map(services.map())),
+        SnapshotAction::UpdateEngine => shared.data.input(Input::Map(shared.map())),
         SnapshotAction::Thaw => {
             return Answer::Is(freeze.lock().await.take().is_some_and(SnapshotFreeze::end));
         }

@@ -4,7 +4,6 @@ use super::{queries, take, timed_name};
 use crate::Shared;
 use crate::procedures::drive;
 use crate::rejection::{api_error, rejected, unexpected_result};
-use crate::services::Services;
 use crate::tasks::worker::{self, deleted, snapshot_export, task_export};
 use holdfast_api::ApiError;
 use holdfast_cluster::{ClusterMap, Command, CommandError, SnapshotCommand, SpaceNeed, Subject, TaskId};
@@ -76,15 +75,11 @@ fn part_of(parts: &[SnapshotId], other: SnapshotId) -> Result<SnapshotId, ApiErr
 }
 
 /// Drives the task of a rollback.
-pub(crate) async fn execute(
-    services: &Arc<Services>,
-    subject: Subject,
-    task: TaskId,
-) -> Result<(), ApiError> {
+pub(crate) async fn execute(shared: &Arc<Shared>, subject: Subject, task: TaskId) -> Result<(), ApiError> {
     let failure = &OnceLock::new();
     let fail = move |error: ApiError| Answer::Failed(failure.get_or_init(|| error).to_string());
-    let ended = drive(services, RollBack::new(task), |action| {
-        Box::pin(async move { act(services, subject, task, action).await.unwrap_or_else(fail) })
+    let ended = drive(shared, RollBack::new(task), |action| {
+        Box::pin(async move { act(shared, subject, task, action).await.unwrap_or_else(fail) })
     });
     ended.await.map_err(|error| match error {
         RollbackError::Action => failure.get().cloned().unwrap_or_else(unexpected_result),
@@ -94,23 +89,23 @@ pub(crate) async fn execute(
 }
 
 async fn act(
-    services: &Arc<Services>,
+    shared: &Arc<Shared>,
     subject: Subject,
     task: TaskId,
     action: RollbackAction,
 ) -> Result<Answer, ApiError> {
-    let map = services.map();
+    let map = shared.map();
     match action {
         RollbackAction::KeepCurrentState => {
             let name = timed_name(&map, subject, "before-rollback-");
-            take(services, subject, name, SnapshotKind::Rollback).await.map(Answer::Snapshots)
+            take(shared, subject, name, SnapshotKind::Rollback).await.map(Answer::Snapshots)
         }
         RollbackAction::ListChanges { wanted, current } => {
-            queries::changed(services, &map, wanted, current).await.map(Answer::Ranges)
+            queries::changed(shared, &map, wanted, current).await.map(Answer::Ranges)
         }
         RollbackAction::Measure(volumes) => {
             let job = VolumeJob::MeasureRollback(exports(&map, task, &volumes)?);
-            let measured: Vec<BTreeMap<u32, u64>> = worker::run(services, &job, Some(task)).await?;
+            let measured: Vec<BTreeMap<u32, u64>> = worker::run(shared, &job, Some(task)).await?;
             let mut need = SpaceNeed::default();
             for (volume, segments) in volumes.iter().map(|it| it.wanted.volume).zip(measured) {
                 segments.into_iter().for_each(|(index, bytes)| need.add(SegmentId { volume, index }, bytes));
@@ -119,7 +114,7 @@ async fn act(
         }
         RollbackAction::Overwrite(volumes) => {
             let job = VolumeJob::Rollback(exports(&map, task, &volumes)?);
-            worker::run(services, &job, Some(task)).await.map(|()| Answer::Done)
+            worker::run(shared, &job, Some(task)).await.map(|()| Answer::Done)
         }
     }
 }

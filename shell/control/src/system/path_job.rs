@@ -6,14 +6,15 @@
 //! A job reads one question and writes one answer, each as a line of JSON. It exits when its input closes.
 
 use crate::system::host_paths::{self, Place, descriptor_path};
-use crate::vms::allocation::{self, Run};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_consensus::blocking;
+use holdfast_types::EXTENT_BYTES;
 use holdfast_vm::ForeignFile;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fs::File;
-use std::io::{self, Read, Seek, Write};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
 use std::os::unix::fs::FileTypeExt;
 use std::process::Stdio;
 use std::time::Duration;
@@ -67,7 +68,7 @@ impl HeldFile {
         Ok(Self { opened, _job: job })
     }
 
-    /// Runs [`allocation::without_zeros`] in a job. It may read the whole file, so it has no time limit.
+    /// Runs [`without_zeros`] in a job. It may read the whole file, so it has no time limit.
     pub(crate) async fn without_zeros(&self, runs: Vec<Run>) -> Result<Vec<Run>, ApiError> {
         Ok(ask("the image", Question::WithoutZeros { path: self.opened.path.clone(), runs }).await?.0)
     }
@@ -96,7 +97,7 @@ async fn ask<T: DeserializeOwned + Send + 'static>(
     question: Question,
 ) -> Result<(T, Child), ApiError> {
     let converse = async {
-        let mut command = crate::tasks::worker::own_command("path-job");
+        let mut command = super::programs::own_command("path-job");
         let mut job =
             crate::system::unit::spawn_job("path", command.stdin(Stdio::piped()).stdout(Stdio::piped()))
                 .await?;
@@ -134,9 +135,9 @@ pub fn run() -> io::Result<()> {
             _ = holdfast_disk::peek(path.as_ref(), &[0]);
             answer_and_wait(Ok(()))
         }
-        Question::WithoutZeros { path, runs } => answer_and_wait(
-            allocation::without_zeros(&path, runs).map_err(|error| unreadable("the image", error)),
-        ),
+        Question::WithoutZeros { path, runs } => {
+            answer_and_wait(without_zeros(&path, runs).map_err(|error| unreadable("the image", error)))
+        }
     }
 }
 
@@ -150,4 +151,48 @@ fn json_line(value: &impl Serialize) -> io::Result<Vec<u8>> {
     let mut line = serde_json::to_vec(value)?;
     line.push(b'\n');
     Ok(line)
+}
+
+/// An entry in the output of `qemu-img map`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Run {
+    start: u64,
+    length: u64,
+    pub(crate) zero: bool,
+    /// The position in the file, if the data is stored there as it is. Images of several files are refused earlier.
+    offset: Option<u64>,
+}
+
+impl Run {
+    pub(crate) fn range(&self) -> Range<u64> {
+        self.start..self.start + self.length
+    }
+}
+
+/// Returns the parts of the runs that may hold anything but zeros. Compressed runs are not read, and count in full.
+/// Only a job may call this.
+fn without_zeros(path: &str, runs: Vec<Run>) -> io::Result<Vec<Run>> {
+    let (mut file, zeros) = (File::open(path)?, vec![0; EXTENT_BYTES]);
+    let (mut found, mut data) = (Vec::new(), Vec::with_capacity(EXTENT_BYTES));
+    for run in runs {
+        let Some(offset) = run.offset else {
+            found.push(run);
+            continue;
+        };
+        file.seek(SeekFrom::Start(offset))?;
+        let Range { mut start, end } = run.range();
+        while start < end {
+            let length = (start + 1).next_multiple_of(EXTENT_BYTES as u64).min(end) - start;
+            data.clear();
+            (&mut file).take(length).read_to_end(&mut data)?;
+            found.extend((data != zeros[..data.len()]).then_some(Run {
+                start,
+                length,
+                zero: false,
+                offset: None,
+            }));
+            start += length;
+        }
+    }
+    Ok(found)
 }

@@ -1,4 +1,4 @@
-//! Hands the hosts' logs to `holdfast-diagnose`, for the daemon and for the command line.
+//! Finds the other programs of Holdfast, and hands the hosts' logs to `holdfast-diagnose`.
 //!
 //! The logs stay in memory, because a full disk may be the incident.
 
@@ -78,4 +78,29 @@ pub(crate) fn bundle(bytes: &[u8]) -> LogBundle {
 pub fn time_argument(option: &str, at_ms: Option<u64>) -> Option<String> {
     let at = time::OffsetDateTime::from_unix_timestamp((at_ms? / 1000) as i64).ok()?;
     Some(format!("--{option}={}T{:02}:{:02}:{:02}Z", at.date(), at.hour(), at.minute(), at.second()))
+}
+
+/// The daemon's own program. This path still works after an upgrade has replaced the file.
+const OWN_PROGRAM: &str = "/proc/self/exe";
+pub(crate) const BACKUP_PROGRAM: &str = "holdfast-backup-worker";
+
+/// The program that executes the jobs on backup targets.
+pub struct BackupProgram {
+    /// The file that lay beside the daemon when it started. An upgrade replaces that file before it restarts the
+    /// daemon, and the new program may not understand the old daemon's jobs.
+    pub(crate) at_start: Option<File>,
+}
+
+impl BackupProgram {
+    pub fn open() -> Self {
+        let path = Some(sibling_program(BACKUP_PROGRAM)).filter(|path| path.is_absolute());
+        Self { at_start: path.and_then(|path| File::open(path).ok()) }
+    }
+}
+
+/// Returns a subcommand of the daemon's own program.
+pub(crate) fn own_command(name: &str) -> tokio::process::Command {
+    let mut command = tokio::process::Command::new(OWN_PROGRAM);
+    command.arg0("holdfast").arg(name);
+    command
 }

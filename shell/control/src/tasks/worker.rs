@@ -1,17 +1,16 @@
 //! Runs a worker process (see shell/worker), and names the exports that it uses.
 
-use crate::services::Services;
-use crate::system::programs::sibling_program;
+use crate::Shared;
+use crate::system::programs::{BACKUP_PROGRAM, own_command, sibling_program};
 use crate::system::unit;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::{Error, ErrorKind as BackupError};
-use holdfast_cluster::{ClusterMap, TaskId};
+use holdfast_cluster::{BackupCommand, ClusterMap, RestoreCommand, RestorePoint, TaskId};
 use holdfast_engine::Input;
 use holdfast_types::{SnapshotId, VolumeId};
 use holdfast_worker::{Operation, Report, RepositoryJob, VolumeJob};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::process::ExitStatusExt;
@@ -21,64 +20,40 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-/// The daemon's own program. This path still works after an upgrade has replaced the file.
-const OWN_PROGRAM: &str = "/proc/self/exe";
-const BACKUP_PROGRAM: &str = "holdfast-backup-worker";
 /// Time without progress after which a worker is killed. Its target may be a share that never answers again.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The same for pruning, which reports no progress.
 const PRUNE_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
 
-/// The program that executes a [`RepositoryJob`].
-pub(crate) struct BackupProgram {
-    /// The file that lay beside the daemon when it started. An upgrade replaces that file before it restarts the
-    /// daemon, and the new program may not understand the old daemon's jobs.
-    at_start: Option<File>,
-}
-
-impl BackupProgram {
-    pub(crate) fn open() -> Self {
-        let path = Some(sibling_program(BACKUP_PROGRAM)).filter(|path| path.is_absolute());
-        Self { at_start: path.and_then(|path| File::open(path).ok()) }
-    }
-}
-
 /// Starts the backup worker, which reads its job from `input`.
-pub(crate) async fn start_backup_worker(services: &Services, input: impl Into<Stdio>) -> io::Result<Child> {
-    let program = match &services.backup_program.at_start {
+pub(crate) async fn start_backup_worker(shared: &Shared, input: impl Into<Stdio>) -> io::Result<Child> {
+    let program = match &shared.backup_program.at_start {
         Some(file) => format!("/proc/self/fd/{}", file.as_raw_fd()).into(),
         None => sibling_program(BACKUP_PROGRAM),
     };
-    start(services, Command::new(program).arg0(BACKUP_PROGRAM).stdin(input)).await.map_err(|error| {
+    start(shared, Command::new(program).arg0(BACKUP_PROGRAM).stdin(input)).await.map_err(|error| {
         io::Error::other(format!("cannot start {BACKUP_PROGRAM}: {error}; install it beside `holdfast`"))
     })
 }
 
-/// Returns a subcommand of the daemon's own program.
-pub(crate) fn own_command(name: &str) -> Command {
-    let mut command = Command::new(OWN_PROGRAM);
-    command.arg0("holdfast").arg(name);
-    command
-}
-
-async fn start(services: &Services, command: &mut Command) -> io::Result<Child> {
-    unit::spawn_job("worker", command.current_dir(services.dir.vms()).stdout(Stdio::piped())).await
+async fn start(shared: &Shared, command: &mut Command) -> io::Result<Child> {
+    unit::spawn_job("worker", command.current_dir(shared.dir.vms()).stdout(Stdio::piped())).await
 }
 
 /// Runs a job and returns its result. Its progress becomes that of `task`. Dropping the future kills the process.
 pub(crate) async fn run<T: DeserializeOwned>(
-    services: &Services,
+    shared: &Shared,
     job: &VolumeJob,
     task: Option<TaskId>,
 ) -> Result<T, ApiError> {
-    let child = start(services, own_command("worker").stdin(Stdio::piped())).await;
-    let result = converse(services, child.map_err(failed)?, job, STALL_TIMEOUT, task).await;
+    let child = start(shared, own_command("worker").stdin(Stdio::piped())).await;
+    let result = converse(shared, child.map_err(failed)?, job, STALL_TIMEOUT, task).await;
     result.map_err(failed)?.map_err(api_error)
 }
 
 /// Works like [`run`] for a job on a repository, but keeps the job's own error apart from a failure of the process.
 pub(crate) async fn outcome<T: DeserializeOwned>(
-    services: &Services,
+    shared: &Shared,
     job: &RepositoryJob,
     task: Option<TaskId>,
 ) -> Result<Result<T, Error>, ApiError> {
@@ -86,8 +61,8 @@ pub(crate) async fn outcome<T: DeserializeOwned>(
         RepositoryJob::Run(_, Operation::Prune { .. }, _) => PRUNE_TIMEOUT,
         _ => STALL_TIMEOUT,
     };
-    let child = start_backup_worker(services, Stdio::piped()).await.map_err(failed)?;
-    converse(services, child, job, limit, task).await.map_err(|error| {
+    let child = start_backup_worker(shared, Stdio::piped()).await.map_err(failed)?;
+    converse(shared, child, job, limit, task).await.map_err(|error| {
         let next = match error.kind() {
             io::ErrorKind::OutOfMemory => {
                 format!("if `journalctl -k` confirms that, raise MemoryMax of {}", unit::JOBS)
@@ -120,12 +95,12 @@ pub(crate) fn api_error(Error { kind, message }: Error) -> ApiError {
 
 /// Writes a job to a worker's input.
 pub(crate) async fn send_job(
-    services: &Services,
+    shared: &Shared,
     input: &mut (impl AsyncWriteExt + Unpin),
     job: &impl Serialize,
 ) -> io::Result<()> {
     // The engine must know the exports before the worker asks for them.
-    services.data.input(Input::Map(services.map()));
+    shared.data.input(Input::Map(shared.map()));
     // A worker that has exited reads nothing. The end of its reports says more than this error.
     let _ = input.write_all(format!("{}\n", serde_json::to_string(job)?).as_bytes()).await;
     Ok(())
@@ -133,22 +108,22 @@ pub(crate) async fn send_job(
 
 /// Gives a worker its job, and follows its reports. `limit` is the longest time between two of them.
 async fn converse<T: DeserializeOwned>(
-    services: &Services,
+    shared: &Shared,
     mut child: Child,
     job: &impl Serialize,
     limit: Duration,
     task: Option<TaskId>,
 ) -> io::Result<Result<T, Error>> {
     let (mut input, output) = child.stdin.take().zip(child.stdout.take()).ok_or(io::ErrorKind::BrokenPipe)?;
-    send_job(services, &mut input, job).await?;
+    send_job(shared, &mut input, job).await?;
     let mut lines = BufReader::new(output).lines();
     let stalled = |_| io::Error::other(format!("it made no progress for {} minutes", limit.as_secs() / 60));
     while let Some(line) = timeout(limit, lines.next_line()).await.map_err(stalled)?? {
         match serde_json::from_str(&line)? {
             Report::Progress(progress) => {
-                task.into_iter().for_each(|task| services.vms.set_progress(task, progress))
+                task.into_iter().for_each(|task| shared.tasks.set_progress(task, progress))
             }
-            Report::Restored(point) => crate::backups::restore::advance(services, task, point).await,
+            Report::Restored(point) => advance_restore(shared, task, point).await,
             Report::Done(Ok(result)) => return Ok(Ok(serde_json::from_value(result)?)),
             Report::Done(Err(error)) => return Ok(Err(error)),
         }
@@ -180,4 +155,12 @@ pub(crate) fn task_export(map: &ClusterMap, volume: VolumeId) -> Result<String, 
 
 pub fn deleted() -> ApiError {
     ApiError::new(ErrorKind::NotFound, "the volume or the snapshot was deleted meanwhile")
+}
+
+/// Records the progress that a worker has reported.
+async fn advance_restore(shared: &Shared, task: Option<TaskId>, point: RestorePoint) {
+    let Some(task) = task else { return };
+    let command = BackupCommand::Restoring(RestoreCommand::Advance { task, host: shared.host, point });
+    // After a failure, an interruption only repeats more work.
+    let _ = shared.control.propose(holdfast_cluster::Command::Backup(command)).await;
 }

@@ -4,7 +4,6 @@ pub mod schedules;
 
 use crate::Shared;
 use crate::config::Ports;
-use crate::services::Services;
 use holdfast_alarm::Problem;
 use holdfast_api::cluster::{Cluster, SegmentCounts, Status};
 use holdfast_api::endpoint::Role;
@@ -101,7 +100,7 @@ pub fn host(
 
 fn guard(map: &ClusterMap, host: HostId, summary: &holdfast_alarm::GuardSummary) -> api_hosts::Guard {
     let witnessed = holdfast_health::witness_findings(map, host);
-    let witnesses = crate::observe::guard::witness::running_witnesses(map, host);
+    let witnesses = running_witnesses(map, host);
     let findings =
         witnessed.iter().copied().chain(&summary.findings).cloned().map(|finding| api_hosts::HostFinding {
             id: finding.id,
@@ -209,14 +208,6 @@ pub fn pools(map: &ClusterMap) -> Vec<api_pools::Pool> {
         }
     };
     map.pools.keys().map(pool).collect()
-}
-
-/// Sets the time when each pool will be full, from this host's history of free space.
-pub fn add_forecasts(services: &Services, map: &ClusterMap, pools: &mut [api_pools::Pool]) {
-    let history = services.alarms.space_history();
-    for pool in pools {
-        pool.full_ms = history.pool_full_at(crate::unix_seconds(), map, &pool.name).map(|at| at.as_millis());
-    }
 }
 
 fn copy_state(map: &ClusterMap, info: &SegmentInfo, copy: &ReplicaRef) -> CopyState {
@@ -450,6 +441,19 @@ pub fn console_url(installed: Option<&ConsoleCertificate>, api: SocketAddr) -> S
         Some(certificate) => format!("https://{}:{}", certificate.name, api.port()),
         None => format!("https://{api}"),
     }
+}
+
+pub(crate) fn hosts_with_liveness(map: &ClusterMap) -> Vec<(HostId, bool)> {
+    map.hosts.values().map(|host| (host.id, host.state.is_responsive())).collect()
+}
+
+/// Returns the hosts that witness a host and are up.
+pub(crate) fn running_witnesses(map: &ClusterMap, host: HostId) -> Vec<HostId> {
+    let hosts = hosts_with_liveness(map);
+    holdfast_guard_core::witnesses_of(host, &hosts)
+        .into_iter()
+        .filter(|host_id| hosts.contains(&(*host_id, true)))
+        .collect()
 }
 
 #[cfg(test)]

@@ -5,14 +5,12 @@ use super::qemu_img::{self, Medium, PROGRAM, RAW};
 use super::sources::RequestSources;
 use crate::Shared;
 use crate::rejection::rejected;
+use crate::system::path_job::Run;
 use crate::tasks::space;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, CommandError, SpaceNeed, TaskId};
-use holdfast_types::{EXTENT_BYTES, VolumeId};
-use serde::{Deserialize, Serialize};
-use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
-use std::ops::Range;
+use holdfast_types::VolumeId;
+use std::io::{Read, Seek};
 
 /// A file or an NBD export that is copied to a new volume.
 pub(super) struct Import<'a> {
@@ -28,22 +26,6 @@ impl<'a> Import<'a> {
 
     pub(super) fn of_volume(source: &'a Medium, volume: VolumeId) -> Self {
         Self { source, file: None, volume }
-    }
-}
-
-/// An entry in the output of `qemu-img map`.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Run {
-    start: u64,
-    length: u64,
-    zero: bool,
-    /// The position in the file, if the data is stored there as it is. Images of several files are refused earlier.
-    offset: Option<u64>,
-}
-
-impl Run {
-    fn range(&self) -> Range<u64> {
-        self.start..self.start + self.length
     }
 }
 
@@ -106,32 +88,4 @@ async fn allocated_runs(shared: &Shared, import: &Import<'_>) -> Result<Vec<Run>
         Ok(runs.into_iter().filter(|run| !run.zero).collect())
     };
     tokio::task::spawn_blocking(parse).await.map_err(|e| e.to_string())?
-}
-
-/// Returns the parts of the runs that may hold anything but zeros. Compressed runs are not read, and count in full.
-/// Only a job may call this.
-pub(crate) fn without_zeros(path: &str, runs: Vec<Run>) -> io::Result<Vec<Run>> {
-    let (mut file, zeros) = (File::open(path)?, vec![0; EXTENT_BYTES]);
-    let (mut found, mut data) = (Vec::new(), Vec::with_capacity(EXTENT_BYTES));
-    for run in runs {
-        let Some(offset) = run.offset else {
-            found.push(run);
-            continue;
-        };
-        file.seek(SeekFrom::Start(offset))?;
-        let Range { mut start, end } = run.range();
-        while start < end {
-            let length = (start + 1).next_multiple_of(EXTENT_BYTES as u64).min(end) - start;
-            data.clear();
-            (&mut file).take(length).read_to_end(&mut data)?;
-            found.extend((data != zeros[..data.len()]).then_some(Run {
-                start,
-                length,
-                zero: false,
-                offset: None,
-            }));
-            start += length;
-        }
-    }
-    Ok(found)
 }

@@ -3,7 +3,8 @@
 //! The file systems are always thawed again: after the requested time, after a daemon restart, and before a
 //! migration.
 
-use crate::services::Services;
+use crate::rpc::host_requests;
+use crate::vms::LocalVms;
 use holdfast_qemu::Process;
 use holdfast_types::{Duration as Pace, ProcessId};
 use std::sync::Arc;
@@ -22,9 +23,15 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
 const THAW_RETRY_DELAY: Duration = Duration::from_secs(1);
 const MAX_THAW_ATTEMPTS: usize = 60;
 
+host_requests! {
+    /// Freezes a guest's file systems. The reply is their number, as for `Thaw`.
+    Freeze { process: ProcessId, seconds: u64 } -> Result<u64, String>;
+    Thaw { process: ProcessId } -> Result<u64, String>;
+}
+
 /// Freezes a local guest's file systems for at most `time`. Returns the number of frozen file systems.
-pub(crate) async fn freeze(services: &Services, process: ProcessId, time: Pace) -> Result<u64, String> {
-    let process = services.vms.process(process).ok_or("the VM has no process yet")?;
+pub(crate) async fn freeze(vms: &LocalVms, process: ProcessId, time: Pace) -> Result<u64, String> {
+    let process = vms.process(process).ok_or("the VM has no process yet")?;
     let frozen = process.freeze().await.map_err(|e| e.to_string())?;
     let time = Duration::from_nanos(time.0).min(MAX_FREEZE);
     let number = process.launch().process;
@@ -33,7 +40,7 @@ pub(crate) async fn freeze(services: &Services, process: ProcessId, time: Pace) 
         thaw_with_retries(process).await;
     });
     // Cancel the timer of any earlier freeze, so that it cannot end this freeze early.
-    let mut timers = services.vms.thaws.lock().unwrap_or_else(|e| e.into_inner());
+    let mut timers = vms.thaws.lock().unwrap_or_else(|e| e.into_inner());
     timers.retain(|_, timer| !timer.is_finished());
     if let Some(earlier) = timers.insert(number, timer.abort_handle()) {
         earlier.abort();
@@ -42,11 +49,10 @@ pub(crate) async fn freeze(services: &Services, process: ProcessId, time: Pace) 
 }
 
 /// Thaws a local guest's file systems. Returns the number of thawed file systems.
-pub(crate) async fn thaw(services: &Services, process: ProcessId) -> Result<u64, String> {
-    let process = services.vms.process(process).ok_or("the VM has no process yet")?;
+pub(crate) async fn thaw(vms: &LocalVms, process: ProcessId) -> Result<u64, String> {
+    let process = vms.process(process).ok_or("the VM has no process yet")?;
     let thawed = process.thaw().await.map_err(|e| e.to_string())?;
-    let timer =
-        services.vms.thaws.lock().unwrap_or_else(|e| e.into_inner()).remove(&process.launch().process);
+    let timer = vms.thaws.lock().unwrap_or_else(|e| e.into_inner()).remove(&process.launch().process);
     timer.inspect(AbortHandle::abort);
     Ok(thawed)
 }
@@ -59,18 +65,11 @@ pub(crate) struct SnapshotFreeze {
 
 impl SnapshotFreeze {
     /// Tries to freeze a guest. Does nothing if it runs elsewhere, has no agent, or was frozen by `vm freeze`.
-    pub async fn begin(services: &Services, process: Option<ProcessId>) -> Self {
+    pub async fn begin(vms: &LocalVms, process: Option<ProcessId>) -> Self {
         let is_frozen = |id: &ProcessId| {
-            services
-                .vms
-                .thaws
-                .lock()
-                .unwrap_or_else(|e| e.into_inner())
-                .get(&id.0)
-                .is_some_and(|t| !t.is_finished())
+            vms.thaws.lock().unwrap_or_else(|e| e.into_inner()).get(&id.0).is_some_and(|t| !t.is_finished())
         };
-        let Some(process) = process.filter(|id| !is_frozen(id)).and_then(|id| services.vms.process(id))
-        else {
+        let Some(process) = process.filter(|id| !is_frozen(id)).and_then(|id| vms.process(id)) else {
             return Self { hold: None };
         };
         let ((hold, released), (tell, frozen)) = (oneshot::channel(), oneshot::channel());

@@ -11,7 +11,6 @@ use super::image_file::ImageFile;
 use super::qemu_img::{self, Medium, RAW};
 use super::sources::{Offers, Source};
 use crate::Shared;
-use crate::services::Services;
 use crate::system::curl::without_secrets;
 use crate::system::path_job::HeldFile;
 use crate::tasks::space;
@@ -120,8 +119,13 @@ pub(super) async fn remove_temporary_files(shared: &Shared) {
 
 /// Writes the initial content to the volumes of the image or VM that `task` creates. Stops as soon as the
 /// task is cancelled, one of the volumes is deleted, or the space runs out.
-pub(crate) async fn fill(services: &Services, map: &ClusterMap, task: TaskId) -> Result<(), String> {
-    let all = volumes_to_fill(map, task, &services.offers)?;
+pub(crate) async fn fill(
+    shared: &Shared,
+    offers: &Offers,
+    map: &ClusterMap,
+    task: TaskId,
+) -> Result<(), String> {
+    let all = volumes_to_fill(map, task, offers)?;
     // The size of a download's content is known only afterwards.
     let local = all.iter().filter_map(|(volume, content)| match content {
         Content::Foreign { source: Source::File(file), .. } => Some(Import::of_file(file, volume.id)),
@@ -130,13 +134,13 @@ pub(crate) async fn fill(services: &Services, map: &ClusterMap, task: TaskId) ->
     });
     let local: Vec<Import> = local.collect();
     let copy = async {
-        allocation::claim(services, task, &local).await?;
+        allocation::claim(shared, task, &local).await?;
         for (volume, content) in &all {
             match content {
-                Content::Seed(seed) => write_seed(services, task, seed, volume).await?,
-                Content::Volume(medium) => convert(services, task, medium, RAW, volume).await?,
+                Content::Seed(seed) => write_seed(shared, task, seed, volume).await?,
+                Content::Volume(medium) => convert(shared, task, medium, RAW, volume).await?,
                 Content::Foreign { source, checksum } => {
-                    import(services, task, source, checksum.as_deref(), volume).await?;
+                    import(shared, task, source, checksum.as_deref(), volume).await?;
                 }
             }
         }
@@ -144,22 +148,22 @@ pub(crate) async fn fill(services: &Services, map: &ClusterMap, task: TaskId) ->
     };
     // Watch for the deletion of any of the volumes. This also detects cancellation, because cancelling a task
     // deletes its volumes.
-    let mut maps = services.control.map();
+    let mut maps = shared.control.map();
     let deleted = maps.wait_for(|map| all.iter().any(|(volume, _)| !map.volumes.contains_key(&volume.id)));
     // If a volume is deleted first, `select!` drops `copy`, which kills its child processes.
     let done = tokio::select! {
         done = copy => done,
         _ = deleted => Err("cancelled".to_owned()),
-        error = space::exhausted(services, task) => Err(error.to_string()),
+        error = space::exhausted(shared, task) => Err(error.to_string()),
     };
     // Ignore the error, because the temporary file may never have been created.
-    let _ = tokio::fs::remove_file(temporary_file(services, task)).await;
+    let _ = tokio::fs::remove_file(temporary_file(shared, task)).await;
     done
 }
 
 /// Verifies `source` and copies it to `volume`. A remote source is first downloaded to a temporary file.
 async fn import(
-    services: &Services,
+    shared: &Shared,
     task: TaskId,
     source: &Source,
     checksum: Option<&str>,
@@ -168,37 +172,37 @@ async fn import(
     let (url, may_be_local) = match source {
         Source::File(image) => {
             fetch::verify(&image.file().opened.path, checksum).await?;
-            return convert(services, task, image.medium(), image.format(), volume).await;
+            return convert(shared, task, image.medium(), image.format(), volume).await;
         }
         Source::Url { url, may_be_local } => (url, *may_be_local),
     };
-    let path = temporary_file(services, task);
-    fetch::fetch(url, may_be_local, &path, |progress| services.vms.set_progress(task, progress)).await?;
+    let path = temporary_file(shared, task);
+    fetch::fetch(url, may_be_local, &path, |progress| shared.tasks.set_progress(task, progress)).await?;
     let file = HeldFile::open(&path.to_string_lossy(), None).await.map_err(|e| e.to_string())?;
     fetch::verify(&file.opened.path, checksum).await?;
     // Only the first bytes were probed so far. Validate the complete file.
-    let image = ImageFile::probe(services, &without_secrets(url), file, None, false).await;
+    let image = ImageFile::probe(shared, &without_secrets(url), file, None, false).await;
     let image = image.map_err(|e| e.to_string())?;
-    allocation::claim(services, task, &[Import::of_file(&image, volume.id)]).await?;
-    convert(services, task, image.medium(), image.format(), volume).await
+    allocation::claim(shared, task, &[Import::of_file(&image, volume.id)]).await?;
+    convert(shared, task, image.medium(), image.format(), volume).await
 }
 
 /// Writes the cloud-init seed disk.
-async fn write_seed(services: &Services, task: TaskId, seed: &str, volume: &Target) -> Result<(), String> {
+async fn write_seed(shared: &Shared, task: TaskId, seed: &str, volume: &Target) -> Result<(), String> {
     let seed: Seed = serde_json::from_str(seed).map_err(|e| e.to_string())?;
     let image = seed.image().map_err(|e| e.to_string())?;
-    let path = temporary_file(services, task);
+    let path = temporary_file(shared, task);
     let name = path.to_string_lossy();
     tokio::fs::write(&path, image).await.map_err(|e| format!("{name}: {e}"))?;
     // `qemu-img` has another working directory.
     let whole = std::path::absolute(&path).map_err(|e| format!("{name}: {e}"))?;
     let medium = Medium::file(&name, &whole.to_string_lossy(), false, false);
-    convert(services, task, &medium, RAW, volume).await
+    convert(shared, task, &medium, RAW, volume).await
 }
 
 /// Copies a file or an NBD export to a new volume.
 async fn convert(
-    services: &Services,
+    shared: &Shared,
     task: TaskId,
     source: &Medium,
     format: &str,
@@ -206,7 +210,7 @@ async fn convert(
 ) -> Result<(), String> {
     let tell = |per_cent: f64| {
         let done_bytes = (volume.size as f64 * per_cent / 100.0) as u64;
-        services.vms.set_progress(task, Progress { done_bytes, total_bytes: volume.size });
+        shared.tasks.set_progress(task, Progress { done_bytes, total_bytes: volume.size });
     };
-    qemu_img::convert(services, source, format, &volume.medium, tell).await
+    qemu_img::convert(shared, source, format, &volume.medium, tell).await
 }

@@ -2,7 +2,7 @@
 //! host of the cluster (decision 0081).
 
 use super::Driver;
-use crate::services::Services;
+use crate::Shared;
 use holdfast_vm::{AddressFilter, Cidr};
 use std::io;
 use std::sync::Arc;
@@ -16,25 +16,25 @@ const MAX_REPORTED_ADDRESSES: usize = 64;
 
 /// Sets the first filter, and returns the addresses that this host reports. Both are updated until the receiver is
 /// dropped.
-pub(super) async fn start(services: Arc<Services>, driver: Arc<Driver>) -> watch::Receiver<Vec<String>> {
+pub(super) async fn start(shared: Arc<Shared>, driver: Arc<Driver>) -> watch::Receiver<Vec<String>> {
     if !driver.processes.host().guards_loopback {
         tracing::info!(
             "systemd cannot filter addresses here, so guests on the network `user` have no outside access"
         );
     }
     let (reported, receiver) = watch::channel(Vec::new());
-    refresh(&services, &driver, &reported).await;
+    refresh(&shared, &driver, &reported).await;
     tokio::spawn(async move {
         driver.processes.update_filters().await;
         while tokio::time::timeout(INTERVAL, reported.closed()).await.is_err() {
-            refresh(&services, &driver, &reported).await;
+            refresh(&shared, &driver, &reported).await;
             driver.processes.update_filters().await;
         }
     });
     receiver
 }
 
-async fn refresh(services: &Services, driver: &Driver, reported: &watch::Sender<Vec<String>>) {
+async fn refresh(shared: &Shared, driver: &Driver, reported: &watch::Sender<Vec<String>>) {
     let (mut hosts, resolv_conf) = match survey().await {
         Ok(found) => found,
         Err(error) => {
@@ -42,9 +42,9 @@ async fn refresh(services: &Services, driver: &Driver, reported: &watch::Sender<
         }
     };
     // The limit must not cut off the storage and management addresses.
-    hosts.sort_by_key(|own| (![services.config.address, services.config.api].contains(&own.address()), *own));
+    hosts.sort_by_key(|own| (![shared.config.address, shared.config.api].contains(&own.address()), *own));
     reported.send_replace(hosts.iter().take(MAX_REPORTED_ADDRESSES).map(ToString::to_string).collect());
-    let map = services.map();
+    let map = shared.map();
     // A host that has just joined has not reported its addresses yet.
     hosts.extend(map.hosts.values().filter_map(|host_id| Cidr::parse(&host_id.address)));
     let others =

@@ -3,7 +3,7 @@
 //! This has a thread of its own. A stall of the control thread must not freeze guests while their host counts as up.
 
 use crate::Shared;
-use crate::services::Services;
+use crate::vms::LocalVms;
 use crate::watchdog::{Guest, Watchdog};
 use holdfast_agent::{Leases, RENEW_INTERVAL, lease_length};
 use holdfast_data::boot_time;
@@ -39,13 +39,14 @@ impl LeaseThread {
 
 /// Starts the thread. The future fails if it ends.
 pub fn start(
-    services: Arc<Services>,
+    shared: Arc<Shared>,
+    vms: Arc<LocalVms>,
 ) -> std::io::Result<(LeaseThread, impl Future<Output = anyhow::Result<()>>)> {
     let (sender, stops) = mpsc::channel(1);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     std::thread::Builder::new()
         .name("leases".into())
-        .spawn(move || runtime.block_on(renew(services, stops)))?;
+        .spawn(move || runtime.block_on(renew(shared, vms, stops)))?;
     Ok((LeaseThread(sender.clone()), async move {
         sender.closed().await;
         anyhow::bail!("the thread that renews the leases of the guests has ended")
@@ -58,31 +59,30 @@ pub(super) fn contact(shared: &Shared) -> Contact {
     Contact { voter_sets: shared.control.voter_sets(), heard }
 }
 
-async fn renew(services: Arc<Services>, mut stops: mpsc::Receiver<Stop>) {
-    let (mut leases, mut watchdog) =
-        (Leases::new(services.host), Watchdog::new(services.dir.vms(), services.host));
-    let (mut grants, mut stopping, mut maps) = (JoinSet::new(), None, services.control.map());
+async fn renew(shared: Arc<Shared>, vms: Arc<LocalVms>, mut stops: mpsc::Receiver<Stop>) {
+    let (mut leases, mut watchdog) = (Leases::new(shared.host), Watchdog::new(shared.dir.vms(), shared.host));
+    let (mut grants, mut stopping, mut maps) = (JoinSet::new(), None, shared.control.map());
     let (mut confirmations, mut freezes) =
         (JoinSet::new(), Freezes { earlier: watchdog.frozen_guests().await, ..Freezes::default() });
     loop {
-        let (before, map) = (Vec::from_iter(leases.processes()), services.map());
-        if leases.renew(boot_time(), &map, &contact(&services)) && grants.is_empty() {
+        let (before, map) = (Vec::from_iter(leases.processes()), shared.map());
+        if leases.renew(boot_time(), &map, &contact(&shared)) && grants.is_empty() {
             let (control, lease) =
-                (services.control.clone(), Duration::from_nanos(lease_length(map.takeover_time()).0));
+                (shared.control.clone(), Duration::from_nanos(lease_length(map.takeover_time()).0));
             grants.spawn(async move { (boot_time(), control.linearizable_map_within(lease).await) });
         }
-        let as_unit = services.vms.driver.get().is_some_and(|driver| driver.processes.host().systemd);
-        let is_told = watchdog.tell(&guests(&services, &leases), as_unit).await;
-        services.vms.renewals.send_replace(is_told);
-        freezes.update(&services, &leases, &before);
+        let as_unit = vms.driver.get().is_some_and(|driver| driver.processes.host().systemd);
+        let is_told = watchdog.tell(&guests(&vms, &leases), as_unit).await;
+        vms.renewals.send_replace(is_told);
+        freezes.update(&shared, &vms, &leases, &before);
         // The watchdog may be left out until the running processes are adopted. A failed proposal is repeated.
         confirmations.try_join_next();
         if is_told
-            && services.vms.driver.get().is_some()
+            && vms.driver.get().is_some()
             && confirmations.is_empty()
             && let Some(command) = leases.confirmation(&map)
         {
-            let control = services.control.clone();
+            let control = shared.control.clone();
             confirmations.spawn(async move {
                 _ = control.propose(command).await;
                 control.linearizable_map().await;
@@ -108,10 +108,9 @@ async fn renew(services: Arc<Services>, mut stops: mpsc::Receiver<Stop>) {
 }
 
 /// Lists the running processes, and the others that have a lease. A frozen process must be thawed before it can be adopted.
-fn guests(services: &Services, leases: &Leases) -> Vec<Guest> {
+fn guests(vms: &LocalVms, leases: &Leases) -> Vec<Guest> {
     let mut pids = BTreeMap::from_iter(leases.processes().map(|process| (process, None)));
-    let running =
-        services.vms.all().into_iter().flatten().filter(|it| it.state().borrow().exit_reason().is_none());
+    let running = vms.all().into_iter().flatten().filter(|it| it.state().borrow().exit_reason().is_none());
     pids.extend(running.map(|it| (ProcessId(it.launch().process), it.pid())));
     pids.into_iter()
         .map(|(process, pid)| Guest { process, pid, lease_ends: leases.end(process).map(|end| end.0) })
@@ -129,10 +128,10 @@ struct Freezes {
 
 impl Freezes {
     /// Publishes the frozen guests, and logs the new ones. `before` has the processes that had a lease a moment ago.
-    fn update(&mut self, services: &Services, leases: &Leases, before: &[ProcessId]) {
-        let (known, mut frozen) = (services.vms.frozen.borrow().clone(), BTreeSet::new());
+    fn update(&mut self, shared: &Shared, vms: &LocalVms, leases: &Leases, before: &[ProcessId]) {
+        let (known, mut frozen) = (vms.frozen.borrow().clone(), BTreeSet::new());
         let without_lease = std::mem::take(&mut self.without_lease);
-        for process in services.vms.all().into_iter().flatten().filter(|it| it.state().borrow().is_alive()) {
+        for process in vms.all().into_iter().flatten().filter(|it| it.state().borrow().is_alive()) {
             let id = ProcessId(process.launch().process);
             let was_frozen = self.earlier.remove(&id);
             if leases.end(id).is_none() {
@@ -147,9 +146,9 @@ impl Freezes {
                 );
             }
             if was_frozen || frozen.contains(&id) && !known.contains(&id) {
-                services.events.record(VmEvent::Frozen.of(&process.launch().name));
+                shared.events.record(VmEvent::Frozen.of(&process.launch().name));
             }
         }
-        services.vms.frozen.send_replace(frozen);
+        vms.frozen.send_replace(frozen);
     }
 }

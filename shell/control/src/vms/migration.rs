@@ -5,7 +5,7 @@
 
 use super::remote;
 use crate::procedures::drive;
-use crate::services::Services;
+use crate::vms::LocalVms;
 use crate::{RETRY_DELAY, Shared};
 use holdfast_agent::OutgoingMigration;
 use holdfast_api::tasks::Progress;
@@ -30,25 +30,35 @@ use tokio::time::{sleep, timeout};
 const TARGET_START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Migrates a VM away from this host. On failure, the VM continues to run here.
-pub(crate) async fn send(services: &Arc<Services>, migration: &OutgoingMigration) -> Result<(), String> {
-    let process = services.vms.process(migration.source).ok_or("the VM has no process on this host yet")?;
+pub(crate) async fn send(
+    shared: &Arc<Shared>,
+    vms: &LocalVms,
+    migration: &OutgoingMigration,
+) -> Result<(), String> {
+    let process = vms.process(migration.source).ok_or("the VM has no process on this host yet")?;
     let events = Mutex::new(process.events());
-    let source =
-        Source { services, migration, process, events, stream: Mutex::default(), carrier: Mutex::default() };
+    let source = Source {
+        shared,
+        vms,
+        migration,
+        process,
+        events,
+        stream: Mutex::default(),
+        carrier: Mutex::default(),
+    };
     let sent =
-        drive(services, SendVm::new(boot_time(), migration.clone()), |action| Box::pin(source.act(action)))
+        drive(shared, SendVm::new(boot_time(), migration.clone()), |action| Box::pin(source.act(action)))
             .await;
     let Migrated { total, paused } = sent.map_err(|error| error.to_string())?;
     let (took, downtime) = (Duration::from_nanos(total.0), Duration::from_nanos(paused.0));
-    services
-        .events
-        .record(VmEvent::Migrated { to: migration.target.host, took, downtime }.of(&migration.name));
+    shared.events.record(VmEvent::Migrated { to: migration.target.host, took, downtime }.of(&migration.name));
     Ok(())
 }
 
 /// The process that a guest leaves, and its connection to the target.
 struct Source<'a> {
-    services: &'a Services,
+    shared: &'a Shared,
+    vms: &'a LocalVms,
     migration: &'a OutgoingMigration,
     process: Arc<Process>,
     events: Mutex<broadcast::Receiver<Event>>,
@@ -65,7 +75,7 @@ impl Source<'_> {
             MigrationAction::Thaw => process.thaw().await.map(drop).into(),
             MigrationAction::Connect => {
                 let mut stream = self.stream.lock().await;
-                connect_to_target(self.services, self.migration.target)
+                connect_to_target(self.shared, self.migration.target)
                     .await
                     .map(|new| *stream = Some(new))
                     .into()
@@ -81,9 +91,7 @@ impl Source<'_> {
                 Answer::Done
             }
             MigrationAction::SwitchOver => process.switch_over().await.into(),
-            MigrationAction::IsHeldPaused => {
-                Answer::Is(self.services.vms.holds_paused(self.migration.source))
-            }
+            MigrationAction::IsHeldPaused => Answer::Is(self.vms.holds_paused(self.migration.source)),
             MigrationAction::Cancel => process.cancel_migration().await.into(),
         }
     }
@@ -98,8 +106,8 @@ impl Source<'_> {
     async fn query_progress(&self) -> Answer {
         let transfer = self.process.migration_progress().await;
         if let Ok(MemoryTransfer::Copying { done, total, .. }) = transfer {
-            self.services
-                .vms
+            self.shared
+                .tasks
                 .set_progress(self.migration.target.task, Progress { done_bytes: done, total_bytes: total });
         }
         transfer.map_or_else(|error| Answer::Failed(error.to_string()), Answer::Transfer)
@@ -117,10 +125,9 @@ async fn connect_to_target(shared: &Shared, target: Migration) -> Result<HostStr
 }
 
 /// Receives the memory of a guest that migrates to this host.
-pub(crate) async fn receive(services: Arc<Services>, mut stream: HostStream) {
+pub(crate) async fn receive(vms: &LocalVms, mut stream: HostStream) {
     let Ok(number) = stream.read_u64().await else { return };
-    let Ok(process) =
-        timeout(TARGET_START_TIMEOUT, wait_for_incoming_process(&services, ProcessId(number))).await
+    let Ok(process) = timeout(TARGET_START_TIMEOUT, wait_for_incoming_process(vms, ProcessId(number))).await
     else {
         return;
     };
@@ -132,9 +139,9 @@ pub(crate) async fn receive(services: Arc<Services>, mut stream: HostStream) {
 
 /// Waits until the migration's target process is ready to receive the guest. The VM agent starts that process
 /// once it appears in this host's cluster map.
-async fn wait_for_incoming_process(services: &Services, process: ProcessId) -> Arc<Process> {
+async fn wait_for_incoming_process(vms: &LocalVms, process: ProcessId) -> Arc<Process> {
     loop {
-        let process = services.vms.process(process);
+        let process = vms.process(process);
         let waits = |p: &Arc<Process>| *p.state().borrow() == Lifecycle::Paused(PauseReason::Incoming);
         if let Some(process) = process.filter(waits) {
             return process;

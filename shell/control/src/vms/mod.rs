@@ -24,15 +24,14 @@ mod steps;
 pub mod uploads;
 pub mod view;
 
-use crate::services::Services;
-use crate::{RETRY_DELAY, unix_seconds};
+use crate::rpc::host_requests;
+use crate::{RETRY_DELAY, Shared, unix_seconds};
 use holdfast_agent::{Agent, HostFeatures, LocalProcess, PLAN_INTERVAL};
-use holdfast_api::tasks::Progress;
 use holdfast_bridges::{BridgeStatus, Bridges, Drops};
-use holdfast_cluster::{ClusterMap, Command, HostCapabilities as Facts, HostCommand, HostCpu, TaskId};
+use holdfast_cluster::{ClusterMap, Command, HostCapabilities as Facts, HostCommand, HostCpu};
 use holdfast_consensus::blocking;
 use holdfast_health::GuestState;
-use holdfast_qemu::{CpuSupport, GuestInterface, Hypervisor, Process, Processes, UEFI_CODE};
+use holdfast_qemu::{CpuSupport, DiskSockets, GuestInterface, Hypervisor, Process, Processes, UEFI_CODE};
 use holdfast_types::{ProcessId, Time};
 use holdfast_vm::{Launch, LaunchInterface, Lifecycle, Medium, PauseReason};
 use serde::{Deserialize, Serialize};
@@ -53,13 +52,16 @@ const HOST_INTERVAL: Duration = Duration::from_secs(15);
 /// Delay between attempts to open an unusable VM directory.
 const DIRECTORY_RETRY_DELAY: Duration = Duration::from_secs(10);
 
+host_requests! {
+    /// Resets a VM, like a hardware reset button.
+    ResetVm { process: ProcessId } -> Result<(), String>;
+}
+
 /// The agent's state for the VMs on this host.
 #[derive(Default)]
 pub struct LocalVms {
     /// Unset until the daemon has scanned the host for running VMs at startup.
     driver: OnceLock<Arc<Driver>>,
-    /// Progress of this host's running tasks, by task ID.
-    pub(crate) progress: Mutex<BTreeMap<u64, Option<Progress>>>,
     /// Signal that wakes the VM agent after local changes that do not appear in the cluster map.
     changed: Notify,
     /// Timers that thaw frozen guest file systems, by process ID.
@@ -88,22 +90,22 @@ impl Driver {
     }
 
     /// Plans the next steps, and executes each in a task of its own.
-    fn plan(self: &Arc<Self>, services: &Arc<Services>) {
-        let contact = leases::contact(services);
+    fn plan(self: &Arc<Self>, shared: &Arc<Shared>, vms: &Arc<LocalVms>) {
+        let contact = leases::contact(shared);
         let observe = |process: &Arc<Process>| LocalProcess {
             launch: process.launch(),
             life: process.state().borrow().clone(),
             is_unresponsive: process.is_unresponsive(),
         };
         // Lock the agent first. The map and the processes then show the effects of all finished steps.
-        let (mut agent, map) = (self.agent(), services.map());
+        let (mut agent, map) = (self.agent(), shared.map());
         let processes: Vec<LocalProcess> = self.processes.all().iter().map(observe).collect();
         for step in agent.plan(self.now(), &map, &processes, &contact) {
-            let (driver, services, map) = (self.clone(), services.clone(), map.clone());
+            let (driver, shared, vms, map) = (self.clone(), shared.clone(), vms.clone(), map.clone());
             tokio::spawn(async move {
-                let outcome = steps::execute(&services, &driver, &map, &step).await;
+                let outcome = steps::execute(&shared, &vms, &driver, &map, &step).await;
                 driver.agent().finish(driver.now(), &step, outcome);
-                services.vms.changed.notify_one();
+                vms.changed.notify_one();
             });
         }
     }
@@ -112,12 +114,6 @@ impl Driver {
 impl LocalVms {
     pub(crate) fn bridges(&self) -> Arc<Bridges> {
         self.bridges.clone()
-    }
-
-    /// Returns the progress of the tasks that have reported any.
-    pub(crate) fn task_progress(&self) -> Vec<(u64, Progress)> {
-        let tasks = self.progress.lock().unwrap_or_else(|e| e.into_inner());
-        tasks.iter().filter_map(|(task, progress)| Some((*task, (*progress)?))).collect()
     }
 
     pub fn process(&self, process: ProcessId) -> Option<Arc<Process>> {
@@ -161,19 +157,6 @@ impl LocalVms {
         }
         process.stop().await;
         Ok(())
-    }
-
-    /// Marks a task as running. Returns false if it is already running.
-    pub(crate) fn begin_task(&self, task: TaskId) -> bool {
-        let mut under_way = self.progress.lock().unwrap_or_else(|e| e.into_inner());
-        let is_new = !under_way.contains_key(&task.0);
-        under_way.entry(task.0).or_default();
-        is_new
-    }
-
-    /// Updates the progress of one of this host's tasks.
-    pub(super) fn set_progress(&self, task: TaskId, progress: Progress) {
-        self.progress.lock().unwrap_or_else(|e| e.into_inner()).insert(task.0, Some(progress));
     }
 
     fn drops(&self, launch: &Launch) -> Vec<([u8; 6], Drops)> {
@@ -277,13 +260,19 @@ impl ProcessState {
     }
 }
 
-/// Reconciles this host's VM processes with the cluster map until the host stops.
-pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
+/// Reconciles this host's VM processes with the cluster map until the host stops. Calls `start_tasks` in each round,
+/// because tasks must wait until the processes are adopted and old temporary files are gone.
+pub async fn run(
+    shared: Arc<Shared>,
+    vms: Arc<LocalVms>,
+    sockets: Arc<DiskSockets>,
+    start_tasks: impl Fn(&Arc<ClusterMap>),
+) -> anyhow::Result<()> {
     let (host, (resets, follows_clean_stop)) =
-        tokio::join!(blocking(Hypervisor::detect), services.with_dir(boots::record_start));
-    services.vms.follows_clean_stop.send_replace(follows_clean_stop);
+        tokio::join!(blocking(Hypervisor::detect), shared.with_dir(boots::record_start));
+    vms.follows_clean_stop.send_replace(follows_clean_stop);
     let processes = loop {
-        match find_processes(&services, &host).await {
+        match find_processes(&shared, &vms, &sockets, &host).await {
             Ok(processes) => break processes,
             // Retry instead of stopping the daemon, because the host can serve storage without running VMs.
             Err(error) => {
@@ -292,37 +281,42 @@ pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
             }
         }
     };
-    let agent = Mutex::new(Agent::new(services.host, features(&host)));
-    let driver =
-        services.vms.driver.get_or_init(|| Arc::new(Driver { agent, processes, began: Instant::now() }));
-    images::remove_temporary_files(&services).await;
+    let agent = Mutex::new(Agent::new(shared.host, features(&host)));
+    let driver = vms.driver.get_or_init(|| Arc::new(Driver { agent, processes, began: Instant::now() }));
+    images::remove_temporary_files(&shared).await;
     // Wait for the latest map before starting any VM. A stale map may assign this host a VM that already runs
     // elsewhere.
-    services.wait_for_newest_map().await;
-    let addresses = isolation::start(services.clone(), driver.clone()).await;
+    shared.wait_for_newest_map().await;
+    let addresses = isolation::start(shared.clone(), driver.clone()).await;
     tokio::spawn(watch_host(driver.clone()));
-    let mut maps = services.control.map();
+    let mut maps = shared.control.map();
     loop {
         let map = maps.borrow_and_update().clone();
-        let known = map.capabilities(services.host);
-        let facts =
-            host_capabilities(&services, &driver.processes.host(), &resets, addresses.borrow().clone(), &map);
+        let known = map.capabilities(shared.host);
+        let facts = host_capabilities(
+            &shared,
+            &vms,
+            &driver.processes.host(),
+            &resets,
+            addresses.borrow().clone(),
+            &map,
+        );
         // A new host gets no VMs before its vote, because the leases of a cluster of two rest on both votes.
         if known
-            .map_or_else(|| !crate::membership::raft_group::awaits_vote(&services), |known| **known != facts)
+            .map_or_else(|| !crate::membership::raft_group::awaits_vote(&shared), |known| **known != facts)
         {
             let command =
-                Command::Host(HostCommand::SetCapabilities { host: services.host, facts: facts.into() });
-            if let Err(error) = services.control.propose(command).await {
+                Command::Host(HostCommand::SetCapabilities { host: shared.host, facts: facts.into() });
+            if let Err(error) = shared.control.propose(command).await {
                 tracing::debug!(%error, "cannot report this host's VM resources to the control plane yet");
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         }
-        driver.plan(&services);
-        crate::dispatch::tasks::start_assigned(&services, &map);
+        driver.plan(&shared, &vms);
+        start_tasks(&map);
         tokio::select! {
             changed = maps.changed() => changed?,
-            () = services.vms.changed.notified() => {}
+            () = vms.changed.notified() => {}
             () = tokio::time::sleep(Duration::from_nanos(PLAN_INTERVAL.0)) => {}
         }
     }
@@ -349,15 +343,15 @@ async fn watch_host(driver: Arc<Driver>) {
 }
 
 /// Opens the VM directory and adopts the processes that an earlier daemon started.
-async fn find_processes(services: &Arc<Services>, host: &Hypervisor) -> std::io::Result<Processes> {
-    let processes = Processes::open(
-        services.dir.vms(),
-        host.clone(),
-        services.disk_sockets.clone(),
-        services.vms.bridges.clone(),
-    )?;
+async fn find_processes(
+    shared: &Arc<Shared>,
+    vms: &Arc<LocalVms>,
+    sockets: &Arc<DiskSockets>,
+    host: &Hypervisor,
+) -> std::io::Result<Processes> {
+    let processes = Processes::open(shared.dir.vms(), host.clone(), sockets.clone(), vms.bridges.clone())?;
     for process in processes.adopt().await? {
-        watch_process(services, &process);
+        watch_process(vms, &process);
         tokio::spawn(guest_agent::thaw_with_retries(process));
     }
     Ok(processes)
@@ -366,14 +360,15 @@ async fn find_processes(services: &Arc<Services>, host: &Hypervisor) -> std::io:
 /// Returns this host's capabilities for running VMs. Before the first bridge scan, the bridges are taken from
 /// the map.
 fn host_capabilities(
-    services: &Services,
+    shared: &Shared,
+    vms: &LocalVms,
     host: &Hypervisor,
     resets: &[u64],
     addresses: Vec<String>,
     map: &ClusterMap,
 ) -> Facts {
-    let BridgeStatus { networks, missing, .. } = services.vms.bridges.status().unwrap_or_else(|| {
-        let known = map.capabilities(services.host).map(|known| Facts::clone(known)).unwrap_or_default();
+    let BridgeStatus { networks, missing, .. } = vms.bridges.status().unwrap_or_else(|| {
+        let known = map.capabilities(shared.host).map(|known| Facts::clone(known)).unwrap_or_default();
         BridgeStatus { networks: known.networks, missing: known.network_errors, switch_fault: None }
     });
     let CpuSupport { vendor, models, flags } = host.cpu.clone();
@@ -389,7 +384,7 @@ fn host_capabilities(
         resets: boots::recent(resets, unix_seconds().0),
         lacks: host.unavailable_reason().unwrap_or_default(),
         cpu: HostCpu { name: host.processor.clone(), vendor, models, flags },
-        expects_kvm: !services.is_demo(),
+        expects_kvm: !shared.is_demo(),
         networks,
         network_errors: missing,
         uefi: host.uefi,
@@ -398,12 +393,12 @@ fn host_capabilities(
 }
 
 /// Wakes the agent whenever the process changes its state.
-fn watch_process(services: &Arc<Services>, process: &Arc<Process>) {
-    let (services, mut state) = (Arc::downgrade(services), process.state());
+fn watch_process(vms: &Arc<LocalVms>, process: &Arc<Process>) {
+    let (vms, mut state) = (Arc::downgrade(vms), process.state());
     tokio::spawn(async move {
         while state.changed().await.is_ok() {
-            let Some(services) = services.upgrade() else { return };
-            services.vms.changed.notify_one();
+            let Some(vms) = vms.upgrade() else { return };
+            vms.changed.notify_one();
         }
     });
 }

@@ -1,6 +1,7 @@
 //! Maintains the bridges of the VM networks on this host.
 
-use crate::services::Services;
+use crate::Shared;
+use crate::vms::LocalVms;
 use holdfast_bridges::HostNetwork;
 use holdfast_events::VmEvent;
 use holdfast_network::{Allowance, mac_text};
@@ -17,20 +18,20 @@ const QUIET_RULES: [&str; 3] = ["down", "rate", "link-local"];
 type LoggedDrops = BTreeMap<([u8; 6], String), (u64, Instant)>;
 
 /// Keeps this host's bridges in sync with the cluster map, and reports them to the VM agent.
-pub async fn maintain_bridges(services: Arc<Services>) -> anyhow::Result<()> {
+pub async fn maintain_bridges(shared: Arc<Shared>, vms: Arc<LocalVms>) -> anyhow::Result<()> {
     // Wait for the latest map, so that no bridges are created for deleted networks.
-    services.wait_for_newest_map().await;
-    let (mut maps, mut logged) = (services.control.map(), LoggedDrops::new());
+    shared.wait_for_newest_map().await;
+    let (mut maps, mut logged) = (shared.control.map(), LoggedDrops::new());
     loop {
         let map = maps.borrow_and_update().clone();
         let needed: Vec<HostNetwork> = map.networks.values().map(|network| host_network(network)).collect();
-        if services.vms.bridges.reconcile(&format!("holdfast {}", map.cluster), &needed).await {
-            services.vms.changed.notify_one();
+        if vms.bridges.reconcile(&format!("holdfast {}", map.cluster), &needed).await {
+            vms.changed.notify_one();
         }
-        logged = log_drops(&services, logged);
+        logged = log_drops(&shared, &vms, logged);
         tokio::select! {
             changed = maps.wait_for(|newer| newer.networks != map.networks) => drop(changed?),
-            () = services.vms.bridges.due() => {}
+            () = vms.bridges.due() => {}
         }
     }
 }
@@ -40,10 +41,10 @@ fn host_network(network: &holdfast_cluster::Network) -> HostNetwork {
     HostNetwork { id, bridge, uplink, vlans }
 }
 
-fn log_drops(services: &Services, mut before: LoggedDrops) -> LoggedDrops {
+fn log_drops(shared: &Shared, vms: &LocalVms, mut before: LoggedDrops) -> LoggedDrops {
     let mut logged = LoggedDrops::new();
-    for launch in services.vms.all().into_iter().flatten().map(|process| process.launch()) {
-        for (mac, drops) in services.vms.drops(&launch) {
+    for launch in vms.all().into_iter().flatten().map(|process| process.launch()) {
+        for (mac, drops) in vms.drops(&launch) {
             for (rule, frames) in drops.into_iter().filter(|(rule, _)| !QUIET_RULES.contains(&rule.as_str()))
             {
                 let key = (mac, rule.clone());
@@ -52,7 +53,7 @@ fn log_drops(services: &Services, mut before: LoggedDrops) -> LoggedDrops {
                     .filter(|(told, at)| *told == frames || at.elapsed() < DROP_EVENT_INTERVAL);
                 if known.is_none() {
                     let can_be_allowed = Allowance::ALL.iter().any(|allowance| allowance.name() == rule);
-                    services.events.record(
+                    shared.events.record(
                         VmEvent::FramesDropped { mac: mac_text(mac), rule, frames, can_be_allowed }
                             .of(&launch.name),
                     );

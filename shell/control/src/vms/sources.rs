@@ -6,8 +6,8 @@
 use super::fetch;
 use super::image_file::ImageFile;
 pub use super::image_file::SourceInfo;
+use crate::Shared;
 use crate::callers::Caller;
-use crate::services::Services;
 use crate::system::curl::without_secrets;
 use crate::system::path_job::HeldFile;
 use holdfast_api::ApiError;
@@ -39,7 +39,7 @@ struct Offer {
 
 /// The sources that wait for their tasks.
 #[derive(Clone, Default)]
-pub(crate) struct Offers(Arc<Mutex<Vec<Offer>>>);
+pub struct Offers(Arc<Mutex<Vec<Offer>>>);
 
 impl Offers {
     /// Removes and returns the newest offer of the path or URL `name` for a volume.
@@ -57,7 +57,8 @@ impl Offers {
 
 /// The sources of one API request. Keep this value until the task is proposed.
 pub struct RequestSources<'a> {
-    services: &'a Services,
+    shared: &'a Shared,
+    offers: &'a Offers,
     caller: &'a Caller,
     id: u128,
     /// The files, each with the name of its volume.
@@ -65,8 +66,8 @@ pub struct RequestSources<'a> {
 }
 
 impl<'a> RequestSources<'a> {
-    pub fn new(services: &'a Services, caller: &'a Caller) -> Self {
-        Self { services, caller, id: crate::disks::new_disk::random_u128(), files: Vec::new() }
+    pub fn new(shared: &'a Shared, offers: &'a Offers, caller: &'a Caller) -> Self {
+        Self { shared, offers, caller, id: crate::disks::new_disk::random_u128(), files: Vec::new() }
     }
 
     /// Opens and checks the file for a volume. A dry run permits a file that
@@ -77,7 +78,7 @@ impl<'a> RequestSources<'a> {
         path: &str,
         format: Option<&str>,
     ) -> Result<SourceInfo, ApiError> {
-        let file = self.services.config.paths.open(self.caller, path).await?;
+        let file = self.shared.config.paths.open(self.caller, path).await?;
         self.add_held(volume, path, file, format).await
     }
 
@@ -99,7 +100,7 @@ impl<'a> RequestSources<'a> {
         file: HeldFile,
         format: Option<&str>,
     ) -> Result<SourceInfo, ApiError> {
-        let image = Arc::new(ImageFile::probe(self.services, path, file, format, self.caller.dry_run).await?);
+        let image = Arc::new(ImageFile::probe(self.shared, path, file, format, self.caller.dry_run).await?);
         self.offer(volume, path, Source::File(image.clone()));
         self.files.push((volume.into(), image.clone()));
         Ok(image.info())
@@ -119,14 +120,14 @@ impl<'a> RequestSources<'a> {
     fn offer(&self, volume: &str, name: &str, source: Source) {
         if !self.caller.dry_run {
             let offer = Offer { request: self.id, volume: volume.into(), name: name.into(), source };
-            self.services.offers.lock().push(offer);
+            self.offers.lock().push(offer);
         }
     }
 }
 
 impl Drop for RequestSources<'_> {
     fn drop(&mut self) {
-        let (offers, id) = (self.services.offers.clone(), self.id);
+        let (offers, id) = (self.offers.clone(), self.id);
         // The runtime is gone while the daemon exits.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {

@@ -1,7 +1,7 @@
 //! Executes the steps of the VM agent. Every request to QEMU has a time limit, because QEMU may hang.
 
 use super::{Driver, watch_process};
-use crate::services::Services;
+use crate::vms::LocalVms;
 use crate::{Shared, unix_seconds};
 use holdfast_agent::{Action, Outcome, Step, launch, may_resume};
 use holdfast_cluster::{ClusterMap, HostState, VmExitKind};
@@ -21,20 +21,21 @@ const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Executes a step that was planned from `map`.
 pub(super) async fn execute(
-    services: &Arc<Services>,
+    shared: &Arc<Shared>,
+    vms: &Arc<LocalVms>,
     driver: &Driver,
     map: &ClusterMap,
     step: &Step,
 ) -> Outcome {
     let outcome = match (&step.action, driver.processes.get(step.process.0)) {
-        (Action::Start, _) => start(services, driver, map, step).await,
+        (Action::Start, _) => start(shared, vms, driver, map, step).await,
         (Action::Forget, _) => outcome_of(driver.processes.forget(step.process.0).await),
         (Action::ReportExit(..), _) => {
-            wait_if_host_shutting_down(services).await;
-            report(services, step).await
+            wait_if_host_shutting_down(shared).await;
+            report(shared, vms, step).await
         }
         (Action::ReportDetached(_) | Action::ReportLoaded | Action::ReportStall(_), _) => {
-            report(services, step).await
+            report(shared, vms, step).await
         }
         (_, None) => Outcome::Done,
         (Action::Stop, Some(process)) => {
@@ -44,12 +45,12 @@ pub(super) async fn execute(
         (Action::ShutDown, Some(process)) => within(LIMIT, process.shutdown()).await,
         (Action::Pause, Some(process)) => {
             if !step.is_repeat {
-                services.events.record(VmEvent::Paused.of(&process.launch().name));
+                shared.events.record(VmEvent::Paused.of(&process.launch().name));
             }
             within(QUICK_LIMIT, process.pause()).await
         }
         (Action::Resume | Action::RetryDisk, Some(process)) => {
-            match may_resume(&*services.wait_for_newest_map().await, step) {
+            match may_resume(&*shared.wait_for_newest_map().await, step) {
                 true => within(QUICK_LIMIT, process.cancel_migration()).await,
                 false => Outcome::Done,
             }
@@ -75,16 +76,22 @@ async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, impl Di
     timeout(limit, work).await.map_or(Outcome::TimedOut, outcome_of)
 }
 
-async fn start(services: &Arc<Services>, driver: &Driver, map: &ClusterMap, step: &Step) -> Outcome {
+async fn start(
+    shared: &Arc<Shared>,
+    vms: &Arc<LocalVms>,
+    driver: &Driver,
+    map: &ClusterMap,
+    step: &Step,
+) -> Outcome {
     let Some(vm) = step.vm.and_then(|vm| map.vms.get(&vm)) else { return Outcome::Done };
-    if wait_if_host_shutting_down(services).await {
+    if wait_if_host_shutting_down(shared).await {
         let action = Action::ReportExit(VmExitKind::Stopped, "its host is shutting down".into());
-        return report(services, &Step { action, ..step.clone() }).await;
+        return report(shared, vms, &Step { action, ..step.clone() }).await;
     }
     tracing::info!(vm = vm.name, process = step.process.0, "starting a VM");
     let host = driver.agent().host();
     let started = driver.processes.start(launch(map, &host, vm, step.process)).await;
-    outcome_of(started.inspect(|process| watch_process(services, process)))
+    outcome_of(started.inspect(|process| watch_process(vms, process)))
 }
 
 async fn grow(process: &Process, sizes: &[(u8, u64)]) -> Result<(), CommandError> {
@@ -99,21 +106,21 @@ async fn grow(process: &Process, sizes: &[(u8, u64)]) -> Result<(), CommandError
 }
 
 /// Proposes a step's report, and waits until the local map includes it.
-async fn report(services: &Services, step: &Step) -> Outcome {
-    let Some(command) = step.command(services.host, unix_seconds()) else { return Outcome::Done };
-    let map = services.map();
+async fn report(shared: &Shared, vms: &LocalVms, step: &Step) -> Outcome {
+    let Some(command) = step.command(shared.host, unix_seconds()) else { return Outcome::Done };
+    let map = shared.map();
     // Log an exit only if this process ran the guest. The migration's task reports the failure of its other process.
     if let (Action::ReportExit(ending, reason), Some(vm)) =
         (&step.action, step.vm.and_then(|vm| map.vms.get(&vm)))
         && may_resume(&map, step)
         && !step.is_repeat
     {
-        let pid = services.vms.process(step.process).and_then(|process| process.pid());
-        services.events.vm_ended(&vm.name, *ending, reason, pid);
+        let pid = vms.process(step.process).and_then(|process| process.pid());
+        shared.events.vm_ended(&vm.name, *ending, reason, pid);
     }
     drop(map);
-    let outcome = outcome_of(services.propose_until_done(command).await);
-    services.wait_for_newest_map().await;
+    let outcome = outcome_of(shared.propose_until_done(command).await);
+    shared.wait_for_newest_map().await;
     outcome
 }
 

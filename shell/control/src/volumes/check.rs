@@ -5,8 +5,7 @@
 
 use crate::Shared;
 use crate::disks::reports;
-use crate::dispatch::host_requests::{HostAnswer, HostRequest};
-use crate::services::Services;
+use crate::rpc::host_requests;
 use holdfast_api::checks::{CheckFinding, CheckReport};
 use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
@@ -36,6 +35,11 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum number of attempts to reach a segment's owner while ownership is changing.
 const MAX_OWNER_ATTEMPTS: u32 = 5;
 const OWNER_RETRY_DELAY: Duration = Duration::from_millis(200);
+
+host_requests! {
+    /// Checks a segment. The reply is `None` if the host does not own it.
+    CheckSegment { segment: SegmentKey } -> Option<SegmentCheckResult>;
+}
 const NOT_CHECKED: &str = "no copy could be checked; see `holdfast status`";
 const IN_DOUBT: &str =
     "differs from the other copies, and none is proved right; see `holdfast volume resolve --help`";
@@ -180,8 +184,8 @@ fn in_snapshots(map: &ClusterMap, volume: VolumeId, range: &RangeInclusive<Snaps
 }
 
 /// Checks all segments of a volume sequentially. Returns the report as JSON, or an error message.
-pub(crate) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId) -> Result<String, String> {
-    let map = services.map();
+pub(crate) async fn volume(shared: &Arc<Shared>, id: VolumeId, task: TaskId) -> Result<String, String> {
+    let map = shared.map();
     let volume = map.volumes.get(&id).ok_or("the volume was deleted during the check")?;
     let mut segments: VecDeque<_> = map.segments_of(id).cloned().collect();
     let total = segments.len() as u32;
@@ -189,16 +193,16 @@ pub(crate) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId)
     let (mut skipped, mut behind, mut until) = (BTreeSet::new(), BTreeSet::new(), None);
     let mut earlier = Vec::new();
     while let Some(info) = segments.front() {
-        if services.map().tasks.get(&task).is_none_or(|task| task.ended.is_some()) {
+        if shared.map().tasks.get(&task).is_none_or(|task| task.ended.is_some()) {
             return Err("cancelled".into());
         }
-        let mut checked = check_segment(services, info).await.map_err(|e| e.to_string())?;
+        let mut checked = check_segment(shared, info).await.map_err(|e| e.to_string())?;
         checked.findings = merge(std::mem::take(&mut earlier), checked.findings);
         // Fetch the latest map the first time that a host's copy is skipped, to decide whether to wait for
         // it. The local map may still show the host as down, although the user has already seen it come back.
         let map = match checked.skipped.is_subset(&skipped) {
-            true => services.map(),
-            false => services.newest_map().await,
+            true => shared.map(),
+            false => shared.newest_map().await,
         };
         let current = map.segments.get(&info.key.segment).unwrap_or(info);
         // Equal copies prove nothing if they cannot be activated, because all of them may be outdated.
@@ -219,7 +223,7 @@ pub(crate) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId)
         let is_in_doubt = |map: &ClusterMap| map.differences.contains_key(&info.key.segment);
         if checked.findings.iter().all(|it| it.repaired)
             && is_in_doubt(&map)
-            && is_in_doubt(&*services.newest_map().await)
+            && is_in_doubt(&*shared.newest_map().await)
         {
             checked.findings.splice(..0, segment_findings(current, volume.size, STILL_IN_DOUBT));
         }
@@ -235,9 +239,9 @@ pub(crate) async fn volume(services: &Arc<Services>, id: VolumeId, task: TaskId)
         let done = u64::from(total) - segments.len() as u64;
         let progress =
             Progress { done_bytes: done * SEGMENT_BYTES, total_bytes: u64::from(total) * SEGMENT_BYTES };
-        services.vms.set_progress(task, progress);
+        shared.tasks.set_progress(task, progress);
     }
-    let map = services.map();
+    let map = shared.map();
     report.skipped = skipped.iter().map(|host| why_skipped(&map, *host)).collect();
     report.skipped.extend(
         behind.difference(&skipped).map(|host| format!("a copy on {} is not in sync", map.host_name(*host))),
@@ -268,9 +272,9 @@ async fn check_segment(shared: &Shared, info: &SegmentInfo) -> Result<SegmentChe
         let owner = shared.map().segments.get(&info.key.segment).map(|s| s.granted.owner);
         let owner = owner
             .ok_or_else(|| ApiError::new(ErrorKind::NotFound, "the volume was deleted during the check"))?;
-        match shared.peers.call_host(owner, &HostRequest::Check(info.key)).await? {
-            HostAnswer::Checked(Some(checked)) => return Ok(checked),
-            _ => sleep(OWNER_RETRY_DELAY).await,
+        match shared.peers.call_host(owner, &CheckSegment { segment: info.key }).await? {
+            Some(checked) => return Ok(checked),
+            None => sleep(OWNER_RETRY_DELAY).await,
         }
     }
     let what = format!("segment {} has no owner that can check it now", info.key.segment.index);

@@ -8,7 +8,6 @@
 //! most one period.
 
 use crate::config::ScrubState;
-use crate::services::Services;
 use crate::volumes::check::check_local;
 use crate::{Shared, unix_seconds};
 use holdfast_cluster::{UnixSeconds, due_for_scrub};
@@ -52,13 +51,13 @@ impl ScrubCounters {
 }
 
 /// Scrubs segments as they become due. Runs until the host stops.
-pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
-    let every = services.options.scrub_every.as_secs();
+pub async fn run(shared: Arc<Shared>, scrubbed: Arc<ScrubCounters>) -> anyhow::Result<()> {
+    let every = shared.options.scrub_every.as_secs();
     if every == 0 {
         std::future::pending::<()>().await;
     }
-    let look_every = (services.options.scrub_every / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
-    let mut through = match services.with_dir(|dir| dir.load_scrub()).await {
+    let look_every = (shared.options.scrub_every / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
+    let mut through = match shared.with_dir(|dir| dir.load_scrub()).await {
         Ok(kept) => kept.map_or_else(unix_seconds, |kept| UnixSeconds(kept.through_unix_seconds)),
         Err(error) => {
             tracing::warn!(%error, "cannot load the scrub progress; tracking restarts now");
@@ -70,30 +69,30 @@ pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
         let now = unix_seconds();
         let earliest = UnixSeconds(now.0.saturating_sub(every));
         if through < earliest {
-            services.events.record(CopyEvent::ScrubBehind { seconds: earliest.0 - through.0 });
+            shared.events.record(CopyEvent::ScrubBehind { seconds: earliest.0 - through.0 });
         }
         // Catch up on at most one scrub period. The upper bound `now` matters if the clock was set back.
         through = through.clamp(earliest, now);
-        let due = due_for_scrub(&services.map(), services.host, through, now, every);
+        let due = due_for_scrub(&shared.map(), shared.host, through, now, every);
         let any = !due.is_empty();
         for (at, segment) in due {
             // Scrub faster if the segment is long overdue. If `check_local` returns `None`, another host has
             // become the owner and will scrub the segment when it is next due.
             let behind = unix_seconds().0.saturating_sub(at.0) > every / 10;
             let pace = if behind { PACE_BEHIND } else { PACE };
-            if let Some(checked) = check_local(&services, segment, pace).await {
-                let volume = services.map().volumes.get(&segment.segment.volume).map(|v| v.name.clone());
-                services.events.scrubbed(&volume.unwrap_or_default(), &checked.findings, checked.unlisted);
-                services.scrubbed.segments.fetch_add(1, Ordering::Relaxed);
-                services.scrubbed.bytes.fetch_add(checked.bytes, Ordering::Relaxed);
+            if let Some(checked) = check_local(&shared, segment, pace).await {
+                let volume = shared.map().volumes.get(&segment.segment.volume).map(|v| v.name.clone());
+                shared.events.scrubbed(&volume.unwrap_or_default(), &checked.findings, checked.unlisted);
+                scrubbed.segments.fetch_add(1, Ordering::Relaxed);
+                scrubbed.bytes.fetch_add(checked.bytes, Ordering::Relaxed);
                 let findings = checked.findings.len() as u64 + checked.unlisted;
-                services.scrubbed.findings.fetch_add(findings, Ordering::Relaxed);
+                scrubbed.findings.fetch_add(findings, Ordering::Relaxed);
             }
-            save_progress(&services, at).await;
+            save_progress(&shared, at).await;
         }
         through = now;
         if any {
-            save_progress(&services, now).await;
+            save_progress(&shared, now).await;
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Drives the procedures that register, fence and end initiator sessions.
 
 use crate::Shared;
-use crate::dispatch::host_requests;
 use crate::procedures::drive;
+use crate::rpc::host_requests;
 use holdfast_cluster::FenceTarget;
 use holdfast_data::boot_time;
 use holdfast_engine::{Input, Registration};
@@ -15,6 +15,11 @@ use holdfast_types::ConnectionId;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
+
+host_requests! {
+    /// Asks the host of a session whether its initiator is alive. The reply is `None` if that is not known yet.
+    AskInitiator { target: FenceTarget } -> Option<bool>;
+}
 
 /// Session requests in flight to the control plane.
 #[derive(Default)]
@@ -64,9 +69,13 @@ async fn act(shared: &Arc<Shared>, action: SessionAction) -> Answer {
             Answer::Done
         }
         SessionAction::IsLoggedIn(connection) => shared.data.is_logged_in(connection).await.into(),
-        SessionAction::IsInitiatorAlive(session) => {
-            host_requests::is_initiator_alive(shared, session).await.into()
-        }
+        SessionAction::IsInitiatorAlive(session) => shared
+            .peers
+            .call_host(session.gateway.host, &AskInitiator { target: session })
+            .await
+            .ok()
+            .flatten()
+            .into(),
     }
 }
 

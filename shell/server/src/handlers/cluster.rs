@@ -52,7 +52,14 @@ impl Context {
         };
         let preparing = if alone.is_none() { self.preparing_first_disks(&map).await } else { Vec::new() };
         let segments = SegmentHealth::new(&map);
-        let problems = health::problems(services, &map, &segments, alone.as_ref(), preparing);
+        let problems = health::problems(
+            &services.shared,
+            &services.findings,
+            &map,
+            &segments,
+            alone.as_ref(),
+            preparing,
+        );
         let mut status = view::status(
             &map,
             &segments,
@@ -62,7 +69,7 @@ impl Context {
             services.host,
             problems,
         );
-        view::add_forecasts(services, &map, &mut status.pools);
+        health::add_forecasts(&services.findings, &map, &mut status.pools);
         Ok(status)
     }
 }

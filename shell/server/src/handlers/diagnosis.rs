@@ -6,8 +6,7 @@ use futures::StreamExt;
 use holdfast_api::diagnosis::{DIAGNOSIS, Diagnosis, IncidentQuery, LOGS, LogBundle};
 use holdfast_api::why::ClusterWhyQuery;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_control::dispatch::host_requests::{HostAnswer, HostRequest};
-use holdfast_control::observe::log_bundles::{LogRequest, MAX_HOST_KIB, PROGRAM, RUN_TIMEOUT, run};
+use holdfast_control::observe::log_bundles::{GetLogs, MAX_HOST_KIB, PROGRAM, RUN_TIMEOUT, run};
 use holdfast_control::system::programs::{ClusterLogs, sibling_program, time_argument};
 use holdfast_control::view;
 use holdfast_types::HostId;
@@ -35,14 +34,9 @@ pub(super) fn routes(routes: Routes) -> Routes {
 impl Context {
     async fn logs_of(&self, host: HostId, query: IncidentQuery) -> Result<LogBundle, ApiError> {
         let map = view::observed_map(&self.services);
-        let request = LogRequest { at_ms: query.at_ms, max_kib: MAX_CLUSTER_KIB / map.hosts.len().max(1) };
-        let read = |_, answer| if let HostAnswer::Logs(logs) = answer { Some(logs) } else { None };
-        let mut answers = self
-            .services
-            .peers
-            .ask_hosts(&map, [host].into(), REPLY_TIMEOUT, |_| HostRequest::Logs(request), read)
-            .await;
-        let answer = answers.answered.remove(&host).unwrap_or_else(|| Err("it does not answer".into()));
+        let request = GetLogs { at_ms: query.at_ms, max_kib: MAX_CLUSTER_KIB / map.hosts.len().max(1) };
+        let answer = self.services.peers.ask_host(&map, host, REPLY_TIMEOUT, request).await;
+        let answer = answer.unwrap_or_else(|| Err("it does not answer".into()));
         answer.map_err(|why| {
             ApiError::new(ErrorKind::Unreachable, format!("{} sent no logs: {why}", map.host_name(host)))
                 .hint("run `holdfast collect` on that host")

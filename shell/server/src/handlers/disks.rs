@@ -96,10 +96,10 @@ impl Context {
         if !map.pools.contains_key(&pool) {
             return Err(ApiError::not_found(ObjectType::Pool, &pool));
         }
-        let mut disks = services.disks.lock().await;
+        let mut disks = services.disks.local.lock().await;
         let adding =
             Arc::new(PreparingDisk { host: services.host, path: spec.path.clone(), pool: pool.clone() });
-        services.adding.announce(&adding);
+        services.disks.adding.announce(&adding);
         let claimed = on_disk_thread(move || spec.claim(wipe)).await?;
         let map = self.confirmed_map().await?;
         if let Some(id) = claimed.formatted_as() {
@@ -144,9 +144,10 @@ impl Context {
         }
         services
             .disks
+            .local
             .lock()
             .await
-            .adopt(services, found, path)
+            .adopt(&services.shared, &services.disks, found, path)
             .await
             .map_err(|e| refused(format!("{e:#}")))?;
         self.audit(ClusterAction::DiskAdded { disk: id, path: path.display().to_string() });

@@ -5,8 +5,8 @@ use crate::routes::Routes;
 use futures::stream::{self, BoxStream, StreamExt};
 use holdfast_api::events::{EVENTS, Event, EventCursor, EventQuery, Events, FOLLOW_EVENTS};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_control::dispatch::host_requests::{HostAnswer, HostRequest};
 use holdfast_control::events::log::LogQuery;
+use holdfast_control::observe::history::GetEvents;
 use holdfast_control::rpc::peers::Answers;
 use holdfast_control::{unix_seconds, view};
 use holdfast_types::HostId;
@@ -35,16 +35,11 @@ impl Context {
         let last = Some(query.last.unwrap_or(DEFAULT_EVENTS_PER_HOST));
         // A follower reads all later events, so that its cursor advances and no host searches its files again.
         let about = query.about.clone().filter(|_| since_ms == 0);
-        let request = |host: HostId| {
-            HostRequest::Events(LogQuery {
-                since: read_to.0.get(&host.0).copied(),
-                last,
-                about: about.clone(),
-            })
+        let request = |host: HostId| GetEvents {
+            query: LogQuery { since: read_to.0.get(&host.0).copied(), last, about: about.clone() },
         };
-        let read = |_, answer| if let HostAnswer::Events(events) = answer { events } else { None };
         let Answers { answered, silent } =
-            self.services.peers.ask_hosts(&map, hosts.collect(), REPLY_TIMEOUT, request, read).await;
+            self.services.peers.ask_hosts(&map, hosts.collect(), REPLY_TIMEOUT, request, |it| it).await;
         let silent = silent.iter().map(|host| host.0).collect();
         let mut items: Vec<Event> = answered.into_values().flatten().collect();
         let mut next = read_to.clone();

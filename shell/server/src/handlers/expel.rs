@@ -9,7 +9,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Command, CommandError, DesiredState, HostCommand, apply, losses};
 use holdfast_consensus::MembershipStatus;
 use holdfast_control::access::token_sync;
-use holdfast_control::dispatch::host_requests::{HostAnswer, HostRequest};
+use holdfast_control::membership::members::GetMembers;
 use holdfast_control::rejection::rejected;
 use holdfast_control::rpc::peers::REPORT_TIMEOUT;
 use holdfast_control::view::{Connectivity, map_with_silent_down};
@@ -152,11 +152,9 @@ impl Context {
     async fn unconfirmed_hosts(&self, host: HostId) -> Vec<String> {
         let map = self.services.map();
         let others = map.members().map(|other| other.id).filter(|other| *other != host).collect();
-        let read = |_, answer| {
-            matches!(answer, HostAnswer::Members(roster) if roster.has_removed(host)).then_some(())
-        };
+        let read = |roster: holdfast_net::Roster| roster.has_removed(host).then_some(());
         let asked =
-            self.services.peers.ask_hosts(&map, others, REPORT_TIMEOUT, |_| HostRequest::Members, read).await;
+            self.services.peers.ask_hosts(&map, others, REPORT_TIMEOUT, |_| GetMembers {}, read).await;
         asked.silent.into_iter().map(|other| map.host_name(other)).collect()
     }
 }

@@ -9,7 +9,8 @@ use holdfast_api::hosts::{
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Command, HostCommand, ObjectType};
-use holdfast_control::dispatch::host_requests::HostRequest;
+use holdfast_control::membership::members::Stop;
+use holdfast_control::observe::report::ask_for_reports;
 use holdfast_control::view;
 use holdfast_events::ClusterAction;
 use holdfast_types::HostId;
@@ -78,7 +79,7 @@ impl Context {
         let id = self.find_host(&host)?;
         let map = view::observed_map(&self.services);
         let entry = map.hosts.get(&id).ok_or_else(|| ApiError::not_found(ObjectType::Host, &host))?;
-        let report = self.services.peers.ask_for_reports(&map, [id].into()).await.answered.remove(&id);
+        let report = ask_for_reports(&self.services, &map, [id].into()).await.answered.remove(&id);
         let (api, sessions) = report.map(|r| (r.api, r.sessions)).unwrap_or_default();
         let here = (id == self.services.host).then_some(&self.services.config);
         Ok(HostDetail {
@@ -147,7 +148,7 @@ impl Context {
     /// Hands over a host's segments, then stops its daemon. `host` is an ID or a name.
     async fn stop_host(self, host: String) -> Result<(), ApiError> {
         let id = self.find_host(&host)?;
-        self.services.peers.call_host(id, &HostRequest::Stop).await.map(drop)
+        self.services.peers.call_host(id, &Stop {}).await
     }
 
     /// Declares an unreachable host and its disks permanently lost. `host` is an ID or a name.

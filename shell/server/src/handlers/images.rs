@@ -44,7 +44,7 @@ impl Context {
     async fn add_image(self, request: AddImage) -> Result<Task, ApiError> {
         let request = resolve_source(request, self.caller().is_at_socket).await?;
         let (volume, source) = (volume_name(&request), request.source.as_deref().unwrap_or_default());
-        let mut sources = RequestSources::new(&self.services, self.caller());
+        let mut sources = RequestSources::new(&self.services, &self.services.offers, self.caller());
         let info = match is_url(source) {
             true => sources.add_url(&volume, source).await?,
             false => sources.add_file(&volume, source, None).await?,
@@ -80,7 +80,7 @@ impl Context {
     async fn finish_upload(self, id: String) -> Result<Task, ApiError> {
         let (request, path) = self.server.uploads.complete_file(&id).await?;
         let (volume, source) = (volume_name(&request), request.source.as_deref().unwrap_or_default());
-        let mut sources = RequestSources::new(&self.services, self.caller());
+        let mut sources = RequestSources::new(&self.services, &self.services.offers, self.caller());
         let task = match sources.add_upload(&volume, source, &path).await {
             Ok(info) => self.create_image(&request, info).await,
             Err(error) => Err(error),

@@ -5,9 +5,8 @@ use crate::routes::Routes;
 use holdfast_api::login::{CREATE_LOGIN_LINK, CreateLoginLink, LoginLink, ME, Me};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{AccessCommand, Command};
-use holdfast_control::access::login_links::{ConsoleUser, Links};
+use holdfast_control::access::login_links::{ConsoleUser, Links, OpenLoginLink};
 use holdfast_control::callers::Caller;
-use holdfast_control::dispatch::host_requests::{HostAnswer, HostRequest};
 use holdfast_control::rpc::peers::REPORT_TIMEOUT;
 use holdfast_control::unix_seconds;
 use holdfast_events::AccessAction;
@@ -35,14 +34,9 @@ impl Context {
     /// Redeems another host's link, because the certificate's name may lead a browser to any host.
     async fn open_link_of(&self, creator: HostId, proof: &str) -> Result<ConsoleUser, ApiError> {
         let _permit = FORWARDED_LINKS.acquire().await;
-        let request = |_| HostRequest::OpenLoginLink { proof: proof.to_owned() };
-        let read = |_, answer| if let HostAnswer::LoginLink(user) = answer { Some(user) } else { None };
-        let mut answers = self
-            .services
-            .peers
-            .ask_hosts(&self.services.map(), [creator].into(), REPORT_TIMEOUT, request, read)
-            .await;
-        answers.answered.remove(&creator).ok_or_else(|| {
+        let request = OpenLoginLink { proof: proof.to_owned() };
+        let user = self.services.peers.ask_host(&self.services.map(), creator, REPORT_TIMEOUT, request).await;
+        user.ok_or_else(|| {
             ApiError::new(
                 ErrorKind::Unreachable,
                 format!("{} created this link, but does not answer", self.services.map().host_name(creator)),

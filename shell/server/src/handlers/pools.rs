@@ -6,6 +6,7 @@ use holdfast_api::ApiError;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::pools::{CREATE_POOL, DELETE_POOL, POOLS, Pool, SET_RECLAIM, SetReclaim};
 use holdfast_cluster::{Command, ObjectType, PoolCommand};
+use holdfast_control::observe::health;
 use holdfast_control::view;
 use holdfast_events::ClusterAction;
 
@@ -21,7 +22,7 @@ impl Context {
     async fn pools(self, query: ListQuery) -> Result<List<Pool>, ApiError> {
         let map = view::observed_map(&self.services);
         let mut pools = view::pools(&map);
-        view::add_forecasts(&self.services, &map, &mut pools);
+        health::add_forecasts(&self.services.findings, &map, &mut pools);
         query.page(pools, map.version, |pool| pool.name.clone())
     }
 

@@ -7,6 +7,7 @@ use holdfast_api::disks::{Disk, DiskState};
 use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, Host};
 use holdfast_consensus::ProposeError;
 use holdfast_control::disks::preparing::PreparingDisk;
+use holdfast_control::observe::report::ask_for_reports;
 use holdfast_control::rejection::api_error;
 use holdfast_control::view;
 use holdfast_types::HostId;
@@ -110,7 +111,7 @@ impl Context {
         is_asked: impl Fn(&Host) -> bool,
     ) -> (Vec<PreparingDisk>, BTreeSet<HostId>) {
         let hosts = map.members().filter(|n| is_asked(n)).map(|n| n.id).collect();
-        let reports = self.services.peers.ask_for_reports(map, hosts).await;
+        let reports = ask_for_reports(&self.services, map, hosts).await;
         (reports.answered.into_values().flat_map(|r| r.preparing).collect(), reports.silent)
     }
 

@@ -6,7 +6,7 @@ use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::stats::{CLUSTER_STATS, Chart, Line, OBJECT_STATS, Stats, StatsQuery, Unit};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_control::dispatch::host_requests::{HostAnswer, HostRequest};
+use holdfast_control::observe::recorder::GetStats;
 use holdfast_control::rpc::peers::Answers;
 use holdfast_control::{unix_ms, view};
 use holdfast_recorder::{MINUTE_MS, StatsRequest, Sums};
@@ -60,11 +60,8 @@ impl Context {
             }
         }
         let hosts = map.hosts.keys().copied().filter(|host| only.is_none_or(|only| *host == only)).collect();
-        let read = |_, answer| match answer {
-            HostAnswer::Stats(steps) => steps.filter(|steps| steps.len() == asked.steps),
-            _ => None,
-        };
-        let request = |_| HostRequest::Stats(asked.clone());
+        let read = |steps: Option<Vec<Sums>>| steps.filter(|steps| steps.len() == asked.steps);
+        let request = |_| GetStats { asked: asked.clone() };
         let Answers { answered, silent } =
             self.services.peers.ask_hosts(&map, hosts, REPLY_TIMEOUT, request, read).await;
         let silent: Vec<u16> = silent.iter().map(|host| host.0).collect();

@@ -19,13 +19,13 @@ use holdfast_cluster::{
     NewDisk, NewVm, ObjectType, SingleCommand, Subject, TaskCommand, TaskId, USER_NETWORK, VmCommand, VmExit,
     VmExitKind, VmSettings, VmSettingsPatch, VmSpec, VmStall,
 };
-use holdfast_control::dispatch::host_requests::{HostAnswer, HostRequest};
+use holdfast_control::observe::report::ask_for_reports;
 use holdfast_control::rejection::{rejected, unexpected_result};
-use holdfast_control::vms::allocation;
 use holdfast_control::vms::blueprint::new_uuid;
-use holdfast_control::vms::guest_agent::MAX_FREEZE;
+use holdfast_control::vms::guest_agent::{Freeze, MAX_FREEZE, Thaw};
 use holdfast_control::vms::sources::RequestSources;
 use holdfast_control::vms::view::{self, Reports};
+use holdfast_control::vms::{ResetVm, allocation};
 use holdfast_control::volumes::defaults::default_copies;
 use holdfast_control::{unix_seconds, view as cluster_view};
 use holdfast_director::new_vm::{self, FirstBoot, NoRoom};
@@ -81,7 +81,7 @@ impl Context {
         map: &ClusterMap,
         hosts: BTreeSet<HostId>,
     ) -> (Reports, BTreeMap<u64, Progress>) {
-        let reports = self.services.peers.ask_for_reports(map, hosts).await.answered;
+        let reports = ask_for_reports(&self.services, map, hosts).await.answered;
         let progress = reports.values().flat_map(|report| report.tasks.iter().copied()).collect();
         (reports.into_iter().map(|(host, report)| (host, report.vms)).collect(), progress)
     }
@@ -117,7 +117,7 @@ impl Context {
         let template = NewDisk { copies, pool: pool.clone(), ..NewDisk::default() };
         let interfaces = interfaces(&request)?;
         let first_boot = request.cloud_init.clone().map(first_boot).transpose()?;
-        let mut sources = RequestSources::new(&self.services, self.caller());
+        let mut sources = RequestSources::new(&self.services, &self.services.offers, self.caller());
         let mut disks = self.new_disks(&map, &request, &mut sources, &template).await?;
         disks.extend(first_boot.is_some().then_some((NewDisk { role: DiskRole::Seed, ..template }, None)));
         if settings.uefi {
@@ -249,7 +249,7 @@ impl Context {
     async fn open(self, name: String, which: Purpose) -> Result<Console, ApiError> {
         let map = cluster_view::observed_map(&self.services);
         let run = self.find_vm(&map, &name)?.run.ok_or_else(|| does_not_run(&name))?;
-        holdfast_control::vms::console::open(&self.services, &map, run, which).await
+        holdfast_control::vms::console::open(&self.shared, &self.services.vms, &map, run, which).await
     }
 
     async fn process_of(&self, vm: VmId) -> Option<ProcessId> {
@@ -265,13 +265,10 @@ impl Context {
             VmAction::Stop => DesiredState::Stopped,
             VmAction::Reset => {
                 let run = vm.run.ok_or_else(|| does_not_run(&name))?;
-                let answer = self
-                    .services
-                    .peers
-                    .call_host(run.host, &HostRequest::ResetVm { process: run.process })
-                    .await?;
+                let answer =
+                    self.services.peers.call_host(run.host, &ResetVm { process: run.process }).await?;
                 return match answer {
-                    HostAnswer::VmReset(None) => {
+                    Ok(()) => {
                         self.audit(VmEvent::Reset.of(&name));
                         // A QEMU that did not answer was ended. Wait until its host has reported that.
                         let is_over = |map: &Arc<ClusterMap>| {
@@ -280,8 +277,7 @@ impl Context {
                         let _ = timeout(EXIT_TIMEOUT, self.services.control.map().wait_for(is_over)).await;
                         self.show_vm(&self.services.map(), &name).await
                     }
-                    HostAnswer::VmReset(Some(why)) => Err(ApiError::new(ErrorKind::Refused, why)),
-                    _ => Err(unexpected_result()),
+                    Err(why) => Err(ApiError::new(ErrorKind::Refused, why)),
                 };
             }
         };
@@ -345,20 +341,17 @@ impl Context {
     ) -> Result<Frozen, ApiError> {
         let map = self.newest_map().await;
         let process = self.find_vm(&map, name)?.run.ok_or_else(|| does_not_run(name))?;
-        let asked = match request {
+        let (peers, host, process) = (&self.services.peers, process.host, process.process);
+        let count = match request {
             Some(FreezeVm { seconds }) if !(1..=MAX_FREEZE.as_secs()).contains(&seconds) => {
                 let what =
                     format!("file systems can be frozen for 1 to {} s, not {seconds}", MAX_FREEZE.as_secs());
                 return Err(ApiError::new(ErrorKind::Invalid, what).hint("specify a duration in that range"));
             }
-            Some(FreezeVm { seconds }) => HostRequest::FreezeVm { process: process.process, seconds },
-            None => HostRequest::ThawVm { process: process.process },
+            Some(FreezeVm { seconds }) => peers.call_host(host, &Freeze { process, seconds }).await?,
+            None => peers.call_host(host, &Thaw { process }).await?,
         };
-        match self.services.peers.call_host(process.host, &asked).await? {
-            HostAnswer::VmFrozen(Ok(file_systems)) => Ok(Frozen { file_systems }),
-            HostAnswer::VmFrozen(Err(why)) => Err(ApiError::new(ErrorKind::Refused, why)),
-            _ => Err(unexpected_result()),
-        }
+        Ok(Frozen { file_systems: count.map_err(|why| ApiError::new(ErrorKind::Refused, why))? })
     }
 }
 

@@ -18,7 +18,7 @@ use holdfast_cluster::{
     ClusterMap, Command, CommandError, CommandResult, DEFAULT_POOL, ObjectType, SingleCommand, Subject,
     TaskCommand, TaskWork, VolumeCommand,
 };
-use holdfast_control::dispatch::host_requests::HostReport;
+use holdfast_control::observe::report::{HostReport, ask_for_reports};
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::rpc::peers::Answers;
 use holdfast_control::volumes::defaults::default_copies;
@@ -61,7 +61,7 @@ impl Context {
     /// Asks all hosts that have ever run for their reports.
     async fn reports(&self, map: &ClusterMap) -> Answers<HostReport> {
         let hosts = map.members().filter(|host| host.incarnation.0 > 0).map(|host| host.id);
-        self.services.peers.ask_for_reports(map, hosts.collect()).await
+        ask_for_reports(&self.services, map, hosts.collect()).await
     }
 
     /// Fails unless the volume belongs to no VM or image, and is known to have no clients. `flag` is the option

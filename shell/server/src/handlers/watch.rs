@@ -111,7 +111,14 @@ impl Context {
         let alone = Some(view::Connectivity::now(services)).filter(view::Connectivity::lost_majority);
         let map = view::observed_map(services);
         let (segments, leader) = (&SegmentHealth::new(&map), services.control.leader());
-        let problems = health::problems(services, &map, segments, alone.as_ref(), Vec::new());
+        let problems = health::problems(
+            &services.shared,
+            &services.findings,
+            &map,
+            segments,
+            alone.as_ref(),
+            Vec::new(),
+        );
         let summary = view::cluster_summary(&map, segments, leader, alone.as_ref(), services.host, problems);
         let (reports, progress) = self.fetch_vm_reports(&map).await;
         let (reports, clock) = (&reports, unix_seconds());

@@ -10,11 +10,8 @@ use holdfast_api::vms::VmState;
 use holdfast_api::why::{ClusterWhyQuery, Explanation, WHY, WHY_CLUSTER, WhyQuery};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::ClusterMap;
-use holdfast_control::dispatch::host_requests::{HostAnswer, HostRequest};
-use holdfast_control::observe::health;
-use holdfast_control::observe::why::{HistoryReply, HistoryRequest};
+use holdfast_control::observe::history::{GetClues, GetRecorded};
 use holdfast_control::{unix_ms, unix_seconds, view};
-use holdfast_health::SegmentHealth;
 use holdfast_types::HostId;
 use holdfast_why::{
     AccountFacts, HostNow, HostRecords, KnownProblem, Object, Period, Record, VmNow, VolumeNow, account,
@@ -78,8 +75,7 @@ impl Context {
     /// Returns all alarms, and then the current problems that have none.
     fn known_problems(&self, map: &ClusterMap) -> Vec<KnownProblem> {
         let alone = Some(view::Connectivity::now(&self.services)).filter(view::Connectivity::lost_majority);
-        let current =
-            health::problems(&self.services, map, &SegmentHealth::new(map), alone.as_ref(), Vec::new());
+        let current = self.services.findings.problems(&self.shared, map, alone.as_ref());
         let (mut unraised, now_ms) = (BTreeSet::from_iter(current.iter().map(Problem::key)), unix_ms());
         let mut known = Vec::new();
         for alarm in map.alarms.iter().flat_map(|registry| registry.alarms.values()) {
@@ -106,14 +102,9 @@ impl Context {
         at_ms: Option<u64>,
     ) -> Result<Explanation, ApiError> {
         let map = view::observed_map(&self.services);
-        let read = |_, answer| match answer {
-            HostAnswer::Past(HistoryReply::Events(events)) => events,
-            _ => None,
-        };
-        let (members, request) =
-            (map.hosts.keys().copied().collect(), |_| HostRequest::Past(HistoryRequest::Events));
+        let (members, request) = (map.hosts.keys().copied().collect(), |_| GetClues {});
         let mut events =
-            self.services.peers.ask_hosts(&map, members, REPLY_TIMEOUT, request, read).await.answered;
+            self.services.peers.ask_hosts(&map, members, REPLY_TIMEOUT, request, |it| it).await.answered;
         let answering = events.keys().copied().collect();
         let mut problems = self.known_problems(&map);
         let stops =
@@ -132,13 +123,9 @@ impl Context {
         let facts = AccountFacts { object, problems, at_ms, asked, hosts };
         let (around_ms, mut facts) = think(move || (incident_time(&facts), facts)).await?;
         let Some(around_ms) = around_ms else { return think(move || account(&facts)).await };
-        let read = |_, answer| match answer {
-            HostAnswer::Past(HistoryReply::Recorded(recorded)) => recorded,
-            _ => None,
-        };
-        let request = |_| HostRequest::Past(HistoryRequest::Recorded { around_ms });
+        let request = |_| GetRecorded { around_ms };
         let mut recorded =
-            self.services.peers.ask_hosts(&map, answering, REPLY_TIMEOUT, request, read).await.answered;
+            self.services.peers.ask_hosts(&map, answering, REPLY_TIMEOUT, request, |it| it).await.answered;
         facts.hosts.iter_mut().for_each(|host| host.recorded = recorded.remove(&HostId(host.host)));
         think(move || account(&facts)).await
     }

@@ -12,8 +12,7 @@ mod settings;
 mod tests;
 
 use super::Repository;
-use crate::services::Services;
-use crate::unix_seconds;
+use crate::{Shared, unix_seconds};
 use description::Site;
 use holdfast_api::site_restore::{RestoreSite, SitePlan};
 use holdfast_api::{ApiError, ErrorKind};
@@ -90,17 +89,17 @@ pub fn with_earlier_choices(map: &ClusterMap, request: RestoreSite) -> RestoreSi
 }
 
 /// Stores the descriptions that have changed between two backups, until the host stops.
-pub async fn keep_described(services: Arc<Services>) -> anyhow::Result<()> {
+pub async fn keep_described(shared: Arc<Shared>) -> anyhow::Result<()> {
     // Each target has its own job, so that a hung one delays no other.
     let mut jobs = BTreeMap::<String, tokio::task::JoinHandle<_>>::new();
     loop {
         tokio::time::sleep(LOOK_INTERVAL).await;
         jobs.retain(|_, job| !job.is_finished());
-        let map = services.map();
-        for name in due_descriptions(&map, services.host, unix_seconds(), |name| current(&map, name).1) {
-            let (services, map, name) = (services.clone(), map.clone(), name.to_owned());
+        let map = shared.map();
+        for name in due_descriptions(&map, shared.host, unix_seconds(), |name| current(&map, name).1) {
+            let (shared, map, name) = (shared.clone(), map.clone(), name.to_owned());
             jobs.entry(name.clone()).or_insert_with(|| {
-                tokio::spawn(async move { Repository::find(&services, &map, &name)?.describe_site().await })
+                tokio::spawn(async move { Repository::find(&shared, &map, &name)?.describe_site().await })
             });
         }
     }
@@ -109,7 +108,7 @@ pub async fn keep_described(services: Arc<Services>) -> anyhow::Result<()> {
 impl Repository<'_> {
     /// Makes sure that the target has the current description, and records the attempt. A failure becomes an alarm.
     pub(super) async fn describe_site(&self) -> Result<(), ApiError> {
-        let map = self.services.wait_for_newest_map().await;
+        let map = self.shared.wait_for_newest_map().await;
         let (text, digest) = current(&map, self.name);
         let site = StoredSite { text, ..stored(&map, self.name) };
         let stored = self.run(Operation::StoreSite(site)).await;
@@ -117,13 +116,13 @@ impl Repository<'_> {
         let attempt = Attempt { ended: unix_seconds(), error }.into();
         let command = SiteCommand::Described { target: self.name.into(), digest, attempt };
         // This command is never refused.
-        let _ = self.services.propose_until_done(Command::Backup(BackupCommand::Site(command))).await;
+        let _ = self.shared.propose_until_done(Command::Backup(BackupCommand::Site(command))).await;
         stored
     }
 
     /// Stores the description after a backup, unless the last attempt has stored the same.
     pub(super) async fn describe_changed_site(&self) {
-        let map = self.services.wait_for_newest_map().await;
+        let map = self.shared.wait_for_newest_map().await;
         let is_current = map.backup_targets.get(self.name).is_some_and(|target| {
             target.described.as_ref().is_some_and(|attempt| attempt.error.is_none())
                 && target.description_digest == current(&map, self.name).1
@@ -144,7 +143,7 @@ impl Repository<'_> {
 
     /// Returns the latest descriptions and backups, for an API client that waits.
     pub async fn inventory(&self, before_ms: Option<u64>) -> Result<Inventory, ApiError> {
-        self.ask(self.inventory_operation(&self.services.map(), before_ms)).await
+        self.ask(self.inventory_operation(&self.shared.map(), before_ms)).await
     }
 
     /// Returns what the restore of a site would do.
@@ -154,8 +153,7 @@ impl Repository<'_> {
 
     /// Plans on another thread, because the plan tries the creation of every VM on a copy of the map.
     async fn plan(&self, inventory: Inventory, request: &RestoreSite) -> Result<Plan, ApiError> {
-        let (map, target, request) =
-            (self.services.newest_map().await, self.name.to_owned(), request.clone());
+        let (map, target, request) = (self.shared.newest_map().await, self.name.to_owned(), request.clone());
         let planned =
             tokio::task::spawn_blocking(move || Plan::new(&map, &target, inventory, &request, &has_device));
         planned

@@ -101,16 +101,16 @@ fn written_bytes(map: &ClusterMap, task: TaskId, part: &Part) -> Option<u64> {
 
 impl Run<'_> {
     async fn propose(&self, command: Command) -> Result<CommandResult, ApiError> {
-        let result = self.repository.services.propose_until_done(command).await;
+        let result = self.repository.shared.propose_until_done(command).await;
         result.map_err(|error| ApiError::new(ErrorKind::Refused, error.to_string()))
     }
 
     async fn restore_all(&mut self, parts: Vec<Part>) -> Result<(), ApiError> {
-        let Repository { services, name, .. } = self.repository;
+        let Repository { shared, name, .. } = self.repository;
         let total_bytes = parts.iter().map(Part::data_bytes).fold(0, u64::saturating_add);
         let mut waiting = VecDeque::new();
         for part in parts {
-            match part.here.map(|subject| filling_task(&services.map(), subject)) {
+            match part.here.map(|subject| filling_task(&shared.map(), subject)) {
                 None => waiting.push_back(part),
                 Some(Some(task)) => _ = self.running.insert(task, part),
                 Some(None) => self.end(part, Ok(())).await,
@@ -119,9 +119,9 @@ impl Run<'_> {
         let unable = if waiting.is_empty() {
             BTreeMap::new()
         } else {
-            open_elsewhere(services, name, SURVEY_TIMEOUT).await
+            open_elsewhere(shared, name, SURVEY_TIMEOUT).await
         };
-        let (mut maps, mut reported) = (services.control.map(), SiteReport::default());
+        let (mut maps, mut reported) = (shared.control.map(), SiteReport::default());
         loop {
             maps.mark_unchanged();
             let (map, _) = self.repository.own_restore(self.task).await?;
@@ -133,7 +133,7 @@ impl Run<'_> {
             }
             let written = self.running.iter().filter_map(|(task, part)| written_bytes(&map, *task, part));
             let done_bytes = written.fold(self.ended_bytes, u64::saturating_add);
-            services.vms.set_progress(self.task, Progress { done_bytes, total_bytes });
+            shared.tasks.set_progress(self.task, Progress { done_bytes, total_bytes });
             if waiting.is_empty() && self.running.is_empty() {
                 return Ok(());
             }
@@ -153,7 +153,7 @@ impl Run<'_> {
             self.running.keys().filter(|id| map.tasks.get(id).is_some_and(|it| it.host == host)).count()
         };
         let able = map.hosts.values().filter(|host| {
-            host.id == self.repository.services.host
+            host.id == self.repository.shared.host
                 || host.state == HostState::Up && !unable.contains_key(&host.name)
         });
         let (load, host) = able.map(|host| (load(host.id), host.id)).min()?;
@@ -162,15 +162,14 @@ impl Run<'_> {
 
     /// Starts the restore of an object. Returns its task, or `None` if an operator has restored it meanwhile.
     async fn begin(&self, map: &ClusterMap, host: HostId, part: &Part) -> Result<Option<TaskId>, ApiError> {
-        let (Repository { services, name: target, .. }, owners) =
-            (self.repository, part.object.owners.clone());
+        let (Repository { shared, name: target, .. }, owners) = (self.repository, part.object.owners.clone());
         if let Some(subject) = Successors::new(map).of_any(&owners) {
             return Ok(filling_task(map, subject));
         }
         let (backup, new) = part.restored(map, &self.request)?;
         let (backup, sequence, content) = (backup.id.clone(), backup.sequence, UnixSeconds(backup.created));
         if !self.request.force {
-            losses::check_restore(services, map, &after_restore(map, target, new.clone())?, target).await?;
+            losses::check_restore(shared, map, &after_restore(map, target, new.clone())?, target).await?;
         }
         let task = NewTask {
             actor: map.tasks.get(&self.task).and_then(|site| site.actor.clone()),
@@ -228,7 +227,7 @@ impl Run<'_> {
 
     /// Makes sure that the object is here. Gives it its schedule of snapshots, and starts it if that is wanted.
     async fn put_into_service(&mut self, Part { object, here, .. }: &Part) -> Result<(), ApiError> {
-        let map = self.repository.services.map();
+        let map = self.repository.shared.map();
         let subject = here.or_else(|| Successors::new(&map).of_any(&object.owners));
         let subject = subject.filter(|it| map.name_of(*it).is_some()).ok_or_else(|| {
             ApiError::new(ErrorKind::NotFound, "it was deleted, or its restore failed; see `holdfast events`")

@@ -9,9 +9,10 @@
 pub mod send;
 mod text;
 
-use crate::dispatch::host_requests::{HostAnswer, HostRequest};
+use super::report::{Condition, GetCondition};
 use crate::observe::health;
-use crate::services::Services;
+use crate::observe::health::Findings;
+use crate::rpc::peers::Answers;
 use crate::system::curl::without_secrets;
 use crate::{Shared, unix_ms, unix_seconds, view};
 use futures::future::join_all;
@@ -22,7 +23,7 @@ use holdfast_alarm::{
 use holdfast_api::alarms::{Acknowledged, AlarmTarget};
 use holdfast_cluster::{ClusterMap, Command, HostFault};
 use holdfast_events::AlarmEvent;
-use holdfast_health::{HostFacts, SegmentHealth, SpaceHistory};
+use holdfast_health::{HostFacts, SpaceHistory};
 use holdfast_types::{Growing, HostId, UnixSeconds};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -91,7 +92,8 @@ struct Undelivered {
 
 /// State of the task that raises alarms and sends notifications.
 struct Notifier {
-    services: Arc<Services>,
+    shared: Arc<Shared>,
+    findings: Arc<Findings>,
     debouncer: Debouncer,
     undelivered: Vec<Undelivered>,
     own: PartitionAlarms,
@@ -105,9 +107,10 @@ struct Notifier {
 }
 
 /// Raises alarms and sends notifications until the host stops.
-pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
+pub async fn run(shared: Arc<Shared>, findings: Arc<Findings>) -> anyhow::Result<()> {
     let mut notifier = Notifier {
-        services,
+        shared,
+        findings,
         debouncer: Debouncer::default(),
         undelivered: Vec::new(),
         own: PartitionAlarms::default(),
@@ -124,11 +127,11 @@ pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
 
 impl Notifier {
     async fn tick(&mut self) {
-        let services = self.services.clone();
-        let (alone, now) = (view::Connectivity::now(&services), unix_seconds());
-        let (map, said) = (services.map(), services.peers.heartbeats().statuses());
+        let (shared, findings) = (self.shared.clone(), self.findings.clone());
+        let (alone, now) = (view::Connectivity::now(&shared), unix_seconds());
+        let (map, said) = (shared.map(), shared.peers.heartbeats().statuses());
         let has_leader =
-            services.control.is_leader() || said.values().any(|it| it.lead.is_some() && !it.write_stalled);
+            shared.control.is_leader() || said.values().any(|it| it.lead.is_some() && !it.write_stalled);
         let is_overdue = self.registry_worked_at.elapsed() >= NO_QUORUM_GRACE;
         // After a power cut, a host may never have had a majority.
         if alone.lost_majority() || !has_leader {
@@ -137,13 +140,12 @@ impl Notifier {
                 said.get(host).is_some_and(|it| it.service.fault == Some(HostFault::ControlThreadStuck))
             };
             let heard = map.hosts.keys().find(|host| !alone.silent.contains(host) && !is_stuck(*host));
-            let speaks = heard == Some(&services.host) && is_overdue;
+            let speaks = heard == Some(&shared.host) && is_overdue;
             let has_own_alarms = speaks || self.own.registry().active().next().is_some();
             // No alarm of the cluster dates the problems now, so every host keeps looking.
-            if has_own_alarms || health::first_seen(&services).is_due(now) {
-                let map = view::map_with_silent_down(&services, &alone);
-                let problems =
-                    health::problems(&services, &map, &SegmentHealth::new(&map), Some(&alone), Vec::new());
+            if has_own_alarms || health::first_seen(&findings).is_due(now) {
+                let map = view::map_with_silent_down(&shared, &alone);
+                let problems = findings.problems(&shared, &map, Some(&alone));
                 if has_own_alarms {
                     self.tick_own(problems, false, now).await;
                 }
@@ -151,14 +153,14 @@ impl Notifier {
             return;
         }
         // A leader cannot commit while most data directories are full, although it hears their hosts.
-        let cannot_commit = is_overdue && self.has_failed && services.control.is_leader();
+        let cannot_commit = is_overdue && self.has_failed && shared.control.is_leader();
         let problems = if cannot_commit || self.own.is_busy() { self.problems(&map) } else { Vec::new() };
         self.tick_own(problems, !cannot_commit, now).await;
         if !std::mem::take(&mut self.has_failed) {
             self.registry_worked_at = Instant::now();
         }
-        services.alarms.space_history.lock().unwrap_or_else(|e| e.into_inner()).sample(now, &map);
-        if !services.control.is_leader() {
+        findings.alarms.space_history.lock().unwrap_or_else(|e| e.into_inner()).sample(now, &map);
+        if !shared.control.is_leader() {
             self.debouncer = Debouncer::default();
             return;
         }
@@ -170,9 +172,9 @@ impl Notifier {
             if self.has_failed {
                 return;
             }
-            log(&services, &book, &change);
+            log(&shared, &book, &change);
         }
-        let book = services.map().alarms.clone().unwrap_or_default();
+        let book = shared.map().alarms.clone().unwrap_or_default();
         for message in due_messages(&book, now) {
             if let Some(told) = self.notify_targets(&book, &message).await {
                 self.propose(told).await;
@@ -186,8 +188,7 @@ impl Notifier {
                 problems.clone()
             }
             _ => {
-                let problems =
-                    health::problems(&self.services, map, &SegmentHealth::new(map), None, Vec::new());
+                let problems = self.findings.problems(&self.shared, map, None);
                 self.cached_problems = Some((map.clone(), Instant::now(), problems.clone()));
                 problems
             }
@@ -195,12 +196,12 @@ impl Notifier {
     }
 
     async fn tick_own(&mut self, problems: Vec<Problem>, has_quorum: bool, now: UnixSeconds) {
-        let cluster = self.services.map().alarms.clone().unwrap_or_default();
+        let cluster = self.shared.map().alarms.clone().unwrap_or_default();
         if let Some(change) = self.own.evaluate(now, problems, &cluster, has_quorum) {
-            log(&self.services, self.own.registry(), &change);
+            log(&self.shared, self.own.registry(), &change);
         }
         // A former leader leaves its messages to the new one.
-        if self.own.is_busy() || self.services.control.is_leader() {
+        if self.own.is_busy() || self.shared.control.is_leader() {
             self.retry_undelivered().await;
         }
         for message in due_messages(self.own.registry(), now) {
@@ -212,7 +213,7 @@ impl Notifier {
 
     /// Returns false on failure. The next tick then produces the same change.
     async fn propose(&self, change: AlarmChange) -> bool {
-        let result = self.services.control.propose(Command::Alarm(change.into())).await;
+        let result = self.shared.control.propose(Command::Alarm(change.into())).await;
         result
             .inspect_err(|error| tracing::debug!(%error, "cannot update the alarm registry; will retry"))
             .is_ok()
@@ -245,7 +246,7 @@ impl Notifier {
     }
 
     async fn retry_undelivered(&mut self) {
-        let map = self.services.map();
+        let map = self.shared.map();
         let targets = map.alarms.as_ref().map(|book| book.targets.clone()).unwrap_or_default();
         // Drop messages for deleted targets.
         self.undelivered.retain(|late| targets.contains_key(&late.target));
@@ -261,15 +262,15 @@ impl Notifier {
                 self.undelivered.push(late);
             }
         }
-        let mut untold = self.services.alarms.delivery_errors.lock().unwrap_or_else(|e| e.into_inner());
+        let mut untold = self.findings.alarms.delivery_errors.lock().unwrap_or_else(|e| e.into_inner());
         untold.retain(|target, _| self.undelivered.iter().any(|late| late.target == *target));
     }
 
     async fn send(&self, target: &Growing<NotificationTarget>, message: &Message) -> bool {
-        let sent = send::send(&self.services, &target.kind, message).await;
+        let sent = send::send(&self.shared, &target.kind, message).await;
         if let Err(why) = &sent {
             tracing::warn!(target = target.name, why, "cannot deliver an alarm notification");
-            let mut untold = self.services.alarms.delivery_errors.lock().unwrap_or_else(|e| e.into_inner());
+            let mut untold = self.findings.alarms.delivery_errors.lock().unwrap_or_else(|e| e.into_inner());
             untold.insert(target.name.clone(), why.clone());
         }
         sent.is_ok()
@@ -281,11 +282,11 @@ impl Notifier {
             return;
         }
         self.hosts_polled_at = Some(Instant::now());
-        let map = self.services.map();
-        let asked = ask_hosts(&self.services, &map).await;
+        let map = self.shared.map();
+        let asked = ask_hosts(&self.shared, &map).await;
         // Keep the last facts about a host that is up but late. Its alarms would otherwise end and begin again.
         let is_up = |host_id: &HostId| map.is_responsive(*host_id);
-        let mut hosts = self.services.alarms.hosts.lock().unwrap_or_else(|e| e.into_inner());
+        let mut hosts = self.findings.alarms.hosts.lock().unwrap_or_else(|e| e.into_inner());
         hosts.retain(|host| asked.silent.get(&host.host).is_some_and(is_up));
         hosts.extend(asked.answered.into_values());
     }
@@ -323,24 +324,20 @@ fn for_target(message: &Message, min_severity: holdfast_alarm::Severity) -> Opti
 }
 
 /// Asks each host for the state of its clock, its certificate and its threads.
-pub async fn ask_hosts(
-    shared: &Shared,
-    map: &holdfast_cluster::ClusterMap,
-) -> crate::rpc::peers::Answers<HostFacts> {
+pub async fn ask_hosts(shared: &Shared, map: &ClusterMap) -> Answers<HostFacts> {
     let (hosts, begun) = (map.hosts.keys().copied().collect(), unix_ms());
-    let read = |host, answer| host_facts(host, answer, begun);
-    shared.peers.ask_hosts(map, hosts, HOST_POLL_TIMEOUT, |_| HostRequest::Host, read).await
+    let read = |answer| Some((answer, unix_ms()));
+    let Answers { answered, silent } =
+        shared.peers.ask_hosts(map, hosts, HOST_POLL_TIMEOUT, |_| GetCondition {}, read).await;
+    let facts = |(host, (answer, arrived))| Some((host, host_facts(host, answer, arrived, begun)?));
+    Answers { answered: answered.into_iter().filter_map(facts).collect(), silent }
 }
 
-/// Reads a host's answer, which has just arrived, to a request that was sent at `begun`.
-fn host_facts(host: HostId, answer: HostAnswer, begun: u64) -> Option<HostFacts> {
-    let HostAnswer::Host { clock_ms, certificate_ends, listen_error, lacks_time_server, missing_shards } =
-        answer
-    else {
-        return None;
-    };
+/// Reads a host's answer to a request that was sent at `begun`.
+fn host_facts(host: HostId, answer: Condition, arrived: u64, begun: u64) -> Option<HostFacts> {
+    let Condition { clock_ms, certificate_ends, listen_error, lacks_time_server, missing_shards } = answer;
     // Assume that the host read its clock halfway through the round trip.
-    let between = begun.midpoint(unix_ms());
+    let between = begun.midpoint(arrived);
     let clock_ms = i64::try_from(clock_ms).ok()?.checked_sub(i64::try_from(between).ok()?)?;
     Some(HostFacts {
         host,

@@ -5,12 +5,14 @@
 mod notices;
 pub(crate) mod witness;
 
-use crate::services::Services;
+use crate::observe::guard::witness::Witnesses;
+use crate::rpc::host_requests;
 use crate::{Shared, unix_seconds};
 use holdfast_alarm::{GuardFinding, GuardSummary};
 use holdfast_cluster::{Command, HostCommand};
 use holdfast_events::AlarmEvent;
-use holdfast_guard_core::{Entry, GuardRequest, RaisedLink, SharedApprovals};
+use holdfast_guard_core::{Entry, Fingerprint, GuardRequest, RaisedLink, SharedApprovals};
+use holdfast_types::HostId;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +26,15 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const STOPPED_AFTER: Duration = Duration::from_secs(10);
 const MAX_ANSWER_BYTES: u64 = 1 << 20;
 
+host_requests! {
+    /// Requests a page of the guard's journal. The reply is `None` if the guard does not answer.
+    GetJournal { from: u64 } -> Option<Vec<Entry>>;
+    /// Asks another witness of a host whether it has sent a notice.
+    HasDelivered { host: HostId, keys: Vec<Fingerprint> } -> bool;
+    /// Asks a witness of a host whether it has made the notice of an approval that was given there.
+    HasWitnessed { host: HostId, approval: Fingerprint } -> bool;
+}
+
 /// The last summary of this host's guard. Unlike the map's copy, it is current without a quorum.
 #[derive(Default)]
 pub struct LocalGuard(watch::Sender<Option<GuardSummary>>);
@@ -35,16 +46,20 @@ impl LocalGuard {
 }
 
 /// Follows the guard until the host stops.
-pub async fn run(services: Arc<Services>) -> anyhow::Result<()> {
+pub async fn run(
+    shared: Arc<Shared>,
+    guard: Arc<LocalGuard>,
+    witnessed: Arc<Witnesses>,
+) -> anyhow::Result<()> {
     // Separate loops, because each may wait: for a quorum, for a disk, or for a notification target.
     tokio::join!(
-        follow(&services, &services.guard.0),
-        publish(&services, services.guard.0.subscribe()),
-        witness::fetch(&services),
-        witness::store(&services),
-        witness::publish(&services),
-        notices::deliver(&services),
-        notices::announce_overrulings(&services),
+        follow(&shared, &guard.0),
+        publish(&shared, guard.0.subscribe()),
+        witness::fetch(&shared, &witnessed),
+        witness::store(&shared, &witnessed),
+        witness::publish(&shared, &witnessed),
+        notices::deliver(&shared, &witnessed),
+        notices::announce_overrulings(&shared),
     );
     Ok(())
 }

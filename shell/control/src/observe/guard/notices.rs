@@ -1,10 +1,10 @@
 //! Sends a witness's notices. They need neither the leader nor a quorum, and no mute applies to them, because the
 //! intruder may be on the leader.
 
-use super::witness::{TICK_INTERVAL, running_witnesses};
-use crate::dispatch::host_requests::{HostAnswer, HostRequest};
+use super::witness::TICK_INTERVAL;
 use crate::observe::alarms;
-use crate::services::Services;
+use crate::observe::guard::witness::Witnesses;
+use crate::view::running_witnesses;
 use crate::{Shared, unix_seconds};
 use holdfast_alarm::NotificationTarget;
 use holdfast_events::AlarmEvent;
@@ -32,42 +32,39 @@ struct Delivery {
     told: BTreeSet<String>,
 }
 
-pub(super) async fn deliver(services: &Arc<Services>) {
+pub(super) async fn deliver(shared: &Arc<Shared>, witnessed: &Witnesses) {
     // All silences of a guard have the same keys, and two of them may wait for a target that is down.
     let identity = |notice: &Notice| (notice.keys.clone(), notice.problem.since_ms);
     let mut deliveries: BTreeMap<_, Delivery> = BTreeMap::new();
     loop {
         sleep(TICK_INTERVAL).await;
-        let notices = services.witnesses.undelivered();
+        let notices = witnessed.undelivered();
         deliveries.retain(|known, _| notices.iter().any(|(_, notice)| identity(notice) == *known));
         for (host, notice) in notices {
-            if is_approved(services, host, &notice).await {
-                services.witnesses.delivered(host, &notice);
+            if is_approved(shared, host, &notice).await {
+                witnessed.delivered(host, &notice);
                 continue;
             }
-            let map = services.map();
+            let map = shared.map();
             let witnesses = running_witnesses(&map, host);
             let delivery = deliveries.entry(identity(&notice)).or_insert_with(|| {
-                let delay = if witnesses.first() == Some(&services.host) {
-                    Duration::ZERO
-                } else {
-                    FIRST_WITNESS_TIME
-                };
+                let delay =
+                    if witnesses.first() == Some(&shared.host) { Duration::ZERO } else { FIRST_WITNESS_TIME };
                 let delay = delay + notice.approval.as_ref().map_or(Duration::ZERO, |_| APPROVAL_TIME);
                 Delivery { next_try: Instant::now() + delay, tries: 0, told: BTreeSet::new() }
             });
             if Instant::now() < delivery.next_try {
                 continue;
             } else if delivery.tries == 0 {
-                services.events.record(AlarmEvent::Witnessed { host, problem: notice.problem.clone() });
+                shared.events.record(AlarmEvent::Witnessed { host, problem: notice.problem.clone() });
             }
             let targets = map.alarms.iter().flat_map(|registry| registry.targets.values());
             let targets = Vec::from_iter(targets.map(|target| NotificationTarget::clone(target)));
-            let is_done = has_delivered(services, witnesses, host, &notice).await
-                || alarms::send_notice(services, &targets, &notice.problem, &mut delivery.told).await;
+            let is_done = has_delivered(shared, witnesses, host, &notice).await
+                || alarms::send_notice(shared, &targets, &notice.problem, &mut delivery.told).await;
             (delivery.next_try, delivery.tries) = (Instant::now() + RETRY_DELAY, delivery.tries + 1);
             if is_done || delivery.tries >= MAX_TRIES && !delivery.told.is_empty() {
-                services.witnesses.delivered(host, &notice);
+                witnessed.delivered(host, &notice);
             }
         }
     }
@@ -75,26 +72,26 @@ pub(super) async fn deliver(services: &Arc<Services>) {
 
 /// Returns true if a notice is about acceptances under an approval that has its own notice. The word of `host` does not
 /// count, because its root may be the intruder.
-async fn is_approved(services: &Arc<Services>, host: HostId, notice: &Notice) -> bool {
+async fn is_approved(shared: &Arc<Shared>, host: HostId, notice: &Notice) -> bool {
     let Some(key) = &notice.approval else { return false };
-    let map = services.map();
+    let map = shared.map();
     let guards = map.guards().map(|(host_id, summary)| (*host_id, &**summary));
     let Some(origin) = approving_host(unix_seconds(), key, host, guards) else { return false };
     let mut witnesses = BTreeSet::from_iter(running_witnesses(&map, origin));
     // An approval of this host may have no other witness that is up.
-    if origin != services.host || witnesses.len() > 1 {
+    if origin != shared.host || witnesses.len() > 1 {
         witnesses.remove(&host);
     }
-    let request = |_| HostRequest::HasWitnessed { host: origin, approval: key.clone() };
-    let read = |_, answer| matches!(answer, HostAnswer::HasWitnessed(true)).then_some(());
-    !services.peers.ask_hosts(&map, witnesses, ASK_TIMEOUT, request, read).await.answered.is_empty()
+    let request = |_| super::HasWitnessed { host: origin, approval: key.clone() };
+    let read = |has: bool| has.then_some(());
+    !shared.peers.ask_hosts(&map, witnesses, ASK_TIMEOUT, request, read).await.answered.is_empty()
 }
 
 /// Returns true if one of the other witnesses has delivered a notice.
 async fn has_delivered(shared: &Arc<Shared>, witnesses: Vec<HostId>, host: HostId, notice: &Notice) -> bool {
     let others = witnesses.into_iter().filter(|host_id| *host_id != shared.host).collect();
-    let request = |_| HostRequest::HasDelivered { host, keys: notice.keys.clone() };
-    let read = |_, answer| matches!(answer, HostAnswer::HasDelivered(true)).then_some(());
+    let request = |_| super::HasDelivered { host, keys: notice.keys.clone() };
+    let read = |has: bool| has.then_some(());
     !shared.peers.ask_hosts(&shared.map(), others, ASK_TIMEOUT, request, read).await.answered.is_empty()
 }
 

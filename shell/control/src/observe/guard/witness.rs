@@ -1,9 +1,7 @@
 //! Fetches the journals of the hosts that this host witnesses, keeps them, and reports what is wrong with them.
 //! `core/guard` decides (docs/decisions/0070).
 
-use crate::dispatch::host_requests::{HostAnswer, HostRequest};
-use crate::services::Services;
-use crate::{unix_seconds, view};
+use crate::{Shared, unix_seconds, view};
 use holdfast_alarm::WitnessReport;
 use holdfast_cluster::{ClusterMap, Command, HostCommand};
 use holdfast_consensus::blocking;
@@ -69,29 +67,18 @@ impl Witnesses {
     }
 }
 
-fn members(map: &ClusterMap) -> Vec<(HostId, bool)> {
-    map.hosts.values().map(|host| (host.id, host.state.is_responsive())).collect()
-}
-
-/// Returns the hosts that witness a host and are up.
-pub(crate) fn running_witnesses(map: &ClusterMap, host: HostId) -> Vec<HostId> {
-    let hosts = members(map);
-    witnesses_of(host, &hosts).into_iter().filter(|host_id| hosts.contains(&(*host_id, true))).collect()
-}
-
-pub(super) async fn fetch(services: &Arc<Services>) {
+pub(super) async fn fetch(shared: &Arc<Shared>, witnessed: &Witnesses) {
     let mut ticks = interval(FETCH_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let map = view::observed_map(services);
-        let wanted = choose_hosts(services, &map).await;
-        let request = |host| HostRequest::Journal { from: wanted.get(&host).copied().unwrap_or(0) };
-        let read = |_, answer| if let HostAnswer::Journal(page) = answer { Some(page) } else { None };
+        let map = view::observed_map(shared);
+        let wanted = choose_hosts(shared, witnessed, &map).await;
+        let request = |host| super::GetJournal { from: wanted.get(&host).copied().unwrap_or(0) };
         let hosts = wanted.keys().copied().collect();
-        let mut pages = services.peers.ask_hosts(&map, hosts, FETCH_TIMEOUT, request, read).await.answered;
-        let has_majority = !view::Connectivity::now(services).lost_majority();
-        for (host, it) in services.witnesses.lock().iter_mut() {
+        let mut pages = shared.peers.ask_hosts(&map, hosts, FETCH_TIMEOUT, request, Some).await.answered;
+        let has_majority = !view::Connectivity::now(shared).lost_majority();
+        for (host, it) in witnessed.lock().iter_mut() {
             let is_up = has_majority && map.is_responsive(*host);
             let reply = match pages.remove(host) {
                 Some(Some(page)) => JournalReply::Page(page),
@@ -111,18 +98,18 @@ pub(super) async fn fetch(services: &Arc<Services>) {
 }
 
 /// Follows the changes of the cluster's members. Returns each host with the first entry to ask for.
-async fn choose_hosts(services: &Services, map: &ClusterMap) -> BTreeMap<HostId, u64> {
-    let members = members(map);
-    let rank = |host| witnesses_of(host, &members).iter().position(|host_id| *host_id == services.host);
+async fn choose_hosts(shared: &Shared, witnessed: &Witnesses, map: &ClusterMap) -> BTreeMap<HostId, u64> {
+    let members = view::hosts_with_liveness(map);
+    let rank = |host| witnesses_of(host, &members).iter().position(|host_id| *host_id == shared.host);
     let hosts = BTreeMap::from_iter(members.iter().filter_map(|(host, _)| Some((*host, rank(*host)?))));
-    services.witnesses.lock().retain(|host, it| {
+    witnessed.lock().retain(|host, it| {
         hosts.contains_key(host)
             || !it.unsaved.is_empty()
             || it.witness.is_busy() && map.hosts.contains_key(host)
     });
     for (host, rank) in hosts {
-        if !services.witnesses.lock().contains_key(&host) {
-            let loaded = services.with_dir(move |dir| JournalCopy::new(dir.path(), host).load()).await;
+        if !witnessed.lock().contains_key(&host) {
+            let loaded = shared.with_dir(move |dir| JournalCopy::new(dir.path(), host).load()).await;
             let loaded = loaded.inspect_err(
                 |error| tracing::warn!(%host, %error, "cannot read the state of a witness; it starts anew"),
             );
@@ -133,21 +120,21 @@ async fn choose_hosts(services: &Services, map: &ClusterMap) -> BTreeMap<HostId,
                 map.host_name(host),
                 saved.clone(),
             );
-            services.witnesses.lock().insert(
+            witnessed.lock().insert(
                 host,
                 Witnessed { witness, unsaved: Vec::new(), saved, saved_name, write_error: None },
             );
         }
     }
-    services.witnesses.is_loaded.store(true, Ordering::Relaxed);
-    services.witnesses.lock().iter().map(|(host, it)| (*host, it.witness.wanted())).collect()
+    witnessed.is_loaded.store(true, Ordering::Relaxed);
+    witnessed.lock().iter().map(|(host, it)| (*host, it.witness.wanted())).collect()
 }
 
-pub(super) async fn store(services: &Services) {
+pub(super) async fn store(shared: &Shared, witnessed: &Witnesses) {
     loop {
         sleep(TICK_INTERVAL).await;
-        let map = services.map();
-        let work = Vec::from_iter(services.witnesses.lock().iter().filter_map(|(host, it)| {
+        let map = shared.map();
+        let work = Vec::from_iter(witnessed.lock().iter().filter_map(|(host, it)| {
             let name = map.hosts.get(host).map(|member| &member.name).or(it.saved_name.as_ref());
             let is_renamed = it.saved_name.is_some() && it.saved_name.as_ref() != name;
             let is_due = is_renamed || !it.unsaved.is_empty() || *it.witness.memory() != it.saved;
@@ -156,10 +143,10 @@ pub(super) async fn store(services: &Services) {
             })
         }));
         for (host, name, entries, memory) in work {
-            let (copy, count) = (JournalCopy::new(services.dir.path(), host), entries.len());
+            let (copy, count) = (JournalCopy::new(shared.dir.path(), host), entries.len());
             let stored =
                 blocking(move || copy.store(&name, &entries, &memory).map(|()| (name, memory))).await;
-            services.witnesses.lock().entry(host).and_modify(|it| match stored {
+            witnessed.lock().entry(host).and_modify(|it| match stored {
                 Ok((name, memory)) => {
                     it.unsaved.drain(..count.min(it.unsaved.len()));
                     (it.saved, it.saved_name, it.write_error) = (memory, Some(name), None);
@@ -167,7 +154,7 @@ pub(super) async fn store(services: &Services) {
                 Err(error) => {
                     it.write_error = Some(format!(
                         "{} cannot store this host's journal: {error}",
-                        map.host_name(services.host)
+                        map.host_name(shared.host)
                     ))
                 }
             });
@@ -175,21 +162,16 @@ pub(super) async fn store(services: &Services) {
     }
 }
 
-pub(super) async fn publish(services: &Services) {
+pub(super) async fn publish(shared: &Shared, witnessed: &Witnesses) {
     loop {
         sleep(TICK_INTERVAL).await;
-        let (mut report, is_loaded) =
-            (WitnessReport::default(), services.witnesses.is_loaded.load(Ordering::Relaxed));
-        services
-            .witnesses
-            .lock()
-            .values()
-            .for_each(|it| it.witness.report(&mut report, it.write_error.as_deref()));
-        if is_loaded && services.map().hosts.get(&services.host).is_some_and(|host| *host.witness != report) {
+        let (mut report, is_loaded) = (WitnessReport::default(), witnessed.is_loaded.load(Ordering::Relaxed));
+        witnessed.lock().values().for_each(|it| it.witness.report(&mut report, it.write_error.as_deref()));
+        if is_loaded && shared.map().hosts.get(&shared.host).is_some_and(|host| *host.witness != report) {
             // The next tick repeats a proposal that fails.
             let command =
-                Command::Host(HostCommand::ReportWitness { host: services.host, report: report.into() });
-            if let Err(error) = services.control.propose(command).await {
+                Command::Host(HostCommand::ReportWitness { host: shared.host, report: report.into() });
+            if let Err(error) = shared.control.propose(command).await {
                 tracing::debug!(%error, "cannot store the report of a witness; will retry");
             }
         }

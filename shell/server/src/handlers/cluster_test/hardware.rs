@@ -5,9 +5,8 @@ use holdfast_alarm::{Code, Problem};
 use holdfast_api::cluster_test::Verdict::{Failed, Skipped, Warning};
 use holdfast_api::network_check::NetworkState;
 use holdfast_cluster::{ClusterMap, Command, CommandResult, Disk, DiskState, Host, NewDisk, TaskCommand};
-use holdfast_control::dispatch::host_requests::{HostAnswer, HostRequest};
 use holdfast_control::observe::alarms;
-use holdfast_control::observe::measurements::{self, Counters, LINK_TIMEOUT, Link};
+use holdfast_control::observe::measurements::{self, Counters, GetCounters, LINK_TIMEOUT, Link, MeasureLink};
 use holdfast_control::observe::network_check::fetch_table;
 use holdfast_control::rejection::unexpected_result;
 use holdfast_control::unix_seconds;
@@ -66,11 +65,10 @@ impl Test {
         hosts: BTreeSet<HostId>,
         volume: Option<VolumeId>,
     ) -> BTreeMap<HostId, Counters> {
-        let read = |_, answer| if let HostAnswer::Counters(counters) = answer { counters } else { None };
         let services = &self.host.services;
         services
             .peers
-            .ask_hosts(&services.map(), hosts, COUNTERS_TIMEOUT, |_| HostRequest::Counters { volume }, read)
+            .ask_hosts(&services.map(), hosts, COUNTERS_TIMEOUT, |_| GetCounters { volume }, |it| it)
             .await
             .answered
     }
@@ -136,15 +134,9 @@ impl Test {
             return;
         }
         for (from, to) in hosts.iter().zip(hosts.iter().cycle().skip(1)) {
-            let read = |_, answer| if let HostAnswer::Link(link) = answer { Some(link) } else { None };
-            let request = |_| HostRequest::MeasureLink { to: to.id };
-            let mut asked = self
-                .host
-                .services
-                .peers
-                .ask_hosts(&map, [from.id].into(), 2 * LINK_TIMEOUT, request, read)
-                .await;
-            let finding = match asked.answered.remove(&from.id) {
+            let request = MeasureLink { to: to.id };
+            let link = self.host.services.peers.ask_host(&map, from.id, 2 * LINK_TIMEOUT, request).await;
+            let finding = match link {
                 Some(Ok(link)) => judge_link(link),
                 Some(Err(why)) => Finding::new(Failed, why, "run `holdfast network check`"),
                 None => Finding::silent(),

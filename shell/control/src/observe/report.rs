@@ -1,0 +1,119 @@
+//! Tells other hosts those facts about this host that the cluster map does not have.
+
+use crate::disks::DiskService;
+use crate::disks::preparing::{self, PreparingDisk};
+use crate::observe::listeners::Listeners;
+use crate::rpc::host_requests;
+use crate::rpc::peers::{Answers, REPORT_TIMEOUT};
+use crate::vms::{LocalVms, ProcessReport};
+use crate::{Shared, unix_ms};
+use holdfast_api::tasks::Progress;
+use holdfast_api::volumes::{ResyncProgress, Session};
+use holdfast_cluster::ClusterMap;
+use holdfast_engine::FrontEndKind;
+use holdfast_types::{HostId, Lsn, SegmentKey};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::time::UNIX_EPOCH;
+
+host_requests! {
+    GetReport {} -> HostReport;
+    GetCondition {} -> Condition;
+}
+
+/// The state of a host that is not in the cluster map.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct HostReport {
+    /// Listen address of the console and the API.
+    pub api: Option<std::net::SocketAddr>,
+    pub sessions: Vec<Session>,
+    pub resyncs: Vec<Resync>,
+    pub preparing: Vec<PreparingDisk>,
+    pub vms: Vec<ProcessReport>,
+    /// Progress of the host's tasks, by task ID.
+    pub tasks: Vec<(u64, Progress)>,
+}
+
+/// A resync of a segment that the reporting host owns.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Resync {
+    pub segment: SegmentKey,
+    pub disk: String,
+    pub progress: ResyncProgress,
+}
+
+/// The state of a host's clock, certificate, ports and threads.
+#[derive(Serialize, Deserialize)]
+pub struct Condition {
+    pub clock_ms: u64,
+    /// The expiry of the certificate, in Unix seconds.
+    pub certificate_ends: u64,
+    pub listen_error: Option<String>,
+    pub lacks_time_server: bool,
+    pub missing_shards: u8,
+}
+
+/// Asks hosts for their sessions, VM processes and other current work.
+pub async fn ask_for_reports(
+    shared: &Shared,
+    map: &ClusterMap,
+    hosts: BTreeSet<HostId>,
+) -> Answers<HostReport> {
+    shared.peers.ask_hosts(map, hosts, REPORT_TIMEOUT, |_| GetReport {}, Some).await
+}
+
+pub(crate) fn condition(shared: &Shared, listeners: &Listeners) -> Condition {
+    let ends = shared.identity.expires_at().and_then(|ends| ends.duration_since(UNIX_EPOCH).ok());
+    let certificate_ends = ends.map_or(u64::MAX, |ends| ends.as_secs());
+    let shards = shared.config.shards_for(shared.map().disks_of(shared.host).count());
+    Condition {
+        lacks_time_server: !shared.is_demo() && !holdfast_probes::is_clock_synchronised(),
+        missing_shards: shards.saturating_sub(shared.engine.shards),
+        listen_error: listeners.error(&shared.config),
+        clock_ms: unix_ms(),
+        certificate_ends,
+    }
+}
+
+pub(crate) async fn report(shared: &Shared, vms: &LocalVms, service: &DiskService) -> HostReport {
+    let (preparing, vms) = (preparing::local_disks(shared, service).await, vms.report().await);
+    let tasks = shared.tasks.progress();
+    let api = Some(shared.config.api_address());
+    let Some(status) = shared.data.status().await else {
+        return HostReport { api, preparing, vms, tasks, ..HostReport::default() };
+    };
+    let map = shared.map();
+    let session = |s: &holdfast_engine::route::sessions::SessionStatus| Session {
+        protocol: match s.kind {
+            FrontEndKind::Iscsi => "iscsi".into(),
+            FrontEndKind::Nbd => "nbd".into(),
+        },
+        initiator: s.initiator.clone(),
+        volume: s.volume.and_then(|volume| map.export_name(volume)),
+        host: shared.host.0,
+    };
+    let resyncs = status.owned.iter().flat_map(|(segment, owner)| {
+        owner.copies.iter().filter_map(move |copy| {
+            let resync = copy.resync.as_ref()?;
+            let extent = holdfast_types::EXTENT_BYTES as u64;
+            let progress = ResyncProgress {
+                kind: match (resync.extents_total, resync.since) {
+                    (0, _) => "journal".into(),
+                    (_, Lsn(0)) => "full".into(),
+                    _ => "changed-extents".into(),
+                },
+                done_bytes: u64::from(resync.extents_done) * extent,
+                total_bytes: u64::from(resync.extents_total) * extent,
+            };
+            Some(Resync { segment: *segment, disk: copy.replica.disk.to_string(), progress })
+        })
+    });
+    HostReport {
+        api,
+        sessions: status.sessions.iter().map(session).collect(),
+        resyncs: resyncs.collect(),
+        preparing,
+        vms,
+        tasks,
+    }
+}
