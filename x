@@ -489,7 +489,7 @@ set_up_host() {
     if [ "$n" = 1 ]; then
         holdfast 1 init --addr 127.0.0.1 --disk "$d/disk.img:$size" --name demo --json >/dev/null || fail "init failed"
     else
-        token=$(holdfast 1 token create --json | sed -n 's/.*"token": *"\([^"]*\)".*/\1/p' | head -n 1)
+        token=$(holdfast 1 join-token create --json | sed -n 's/.*"token": *"\([^"]*\)".*/\1/p' | head -n 1)
         [ -n "$token" ] || fail "host 1 gave no join token"
         holdfast "$n" join "$token" --addr "127.0.0.$n" --disk "$d/disk.img:$size" --json >/dev/null || fail "host $n could not join"
     fi
@@ -609,7 +609,7 @@ EOT
   Manage the cluster: $cli status
 EOT
     say "" "Open the web console (the browser warns once about the self-signed certificate):"
-    holdfast 1 console | sed 's/^/  /'
+    holdfast 1 web-console | sed 's/^/  /'
     say "  Another link: $cli console"
     say ""
 }

@@ -71,7 +71,7 @@ with tempfile.TemporaryDirectory() as work:
             time.sleep(0.2)
         measure("write over NBD", f"qemu-img convert -n -f raw -O raw data nbd://{ADDRESS}/demo".split())
         run(holdfast(f"backup target add {work}/repository"))
-        measure("holdfast backup", holdfast("backup now demo --json"), daemon.pid)
+        measure("holdfast backup", holdfast("backup create demo --json"), daemon.pid)
         measure("holdfast restore", holdfast("backup restore demo --as copy --json"), daemon.pid)
         run(f"qemu-img compare -f raw -F raw data nbd://{ADDRESS}/copy".split())
     finally:

@@ -100,7 +100,7 @@ test_release() {
     check "each command has a manual page" a_page_for_each_command
     check "the manual is installed, and its links work" manual_links_work
     check "shells complete it" completions
-    check "the analyser is found" inside holdfast diagnose rules ls
+    check "the analyser is found" inside holdfast diagnose rule ls
 
     check "the units can be started before the host is set up" inside systemctl start --no-block holdfast.{socket,service}
     check "the daemon then fails repeatedly" until_it_does failed_repeatedly
@@ -119,7 +119,7 @@ test_release() {
     check "it is read" volume_has_it
     check "a backup target is added" inside holdfast backup target add $DATA/backups
     check "its password is confirmed" inside holdfast backup target password default --stored
-    check "the volume is backed up" inside holdfast backup now demo
+    check "the volume is backed up" inside holdfast backup create demo
 
     check "an image is made" inside holdfast image add tiny /var/tmp/tiny.img
     check "a virtual machine is made of it" inside holdfast vm run tiny web --memory 128M

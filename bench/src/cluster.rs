@@ -132,7 +132,7 @@ impl Cluster {
         if n == 1 {
             command::run(&self.binary, &[&["init", "--name", VOLUME], &more[..]].concat())?;
         } else {
-            let answer = self.json(1, &["token", "create"])?;
+            let answer = self.json(1, &["join-token", "create"])?;
             let token = answer["token"].as_str().unwrap_or_default();
             command::run(&self.binary, &[&["join", token], &more[..]].concat())?;
         }

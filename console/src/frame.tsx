@@ -103,7 +103,7 @@ function Banner() {
       <p class="banner" role="alert">
         <Icon of="unknown" />
         <span>
-          <b>{hostName(cluster.value?.answered_by)} has not answered{age}.</b> This page may be out of date. Run <code>holdfast console</code> on another host to open the console there.
+          <b>{hostName(cluster.value?.answered_by)} has not answered{age}.</b> This page may be out of date. Run <code>holdfast web-console</code> on another host to open the console there.
         </span>
       </p>
     );

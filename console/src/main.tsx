@@ -20,7 +20,7 @@ function App() {
       <main class="plain">
         <h1>Holdfast</h1>
         <p>You are not logged in, or your session has ended.</p>
-        <p>Run <code>holdfast console</code> on a host, and open the link that it prints.</p>
+        <p>Run <code>holdfast web-console</code> on a host, and open the link that it prints.</p>
       </main>
     );
   }

@@ -66,7 +66,7 @@ def install():
         if server is ALPHA:
             manual(server, "holdfast init --addr 192.0.2.1 --disk /dev/sdb --name lab", {"sdb": "nvme0n1"})
         else:
-            token = re.search(r"holdfast join (\S+)", manual(ALPHA, "holdfast token create"))[1]
+            token = re.search(r"holdfast join (\S+)", manual(ALPHA, "holdfast join-token create"))[1]
             own = {"sdb": "nvme0n1", "192.0.2.2": f"192.0.2.{server.number}", "TOKEN": token}
             manual(server, "holdfast join TOKEN --addr 192.0.2.2 --disk /dev/sdb", own)
         manual(server, START)
@@ -87,9 +87,9 @@ def configure():
     manual(ALPHA, "holdfast image add windows server.vhdx", {"windows server.vhdx": "tiny /mnt/lab/tiny.img"})
     until("the first alarms have ended", lambda: all(alarm["ended_ms"] for alarm in ALPHA.ask("alarm ls")))
     manual(ALPHA, "(umask 077; head -c 24 /dev/urandom | base64 >secret)")
-    manual(ALPHA, "holdfast alarm target webhook pager https://pager.example.org/holdfast --secret-file secret --min-severity critical",
+    manual(ALPHA, "holdfast alarm target add pager --webhook https://pager.example.org/holdfast --secret-file secret --min-severity critical",
            {"https://pager.example.org": "http://198.51.100.254", "critical": "warning"})
-    on_all(lambda server: manual(server, "holdfast alarm test"))
+    on_all(lambda server: manual(server, "holdfast alarm target test"))
     require([message["kind"] for message in messages()] == ["test"] * 3, messages())
 
 
@@ -187,11 +187,11 @@ def backup():
     manual(ALPHA, "holdfast backup target password default --stored")
     before = last_block(ALPHA, "web")
     on_all(lambda server: manual(server, JOBS, {"set-property": "set-property --runtime", "16G": "16M"}))
-    said = refusal(lambda: manual(ALPHA, "holdfast backup now web"))
+    said = refusal(lambda: manual(ALPHA, "holdfast backup create web"))
     require("lack of memory" in said, said)
     require(re.search(r"Killed process \d+", "".join(on_all(lambda server: server.run("dmesg")))), "no kernel has killed a process")
     on_all(lambda server: server.run("systemctl set-property --runtime system-holdfast-jobs.slice MemoryMax=25%"))
-    manual(ALPHA, "holdfast backup now web")
+    manual(ALPHA, "holdfast backup create web")
     manual(ALPHA, "holdfast vm shutdown web")
     manual(ALPHA, "holdfast backup restore web --as web-restored")
     require(before < last_block(ALPHA, "web-restored") < last_block(ALPHA, "web"), "the restored disk is of another time")

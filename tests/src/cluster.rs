@@ -183,7 +183,7 @@ impl Cluster {
         // The second host joins with the token that `init` printed, as in a real installation.
         let token = (n > 1).then(|| match self.init_token.take() {
             Some(token) => token,
-            None => text(&self.json(self.first_running(), &["token", "create"])["token"]),
+            None => text(&self.json(self.first_running(), &["join-token", "create"])["token"]),
         });
         let verb = match &token {
             None => vec!["init", "--name", "test"],

@@ -21,7 +21,7 @@ impl Cluster {
     /// Waits until the hosts have agreed on a format that has snapshots.
     pub fn wait_for_snapshots(&self) {
         until("snapshots are supported", LIMIT, || {
-            self.try_cli(1, &["volume", "schedule", VOLUME, "--off"]).is_ok()
+            self.try_cli(1, &["volume", "snapshot-schedule", "rm", VOLUME]).is_ok()
         });
     }
 
@@ -58,7 +58,7 @@ impl Cluster {
 
     /// Returns the names of a volume's snapshots, oldest first.
     pub fn snapshots(&self, volume: &str) -> Vec<String> {
-        let list = self.query_any(&["volume", "snapshots", volume, "--no-sizes"]);
+        let list = self.query_any(&["volume", "snapshot", "ls", volume, "--no-sizes"]);
         let names = list["items"].as_array().into_iter().flatten().filter_map(|item| item["name"].as_str());
         names.map(String::from).collect()
     }

@@ -49,7 +49,7 @@ impl SystemdHost {
         let folder = cluster.folder().join(namespaces::name(host_id));
         write_files(&folder).expect("the cluster's folder can be written");
         let host = SystemdHost::boot(host_id, folder);
-        let token = cluster.json(1, &["token", "create"]);
+        let token = cluster.json(1, &["join-token", "create"]);
         let token = token["token"].as_str().expect("a token is text");
         let (address, disk) = (namespaces::address(host.host), format!("/{DISK}:1G"));
         host.succeed(&["holdfast", "join", token, "--addr", &address, "--disk", &disk]);

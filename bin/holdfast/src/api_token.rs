@@ -5,6 +5,7 @@ use crate::global::Context;
 use crate::{output, value};
 use clap::{Subcommand, ValueEnum};
 use holdfast_api::access::{self, API_TOKENS, CREATE_API_TOKEN, CreateApiToken, DELETE_API_TOKEN};
+use holdfast_api::cluster::ObjectType;
 use holdfast_api::endpoint;
 
 /// The role that a token grants.
@@ -57,6 +58,14 @@ Events record the token's name as the user who acted.")]
   holdfast api-token ls
   holdfast --json api-token ls | jq -r '.[] | select(.last_used_ms == null).name'")]
     Ls,
+    /// Show one token, without its secret
+    #[command(after_help = "Examples:
+  holdfast api-token show graphs")]
+    Show {
+        /// Token name
+        #[arg(value_parser = value::name)]
+        name: String,
+    },
     /// Revoke a token
     #[command(after_help = "Examples:
   holdfast api-token rm graphs")]
@@ -89,17 +98,18 @@ impl ApiToken {
                 if context.json() {
                     return output::json(&all);
                 }
-                let row = |token: &access::ApiToken| {
-                    let time = |at: Option<u64>, none: &str| at.map_or_else(|| none.to_owned(), output::time);
-                    [
-                        token.name.clone(),
-                        output::api_name(&token.role),
-                        time(token.expires_ms, "never"),
-                        time(token.last_used_ms, "never"),
-                    ]
-                };
                 let empty = "No named tokens; `holdfast api-token create NAME` creates one.";
-                output::table(["TOKEN", "ROLE", "EXPIRES", "LAST USED"], all.iter().map(row).collect(), empty)
+                output::table(COLUMNS, all.iter().map(row).collect(), empty)
+            }
+            ApiToken::Show { name } => {
+                let token = context.find(&API_TOKENS, ObjectType::ApiToken, &name, |it| it.name.clone())?;
+                output::record(
+                    context.json(),
+                    &token,
+                    COLUMNS,
+                    row(&token),
+                    &[("created", output::time(token.created_ms))],
+                )
             }
             ApiToken::Rm { name } => {
                 let done = context.ask(&DELETE_API_TOKEN, &name)?;
@@ -107,4 +117,16 @@ impl ApiToken {
             }
         }
     }
+}
+
+const COLUMNS: [&str; 4] = ["TOKEN", "ROLE", "EXPIRES", "LAST USED"];
+
+fn row(token: &access::ApiToken) -> [String; 4] {
+    let time = |at: Option<u64>, none: &str| at.map_or_else(|| none.to_owned(), output::time);
+    [
+        token.name.clone(),
+        output::api_name(&token.role),
+        time(token.expires_ms, "never"),
+        time(token.last_used_ms, "never"),
+    ]
 }

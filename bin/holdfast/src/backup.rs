@@ -39,11 +39,11 @@ pub enum Backup {
     Policy(policy::Policy),
     /// Back up a virtual machine or a volume; only the changes since its last backup are read
     #[command(after_help = "Examples:
-  holdfast backup now web
-  holdfast backup now volume:web --target offsite
+  holdfast backup create web
+  holdfast backup create volume:web --target offsite
 
 Retention never deletes these backups; `holdfast backup rm` does.")]
-    Now {
+    Create {
         /// Name of a virtual machine or volume; volume:NAME if both exist
         name: String,
         #[command(flatten)]
@@ -78,6 +78,16 @@ The command changes the policy for the target that covers only this object, or a
     Ls {
         /// List only the backups with this name
         name: Option<String>,
+        #[command(flatten)]
+        target: TargetOption,
+    },
+    /// Show one backup, with its disks
+    #[command(after_help = "Examples:
+  holdfast backup show 4f2a9c1e
+  holdfast backup show web")]
+    Show {
+        /// ID from `holdfast backup ls`, or a name for its latest backup
+        backup: String,
         #[command(flatten)]
         target: TargetOption,
     },
@@ -244,13 +254,23 @@ impl Backup {
         let (client, json) = (&context.client()?, context.json());
         match self {
             Backup::Target(target) => target.run(context),
-            Backup::Now { name, target } => context.block_on(now(client, &name, target, json)),
+            Backup::Create { name, target } => context.block_on(create(client, &name, target, json)),
             Backup::Policy(policy) => policy.run(context),
             Backup::Schedule { name, options, consent, target } => {
                 policy::schedule(context, &name, options.schedule(), &target, consent)
             }
             Backup::Status => context.block_on(status::show(client, json)),
             Backup::Ls { name, target } => context.block_on(list(client, name, target, json)),
+            Backup::Show { backup, target } => context.block_on(async {
+                let backup = target.find(client, &backup, true).await?;
+                output::record(
+                    json,
+                    &backup,
+                    COLUMNS,
+                    row(backup.clone()),
+                    &[("disks", backup.disks.join(", "))],
+                )
+            }),
             Backup::Restore(restore) => context.block_on(restore.run(client, json)),
             Backup::Verify { all: true, accept_loss, target, .. } => {
                 context.block_on(check(client, target, accept_loss, json))
@@ -278,7 +298,7 @@ impl Backup {
     }
 }
 
-async fn now(client: &Client, name: &str, target: TargetOption, json: bool) -> Result<(), Failure> {
+async fn create(client: &Client, name: &str, target: TargetOption, json: bool) -> Result<(), Failure> {
     let task =
         client.send(&CREATE_BACKUP, &target.one(client).await?, &CreateBackup { name: name.into() }).await?;
     let done: BackupReport =
@@ -352,23 +372,25 @@ async fn list(
     if json {
         return output::json(&all);
     }
-    let row = |b: backups::Backup| {
-        let (id, kind) = (format!("{:.SHORT_ID$}", b.id), if b.scheduled { "scheduled" } else { "manual" });
-        [
-            id,
-            b.subject_type.command().into(),
-            b.name,
-            output::time(b.created_ms),
-            show(b.size),
-            kind.into(),
-            b.target,
-            b.warning.unwrap_or_default(),
-        ]
-    };
-    let head = ["ID", "TYPE", "NAME", "CREATED", "SIZE", "KIND", "TARGET", "WARNING"];
     output::table(
-        head,
+        COLUMNS,
         all.into_iter().map(row).collect(),
-        "No backups; `holdfast backup now NAME` stores one.",
+        "No backups; `holdfast backup create NAME` stores one.",
     )
+}
+
+const COLUMNS: [&str; 8] = ["ID", "TYPE", "NAME", "CREATED", "SIZE", "KIND", "TARGET", "WARNING"];
+
+fn row(b: backups::Backup) -> [String; 8] {
+    let (id, kind) = (format!("{:.SHORT_ID$}", b.id), if b.scheduled { "scheduled" } else { "manual" });
+    [
+        id,
+        b.subject_type.command().into(),
+        b.name,
+        output::time(b.created_ms),
+        show(b.size),
+        kind.into(),
+        b.target,
+        b.warning.unwrap_or_default(),
+    ]
 }

@@ -4,9 +4,11 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
 use clap::Subcommand;
+use holdfast_api::ApiError;
 use holdfast_api::bin::{
     BIN, BinEntry, DELETE_FROM_BIN, Deleted, HELD_SPACE, HeldSpace, Holder, RESTORE_FROM_BIN, RestoreFromBin,
 };
+use holdfast_api::cluster::ObjectType;
 use holdfast_api::size::show;
 use holdfast_api::snapshots::SnapshotQuery;
 
@@ -17,6 +19,13 @@ pub enum Bin {
     #[command(after_help = "Examples:
   holdfast bin ls")]
     Ls,
+    /// Show one deleted object
+    #[command(after_help = "Examples:
+  holdfast bin show 412")]
+    Show {
+        /// ID from `holdfast bin ls`, or a name for the object that was deleted last
+        entry: String,
+    },
     /// List the space of deleted volumes, images and snapshots that clones keep in use
     #[command(after_help = "Examples:
   holdfast bin held
@@ -57,24 +66,18 @@ impl Bin {
                 if context.json() {
                     return output::json(&all);
                 }
-                let row = |e: &BinEntry| {
-                    let [deleted, expires] = [e.deleted_ms, e.expires_ms].map(output::time);
-                    [
-                        e.id.to_string(),
-                        e.subject_type.command().into(),
-                        e.name.clone(),
-                        show(e.size),
-                        deleted,
-                        expires,
-                        output::or_dash((!e.held_by.is_empty()).then(|| Holder::list(&e.held_by))),
-                    ]
-                };
-                let head = ["ID", "TYPE", "NAME", "SIZE", "DELETED", "EXPIRES", "HELD BY"];
-                output::table(head, all.iter().map(row).collect(), "The bin is empty.")?;
+                output::table(COLUMNS, all.iter().map(row).collect(), "The bin is empty.")?;
                 match context.query(&HELD_SPACE, (), &SnapshotQuery { sizes: false })?.items.is_empty() {
                     true => Ok(()),
                     false => output::line("\nClones hold further space; `holdfast bin held` lists it."),
                 }
+            }
+            Bin::Show { entry } => {
+                let all = context.all_pages(&BIN, ())?;
+                let named = all.iter().filter(|it| it.name == entry).max_by_key(|it| it.id);
+                let found = all.iter().find(|it| it.id.to_string() == entry).or(named);
+                let found = found.ok_or_else(|| ApiError::not_found(ObjectType::BinEntry, &entry))?;
+                output::record(context.json(), found, COLUMNS, row(found), &[])
             }
             Bin::Held => held(context),
             Bin::Restore { entry, name, force } => {
@@ -132,4 +135,19 @@ pub fn deleted_text(deleted: &Deleted) -> String {
         );
     }
     text
+}
+
+const COLUMNS: [&str; 7] = ["ID", "TYPE", "NAME", "SIZE", "DELETED", "EXPIRES", "HELD BY"];
+
+fn row(e: &BinEntry) -> [String; 7] {
+    let [deleted, expires] = [e.deleted_ms, e.expires_ms].map(output::time);
+    [
+        e.id.to_string(),
+        e.subject_type.command().into(),
+        e.name.clone(),
+        show(e.size),
+        deleted,
+        expires,
+        output::or_dash((!e.held_by.is_empty()).then(|| Holder::list(&e.held_by))),
+    ]
 }

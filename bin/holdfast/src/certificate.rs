@@ -48,10 +48,15 @@ impl Certificate {
         match self {
             Certificate::Set { name, cert, key, dry_run } => {
                 let request = SetCertificate { name, chain: read_pem(cert)?, key: read_pem(key)? };
+                let old = context.ask(&CERTIFICATE, ())?;
+                let replaced = old
+                    .certificate
+                    .map(|_| format!(" It replaces the certificate of {}.", old.url))
+                    .unwrap_or_default();
                 let status = context.dry_run(dry_run).send(&SET_CERTIFICATE, (), &request)?;
                 let outcome = match dry_run {
-                    true => "The certificate can be installed. Nothing was changed.",
-                    false => "The certificate is installed.",
+                    true => format!("The certificate can be installed.{replaced} Nothing was changed."),
+                    false => format!("The certificate is installed.{replaced}"),
                 };
                 output::done(context.json(), &status, &format!("{outcome}\n{}", describe(&status)))
             }

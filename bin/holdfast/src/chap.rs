@@ -4,14 +4,14 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::output;
 use clap::Subcommand;
-use holdfast_api::chap::{CLEAR_CHAP, SET_CHAP, SetChap};
+use holdfast_api::chap::{CHAP, CLEAR_CHAP, SET_CHAP, SetChap};
 use std::io::Read;
 use std::path::PathBuf;
 
 /// Configure CHAP authentication for iSCSI initiators
 #[derive(Subcommand)]
 pub enum Chap {
-    /// Require this user name and secret for every iSCSI login (CHAP, RFC 1994)
+    /// Require this user name and secret for every iSCSI login (CHAP, RFC 1994), instead of the earlier ones
     #[command(after_help = "Examples:
   holdfast chap set --user vmhost --secret-file secret.txt
   pwgen -s 16 1 | tee secret.txt | holdfast chap set --user vmhost --secret-file -")]
@@ -26,11 +26,15 @@ pub enum Chap {
         #[arg(long)]
         disconnect: bool,
     },
+    /// Show whether iSCSI logins require CHAP, and the user name
+    #[command(after_help = "Examples:
+  holdfast chap show")]
+    Show,
     /// Disable CHAP. Remote access requires CHAP, so hosts that serve iSCSI to other hosts then reject every
     /// login
     #[command(after_help = "Examples:
-  holdfast chap clear")]
-    Clear,
+  holdfast chap rm")]
+    Rm,
 }
 
 fn user(text: &str) -> Result<String, String> {
@@ -43,9 +47,13 @@ const MAX_READ: u64 = 4096;
 
 impl Chap {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
+        let mut replaced = String::new();
         let (done, text) = match self {
             Chap::Set { user, secret_file, disconnect } => {
                 let chap = SetChap { user, secret: secret(secret_file)?, disconnect };
+                if let Some(old) = context.ask(&CHAP, ())?.user.filter(|old| *old != chap.user) {
+                    replaced = format!(" User {} can no longer log in.", output::printable(&old));
+                }
                 let done = context.send(&SET_CHAP, (), &chap)?;
                 match disconnect {
                     true => {
@@ -54,12 +62,20 @@ impl Chap {
                     false => (done, "New iSCSI logins require CHAP. Existing sessions stay connected."),
                 }
             }
-            Chap::Clear => {
+            Chap::Show => {
+                let status = context.ask(&CHAP, ())?;
+                let text = match &status.user {
+                    Some(user) => format!("iSCSI logins require CHAP as user {}.", output::printable(user)),
+                    None => "CHAP is off; `holdfast chap set` turns it on.".into(),
+                };
+                return output::done(context.json(), &status, &text);
+            }
+            Chap::Rm => {
                 let done = context.ask(&CLEAR_CHAP, ())?;
                 (done, "iSCSI logins no longer require CHAP.")
             }
         };
-        if context.json() { output::json(&done) } else { output::line(text) }
+        output::done(context.json(), &done, &format!("{text}{replaced}"))
     }
 }
 

@@ -1,4 +1,4 @@
-//! `holdfast console`.
+//! `holdfast web-console`.
 
 use crate::api_token::RoleArg;
 use crate::failure::Failure;
@@ -12,10 +12,10 @@ use qrcode::render::unicode::Dense1x2;
 /// Print a single-use login link for the web console
 #[derive(Args)]
 #[command(after_help = "Examples:
-  holdfast console
-  holdfast console --qr                    # for a phone
-  holdfast console --role viewer
-  holdfast console --json | jq -r .url
+  holdfast web-console
+  holdfast web-console --qr                    # for a phone
+  holdfast web-console --role viewer
+  holdfast web-console --json | jq -r .url
 
 Every host serves the console on its API port. The cluster signs the certificate itself, so a
 browser warns about it once, unless you install your own with `holdfast certificate set`.")]

@@ -83,7 +83,7 @@ pub enum Failure {
     #[error("{0:?} is not an alarm ID or code; `holdfast alarm ls` lists the IDs")]
     NoCode(String),
     /// A test notification was requested, but no targets are configured.
-    #[error("there are no notification targets; add one with `holdfast alarm target mail`")]
+    #[error("there are no notification targets; add one with `holdfast alarm target add`")]
     NoTargets,
     /// The async runtime failed to start.
     #[error("cannot start: {0}")]
@@ -150,7 +150,8 @@ impl Failure {
 /// Reports a usage error, or prints the requested help. Errors honour `--json`, which is looked up in the raw
 /// arguments because parsing failed.
 pub fn usage(error: &clap::Error) -> ExitCode {
-    let json = std::env::args_os().any(|word| word == "--json");
+    let typed = Vec::from_iter(std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()));
+    let json = typed.iter().any(|word| word == "--json");
     let text = error.render().to_string();
     match error.kind() {
         ClapKind::DisplayHelp | ClapKind::DisplayVersion => {
@@ -168,7 +169,9 @@ pub fn usage(error: &clap::Error) -> ExitCode {
     // Keep only the first paragraph of clap's message, which describes the error, and join it into one line.
     let first = text.split("\n\n").next().unwrap_or_default();
     let words: Vec<String> = first.trim_start_matches("error: ").split_whitespace().map(shorten).collect();
-    let what = format!("{}; add --help to see what is allowed", words.join(" "));
+    let next = crate::grammar::suggestion(error, &typed);
+    let what =
+        format!("{}; {}", words.join(" "), next.as_deref().unwrap_or("add --help to see what is allowed"));
     print_error(&match json {
         true => serde_json::to_string(&ApiError::new(ErrorKind::Invalid, what)).unwrap_or_default(),
         false => format!("holdfast: {}", crate::output::printable(&what)),

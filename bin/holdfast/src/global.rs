@@ -4,6 +4,7 @@ use crate::failure::Failure;
 use crate::question::Asker;
 use crate::remote::Remote;
 use clap::Args;
+use holdfast_api::cluster::ObjectType;
 use holdfast_api::endpoint::{Empty, Endpoint, PathParams};
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, Client, ErrorKind};
@@ -145,6 +146,18 @@ impl Context {
         query: &Q,
     ) -> Result<A, Failure> {
         self.block_on(async { Ok(self.client()?.query(endpoint, path, query).await?) })
+    }
+
+    /// Returns the item of a list whose `key` is `name`.
+    pub fn find<A: DeserializeOwned>(
+        &self,
+        list: &Endpoint<(), ListQuery, Empty, List<A>>,
+        what: ObjectType,
+        name: &str,
+        key: fn(&A) -> String,
+    ) -> Result<A, Failure> {
+        let found = self.all_pages(list, ())?.into_iter().find(|item| key(item) == name);
+        found.ok_or_else(|| ApiError::not_found(what, name).into())
     }
 
     /// Fetches every page of a list.

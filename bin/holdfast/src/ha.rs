@@ -14,9 +14,9 @@ use std::time::Duration;
 pub enum Ha {
     /// Check whether all virtual machines could be restarted after a host failure
     #[command(after_help = "Examples:
-  holdfast ha status
-  holdfast --json ha status | jq '.unprotected_vms | length'")]
-    Status,
+  holdfast ha show
+  holdfast --json ha show | jq '.unprotected_vms | length'")]
+    Show,
     /// Show what would happen to a host's virtual machines if it failed
     #[command(after_help = "Examples:
   holdfast ha what-if beta")]
@@ -69,7 +69,7 @@ impl Ha {
                     &format!("Host {name} runs no virtual machines.", name = names.of(loss.host)),
                 );
             }
-            Ha::Status => context.ask(&HA, ())?,
+            Ha::Show => context.ask(&HA, ())?,
             Ha::Disarm { time } => disarm(time.as_secs())?,
             Ha::Set { takeover } => {
                 context.send(&CHANGE_HA, (), &ChangeHa { takeover_seconds: takeover.as_secs() })?

@@ -152,7 +152,7 @@ its segments.")]
 The host must be down and its copies must already be on other hosts, so no data is lost. If its
 daemon starts again, it learns that it was removed. The host can join again as a new member.
 
-Unless it was expelled, the host still has the admin token. Replace it with `holdfast token rotate`.
+Unless it was expelled, the host still has the admin token. Replace it with `holdfast admin-token rotate`.
 Expel a host that you do not know instead, then run `holdfast trust reset` again.")]
     Rm {
         /// Host ID or name
@@ -247,7 +247,7 @@ impl Host {
                 let done = context.ask(&REMOVE_HOST, &name)?;
                 let said = format!(
                     "Host {name} is removed. Unless it was expelled, it still has the admin token; \
-                     `holdfast token rotate` replaces it.\n\
+                     `holdfast admin-token rotate` replaces it.\n\
                      If you did not add this host, run `holdfast trust reset` now, even if you have run it before."
                 );
                 output::done(context.json(), &done, &said)

@@ -113,7 +113,7 @@ impl Init {
             "Cluster {} is created; this host is host 1, {}.\n\n\
              {}\n\n\
              Then run this on the next host (valid once, for {JOIN_TOKEN_HOURS} hours; \
-             `holdfast token create` prints another):\n  \
+             `holdfast join-token create` prints another):\n  \
              {command}",
             self.name,
             options.name,

@@ -17,7 +17,7 @@ use holdfast_daemon::setup;
   holdfast join hf1… --dir ./two --addr 127.0.0.2 --disk ./two/disk0:6G
   holdfast join - --addr 192.0.2.2 --disk /dev/sdb < token
 
-`holdfast init` and `holdfast token create` print a token. It is valid for one host and one day.")]
+`holdfast init` and `holdfast join-token create` print a token. It is valid for one host and one day.")]
 pub struct Join {
     /// The join token, or - to read it from standard input and keep it out of the process list
     #[arg(value_parser = token)]

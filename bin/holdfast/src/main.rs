@@ -21,12 +21,14 @@ mod events;
 mod failure;
 mod forward;
 mod global;
+mod grammar;
 mod ha;
 mod host;
 mod host_names;
 mod image;
 mod init;
 mod join;
+mod lists;
 mod log;
 mod maintenance;
 mod network;
@@ -50,7 +52,7 @@ mod vm;
 mod volume;
 mod why;
 
-use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{FromArgMatches, Parser, Subcommand};
 use failure::Failure;
 use global::{Context, Global};
 use std::path::PathBuf;
@@ -60,7 +62,9 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const EXIT_CODES: &str = "\
+const AFTER_HELP: &str = "\
+The nouns share their verbs: create or add, ls or list, show, set, and rm or delete.
+
 Exit codes:
   0  done
   1  the cluster refused or failed, or no daemon answers
@@ -69,13 +73,13 @@ Exit codes:
 Start here:
   holdfast init --addr 192.0.2.1 --disk /dev/sdb     a new cluster, on its first host
   holdfast host run                                  its daemon
-  holdfast token create                              the line by which another host joins
+  holdfast join-token create                         the line by which another host joins
   holdfast volume create demo --size 4G              a volume, served over iSCSI and NBD
   holdfast vm run IMAGE NAME --console               a virtual machine that survives its host";
 
 /// Highly available virtual machines and replicated block storage for a cluster of hosts
 #[derive(Parser)]
-#[command(name = "holdfast", version, after_help = EXIT_CODES, propagate_version = true)]
+#[command(name = "holdfast", version, after_help = AFTER_HELP, propagate_version = true)]
 #[command(disable_help_subcommand = true)]
 struct Arguments {
     #[command(flatten)]
@@ -86,15 +90,19 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
+    #[command(subcommand)]
+    Vm(vm::Vm),
     Init(init::Init),
     Join(join::Join),
     #[command(subcommand)]
-    Token(token::Token),
+    JoinToken(token::JoinToken),
+    #[command(subcommand)]
+    AdminToken(token::AdminToken),
     #[command(subcommand)]
     ApiToken(api_token::ApiToken),
     #[command(subcommand)]
     Trust(trust::Trust),
-    Console(console::Console),
+    WebConsole(console::Console),
     #[command(subcommand)]
     Certificate(certificate::Certificate),
     Status(status::Status),
@@ -110,8 +118,6 @@ enum Command {
     Pool(pool::Pool),
     #[command(subcommand)]
     Volume(volume::Volume),
-    #[command(subcommand)]
-    Vm(vm::Vm),
     #[command(subcommand)]
     Backup(backup::Backup),
     #[command(subcommand)]
@@ -162,7 +168,7 @@ enum Command {
 }
 
 fn diagnose_cluster() -> Result<ExitCode, clap::Error> {
-    let matches = grammar().mut_subcommand("diagnose", diagnose::for_cluster).try_get_matches()?;
+    let matches = grammar::tree().mut_subcommand("diagnose", diagnose::for_cluster).try_get_matches()?;
     let context = Context::new(Global::from_arg_matches(&matches)?);
     let arguments = matches.subcommand_matches("diagnose").unwrap_or(&matches);
     Ok(diagnose::run(&context, arguments).unwrap_or_else(|failure| {
@@ -172,7 +178,7 @@ fn diagnose_cluster() -> Result<ExitCode, clap::Error> {
 }
 
 fn main() -> ExitCode {
-    let matches = match grammar().try_get_matches() {
+    let matches = match grammar::tree().try_get_matches() {
         Ok(matches) => matches,
         Err(error) => return failure::usage(&error),
     };
@@ -193,11 +199,6 @@ fn main() -> ExitCode {
     }
 }
 
-/// Returns the full command tree, including the commands that separate programs implement.
-fn grammar() -> clap::Command {
-    Arguments::command().subcommands(holdfast_grammar::forwarded_subcommands())
-}
-
 fn run(arguments: Arguments) -> Result<(), Failure> {
     let context = Context::new(arguments.global);
     match arguments.command {
@@ -209,10 +210,11 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
             holdfast_daemon::keep_files_private();
             c.run(&context)
         }
-        Command::Token(c) => c.run(&context),
+        Command::JoinToken(c) => c.run(&context),
+        Command::AdminToken(c) => c.run(&context),
         Command::ApiToken(c) => c.run(&context),
         Command::Trust(c) => c.run(&context),
-        Command::Console(c) => c.run(&context),
+        Command::WebConsole(c) => c.run(&context),
         Command::Certificate(c) => c.run(&context),
         Command::Status(c) => c.run(&context),
         Command::Cluster(c) => c.run(&context),
@@ -250,10 +252,10 @@ fn run(arguments: Arguments) -> Result<(), Failure> {
             .map_err(|error| Failure::Daemon(error.into())),
         Command::Completions { shell } => {
             let mut text = Vec::new();
-            clap_complete::generate(shell, &mut grammar(), "holdfast", &mut text);
+            clap_complete::generate(shell, &mut grammar::tree(), "holdfast", &mut text);
             output::raw(&text)
         }
-        Command::Manual { folder } => clap_mangen::generate_to(grammar(), &folder)
+        Command::Manual { folder } => clap_mangen::generate_to(grammar::tree(), &folder)
             .map_err(|source| Failure::File { path: folder, source }),
     }
 }
@@ -264,11 +266,12 @@ mod mention_tests;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use clap::CommandFactory;
     use std::collections::BTreeSet;
 
     #[test]
     fn the_grammar_of_the_command_line_is_consistent() {
-        grammar().debug_assert();
+        grammar::tree().debug_assert();
     }
 
     #[test]

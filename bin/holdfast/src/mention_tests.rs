@@ -66,10 +66,10 @@ fn unknown_word<'a>(mut command: &Command, arguments: &'a str) -> Option<&'a str
 
 #[test]
 fn mentioned_commands_and_options_exist() {
-    let mut grammar = crate::grammar();
+    let mut grammar = crate::grammar::tree();
     // Add the global options and `--help` to every subcommand.
     grammar.build();
-    assert_eq!(unknown_word(&grammar, "alarm target test"), Some("test"));
+    assert_eq!(unknown_word(&grammar, "alarm target ring"), Some("ring"));
     assert_eq!(unknown_word(&grammar, "vm rm web --really"), Some("--really"));
     assert_eq!(unknown_word(&grammar, "--dir one vm rm web --yes --json | jq --tab"), None);
 

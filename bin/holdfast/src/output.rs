@@ -66,6 +66,22 @@ pub fn fields(column: usize, rows: &[(&str, String)]) -> String {
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
+/// Prints one object for `show`: as JSON, or with a line for each cell of its `row` in `ls`, and then `more`.
+pub fn record<const N: usize>(
+    as_json: bool,
+    object: &impl Serialize,
+    head: [&str; N],
+    row: [String; N],
+    more: &[(&str, String)],
+) -> Result<(), Failure> {
+    let names = head.map(str::to_lowercase);
+    let mut rows = Vec::from_iter(names.iter().map(String::as_str).zip(row));
+    rows.extend_from_slice(more);
+    rows.retain(|(_, value)| !value.is_empty());
+    let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or_default();
+    done(as_json, object, &fields(width + 2, &rows))
+}
+
 /// Replaces control characters, so that the text is safe to print to a terminal.
 pub fn printable(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()

@@ -5,6 +5,7 @@ use crate::global::Context;
 use crate::host_names::HostNames;
 use crate::{output, value};
 use clap::{ArgGroup, Subcommand};
+use holdfast_api::cluster::ObjectType;
 use holdfast_api::pools::{self, CREATE_POOL, CreatePool, DELETE_POOL, POOLS, SET_RECLAIM, SetReclaim};
 use holdfast_api::rebalancing::{
     CopyMove, DiskFill, REBALANCING, Rebalancing, SET_REBALANCING, SetRebalancing,
@@ -19,6 +20,14 @@ pub enum Pool {
   holdfast pool ls
   holdfast --json pool ls | jq '.[].free'")]
     Ls,
+    /// Show one pool
+    #[command(after_help = "Examples:
+  holdfast pool show default")]
+    Show {
+        /// Pool name
+        #[arg(value_parser = value::name)]
+        name: String,
+    },
     /// Create a pool, to keep one kind of disks apart
     #[command(after_help = "Examples:
   holdfast pool create fast
@@ -66,22 +75,22 @@ volume has fewer copies meanwhile. Nothing moves while a host is down or copies 
     },
     /// Allow or forbid deleting the bin and older scheduled snapshots when a disk is short of space
     #[command(group = ArgGroup::new("action").required(true), after_help = "Examples:
-  holdfast pool reclaim --after 10m
-  holdfast pool reclaim default --off
+  holdfast pool set default --reclaim-after 10m
+  holdfast pool set default --no-reclaim
 
 This is off by default: the alarm space-reclaimable lists what could be deleted, and a full disk
 refuses writes. When it is on, a guest that rewrites its whole disk, as ransomware does, can cause
 the deletion of the snapshots that would undo it.")]
-    Reclaim {
+    Set {
         /// Pool name
-        #[arg(default_value = "default")]
+        #[arg(value_parser = value::name)]
         pool: String,
         /// Delete when a disk has been short of space for this long, such as 10m
         #[arg(long, group = "action", value_name = "TIME", value_parser = seconds)]
-        after: Option<u32>,
+        reclaim_after: Option<u32>,
         /// Delete nothing early
         #[arg(long, group = "action")]
-        off: bool,
+        no_reclaim: bool,
     },
 }
 
@@ -94,6 +103,10 @@ impl Pool {
                     return output::json(&pools);
                 }
                 output::table(COLUMNS, rows(&pools), "No pools.")
+            }
+            Pool::Show { name } => {
+                let pool = context.find(&POOLS, ObjectType::Pool, &name, |it| it.name.clone())?;
+                output::record(context.json(), &pool, COLUMNS, row(&pool), &[])
             }
             Pool::Create { name } => {
                 let said =
@@ -113,7 +126,7 @@ impl Pool {
                 let plan = context.send(&SET_REBALANCING, &pool, &SetRebalancing { paused: pause })?;
                 output::done(context.json(), &plan, &state_text(&plan))
             }
-            Pool::Reclaim { pool, after, .. } => {
+            Pool::Set { pool, reclaim_after: after, .. } => {
                 let pool = context.send(&SET_RECLAIM, &pool, &SetReclaim { after_seconds: after })?;
                 let name = output::printable(&pool.name);
                 let text = match pool.reclaim_after_seconds {
@@ -131,7 +144,7 @@ impl Pool {
 
 fn seconds(text: &str) -> Result<u32, String> {
     u32::try_from(value::duration(text)?.as_secs())
-        .map_err(|_| "the time is too long; use --off instead".into())
+        .map_err(|_| "the time is too long; use --no-reclaim instead".into())
 }
 
 fn reclaim_text(pool: &pools::Pool) -> String {
@@ -179,12 +192,13 @@ pub const COLUMNS: [&str; 10] =
     ["POOL", "DISKS", "SIZE", "USED", "FREE", "PROVISIONED", "VOLUMES", "BALANCE", "RECLAIM", "FULL ON"];
 
 pub fn rows(pools: &[pools::Pool]) -> Vec<[String; 10]> {
-    let row = |p: &pools::Pool| {
-        let [size, used, free, provisioned] = [p.size, p.used, p.free, p.provisioned].map(show);
-        let (disks, volumes, balance) =
-            (p.disks.to_string(), p.volumes.to_string(), output::api_name(&p.balance));
-        let full = output::or_dash(p.full_ms.map(|ms| format!("{:.10}", output::time(ms))));
-        [p.name.clone(), disks, size, used, free, provisioned, volumes, balance, reclaim_text(p), full]
-    };
     pools.iter().map(row).collect()
+}
+
+fn row(p: &pools::Pool) -> [String; 10] {
+    let [size, used, free, provisioned] = [p.size, p.used, p.free, p.provisioned].map(show);
+    let (disks, volumes, balance) =
+        (p.disks.to_string(), p.volumes.to_string(), output::api_name(&p.balance));
+    let full = output::or_dash(p.full_ms.map(|ms| format!("{:.10}", output::time(ms))));
+    [p.name.clone(), disks, size, used, free, provisioned, volumes, balance, reclaim_text(p), full]
 }

@@ -106,11 +106,3 @@ pub fn text(schedule: Schedule) -> String {
         rules.filter(|(count, _)| *count > 0).map(|(count, rule)| format!("{count} {rule}")).collect();
     format!("every {interval}{}, keeping {}", at.unwrap_or_default(), rules.join(" and "))
 }
-
-/// Confirms that the schedule of `what` was set or removed.
-pub fn outcome(what: &str, schedule: Option<Schedule>) -> String {
-    match schedule {
-        Some(schedule) => format!("{what} are scheduled {}.", text(schedule)),
-        None => format!("{what} are no longer scheduled. Existing ones stay."),
-    }
-}

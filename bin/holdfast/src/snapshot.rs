@@ -1,18 +1,24 @@
 //! The commands for snapshots, clones and rollbacks that `holdfast volume` and `holdfast vm` share.
 
+mod nouns;
+
+pub use nouns::{VmSchedule, VmSnapshot, VolumeSchedule, VolumeSnapshot};
+
 use crate::failure::Failure;
 use crate::global::Context;
-use crate::schedule::{self, ScheduleOptions};
+use crate::schedule::{self, Rules};
 use crate::{output, task, value};
 use clap::Args;
 use holdfast_api::bin::HELD_SPACE;
 use holdfast_api::size::show;
 use holdfast_api::snapshots::{
-    self, CreateClone, CreateSnapshot, FLATTEN_VOLUME, Snapshot, SnapshotQuery, SpaceUsage, SubjectType,
+    self, CreateClone, CreateSnapshot, FLATTEN_VOLUME, Schedule, Snapshot, SnapshotQuery, SpaceUsage,
+    SubjectType,
 };
 use holdfast_api::{ApiError, Client, ErrorKind};
+use std::time::Duration;
 
-/// Arguments of `snapshot`.
+/// Arguments of `snapshot create`.
 #[derive(Args)]
 pub struct Take {
     /// Name of the volume or virtual machine
@@ -21,31 +27,13 @@ pub struct Take {
     /// Snapshot name; a title like "Before update" becomes before-update [default: the current time]
     snapshot: Option<String>,
     /// Text to show in the list of snapshots
-    #[arg(long, value_name = "TEXT", conflicts_with = "rm")]
+    #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// Delete the snapshot instead; its clones stay
-    #[arg(long, requires = "snapshot")]
-    rm: bool,
 }
 
 impl Take {
     pub fn run(self, context: &Context, of: SubjectType) -> Result<(), Failure> {
         let (name, noun) = (&self.name, of.object_type());
-        if let Some(snapshot) = self.snapshot.as_ref().filter(|_| self.rm) {
-            value::name(snapshot).map_err(|_| {
-                ApiError::new(ErrorKind::Invalid, format!("{snapshot:?} is not a snapshot name"))
-                    .hint(format!("list the names with `holdfast {} snapshots {name}`", of.command()))
-            })?;
-            let done = context.ask(&of.endpoints().delete, (String::from(name), String::from(snapshot)))?;
-            return output::done(
-                context.json(),
-                &done,
-                &format!(
-                    "Snapshot {snapshot} of {noun} {name} is deleted.{}",
-                    crate::bin::deleted_text(&done)
-                ),
-            );
-        }
         let request = CreateSnapshot { name: self.snapshot, description: self.description };
         let taken = context.send(&of.endpoints().create, name, &request)?;
         let frozen = if taken.frozen { ", with its file systems frozen" } else { "" };
@@ -57,7 +45,7 @@ impl Take {
     }
 }
 
-/// Arguments of `snapshots`.
+/// Arguments of `snapshot ls`.
 #[derive(Args)]
 pub struct List {
     /// Name of the volume or virtual machine
@@ -72,20 +60,61 @@ impl List {
     pub fn run(self, context: &Context, of: SubjectType) -> Result<(), Failure> {
         let list =
             context.query(&of.endpoints().list, &self.name, &SnapshotQuery { sizes: !self.no_sizes })?;
-        let row = |name: &str, created: String, kind: String, usage: Option<SpaceUsage>, notes: String| {
-            let size = |part: fn(SpaceUsage) -> u64| output::or_dash(usage.map(part).map(show));
-            [name.into(), created, kind, size(|u| u.total), size(|u| u.exclusive), size(|u| u.shared), notes]
-        };
-        let of_snapshot = |s: &Snapshot| {
-            row(&s.name, output::time(s.created_ms), output::api_name(&s.kind), s.usage, notes(s))
-        };
         let current = row("(current)", "-".into(), "-".into(), list.current, String::new());
-        let head = ["SNAPSHOT", "CREATED", "KIND", "TOTAL", "EXCLUSIVE", "SHARED", "NOTES"];
         let mut text =
-            output::table_text(head, list.items.iter().map(of_snapshot).chain([current]).collect());
+            output::table_text(COLUMNS, list.items.iter().map(snapshot_row).chain([current]).collect());
         text.extend(list.schedule.clone().map(|its| format!("\n\nSchedule: {}.", schedule::text(its))));
         output::done(context.json(), &list, &text)
     }
+}
+
+/// The arguments that select one snapshot.
+#[derive(Args)]
+pub struct One {
+    /// Name of the volume or virtual machine
+    #[arg(value_parser = value::name)]
+    name: String,
+    /// Snapshot name
+    #[arg(value_parser = value::name)]
+    snapshot: String,
+}
+
+impl One {
+    fn show(self, context: &Context, of: SubjectType) -> Result<(), Failure> {
+        let Self { name, snapshot } = self;
+        let list = context.query(&of.endpoints().list, &name, &SnapshotQuery { sizes: true })?;
+        let found = list.items.iter().find(|it| it.name == snapshot).ok_or_else(|| {
+            ApiError::new(
+                ErrorKind::NotFound,
+                format!("{} {name} has no snapshot {snapshot}", of.object_type()),
+            )
+            .hint(format!("list them with `holdfast {} snapshot ls {name}`", of.command()))
+        })?;
+        let more = [("volumes", found.volumes.join(", ")), ("clones", found.clones.join(", "))];
+        output::record(context.json(), found, COLUMNS, snapshot_row(found), &more)
+    }
+
+    fn remove(self, context: &Context, of: SubjectType) -> Result<(), Failure> {
+        let (Self { name, snapshot }, noun) = (self, of.object_type());
+        let done = context.ask(&of.endpoints().delete, (name.clone(), snapshot.clone()))?;
+        let held = crate::bin::deleted_text(&done);
+        output::done(
+            context.json(),
+            &done,
+            &format!("Snapshot {snapshot} of {noun} {name} is deleted.{held}"),
+        )
+    }
+}
+
+const COLUMNS: [&str; 7] = ["SNAPSHOT", "CREATED", "KIND", "TOTAL", "EXCLUSIVE", "SHARED", "NOTES"];
+
+fn row(name: &str, created: String, kind: String, usage: Option<SpaceUsage>, notes: String) -> [String; 7] {
+    let size = |part: fn(SpaceUsage) -> u64| output::or_dash(usage.map(part).map(show));
+    [name.into(), created, kind, size(|u| u.total), size(|u| u.exclusive), size(|u| u.shared), notes]
+}
+
+fn snapshot_row(s: &Snapshot) -> [String; 7] {
+    row(&s.name, output::time(s.created_ms), output::api_name(&s.kind), s.usage, notes(s))
 }
 
 fn notes(snapshot: &Snapshot) -> String {
@@ -217,27 +246,65 @@ pub fn flatten(context: &Context, name: &str) -> Result<(), Failure> {
     })
 }
 
-/// Arguments of `schedule`.
+/// The argument that selects the owner of a schedule.
 #[derive(Args)]
-pub struct Schedule {
+pub struct Owner {
     /// Name of the volume or virtual machine
     #[arg(value_parser = value::name)]
     name: String,
-    #[command(flatten)]
-    options: ScheduleOptions,
 }
 
-impl Schedule {
-    pub fn run(self, context: &Context, of: SubjectType) -> Result<(), Failure> {
-        let (name, schedule) = (&self.name, self.options.schedule());
-        let done = match &schedule {
-            Some(schedule) => context.send(&of.endpoints().schedule, name, schedule),
-            None => context.ask(&of.endpoints().unschedule, name),
-        }?;
+impl Owner {
+    fn schedule(&self, context: &Context, of: SubjectType) -> Result<Option<Schedule>, Failure> {
+        Ok(context.query(&of.endpoints().list, &self.name, &SnapshotQuery { sizes: false })?.schedule)
+    }
+
+    fn schedule_text(&self, of: SubjectType, schedule: Option<Schedule>) -> String {
+        let state =
+            schedule.map_or("not scheduled".into(), |its| format!("scheduled {}", schedule::text(its)));
+        format!("Snapshots of {} {} are {state}.", of.object_type(), self.name)
+    }
+
+    fn show_schedule(self, context: &Context, of: SubjectType) -> Result<(), Failure> {
+        let schedule = self.schedule(context, of)?;
+        output::done(context.json(), &schedule, &self.schedule_text(of, schedule.clone()))
+    }
+
+    fn end_schedule(self, context: &Context, of: SubjectType) -> Result<(), Failure> {
+        let done = context.ask(&of.endpoints().unschedule, &self.name)?;
+        output::done(context.json(), &done, &(self.schedule_text(of, None) + " Existing ones stay."))
+    }
+}
+
+/// Arguments of `snapshot-schedule set`.
+#[derive(Args)]
+pub struct SetSchedule {
+    #[command(flatten)]
+    owner: Owner,
+    /// Interval, such as 4h or 1d; the first run is at once
+    #[arg(long, value_name = "TIME", value_parser = value::duration)]
+    every: Option<Duration>,
+    #[command(flatten)]
+    rules: Rules,
+}
+
+impl SetSchedule {
+    fn run(self, context: &Context, of: SubjectType) -> Result<(), Failure> {
+        let old = self.owner.schedule(context, of)?;
+        let every = self.every.map(|every| every.as_secs()).or(old.as_ref().map(|old| old.every_seconds));
+        let every_seconds = every.ok_or_else(|| {
+            ApiError::new(ErrorKind::Invalid, "a new schedule needs an interval")
+                .hint("add --every 4h, for example")
+        })?;
+        let new = self.rules.applied_to(Schedule { every_seconds, ..old.clone().unwrap_or_default() });
+        let done = context.send(&of.endpoints().schedule, &self.owner.name, &new)?;
+        let earlier = old
+            .filter(|old| *old != new)
+            .map(|old| format!(" Until now, they were taken {}.", schedule::text(old)));
         output::done(
             context.json(),
             &done,
-            &schedule::outcome(&format!("Snapshots of {} {name}", of.object_type()), schedule),
+            &(self.owner.schedule_text(of, Some(new)) + &earlier.unwrap_or_default()),
         )
     }
 }

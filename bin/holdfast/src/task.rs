@@ -18,6 +18,13 @@ pub enum Task {
   holdfast task ls
   holdfast --json task ls | jq '.[] | select(.state == \"failed\")'")]
     Ls,
+    /// Show one task, without waiting for it
+    #[command(after_help = "Examples:
+  holdfast task show 7")]
+    Show {
+        /// Task ID
+        id: u64,
+    },
     /// Wait for a task to finish
     #[command(after_help = "Examples:
   holdfast task wait 7")]
@@ -43,26 +50,12 @@ impl Task {
                     return output::json(&all);
                 }
                 let names = context.host_names()?;
-                let row = |task: &tasks::Task| {
-                    let per_cent = task.progress.map(|p| p.done_bytes * 100 / p.total_bytes.max(1));
-                    let state = match (task.state, &task.error) {
-                        (TaskState::Running, _) => {
-                            per_cent.map_or_else(|| "running".into(), |p| format!("{p} %"))
-                        }
-                        (TaskState::Failed, Some(error)) => format!("failed: {error}"),
-                        (state, _) => output::api_name(&state),
-                    };
-                    [
-                        task.id.to_string(),
-                        output::time(task.started_ms),
-                        names.of(task.host),
-                        output::or_dash(task.actor.as_ref()),
-                        task.description.clone(),
-                        state,
-                    ]
-                };
-                let head = ["TASK", "STARTED", "HOST", "ACTOR", "DESCRIPTION", "STATE"];
-                output::table(head, all.iter().map(row).collect(), "No tasks.")
+                output::table(COLUMNS, all.iter().map(row).collect(), "No tasks.")
+            }
+            Task::Show { id } => {
+                let task = context.query(&TASK, id, &Wait { wait_ms: 0 })?;
+                let ended = ("ended", output::or_dash(task.ended_ms.map(output::time)));
+                output::record(context.json(), &task, COLUMNS, row(&task), &[ended])
             }
             Task::Wait { id } => {
                 let client = context.client()?;
@@ -120,4 +113,23 @@ pub async fn follow(client: &Client, id: u64, quiet: bool) -> Result<tasks::Task
         }
         None => Ok(task),
     }
+}
+
+const COLUMNS: [&str; 6] = ["TASK", "STARTED", "HOST", "ACTOR", "DESCRIPTION", "STATE"];
+
+fn row(task: &tasks::Task) -> [String; 6] {
+    let per_cent = task.progress.map(|p| p.done_bytes * 100 / p.total_bytes.max(1));
+    let state = match (task.state, &task.error) {
+        (TaskState::Running, _) => per_cent.map_or_else(|| "running".into(), |p| format!("{p} %")),
+        (TaskState::Failed, Some(error)) => format!("failed: {error}"),
+        (state, _) => output::api_name(&state),
+    };
+    [
+        task.id.to_string(),
+        output::time(task.started_ms),
+        names.of(task.host),
+        output::or_dash(task.actor.as_ref()),
+        task.description.clone(),
+        state,
+    ]
 }

@@ -1,4 +1,4 @@
-//! `holdfast token`.
+//! `holdfast join-token` and `holdfast admin-token`.
 
 use crate::failure::Failure;
 use crate::global::Context;
@@ -7,18 +7,23 @@ use clap::Subcommand;
 use holdfast_api::access::{ApiToken, ROTATE_ADMIN_TOKEN, RotateTokens, Rotation};
 use holdfast_api::joining::CREATE_TOKEN;
 
-/// Create join tokens and rotate the admin token
+/// Create the token with which another host joins
 #[derive(Subcommand)]
-pub enum Token {
+pub enum JoinToken {
     /// Create a single-use join token, valid for one day
     #[command(after_help = "Examples:
-  holdfast token create
-  holdfast --json token create | jq -r .token")]
+  holdfast join-token create
+  holdfast --json join-token create | jq -r .token")]
     Create,
+}
+
+/// Replace the token in admin.token, which gives full access
+#[derive(Subcommand)]
+pub enum AdminToken {
     /// Replace the admin token on every host and revoke unused join tokens
     #[command(after_help = "Examples:
-  holdfast token rotate
-  holdfast token rotate --all
+  holdfast admin-token rotate
+  holdfast admin-token rotate --all
 
 The admin token gives full access to the API. Rotate it after you remove a host or lose a copy of
 admin.token. Named tokens stay valid without --all, and are listed. Each host stores the new
@@ -30,28 +35,28 @@ token in admin.token. A host that is down receives it when it returns.")]
     },
 }
 
-impl Token {
+impl JoinToken {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        match self {
-            Token::Create => {
-                let token = context.ask(&CREATE_TOKEN, ())?;
-                if context.json() {
-                    return output::json(&token);
-                }
-                output::line(&format!(
-                    "Run this on the new host (valid once, until {}):\n  {}",
-                    output::time(token.expires_ms),
-                    token.command
-                ))
-            }
-            Token::Rotate { all } => {
-                let rotation = context.send(&ROTATE_ADMIN_TOKEN, (), &RotateTokens { all })?;
-                if context.json() {
-                    return output::json(&rotation);
-                }
-                print_rotation(&rotation)
-            }
+        let token = context.ask(&CREATE_TOKEN, ())?;
+        if context.json() {
+            return output::json(&token);
         }
+        output::line(&format!(
+            "Run this on the new host (valid once, until {}):\n  {}",
+            output::time(token.expires_ms),
+            token.command
+        ))
+    }
+}
+
+impl AdminToken {
+    pub fn run(self, context: &Context) -> Result<(), Failure> {
+        let AdminToken::Rotate { all } = self;
+        let rotation = context.send(&ROTATE_ADMIN_TOKEN, (), &RotateTokens { all })?;
+        if context.json() {
+            return output::json(&rotation);
+        }
+        print_rotation(&rotation)
     }
 }
 
@@ -68,5 +73,7 @@ fn print_rotation(Rotation { revoked, remaining }: &Rotation) -> Result<(), Fail
         [token.name.clone(), output::api_name(&token.role), output::time(token.created_ms)]
     };
     output::table(["TOKEN", "ROLE", "CREATED"], remaining.iter().map(row).collect(), "")?;
-    output::line("Revoke one with `holdfast api-token rm NAME`, or all with `holdfast token rotate --all`.")
+    output::line(
+        "Revoke one with `holdfast api-token rm NAME`, or all with `holdfast admin-token rotate --all`.",
+    )
 }

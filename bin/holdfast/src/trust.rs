@@ -22,11 +22,11 @@ const RESET_TIMEOUT: Duration = Duration::from_secs(120);
 pub enum Trust {
     /// Show the fingerprints of the authority and the hosts, and the progress of a reset
     #[command(after_help = "Examples:
-  holdfast trust status
-  holdfast trust status --local")]
-    Status {
+  holdfast trust show
+  holdfast trust show --local")]
+    Show {
         /// Read this host's own fingerprints from its files, to compare them with the cluster's
-        #[arg(long, conflicts_with = "host")]
+        #[arg(long, conflicts_with = "connect")]
         local: bool,
     },
     /// Replace the authority and all host keys, and end all tokens, links and sessions
@@ -53,10 +53,10 @@ then locked out until `holdfast trust rejoin`.")]
     #[command(after_help = "Examples:
   holdfast trust rejoin hf1…
 
-Stop this host's daemon first. `holdfast token create` on a running host prints a token.")]
+Stop this host's daemon first. `holdfast join-token create` on a running host prints a token.")]
     Rejoin {
         /// A join token, or - to read it from standard input
-        #[arg(value_parser = join::token, conflicts_with = "host")]
+        #[arg(value_parser = join::token, conflicts_with = "connect")]
         token: JoinToken,
     },
 }
@@ -64,11 +64,11 @@ Stop this host's daemon first. `holdfast token create` on a running host prints 
 impl Trust {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
-            Trust::Status { local: true } => {
+            Trust::Show { local: true } => {
                 let own = setup::fingerprints(&context.dir())?;
                 output::done(context.json(), &own, &own_text(&own))
             }
-            Trust::Status { local: false } => {
+            Trust::Show { local: false } => {
                 let status = context.ask(&TRUST, ())?;
                 output::done(context.json(), &status, &status_text(&status))
             }
@@ -110,11 +110,11 @@ fn reset(context: &Context, request: &ResetTrust) -> Result<(), Failure> {
             if context.json() {
                 output::json(&report)?;
             }
-            return Err(error.hint("the reset continues by itself; follow it with `holdfast trust status`"));
+            return Err(error.hint("the reset continues by itself; follow it with `holdfast trust show`"));
         }
     };
     let text = format!(
-        "{}\n\nThe trust is reset. Compare each key with `holdfast trust status --local` on its host.\n\
+        "{}\n\nThe trust is reset. Compare each key with `holdfast trust show --local` on its host.\n\
          Then copy the new admin.token, create new API tokens, and back up each host again.",
         status_text(&report.status)
     );
@@ -188,7 +188,7 @@ fn status_text(status: &TrustStatus) -> String {
     let mut text = format!("{head}\n\n{}", output::table_text(["HOST", "STATE", "KEY"], rows.collect()));
     if let Some(names) = locked_out(status) {
         text += &format!(
-            "\n\nLocked out: {names}. For each, run `holdfast token create` here.\n\
+            "\n\nLocked out: {names}. For each, run `holdfast join-token create` here.\n\
              On its host, stop the daemon, run `holdfast trust rejoin TOKEN`, and start the daemon."
         );
     }

@@ -1,7 +1,9 @@
 //! Parsers that validate option values before any request is sent.
 
+use crate::failure::Failure;
 use holdfast_api::size;
 use holdfast_control::config::{MAX_NAME, is_valid_name};
+use std::path::Path;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -92,6 +94,14 @@ pub fn duration_text(seconds: u64) -> String {
     let (unit, length) =
         TIME_UNITS.into_iter().rfind(|(_, length)| seconds.is_multiple_of(*length)).unwrap_or(('s', 1));
     format!("{}{unit}", seconds / length)
+}
+
+/// Reads a secret from a file, without the end of its line.
+pub fn read_secret(path: Option<&Path>) -> Result<Option<String>, Failure> {
+    let read = |path: &Path| {
+        std::fs::read_to_string(path).map_err(|source| Failure::File { path: path.into(), source })
+    };
+    Ok(path.map(read).transpose()?.map(|text| text.trim_end_matches(['\r', '\n']).to_owned()))
 }
 
 #[cfg(test)]

@@ -148,19 +148,10 @@ the migration.")]
     /// Attach, change or detach network interfaces, even while the virtual machine is running
     #[command(subcommand)]
     Interface(devices::Interface),
-    /// Take a snapshot of all disks of a virtual machine at one instant, or delete one
-    #[command(after_help = "Examples:
-  holdfast vm snapshot web before-update
-  holdfast vm snapshot web v2 --description 'Old database'
-  holdfast vm snapshot web before-update --rm
-
-If the guest runs qemu-guest-agent, its file systems are frozen for at most 2 s. The snapshot
-includes neither the memory nor the settings of the machine.")]
-    Snapshot(snapshot::Take),
-    /// List the snapshots of a virtual machine, and the space that each takes
-    #[command(after_help = "Examples:
-  holdfast vm snapshots web")]
-    Snapshots(snapshot::List),
+    #[command(subcommand)]
+    Snapshot(snapshot::VmSnapshot),
+    #[command(subcommand)]
+    SnapshotSchedule(snapshot::VmSchedule),
     /// Return the disks of a virtual machine to a snapshot; their current state is kept as a new snapshot
     #[command(after_help = "Examples:
   holdfast vm rollback web before-update
@@ -188,11 +179,6 @@ The clone gets new MAC addresses, a new UUID and a new cloud-init ID.")]
         #[arg(long)]
         partial: bool,
     },
-    /// Take snapshots of a virtual machine regularly, and delete the old ones
-    #[command(after_help = "Examples:
-  holdfast vm schedule web --every 4h --keep 12 --keep-daily 7
-  holdfast vm schedule web --off")]
-    Schedule(snapshot::Schedule),
     /// Briefly freeze the guest's file systems, so that its disks can be copied consistently
     #[command(after_help = "Examples:
   holdfast vm freeze db --for 10s && copy-its-disk; holdfast vm thaw db
@@ -383,12 +369,11 @@ impl Vm {
                 print_state(&until_running(&client, &name).await?, context.json())
             }),
             Vm::Console { name } => context.block_on(open_console(&client, &name)),
-            Vm::Snapshot(take) => take.run(context, SubjectType::Vm),
-            Vm::Snapshots(list) => list.run(context, SubjectType::Vm),
+            Vm::Snapshot(command) => command.run(context),
+            Vm::SnapshotSchedule(command) => command.run(context),
             Vm::Rollback { rollback, restart, partial } => {
                 rollback.run(context, SubjectType::Vm, (restart, partial))
             }
-            Vm::Schedule(schedule) => schedule.run(context, SubjectType::Vm),
             Vm::Clone { clone, partial } => context.block_on(async {
                 let (name, request) = clone.into_request(partial);
                 task::follow(&client, client.send(&CLONE_VM, &name, &request).await?.id, context.json())

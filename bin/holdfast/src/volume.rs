@@ -78,21 +78,10 @@ first checks them, which reads the whole volume.")]
         #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
         copies: u8,
     },
-    /// Take a snapshot of a volume without stopping its writes, or delete one
-    #[command(after_help = "Examples:
-  holdfast volume snapshot demo before-update
-  holdfast volume snapshot demo v2 --description 'Old database'
-  holdfast volume snapshot demo before-update --rm
-
-Every host serves the snapshot read-only, as demo@before-update over NBD and as demo.before-update
-over iSCSI.")]
-    Snapshot(snapshot::Take),
-    /// List the snapshots of a volume, and the space that each takes
-    #[command(after_help = "Examples:
-  holdfast volume snapshots demo
-
-Deleting a snapshot frees its EXCLUSIVE bytes. Sizes are for one copy.")]
-    Snapshots(snapshot::List),
+    #[command(subcommand)]
+    Snapshot(snapshot::VolumeSnapshot),
+    #[command(subcommand)]
+    SnapshotSchedule(snapshot::VolumeSchedule),
     /// Return a volume to a snapshot; its current state is kept as a new snapshot
     #[command(after_help = "Examples:
   holdfast volume rollback demo before-update")]
@@ -113,11 +102,6 @@ that the clone already has keep reading the origin until they are deleted.")]
         #[arg(value_parser = value::name)]
         name: String,
     },
-    /// Take snapshots of a volume regularly, and delete the old ones
-    #[command(after_help = "Examples:
-  holdfast volume schedule demo --every 4h --keep 12 --keep-daily 7
-  holdfast volume schedule demo --off")]
-    Schedule(snapshot::Schedule),
     /// Read all copies of a volume from disk and compare them; the volume may be in use
     #[command(after_help = "Examples:
   holdfast volume check demo
@@ -177,7 +161,7 @@ does. It also refuses while a host is down or does not answer, because that host
         /// Delete the volume even if initiators are connected or a host does not respond; all its sessions
         /// are closed
         #[arg(long)]
-        disconnect: bool,
+        force: bool,
         /// Delete permanently, instead of keeping it in the bin for 7 days
         #[arg(long)]
         now: bool,
@@ -215,10 +199,9 @@ impl Volume {
                 let changed = set_copies(context, SubjectType::Volume, &name, copies)?;
                 output::done(context.json(), &changed, &changed_copies_text(&changed, copies))
             }
-            Volume::Snapshot(take) => take.run(context, SubjectType::Volume),
-            Volume::Snapshots(list) => list.run(context, SubjectType::Volume),
+            Volume::Snapshot(command) => command.run(context),
+            Volume::SnapshotSchedule(command) => command.run(context),
             Volume::Rollback(rollback) => rollback.run(context, SubjectType::Volume, (false, false)),
-            Volume::Schedule(schedule) => schedule.run(context, SubjectType::Volume),
             Volume::Clone(clone) => {
                 let (name, request) = clone.into_request(false);
                 let volume = context.send(&CLONE_VOLUME, &name, &request)?;
@@ -240,8 +223,8 @@ impl Volume {
                 let text = format!("Volume {name} continues with its remaining copies.");
                 output::done(context.json(), &done, &text)
             }
-            Volume::Rm { name, disconnect, now } => {
-                let done = context.query(&DELETE_VOLUME, &name, &DeleteVolume { disconnect, now })?;
+            Volume::Rm { name, force, now } => {
+                let done = context.query(&DELETE_VOLUME, &name, &DeleteVolume { force, now })?;
                 output::done(
                     context.json(),
                     &done,

@@ -64,12 +64,12 @@ fn tables_match_their_snapshot() {
         "volume salvage demo --yes",
         "pool ls",
         "volume rm demo --yes",
-        "volume snapshot demo before-update",
-        "volume snapshots demo",
-        "volume snapshot demo before-update --rm --yes",
+        "volume snapshot create demo before-update",
+        "volume snapshot ls demo",
+        "volume snapshot rm demo before-update --yes",
         "vm rollback web before-update --restart",
-        "vm schedule web --every 4h --keep 12 --keep-daily 7",
-        "vm schedule web --off",
+        "vm snapshot-schedule set web --every 4h --keep 12 --keep-daily 7",
+        "vm snapshot-schedule rm web",
         "bin ls",
         "bin held",
         "volume flatten demo",
@@ -104,7 +104,7 @@ fn tables_match_their_snapshot() {
         "task cancel 7",
         "api-token ls",
         "api-token rm graphs",
-        "ha status",
+        "ha show",
         "ha what-if beta",
         "ha disarm --for 2h",
         "host maintenance on beta --dry-run",
@@ -171,7 +171,7 @@ fn json_output_equals_the_api_response() {
     assert_eq!(value("volume check demo --json")["findings"], json!([]));
     assert_eq!(value("volume rm demo --yes --json"), json!({ "bin_entry": 41, "held_by": [] }));
 
-    assert_eq!(value("volume rm busy --yes --disconnect --json"), json!({ "bin_entry": 41, "held_by": [] }));
+    assert_eq!(value("volume rm busy --yes --force --json"), json!({ "bin_entry": 41, "held_by": [] }));
     let output = run(&cluster.dir(), "volume show demo --json");
     let error: serde_json::Value = serde_json::from_slice(&output.stderr).unwrap();
     assert_eq!((output.status.code(), &error["kind"]), (Some(1), &"not-found".into()));
@@ -260,8 +260,8 @@ fn without_a_daemon_every_command_says_so() {
         "volume rm x --yes",
         "host stop",
         "events --follow",
-        "token create",
-        "chap clear",
+        "join-token create",
+        "chap rm",
     ] {
         let (code, err) = fails(folder.path(), line);
         assert_eq!(code, 1, "{line}");
@@ -370,13 +370,13 @@ fn a_chap_secret_comes_from_standard_input_and_is_never_printed() {
     assert!(output.status.success());
     assert!(!String::from_utf8_lossy(&output.stdout).contains("horse"));
     assert_eq!(cluster.sent("PUT /v1/chap", "secret"), ["correct-horse-battery"]);
-    cluster.ok("chap clear");
+    cluster.ok("chap rm");
     assert_eq!(cluster.requests(), ["PUT /v1/chap", "DELETE /v1/chap"]);
 }
 
 /// Makes the host log an event that ends with `text`.
 fn log(cluster: &Cluster, text: &str) {
-    let output = command(&cluster.dir(), "alarm mute --for 1h --reason").arg(text).output().unwrap();
+    let output = command(&cluster.dir(), "alarm mute add --for 1h --reason").arg(text).output().unwrap();
     assert!(output.status.success(), "{output:?}");
 }
 
@@ -412,7 +412,7 @@ fn events_are_followed_and_cannot_drive_the_terminal() {
 #[test]
 fn a_second_host_joins_with_the_printed_token() {
     let cluster = Cluster::real();
-    let token: serde_json::Value = serde_json::from_str(&cluster.ok("--json token create")).unwrap();
+    let token: serde_json::Value = serde_json::from_str(&cluster.ok("--json join-token create")).unwrap();
     let token = token["token"].as_str().unwrap();
     let two = cluster.dir().join("two");
     let output = run(&two, &format!("join {token} --addr 127.0.0.2"));
@@ -420,7 +420,10 @@ fn a_second_host_joins_with_the_printed_token() {
     assert!(out.starts_with("This host is host 2 of cluster lab, host-2."), "{out}");
     let (code, err) = fails(&cluster.dir().join("three"), &format!("join {token} --addr 127.0.0.3"));
     assert_eq!(code, 1);
-    assert!(err.contains("already used by host 2; create a new token with `holdfast token create`"), "{err}");
+    assert!(
+        err.contains("already used by host 2; create a new token with `holdfast join-token create`"),
+        "{err}"
+    );
     let (code, err) = fails(&two, &format!("join {token} --addr 127.0.0.2"));
     assert!(code == 1 && err.contains("is already the data directory of a host"), "{err}");
     let checked = run(&two, "config check");
@@ -464,7 +467,7 @@ fn the_analysers_options_are_those_of_the_command() {
     for (line, words) in [
         ("--help", &["diagnose", "collect"][..]),
         ("diagnose --help", &["Usage: holdfast diagnose [OPTIONS] [BUNDLE]...", "--since <TIME>"]),
-        ("diagnose rules --help", &["Usage: holdfast diagnose rules [OPTIONS]", "--rules <DIR>"]),
+        ("diagnose rule --help", &["Usage: holdfast diagnose rule [OPTIONS]", "--rules <DIR>"]),
         ("collect --help", &["Usage: holdfast collect [OPTIONS] --output <FILE>", "--root <DIR>"]),
     ] {
         let output = run(folder.path(), line);

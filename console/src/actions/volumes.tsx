@@ -64,10 +64,10 @@ export const volumeActions: Action<Volume>[] = [
     run: (volume) =>
       openDialog({
         title: `Delete ${volume.name}?`, about: binNotice("volume"),
-        fields: [{ name: "disconnect", label: "Even if initiators are connected or a host does not answer", kind: "check" }, PERMANENTLY],
+        fields: [{ name: "force", label: "Even if initiators are connected or a host does not answer", kind: "check" }, PERMANENTLY],
         typed: volume.name, typedIf: "now", verb: "Delete", isDangerous: true,
-        act: async ({ disconnect, now }) => {
-          const deleted = await callApi<Deleted>("DELETE", `${volumePath(volume)}?disconnect=${disconnect}${now ? "&now=true" : ""}`);
+        act: async ({ force, now }) => {
+          const deleted = await callApi<Deleted>("DELETE", `${volumePath(volume)}?force=${force}${now ? "&now=true" : ""}`);
           leavePage(volumePath(volume), "/volumes");
           return deletedNote(volume.name, deleted);
         },

@@ -18,7 +18,7 @@ export function Trust() {
           ["Authority", grouped(status.authority)],
           ["Last reset", status.phase ? `in progress: ${status.phase}` : status.reset_ms ? <Age at={status.reset_ms} /> : "never"],
         ]} />}
-        <p><Text of="Compare with `holdfast trust status --local` on each host. After a break-in, run `holdfast trust reset` on a host." /></p>
+        <p><Text of="Compare with `holdfast trust show --local` on each host. After a break-in, run `holdfast trust reset` on a host." /></p>
         {hosts.some((host) => host.state === "locked-out") && <p><Text of="A host that is locked out needs `holdfast trust rejoin` with a join token." /></p>}
       </Section>
       <Table title="Host keys" rows={hosts} id={(host) => host.name} sort="host" texts empty="No keys are known."

@@ -199,10 +199,12 @@ pub enum AlarmChange {
         /// ID of the mute.
         mute: u64,
     },
-    /// Adds or replaces a notification target.
+    /// Replaces the settings of a notification target.
     SetTarget(NotificationTarget),
     /// Removes a notification target.
     DeleteTarget { name: String },
+    /// Adds a notification target. The cluster map first checks that its name is free, and that there is room.
+    AddTarget(NotificationTarget),
 }
 
 /// Error for a change that refers to a nonexistent alarm, mute or target.
@@ -295,11 +297,12 @@ impl AlarmRegistry {
                 Some(_) => Ok(true),
                 None => missing(ObjectType::Mute, mute.to_string()),
             },
-            AlarmChange::SetTarget(target) => {
+            AlarmChange::SetTarget(target) if !self.targets.contains_key(&target.name) => {
+                missing(ObjectType::AlarmTarget, target.name)
+            }
+            AlarmChange::AddTarget(target) | AlarmChange::SetTarget(target) => {
                 let is_news = self.targets.get(&target.name).is_none_or(|known| **known != target);
-                if self.targets.len() < MAX_ENTRIES || self.targets.contains_key(&target.name) {
-                    self.targets.insert(target.name.clone(), target.into());
-                }
+                self.targets.insert(target.name.clone(), target.into());
                 Ok(is_news)
             }
             AlarmChange::DeleteTarget { name } => match self.targets.remove(&name) {

@@ -200,7 +200,7 @@ codes! {
     HaNoCapacity = "ha-no-capacity", Warning after 120 s, Healthy {
         title: "Failover capacity is reduced",
         impact: "After a host failure, the VMs with the lowest priority may stay pending.",
-        advice: "add a host or memory, or stop unneeded VMs; `holdfast ha status` lists the affected VMs",
+        advice: "add a host or memory, or stop unneeded VMs; `holdfast ha show` lists the affected VMs",
     }
     HaDisarmed = "ha-disarmed", Info after 0 s, Healthy {
         title: "High availability is disarmed",
@@ -239,7 +239,7 @@ codes! {
     NotificationsFailing = "notifications-failing", Warning after 0 s, Healthy {
         title: "Alarm notifications are failing",
         impact: "Notifications cannot be delivered to an alarm target. Delivery is retried.",
-        advice: "run `holdfast alarm test` to see the error",
+        advice: "run `holdfast alarm target test` to see the error",
         is_leader_only: true,
     }
     CopiesDamaged = "copies-damaged", Critical after 10 s, Stalled {

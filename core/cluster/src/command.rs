@@ -105,6 +105,7 @@ impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
             CommandOf::Access(command) => command.is_idempotent(),
             CommandOf::Snapshot(command) => command.is_idempotent(),
             CommandOf::Backup(command) => command.is_idempotent(),
+            CommandOf::Alarm(change) => !matches!(**change, holdfast_alarm::AlarmChange::AddTarget(_)),
             CommandOf::Batch(commands) => commands.as_ref().iter().all(SingleCommand::is_idempotent),
             _ => true,
         }

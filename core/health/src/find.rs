@@ -224,7 +224,7 @@ fn host(map: &ClusterMap, host: &holdfast_cluster::Host) -> Option<Problem> {
     }
     if map.is_locked_out(host.id) && !map.is_lost(host.id) {
         problem.severity = Severity::Critical;
-        problem.advice = "it has missed a trust reset: run `holdfast token create` here, and \
+        problem.advice = "it has missed a trust reset: run `holdfast join-token create` here, and \
             `holdfast trust rejoin TOKEN` on its host while its daemon is stopped"
             .into();
     }
@@ -294,7 +294,7 @@ fn lost(Loss { volume, segments, in_doubt, gone }: &Loss) -> Vec<Problem> {
     if *gone > 0 {
         let what = format!("volume {volume}: {gone} of its {segments} segments have no in-sync copy left");
         let next = format!(
-            "if the disks cannot be brought back, delete the volume (`holdfast volume rm {volume} --disconnect`) \
+            "if the disks cannot be brought back, delete the volume (`holdfast volume rm {volume} --force`) \
              and restore it from a backup"
         );
         found.push(Problem::new(Code::DataLost, subject(), what).advice(next));

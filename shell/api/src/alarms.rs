@@ -90,6 +90,9 @@ pub struct AlarmTarget {
     pub kind: String,
     /// Destination address, with secrets removed.
     pub to: String,
+    /// Recipient addresses of a mail target.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recipients: Vec<String>,
     /// Minimum severity of the alarms sent to this target.
     pub min_severity: Severity,
 }
@@ -140,15 +143,43 @@ impl fmt::Debug for Via {
     }
 }
 
-/// A request to create or replace a notification target.
+/// A request to add a notification target.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-pub struct SetTarget {
+pub struct AddAlarmTarget {
+    /// Target name: 1 to 63 characters from a-z, 0-9 and inner hyphens.
+    pub name: String,
     /// Delivery method.
     pub via: Via,
     /// Minimum severity of the alarms to send. Defaults to `warning`.
     #[serde(default)]
     pub min_severity: Option<Severity>,
+}
+
+/// A request to change a notification target. Omitted settings stay, and so does the delivery method.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ChangeAlarmTarget {
+    /// URL of the mail server, webhook, chat service or Alertmanager.
+    pub url: Option<String>,
+    /// Sender address of a mail target.
+    pub from: Option<String>,
+    /// All recipient addresses of a mail target.
+    pub to: Option<Vec<String>>,
+    /// User name for the mail server.
+    pub user: Option<String>,
+    /// Password for the mail server. The stored password is never sent to another server.
+    pub password: Option<String>,
+    /// Key for signing the requests of a webhook.
+    pub secret: Option<String>,
+    /// Minimum severity of the alarms to send.
+    pub min_severity: Option<Severity>,
+}
+
+impl fmt::Debug for ChangeAlarmTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ChangeAlarmTarget(..)")
+    }
 }
 
 pub const ALARMS: Endpoint<(), ListQuery, Empty, List<Alarm>> = Endpoint::get(
@@ -169,8 +200,10 @@ pub const UNMUTE: Endpoint<u64, Empty, Empty, Empty> =
     Endpoint::delete("/v1/mutes/{mute}", Role::Operator, "Remove a mute").harmless();
 pub const ALARM_TARGETS: Endpoint<(), ListQuery, Empty, List<AlarmTarget>> =
     Endpoint::get("/v1/alarm-targets", "List alarm targets");
-pub const SET_ALARM_TARGET: Endpoint<String, Empty, SetTarget, Empty> =
-    Endpoint::put("/v1/alarm-targets/{target}", Role::Admin, "Add or replace an alarm target").harmless();
+pub const ADD_ALARM_TARGET: Endpoint<(), Empty, AddAlarmTarget, AlarmTarget> =
+    Endpoint::post("/v1/alarm-targets", Role::Admin, "Add an alarm target").harmless();
+pub const CHANGE_ALARM_TARGET: Endpoint<String, Empty, ChangeAlarmTarget, AlarmTarget> =
+    Endpoint::patch("/v1/alarm-targets/{target}", Role::Admin, "Change an alarm target").harmless();
 pub const DELETE_ALARM_TARGET: Endpoint<String, Empty, Empty, Empty> =
     Endpoint::delete("/v1/alarm-targets/{target}", Role::Admin, "Remove an alarm target")
         .dangerous(&[Danger::disruptive("Target {target} will get no more notifications.")]);

@@ -24,6 +24,15 @@ impl std::fmt::Debug for SetChap {
     }
 }
 
+/// The CHAP account, without its secret.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ChapStatus {
+    /// User name that initiators log in with; null if CHAP is off.
+    pub user: Option<String>,
+}
+
+pub const CHAP: Endpoint<(), Empty, Empty, ChapStatus> =
+    Endpoint::get("/v1/chap", "Get the user name for iSCSI logins").require_role(Role::Admin);
 pub const SET_CHAP: Endpoint<(), Empty, SetChap, Empty> =
     Endpoint::put("/v1/chap", Role::Admin, "Require CHAP for all iSCSI logins")
         .dangerous(&[Danger::disruptive("Initiators without this secret can no longer log in.")]);

@@ -38,7 +38,7 @@ impl ApiError {
 /// Returns a hint with the command that lists objects of this kind.
 pub fn list_hint(what: ObjectType) -> String {
     match what {
-        ObjectType::Mute => "list them with `holdfast alarm mutes`".to_owned(),
+        ObjectType::Mute => "list them with `holdfast alarm mute ls`".to_owned(),
         ObjectType::AlarmTarget => "list them with `holdfast alarm target ls`".to_owned(),
         ObjectType::BackupTarget => "list them with `holdfast backup target ls`".to_owned(),
         ObjectType::BackupPolicy => "list them with `holdfast backup policy ls`".to_owned(),

@@ -109,7 +109,7 @@ pub struct ExposedSecret {
     pub advice: String,
 }
 
-/// The fingerprints in a host's own files, as `holdfast trust status --local` prints them.
+/// The fingerprints in a host's own files, as `holdfast trust show --local` prints them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HostFingerprints {
     /// SHA-256 of the authority's certificate.

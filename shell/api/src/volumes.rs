@@ -192,7 +192,7 @@ pub struct DeleteVolume {
     /// Delete the volume even if initiators are connected or a host does not respond. All its sessions are
     /// closed.
     #[serde(default)]
-    pub disconnect: bool,
+    pub force: bool,
     /// Delete permanently, without keeping anything in the bin.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub now: bool,

@@ -40,7 +40,7 @@ fn field(error: &CommandError) -> Option<&'static str> {
 fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
     use CommandError as E;
     use ErrorKind::{Conflict, Invalid, NotFound, Refused, TokenExpired, TokenUsed, Unauthorized};
-    let another_token = "create a new token with `holdfast token create` on a host of the cluster";
+    let another_token = "create a new token with `holdfast join-token create` on a host of the cluster";
     let (kind, next) = match error {
         E::BadName { .. } | E::BadSize { .. } | E::BadCopies { .. } | E::BadChapSecret { .. } => {
             (Invalid, "choose another value")
@@ -67,7 +67,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
             (Refused, "ask for fewer copies, or add a disk on another host (`holdfast disk add` there)")
         }
         E::NotEnoughDisks { .. } => (Refused, "start the hosts that are down; `holdfast host ls` lists them"),
-        E::TrustResetRuns => (Refused, "try again when `holdfast trust status` shows that it has finished"),
+        E::TrustResetRuns => (Refused, "try again when `holdfast trust show` shows that it has finished"),
         E::TrustNeedsMajority => (Refused, "start the hosts that are down; `holdfast host ls` lists them"),
         E::RejoinNeedsMajority { .. } => {
             (Refused, "start the hosts that are down; a host that is not locked out needs no rejoin")
@@ -208,7 +208,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
             return (
                 Conflict,
                 format!(
-                    "run the rollback again, to a snapshot that includes this volume; `holdfast volume snapshots {name}` lists them"
+                    "run the rollback again, to a snapshot that includes this volume; `holdfast volume snapshot ls {name}` lists them"
                 ),
             );
         }

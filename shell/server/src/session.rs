@@ -84,7 +84,7 @@ pub(crate) fn authenticate_cookie(
 ) -> Result<Caller, ApiError> {
     let over = |what: &str| {
         Err(ApiError::new(ErrorKind::Unauthorized, what)
-            .hint("run `holdfast console` on a host to get a new login link"))
+            .hint("run `holdfast web-console` on a host to get a new login link"))
     };
     let Some(Session { guest, until, id }) = Session::verified(cookie, &accepted.session_key()) else {
         accepted.record_rejection(SessionRejection::ForgedSession, from);

@@ -312,9 +312,15 @@ impl Story {
         let cluster = self.site.cluster();
         let has_access = |host: usize| {
             let token = cluster.dir(host).join("admin.token");
-            let remote =
-                ["token", "create", "--connect", &address(DESK), "--token-file", &token.to_string_lossy()];
-            cluster.try_cli(host, &remote).is_ok() || cluster.try_cli(host, &["token", "create"]).is_ok()
+            let remote = [
+                "join-token",
+                "create",
+                "--connect",
+                &address(DESK),
+                "--token-file",
+                &token.to_string_lossy(),
+            ];
+            cluster.try_cli(host, &remote).is_ok() || cluster.try_cli(host, &["join-token", "create"]).is_ok()
         };
         assert!(has_access(DESK), "the operator is locked out");
         let kept = self.expelled().iter().filter(|host| has_access(**host)).count();

@@ -39,7 +39,7 @@ fn a_daemon_keeps_its_backup_worker_through_an_upgrade_and_names_a_missing_one()
     });
     let (mut cluster, ..) = start(Options { program, ..Options::new(1) });
     std::fs::remove_file(&worker).and_then(|()| std::fs::write(&worker, "")).expect("an upgrade");
-    cluster.run(1, &format!("backup now {VOLUME}"));
+    cluster.run(1, &format!("backup create {VOLUME}"));
 
     let mut refusal_after_restart = || {
         cluster.kill(1);
@@ -58,14 +58,18 @@ fn a_daemon_keeps_its_backup_worker_through_an_upgrade_and_names_a_missing_one()
 fn only_changes_are_read_and_a_backup_outlives_its_cluster() {
     let (mut cluster, folder, password) = start(Options::new(3));
     cluster.fill(VOLUME, 0..8192, 1);
-    assert_eq!(cluster.json(1, &["backup", "now", VOLUME])["read_bytes"], 32 * MIB);
+    assert_eq!(cluster.json(1, &["backup", "create", VOLUME])["read_bytes"], 32 * MIB);
     cluster.fill(VOLUME, 5000..5010, 2);
     cluster.open(1, VOLUME).trim(0, 4096).expect("a discard");
     cluster.kill_all();
     (1..=3).for_each(|host| cluster.spawn(host));
     (1..=3).for_each(|host| cluster.wait_responsive(host));
     cluster.wait_healthy();
-    assert_eq!(cluster.json(2, &["backup", "now", VOLUME])["read_bytes"], 8 * MIB, "two parts have changed");
+    assert_eq!(
+        cluster.json(2, &["backup", "create", VOLUME])["read_bytes"],
+        8 * MIB,
+        "two parts have changed"
+    );
     assert_eq!(cluster.snapshots(VOLUME).len(), 1, "only the last backup keeps its snapshot");
     assert_eq!(cluster.json(3, &["backup", "verify"])[0]["compared"], true);
     let first = backups(&cluster)[0]["id"].as_str().expect("an ID")[..8].to_owned();
@@ -115,7 +119,7 @@ fn a_backup_that_is_interrupted_at_any_stage_is_continued() {
     // The target is missing, so that no snapshot is taken.
     let moved = folder.with_extension("away");
     std::fs::rename(&folder, &moved).expect("a rename");
-    assert!(cluster.refused(1, &["backup", "now", VOLUME]).contains("mount it"));
+    assert!(cluster.refused(1, &["backup", "create", VOLUME]).contains("mount it"));
     assert!(cluster.snapshots(VOLUME).is_empty());
     std::fs::rename(&moved, &folder).expect("a rename");
 
@@ -135,7 +139,7 @@ fn a_backup_that_is_interrupted_at_any_stage_is_continued() {
     assert!(backups(&cluster).is_empty(), "an unfinished backup is not listed");
 
     cluster.fill(VOLUME, 0..1, 2);
-    let read = cluster.json(3, &["backup", "now", VOLUME])["read_bytes"].as_u64().expect("a number");
+    let read = cluster.json(3, &["backup", "create", VOLUME])["read_bytes"].as_u64().expect("a number");
     assert!(read < 96 * MIB, "the work before the checkpoint is kept, but {read} bytes were read");
 
     // The worker of a restore is killed, and another one continues.
@@ -157,7 +161,7 @@ fn a_schedule_keeps_the_latest_backups_and_an_alarm_tells_of_a_missing_target() 
     let (cluster, folder, _) = start(Options::new(1));
     let has_alarm = |code: &str| cluster.run(1, "--json alarm ls").contains(code);
     cluster.fill(VOLUME, 0..512, 1);
-    cluster.run(1, "backup now demo");
+    cluster.run(1, "backup create demo");
     cluster.run(1, "backup schedule demo --every 5s --keep 1");
     let mut seen = std::collections::BTreeSet::new();
     until("two scheduled backups were made, and one is left", LIMIT, || {
@@ -264,7 +268,7 @@ fn an_unmounted_share_gets_no_repository_and_a_second_one_gets_no_backup() {
     let (share, [at, with]) =
         (folder.with_extension("share"), [&folder, &password].map(|p| p.to_string_lossy()));
     let add = ["backup", "target", "add", &at, "--password-file", &with];
-    cluster.run(1, "backup now demo");
+    cluster.run(1, "backup create demo");
     cluster.run(1, "backup target rm default --yes");
     std::fs::rename(&folder, &share).expect("a rename");
     assert!(cluster.refused(1, &add).contains("mount it"));
@@ -273,7 +277,7 @@ fn an_unmounted_share_gets_no_repository_and_a_second_one_gets_no_backup() {
     assert!(cluster.cli(1, &[&add[..], &["--create"]].concat()).contains("was created"));
     std::fs::remove_dir_all(&folder).expect("a deletion");
     std::fs::rename(&share, &folder).expect("a rename");
-    assert!(cluster.refused(1, &["backup", "now", VOLUME]).contains("mount the right share"));
+    assert!(cluster.refused(1, &["backup", "create", VOLUME]).contains("mount the right share"));
     cluster.run(1, "backup target rm default --yes");
     assert!(cluster.cli(1, &add).contains("found, with 1 backup."));
 }
@@ -285,7 +289,8 @@ fn a_clock_that_was_ahead_ends_no_schedule_reorders_no_backup_and_leaves_the_bin
     cluster.run(1, "volume rm gone --yes");
     cluster.fill(VOLUME, 0..16, 1);
     cluster.set_clock(1, "+30d");
-    let ahead = cluster.json(1, &["backup", "now", VOLUME])["backup"]["created_ms"].as_u64().expect("a time");
+    let ahead =
+        cluster.json(1, &["backup", "create", VOLUME])["backup"]["created_ms"].as_u64().expect("a time");
     cluster.run(1, "backup schedule demo --every 5s --keep 1");
     let last = || cluster.json(1, &["backup", "status"])[0]["last_ms"].as_u64().expect("a time");
     until("the schedule runs in the future", LIMIT, || last() >= ahead + 6000);
@@ -309,7 +314,7 @@ fn a_clock_that_was_ahead_ends_no_schedule_reorders_no_backup_and_leaves_the_bin
     other.assert_content(1, "found", &[(0..16, 2)]);
     other.fill(VOLUME, 0..16, 3);
     other.run(1, &format!("backup target add {} --name new", other.folder().join("new").display()));
-    other.run(1, "backup now demo --target new");
+    other.run(1, "backup create demo --target new");
     other.run(1, "backup restore demo --as newest");
     other.assert_content(1, "newest", &[(0..16, 3)]);
 }

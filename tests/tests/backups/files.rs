@@ -31,7 +31,7 @@ fn a_backup_over_nbd_is_private_and_read_only_and_damage_is_an_error() {
     let mut cluster = start(Vec::new());
     let folder = cluster.folder().to_owned();
     cluster.fill(VOLUME, 0..1500, 1);
-    cluster.run(1, "backup now demo");
+    cluster.run(1, "backup create demo");
     let _server = ChildGuard::spawn_quiet(&mut backup_command(&cluster, &["nbd", VOLUME, "--socket", "s"]));
     until("the socket exists", LIMIT, || folder.join("s").exists());
     assert_eq!(folder.join("s").metadata().expect("the socket").mode() & 0o777, 0o600);

@@ -23,7 +23,7 @@ fn each_target_has_its_own_policy_and_its_own_base() {
     });
     cluster.fill(VOLUME, 0..1, 2);
     for name in ["nas", "far"] {
-        assert_eq!(cluster.json(1, &["backup", "now", VOLUME, "--target", name])["read_bytes"], 4 << 20);
+        assert_eq!(cluster.json(1, &["backup", "create", VOLUME, "--target", name])["read_bytes"], 4 << 20);
     }
     assert_eq!(cluster.snapshots(VOLUME).len(), 2);
 

@@ -53,7 +53,7 @@ fn a_policy_boots_a_backup_a_broken_one_raises_an_alarm_and_no_copy_stays() {
     wait_until_the_copy_is_gone(&cluster);
 
     cluster.fill("web", 0..1, 0);
-    cluster.run(1, "backup now web");
+    cluster.run(1, "backup create web");
     let said = cluster.refused(1, &["backup", "rehearse", "web", "--wait", "1s"]);
     assert!(said.contains("loaded no system") && said.contains("the original has one"), "{said}");
     until("the alarm is raised", LIMIT, || cluster.run(1, "--json alarm ls").contains("rehearsal-failed"));
@@ -63,7 +63,7 @@ fn a_policy_boots_a_backup_a_broken_one_raises_an_alarm_and_no_copy_stays() {
     let task = cluster.post(1, "/v1/backups/web/rehearsals/default", &json!({})).expect("a task");
     until("the copy runs", LIMIT, || cluster.has_running_qemu(1));
     let copy = format!("web-rehearsal-{}", task["id"]);
-    for command in [["backup", "now", &copy], ["vm", "snapshot", &copy]] {
+    for command in [vec!["backup", "create", &copy], vec!["vm", "snapshot", "create", &copy]] {
         assert!(cluster.refused(1, &command).contains("temporary copy"), "{command:?}");
     }
     cluster.kill(1);

@@ -17,7 +17,7 @@ fn a_restore_in_place_survives_interruptions_and_lists_its_losses() {
     let data = std::fs::read(cluster.folder().join("data")).expect("the data");
     cluster.open(1, VOLUME).write(32 << 20, &data).expect("a write");
     cluster.fill(VOLUME, 0..16, 1);
-    let stored = cluster.json(1, &["backup", "now", VOLUME]);
+    let stored = cluster.json(1, &["backup", "create", VOLUME]);
     cluster.fill(VOLUME, 8..2000, 2);
 
     // The index is lost, and one chunk is wrong.
@@ -26,7 +26,7 @@ fn a_restore_in_place_survives_interruptions_and_lists_its_losses() {
     );
     assert!(cluster.refused(1, &["backup", "restore", VOLUME, "--in-place"]).contains("--accept-loss"));
     until("the volume is held", LIMIT, || cluster.run(1, "--json alarm ls").contains("rollback-unfinished"));
-    let snapshots = cluster.run(1, "volume snapshots demo");
+    let snapshots = cluster.run(1, "volume snapshot ls demo");
     cluster.refused(1, &["backup", "verify", "--all"]);
     assert!(
         cluster.refused(1, &["backup", "restore", VOLUME, "--in-place"]).contains("choose another backup")
@@ -63,7 +63,7 @@ fn a_restored_vm_keeps_its_disks_and_plans_and_a_reused_name_is_not_overwritten(
         run(&format!("vm disk add db --size 8M --volume {disk}"));
         cluster.fill(disk, 0..1, value);
     }
-    let whole = cluster.json(1, &["backup", "now", "db"]);
+    let whole = cluster.json(1, &["backup", "create", "db"]);
     run("backup policy add p --vms db --exclude-disks pgdata --every 300d --keep 1");
     let scheduled = || cluster.json(1, &["backup", "ls"])[1]["id"].clone();
     until("the policy has run", LIMIT, || scheduled().is_string());

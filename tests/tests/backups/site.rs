@@ -41,7 +41,7 @@ fn lose_site(apps: u64) -> (Cluster, Value) {
     let run = |command: &str| old.run(1, command);
     run("network add office --bridge absent0 --vlan 21");
     run("network add dmz --bridge absent1");
-    run("alarm target chat ops http://127.0.0.1:9/hooks/top-secret");
+    run("alarm target add ops --chat http://127.0.0.1:9/hooks/top-secret");
     run("vm run tiny fw --memory 128M --stopped --network office --network dmz");
     run("vm disk add fw --size 8M --volume cache");
     run("vm run tiny web --memory 128M --priority 200");
@@ -52,7 +52,7 @@ fn lose_site(apps: u64) -> (Cluster, Value) {
         old.fill(&format!("app{app}"), 0..2, app);
     }
     old.fill(VOLUME, 0..2, 7);
-    run("volume schedule demo --every 300d --keep 2");
+    run("volume snapshot-schedule set demo --every 300d --keep 2");
     run(
         "backup policy add p --all --except scratch --volumes demo --exclude-disks cache --every 300d --keep 1",
     );
@@ -134,7 +134,7 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     assert_eq!([0, 1].map(|at| &interfaces[at]["network"]), ["office", "user"]);
     assert_eq!(interfaces[0]["mac"], firewall["interfaces"][0]["mac"]);
     assert_eq!(new.request(1, "GET", "/v1/networks/office").expect("the network")["vlan"], 21);
-    assert!(new.run(1, "volume snapshots demo").contains("300d"));
+    assert!(new.run(1, "volume snapshot ls demo").contains("300d"));
 
     new.run(1, "vm rm app1 --now --yes");
     assert!(new.run(1, "backup restore --all --start").contains("told to start: 1."));
@@ -142,7 +142,7 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     new.run(1, "vm stop web");
     assert_eq!(list(&new, "vm ls").len() as u64, vms - 1, "a repeated restore leaves a deleted VM alone");
     assert!(!new.run(1, "network ls").contains("dmz"), "a repeated restore keeps its options");
-    assert!(new.refused(1, &["backup", "now", "fw"]).contains("backup adopt"));
+    assert!(new.refused(1, &["backup", "create", "fw"]).contains("backup adopt"));
     assert_eq!(files(), files_before, "the old site may still own the target");
 
     assert!(new.refused(1, &["backup", "adopt"]).contains("--yes"));

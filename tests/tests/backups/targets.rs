@@ -29,9 +29,9 @@ fn a_full_or_read_only_target_restores_and_pruning_frees_it() {
     shell(&cluster, "mkdir share; mount -t tmpfs -o size=24M none share");
     cluster.run(1, &format!("backup target add {} --chunk-size 64K --bandwidth 50M", share.0.display()));
     cluster.fill(VOLUME, 0..2048, 1);
-    let old = cluster.json(1, &["backup", "now", VOLUME]);
+    let old = cluster.json(1, &["backup", "create", VOLUME]);
     cluster.open(1, VOLUME).trim(64 << 10, 8 << 20).expect("a discard");
-    cluster.run(1, "backup now demo");
+    cluster.run(1, "backup create demo");
     let used = || cluster.json(1, &["backup", "target", "ls"])[0]["used_bytes"].as_u64().expect("a size");
     let before = used();
 
@@ -69,7 +69,7 @@ fn the_secrets_of_the_cluster_destroy_no_backup_on_an_append_only_server() {
     assert!(refused(format!("backup target set default --rest-password-file {at}/wrong")).contains("401"));
     let [old, new] = [1, 2].map(|version| {
         cluster.fill(VOLUME, 0..16, version);
-        cluster.json(1, &["backup", "now", VOLUME])["backup"]["id"].as_str().expect("an ID").to_owned()
+        cluster.json(1, &["backup", "create", VOLUME])["backup"]["id"].as_str().expect("an ID").to_owned()
     });
     assert!(refused(format!("backup rm {old} --yes")).contains("is append-only"));
 

@@ -25,7 +25,7 @@ fn set_validity(cluster: &Cluster, host: usize, [from, until]: [i64; 2]) {
 
 /// Waits until a host that has just started is up under its new incarnation.
 fn wait_joined(cluster: &Cluster, host: usize) {
-    until("the host commits a change", LIMIT, || cluster.try_cli(host, &["token", "create"]).is_ok());
+    until("the host commits a change", LIMIT, || cluster.try_cli(host, &["join-token", "create"]).is_ok());
     cluster.wait_healthy();
 }
 

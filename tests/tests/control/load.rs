@@ -30,7 +30,7 @@ fn heartbeats_consensus_and_planning_continue_while_the_control_thread_is_blocke
     sleep(FAULT_LASTS);
     cluster.kill(victim);
     cluster.wait_down(witness, victim);
-    until("a change is committed", LIMIT, || cluster.try_cli(witness, &["token", "create"]).is_ok());
+    until("a change is committed", LIMIT, || cluster.try_cli(witness, &["join-token", "create"]).is_ok());
     cluster.assert_not_declared_dead(witness, leader, &waits);
     drop(blocked);
     cluster.start_host(victim);

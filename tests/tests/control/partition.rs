@@ -332,7 +332,7 @@ fn a_one_way_partition_between_two_of_five_hosts_is_relayed_whichever_of_them_le
                 [deaf, unheard].iter().all(|n| cluster.metric(*n, "holdfast_relayed_hosts") > 0.0)
             });
             for host in [deaf, unheard] {
-                until("a change is made", LIMIT, || cluster.try_cli(host, &["token", "create"]).is_ok());
+                until("a change is made", LIMIT, || cluster.try_cli(host, &["join-token", "create"]).is_ok());
             }
             wait_more(&writers, 200);
             assert_neither_was_declared_dead(&cluster, [deaf, unheard], waits);

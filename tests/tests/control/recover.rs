@@ -216,7 +216,7 @@ fn copies_that_were_freed_after_the_recovered_map_fail_the_check_and_wait_for_a_
     let older = files.each_ref().map(|file| std::fs::read(file).expect("the database is readable"));
     cluster.signal(1, Signal::Cont);
     cluster.wait_healthy();
-    cluster.cli(1, &["volume", "rm", VOLUME, "--yes", "--now", "--disconnect"]);
+    cluster.cli(1, &["volume", "rm", VOLUME, "--yes", "--now", "--force"]);
     until("the copy is freed", LIMIT, || free(&cluster) >= empty);
     cluster.kill_all();
     files.iter().zip(older).for_each(|(file, bytes)| std::fs::write(file, bytes).expect("it is writable"));

@@ -35,7 +35,7 @@ fn a_second_host_whose_daemon_exits_at_its_first_start_gets_no_vote() {
         holdfast_tests::process::binary().to_string_lossy(),
         cluster.folder().join("second").display().to_string(),
     );
-    let token = cluster.json(1, &["token", "create"])["token"].as_str().expect("a token").to_owned();
+    let token = cluster.json(1, &["join-token", "create"])["token"].as_str().expect("a token").to_owned();
     let (address, disk) = (format!("{}0", cluster.address(1)), format!("{dir}/disk"));
     holdfast_tests::succeed(
         &program,

@@ -1,4 +1,4 @@
-//! Tests that `host maintenance` and `ha status` predict what really happens when a host stops.
+//! Tests that `host maintenance` and `ha show` predict what really happens when a host stops.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::nbd::Client;
@@ -28,7 +28,7 @@ fn the_advice_before_a_stop_names_only_volumes_that_would_wait_and_a_majority_at
     assert!(said.contains("only copy on this host, and wait while it is stopped: single."), "{said}");
     let said = advice(&cluster, first);
     assert_eq!(said.lines().count(), 1, "one of two copies may stop without a warning: {said}");
-    assert!(cluster.cli(first, &["ha", "status"]).contains("There is capacity"));
+    assert!(cluster.cli(first, &["ha", "show"]).contains("There is capacity"));
 
     cluster.cli(first, &["host", "stop"]);
     cluster.wait_exit(first);
@@ -37,6 +37,6 @@ fn the_advice_before_a_stop_names_only_volumes_that_would_wait_and_a_majority_at
     let said = advice(&cluster, second);
     assert!(said.contains("Do not stop it yet") && said.contains(&format!("in sync: {VOLUME}.")), "{said}");
     assert!(said.contains("no majority while this host is stopped"), "{said}");
-    let said = cluster.cli(second, &["ha", "status"]);
+    let said = cluster.cli(second, &["ha", "show"]);
     assert!(said.contains("no VM restarts") && !said.contains("There is capacity"), "{said}");
 }

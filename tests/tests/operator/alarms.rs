@@ -15,7 +15,7 @@ fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
     let mut cluster = Cluster::start(3);
     let (mail, web) =
         (MailServer::start(cluster.address(1), cluster.folder()), WebServer::start(cluster.address(1)));
-    let said = cluster.refused(1, &["alarm", "test"]);
+    let said = cluster.refused(1, &["alarm", "target", "test"]);
     assert!(said.contains("there are no notification targets"), "{said}");
     let (server, hook) = (mail.url(), web.url());
     cluster.cli(
@@ -23,9 +23,9 @@ fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
         &[
             "alarm",
             "target",
-            "mail",
+            "add",
             "night",
-            "--server",
+            "--mail",
             &server,
             "--from",
             "holdfast@example.org",
@@ -40,15 +40,16 @@ fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
         &[
             "alarm",
             "target",
-            "webhook",
+            "add",
             "pager",
+            "--webhook",
             &format!("{hook}/pager"),
             "--secret-file",
             &secret.to_string_lossy(),
         ],
     );
-    cluster.cli(2, &["alarm", "target", "alertmanager", "prometheus", &hook]);
-    cluster.cli(3, &["alarm", "test"]);
+    cluster.cli(2, &["alarm", "target", "add", "prometheus", "--alertmanager", &hook]);
+    cluster.cli(3, &["alarm", "target", "test"]);
     assert_eq!(mail.subjects().len(), 1);
     assert!(mail.subjects()[0].contains("This is a test"), "{:?}", mail.subjects());
     let test = &web.posts()[0];
@@ -119,7 +120,7 @@ fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
 fn the_last_host_sends_alarms_without_a_majority() {
     let mut cluster = Cluster::start(3);
     let web = WebServer::start(cluster.address(1));
-    cluster.cli(1, &["alarm", "target", "webhook", "pager", &web.url()]);
+    cluster.cli(1, &["alarm", "target", "add", "pager", "--webhook", &web.url()]);
     // Wait until host 3, the only host that will survive, knows the alarm target.
     until("it knows", LIMIT, || {
         !cluster.json(3, &["alarm", "target", "ls"]).as_array().is_none_or(Vec::is_empty)

@@ -92,7 +92,8 @@ fn volume_creation_waits_for_a_disk_that_is_being_prepared() {
 #[test]
 fn a_join_token_works_once_and_a_wrong_one_never() {
     let mut cluster = Cluster::start(1);
-    let token = cluster.json(1, &["token", "create"])["token"].as_str().expect("a token is text").to_owned();
+    let token =
+        cluster.json(1, &["join-token", "create"])["token"].as_str().expect("a token is text").to_owned();
     let new = |name: &str| cluster.folder().join(name).to_string_lossy().into_owned();
     let (first, second, third) = (new("first"), new("second"), new("third"));
     let disk = |dir: &str| format!("{dir}/disk.img:1G");
@@ -127,7 +128,7 @@ fn commands_without_a_daemon_or_with_a_wrong_address_say_so() {
         &["status"][..],
         &["volume", "ls"],
         &["events"],
-        &["token", "create"],
+        &["join-token", "create"],
         &["host", "stop"],
         &["host", "run"],
     ] {
@@ -205,11 +206,11 @@ fn rotation_invalidates_old_admin_and_join_tokens() {
     let kept = cluster.folder().join("kept");
     let old = token(&cluster, 3);
     std::fs::write(&kept, &old).expect("a copy");
-    let made = cluster.json(1, &["token", "create"]);
+    let made = cluster.json(1, &["join-token", "create"]);
     let kept = kept.to_string_lossy();
     json(&["status", "--connect", cluster.address(1), "--token-file", &kept]);
     cluster.kill(3);
-    assert!(cluster.cli(2, &["token", "rotate"]).contains("Replace your copies"));
+    assert!(cluster.cli(2, &["admin-token", "rotate"]).contains("Replace your copies"));
     until("both have the new one", LIMIT, || {
         token(&cluster, 1) != old && token(&cluster, 1) == token(&cluster, 2)
     });
@@ -223,7 +224,7 @@ fn rotation_invalidates_old_admin_and_join_tokens() {
     let dir = cluster.folder().join("late").to_string_lossy().into_owned();
     let disk = format!("{dir}/disk:1G");
     let said = refused(&["join", join_token, "--dir", &dir, "--addr", "127.200.0.98", "--disk", &disk]);
-    assert!(said.contains("holdfast token create"), "{said}");
+    assert!(said.contains("holdfast join-token create"), "{said}");
     // A host that was down receives the new token when it restarts.
     cluster.start_host(3);
     until("the third has it, too", LIMIT, || token(&cluster, 3) == token(&cluster, 2));

@@ -14,7 +14,7 @@ use holdfast_tests::{command, until};
 const COOKIE: &str = "__Host-holdfast";
 
 fn link(cluster: &Cluster, host: usize, role: &str) -> String {
-    let link = cluster.json(host, &["console", "--role", role]);
+    let link = cluster.json(host, &["web-console", "--role", role]);
     link["url"].as_str().expect("a link has a URL").to_owned()
 }
 
@@ -101,7 +101,7 @@ fn a_login_link_works_once_and_grants_only_its_role() {
     cluster.wait_event("browser-refused", "a page from another site", "");
     browser.open(&format!("https://{}:7402/", cluster.address(1)));
     browser.wait_text(&["All is well", "viewer"]);
-    cluster.cli(1, &["token", "rotate"]);
+    cluster.cli(1, &["admin-token", "rotate"]);
     browser.wait_text(&["You are not logged in"]);
     until("the session is void", LIMIT, || status(&cluster, 2, "/v1/volumes", &["-H", &ours]) == "401");
 }

@@ -127,7 +127,7 @@ fn a_flipped_bit_in_the_header_of_a_journal_batch_is_named() {
 fn an_alarm_in_the_console_leads_to_a_diagnosis_with_a_timeline() {
     let (cluster, dead) = cluster_without_host_3();
     let mut browser = Browser::start();
-    browser.open(cluster.json(1, &["console"])["url"].as_str().expect("a link has a URL"));
+    browser.open(cluster.json(1, &["web-console"])["url"].as_str().expect("a link has a URL"));
     browser.wait_text(&["Diagnose"]);
     browser.evaluate(
         "[...document.querySelectorAll('button')].find((it) => it.textContent === 'Diagnose').click()",

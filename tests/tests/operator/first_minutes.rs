@@ -242,7 +242,7 @@ fn the_commands_of_the_readme_work_as_printed() {
                 assert!(run("./holdfast --json guard check").contains(r#""findings": []"#));
                 run(&format!("./holdfast backup target add {}/backups", folder.path().display()));
                 run("./holdfast backup target password default --stored");
-                run("./holdfast backup now demo");
+                run("./holdfast backup create demo");
             }
             if line.starts_with("./x intrude") {
                 assert!(said.contains("cron runs /tmp/.miner") && said.contains("by tee < "), "{said}");

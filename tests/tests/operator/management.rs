@@ -85,7 +85,7 @@ fn status(url: &str, more: &[&str]) -> String {
 }
 
 fn login_link(cluster: &Cluster, host: usize, field: &str) -> String {
-    cluster.json(host, &["console"])[field].as_str().expect("a URL").to_owned()
+    cluster.json(host, &["web-console"])[field].as_str().expect("a URL").to_owned()
 }
 
 fn remove_address(cluster: &Cluster, host: usize) {
@@ -238,7 +238,7 @@ fn every_host_serves_the_certificate_and_its_renewal() {
     (1..=3).for_each(|host| company.wait_served(cluster.address(host), "renewed"));
     // An operator needs the console most when there is no quorum. A host flushes its commit position only with the
     // next change, so make one.
-    cluster.cli(2, &["token", "create"]);
+    cluster.cli(2, &["join-token", "create"]);
     cluster.cli(2, &["certificate", "show"]);
     cluster.kill_all();
     cluster.start_host(2);
@@ -320,7 +320,7 @@ fn bad_files_are_refused_and_the_key_is_never_shown() {
 fn an_expiring_certificate_sends_an_alarm_that_links_to_its_name() {
     let cluster = Cluster::start(1);
     let (company, web) = (Company::new(&cluster), WebServer::start(cluster.address(1)));
-    cluster.cli(1, &["alarm", "target", "alertmanager", "prometheus", &web.url()]);
+    cluster.cli(1, &["alarm", "target", "add", "prometheus", "--alertmanager", &web.url()]);
     company.issue("ending", EC, "-355d");
     company.install(&cluster, "ending");
     let code = "console-certificate-expiring";

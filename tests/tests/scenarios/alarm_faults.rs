@@ -27,7 +27,7 @@ impl Listener {
     /// Starts a webhook and registers it as an alarm target. Every host must be able to reach `address`.
     fn start(cluster: &Cluster, address: &str) -> Self {
         let server = WebServer::start(address);
-        cluster.cli(1, &["alarm", "target", "webhook", "pager", &server.url()]);
+        cluster.cli(1, &["alarm", "target", "add", "pager", "--webhook", &server.url()]);
         Self { server, began: Instant::now() }
     }
 
@@ -123,7 +123,7 @@ fn a_full_disk_raises_an_alarm() {
     let cluster = Cluster::with(Options { volume: "2G".to_owned(), ..Options::new(1) });
     let listener = Listener::start(&cluster, cluster.address(1));
     // Mute `disk-slow`, because other tests write to the same physical disk and may slow it down.
-    cluster.cli(1, &["alarm", "mute", "--code", "disk-slow", "--reason", "it is to be filled"]);
+    cluster.cli(1, &["alarm", "mute", "add", "--code", "disk-slow", "--reason", "it is to be filled"]);
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     assert!(!write(&mut client, 0..2048), "a disk of 1 GiB took 2 GiB");
     listener.wait_message("raised", "disk-full");
@@ -289,7 +289,7 @@ fn writes_that_wait_for_two_dead_hosts_raise_an_alarm() {
 fn a_failing_notification_target_raises_an_alarm() {
     let mut cluster = Cluster::start(3);
     let listener = Listener::start(&cluster, cluster.address(1));
-    cluster.cli(1, &["alarm", "target", "webhook", "dead", "http://127.0.0.1:1/"]);
+    cluster.cli(1, &["alarm", "target", "add", "dead", "--webhook", "http://127.0.0.1:1/"]);
     cluster.kill(3);
     listener.wait_message("raised", "host-down");
     listener.wait_message("raised", "notifications-failing");

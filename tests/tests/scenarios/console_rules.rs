@@ -17,7 +17,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const MEASURE_FOR: Duration = Duration::from_secs(30);
 
 fn link(cluster: &Cluster, host: usize) -> String {
-    cluster.json(host, &["console"])["url"].as_str().expect("a link has a URL").to_owned()
+    cluster.json(host, &["web-console"])["url"].as_str().expect("a link has a URL").to_owned()
 }
 
 fn open(browser: &mut Browser, cluster: &Cluster, host: usize, path: &str) {
@@ -256,7 +256,7 @@ fn the_console_keeps_its_rules() {
     assert_eq!(foreign, [] as [&String; 0], "rule 12: another server was asked");
     println!("ok    rule 12, {} requests, none to another server", browser.requested_urls().len());
 
-    cluster.cli(here, &["token", "rotate"]);
+    cluster.cli(here, &["admin-token", "rotate"]);
     browser.wait_text(&["You are not logged in"]);
     println!("ok    a session that ended says so");
 }

@@ -34,7 +34,7 @@ fn migrations_and_backups_cause_no_finding() {
         cluster.cli(1, &["vm", "migrate", "web", "--to", &next.to_string()]);
         rounds += 1;
         cluster.fill(VOLUME, 0..256, rounds);
-        cluster.cli(1, &["backup", "now", VOLUME]);
+        cluster.cli(1, &["backup", "create", VOLUME]);
         std::thread::sleep(Duration::from_secs(20));
     }
 

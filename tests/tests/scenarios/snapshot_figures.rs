@@ -82,8 +82,8 @@ fn compare_speed(cluster: &Cluster, what: &str, is_fresh: bool) {
     for _ in 0..3 {
         if is_fresh {
             let oldest = cluster.snapshots(VOLUME).swap_remove(0);
-            cluster.run(1, &format!("volume snapshot demo {oldest} --rm --yes"));
-            cluster.run(1, "volume snapshot demo");
+            cluster.run(1, &format!("volume snapshot rm demo {oldest} --yes"));
+            cluster.run(1, "volume snapshot create demo");
         }
         let runs =
             [VOLUME, "plain"].map(|volume| (settled_extents(cluster), fio(cluster, volume, &options)).1);
@@ -105,7 +105,7 @@ fn space_and_write_speed() {
     cluster.run(1, &format!("volume create plain --size {MIB}M"));
     [VOLUME, "plain"].into_iter().for_each(|volume| fill(&cluster, volume));
     let (before, changed) = (settled_extents(&cluster), 4096);
-    let (_, took) = timed(|| cluster.run(1, "volume snapshot demo first"));
+    let (_, took) = timed(|| cluster.run(1, "volume snapshot create demo first"));
     println!("figure: time of `volume snapshot`: {took:.0?}");
     scatter(&cluster, changed);
     let ratio = ((settled_extents(&cluster) - before) * EXTENT_BLOCKS) as f64 / changed as f64;
@@ -116,7 +116,7 @@ fn space_and_write_speed() {
     let take = |count| {
         while cluster.snapshots(VOLUME).len() < count {
             (0..(count - cluster.snapshots(VOLUME).len())).for_each(|_| {
-                cluster.run(1, "volume snapshot demo");
+                cluster.run(1, "volume snapshot create demo");
                 scatter(&cluster, 8);
             });
         }
@@ -149,7 +149,7 @@ fn vm_run_and_backup() {
 
     cluster.run(1, &format!("backup target add {}", cluster.folder().join("repository").display()));
     let back_up = |what: &str| {
-        let (report, took) = timed(|| cluster.json(1, &["backup", "now", VOLUME]));
+        let (report, took) = timed(|| cluster.json(1, &["backup", "create", VOLUME]));
         let [read, added] =
             ["read_bytes", "added_bytes"].map(|field| report[field].as_u64().unwrap_or(0) >> 20);
         println!("figure: time of {what}: {took:.1?} ({read} MiB read, {added} MiB added)");

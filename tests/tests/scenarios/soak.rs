@@ -60,7 +60,7 @@ impl Soak {
             let (host, name) = (turn % cluster.size() + 1, format!("v{round}-{turn}"));
             // A failed request is no concern of this test.
             let _ = cluster.try_cli(host, &["volume", "create", &name, "--size", "4G"]);
-            for list in [&["status"][..], &["vm", "ls"], &["ha", "status"]] {
+            for list in [&["status"][..], &["vm", "ls"], &["ha", "show"]] {
                 let _ = cluster.try_cli(host, list);
             }
             let _ = cluster.try_cli(host, &["volume", "rm", &name, "--yes", "--now"]);

@@ -138,7 +138,7 @@ fn no_client_stores_a_large_value_in_the_map() {
         ("POST", "/v1/mutes", mute(300), "muted object is 300 bytes"),
         ("POST", "/v1/mutes", mute(5000), "field subject.id is 5000 bytes"),
         ("POST", "/v1/mutes", mute(50_000), "too long"),
-        ("PUT", "/v1/alarm-targets/a", json!({"via": {"mail": mail}}), "at most 16384"),
+        ("POST", "/v1/alarm-targets", json!({"name": "a", "via": {"mail": mail}}), "at most 16384"),
     ] {
         let refusal = admin.send(method, path, body);
         assert!(refusal["detail"].to_string().contains(said), "{refusal}");
@@ -167,7 +167,7 @@ fn nothing_from_a_stolen_token_survives_the_rotation_of_all_tokens() {
     assert_eq!(thief.send("POST", "/v1/api-tokens", json!({"name": "admin"}))["field"], "name");
     let (named, link, mut stream) =
         (Client::named(&cluster, "planted", "admin"), thief.link(), thief.watch());
-    assert!(cluster.cli(1, &["token", "rotate"]).contains("planted"));
+    assert!(cluster.cli(1, &["admin-token", "rotate"]).contains("planted"));
     stream.wait_closed();
     assert_eq!(thief.open(&link), None);
 
@@ -175,7 +175,7 @@ fn nothing_from_a_stolen_token_survives_the_rotation_of_all_tokens() {
     let headers = format!("expect: 100-continue\r\ncontent-length: {}\r\n", body.len());
     let mut delayed = named.hold("POST /v1/api-tokens", &headers, 100);
     assert_eq!(
-        cluster.json(1, &["token", "rotate", "--all"]),
+        cluster.json(1, &["admin-token", "rotate", "--all"]),
         json!({"revoked": ["planted"], "remaining": []})
     );
     stream.wait_closed();

@@ -50,7 +50,9 @@ fn an_expelled_leader_loses_all_access_and_no_write_fails() {
     writer.wait_more(200, LIMIT);
     cluster.wait_alarm(desk, "host-expelled", &name);
     assert!(cluster.cli(desk, &["why", &format!("host:{bad}")]).contains("was expelled at"));
-    until("the host knows it", LIMIT, || cluster.refused(bad, &["token", "create"]).contains("was removed"));
+    until("the host knows it", LIMIT, || {
+        cluster.refused(bad, &["join-token", "create"]).contains("was removed")
+    });
     assert_eq!(admin_token(&cluster, bad), stolen[0]);
     assert!(cluster.refused(desk, &["host", "expel", &third.to_string(), "--yes"]).contains("no majority"));
     let report = writer.stop();
@@ -61,7 +63,7 @@ fn an_expelled_leader_loses_all_access_and_no_write_fails() {
     cluster.kill(bad);
     fs::remove_dir_all(cluster.dir(bad)).expect("it can be removed");
     let (token, disk) =
-        (cluster.json(desk, &["token", "create"]), format!("{}:2G", cluster.disk(bad).display()));
+        (cluster.json(desk, &["join-token", "create"]), format!("{}:2G", cluster.disk(bad).display()));
     let token = token["token"].as_str().expect("a token");
     cluster.cli(bad, &["join", token, "--addr", cluster.address(bad), "--host-name", &name, "--disk", &disk]);
     cluster.start_host(bad);
@@ -112,7 +114,9 @@ fn an_expulsion_risks_neither_the_majority_nor_a_last_copy_unasked() {
         assert_eq!(cluster.json(desk, &["host", "show", &holder])["state"], state);
     }
     cluster.start_host(bad);
-    until("the host knows it", LIMIT, || cluster.refused(bad, &["token", "create"]).contains("was removed"));
+    until("the host knows it", LIMIT, || {
+        cluster.refused(bad, &["join-token", "create"]).contains("was removed")
+    });
 }
 
 /// A host that was off during an expulsion still takes the expelled host for a member.

@@ -107,7 +107,7 @@ fn a_link_in_a_backup_repository_is_not_followed() {
     let cluster = Cluster::start(1);
     at_socket(&cluster, "backup target add ~/share").unwrap();
     shell(&cluster, "mkdir private; rmdir share/data; ln -s ../private share/data");
-    assert_refused(at_socket(&cluster, &format!("backup now {}", VOLUME)), "symbolic links");
+    assert_refused(at_socket(&cluster, &format!("backup create {}", VOLUME)), "symbolic links");
     assert_eq!(shell(&cluster, "ls private"), "");
 }
 

@@ -88,11 +88,11 @@ async fn assert_refused(cluster: &Cluster, who: &Identity, host: usize) {
 
 /// Asserts that the hosts have the fingerprints that the cluster shows, and share a working admin token.
 fn assert_trusted(cluster: &Cluster, hosts: &[usize]) {
-    let status = cluster.json(hosts[0], &["trust", "status"]);
+    let status = cluster.json(hosts[0], &["trust", "show"]);
     for &host in hosts {
         let listed = json!({"authority": status["authority"], "key": status["hosts"][host - 1]["key"]});
         until("the host has the listed keys", LIMIT, || {
-            cluster.json(host, &["trust", "status", "--local"]) == listed
+            cluster.json(host, &["trust", "show", "--local"]) == listed
         });
         until("its token works", LIMIT, || remote(cluster, hosts[0], host, &["host", "ls"]).is_ok());
     }
@@ -119,7 +119,7 @@ async fn after_expel_and_reset_nothing_from_the_host_is_accepted_and_no_write_fa
     cluster.cli(1, &["host", "expel", "host-2", "--yes"]);
     // The host may also collect the secrets that are created between the two commands.
     let tokens = [admin_token(&loot[1]), admin_token(cluster.dir(1)), planted];
-    let join_token = text(&cluster.json(1, &["token", "create"])["token"]);
+    let join_token = text(&cluster.json(1, &["join-token", "create"])["token"]);
     // The secret precedes a checksum of eight digits.
     let secret = &join_token[join_token.len() - 40..][..32];
     let join =
@@ -189,12 +189,12 @@ fn a_reset_finishes_by_itself_after_all_hosts_were_killed_in_its_middle() {
     until("two hosts have switched", LIMIT, || {
         (1..=2).all(|host| fingerprints(&cluster, host) != before[host - 1])
     });
-    assert!(cluster.refused(1, &["token", "create"]).contains("reset is in progress"));
+    assert!(cluster.refused(1, &["join-token", "create"]).contains("reset is in progress"));
     cluster.kill_all();
     fs::rename(&aside, &key).expect("it moves");
     (1..=3).for_each(|host| cluster.spawn(host));
     until("the reset has finished", LIMIT, || {
-        cluster.try_json(1, &["trust", "status"]).is_some_and(|it| it["phase"].is_null())
+        cluster.try_json(1, &["trust", "show"]).is_some_and(|it| it["phase"].is_null())
     });
     // A new host replays a log that names the old keys.
     cluster.add_host("1G", None);
@@ -221,10 +221,10 @@ async fn a_host_that_was_down_loses_its_key_and_rejoins_with_its_data() {
     assert_refused(&cluster, &old, 1).await;
     assert!(cluster.cli(1, &["status"]).contains("holdfast trust rejoin"));
     cluster.start_host(3);
-    assert!(cluster.refused(3, &["trust", "status"]).contains("holdfast trust rejoin"));
+    assert!(cluster.refused(3, &["trust", "show"]).contains("holdfast trust rejoin"));
     cluster.kill(3);
 
-    cluster.cli(3, &["trust", "rejoin", &text(&cluster.json(1, &["token", "create"])["token"])]);
+    cluster.cli(3, &["trust", "rejoin", &text(&cluster.json(1, &["join-token", "create"])["token"])]);
     cluster.start_host(3);
     cluster.wait_healthy();
     assert_refused(&cluster, &old, 1).await;
@@ -241,11 +241,11 @@ async fn a_host_that_was_down_loses_its_key_and_rejoins_with_its_data() {
 fn a_rejoin_keeps_a_key_that_the_majority_needs() {
     let mut cluster = Cluster::start(3);
     cluster.cli(1, &["host", "expel", "host-2", "--yes"]);
-    let token = text(&cluster.json(1, &["token", "create"])["token"]);
+    let token = text(&cluster.json(1, &["join-token", "create"])["token"]);
     cluster.kill(3);
     assert!(cluster.refused(3, &["trust", "rejoin", &token]).contains("keeps its key"));
     cluster.start_host(3);
-    until("the majority is back", LIMIT, || cluster.try_cli(3, &["token", "create"]).is_ok());
+    until("the majority is back", LIMIT, || cluster.try_cli(3, &["join-token", "create"]).is_ok());
 }
 
 #[test]
@@ -265,13 +265,13 @@ fn a_host_that_ran_in_a_fork_rejoins_only_without_its_copies() {
     cluster.cli(1, &["trust", "reset", "--lock-out", "3", "--yes"]);
     cluster.cli(3, &["recover", "--lost", "1", "--lost", "2", "--accept-loss"]);
     cluster.start_host(3);
-    until("the fork runs", LIMIT, || cluster.try_cli(3, &["token", "create"]).is_ok());
+    until("the fork runs", LIMIT, || cluster.try_cli(3, &["join-token", "create"]).is_ok());
     cluster.kill(3);
 
-    let token = text(&cluster.json(1, &["token", "create"])["token"]);
+    let token = text(&cluster.json(1, &["join-token", "create"])["token"]);
     assert!(cluster.refused(3, &["trust", "rejoin", &token]).contains("ran in a fork"));
     for name in singles {
-        cluster.cli(1, &["volume", "rm", name, "--yes", "--disconnect", "--now"]);
+        cluster.cli(1, &["volume", "rm", name, "--yes", "--force", "--now"]);
     }
     cluster.cli(1, &["host", "lost", "3"]);
     cluster.cli(3, &["trust", "rejoin", &token]);
@@ -315,7 +315,7 @@ fn a_host_that_is_late_and_was_not_named_keeps_its_place() {
     assert_eq!(report["absent_hosts"], json!(["host-3"]));
     cluster.start_host(3);
     until("the reset has finished", LIMIT, || {
-        cluster.try_json(1, &["trust", "status"]).is_some_and(|it| it["phase"].is_null())
+        cluster.try_json(1, &["trust", "show"]).is_some_and(|it| it["phase"].is_null())
     });
     assert_trusted(&cluster, &[1, 2, 3]);
 }

@@ -228,7 +228,7 @@ fn a_page_that_has_left_no_trace_is_repaired() {
     let cluster = Cluster::start(3);
     // The snapshot's first version writes a state entry, after which replay no longer rebuilds the page.
     cluster.fill(VOLUME, 0..64, 2);
-    cluster.cli(1, &["volume", "snapshot", VOLUME, "before"]);
+    cluster.cli(1, &["volume", "snapshot", "create", VOLUME, "before"]);
     check_page_damage(cluster, false, |disk, _| DiskImage::open(disk).destroy_page(0));
 }
 

@@ -10,7 +10,7 @@ fn a_volume_that_began_on_one_host_becomes_safe_under_writes_and_can_give_its_co
     let mut cluster = Cluster::start(1);
     cluster.run(1, "volume create base --size 64M");
     cluster.fill("base", 0..300, 1);
-    cluster.run(1, "volume snapshot base old");
+    cluster.run(1, "volume snapshot create base old");
     cluster.run(1, "volume clone base@old clone");
     cluster.fill("base", 100..200, 2);
     cluster.fill("clone", 0..10, 3);
@@ -36,7 +36,7 @@ fn a_volume_that_began_on_one_host_becomes_safe_under_writes_and_can_give_its_co
     assert!(refusal("volume set demo --copies 1").contains("--yes"));
     // Each change now needs both remaining hosts, so a busy one can leave the outcome of a request unknown.
     until("the clone is in the bin", LIMIT, || {
-        cluster.try_cli(2, &["volume", "rm", "clone", "--yes", "--disconnect"]).is_ok()
+        cluster.try_cli(2, &["volume", "rm", "clone", "--yes", "--force"]).is_ok()
             || cluster.run(2, "bin ls").contains("clone")
     });
     assert!(refusal("volume set base --copies 2 --yes").contains("is the origin of clone 'clone~"));

@@ -75,7 +75,7 @@ fn lowering_repairs_the_remaining_copy_before_it_drops_the_good_one() {
 fn a_wrong_version_on_the_owner_replaces_no_right_one_and_the_chosen_copy_is_repaired_first() {
     let mut cluster = Cluster::start(3);
     cluster.fill(VOLUME, 5..6, 1);
-    cluster.run(1, "volume snapshot demo before");
+    cluster.run(1, "volume snapshot create demo before");
     cluster.fill(VOLUME, 5..6, 2);
     let (wrong, right) = (cluster.owner(0), cluster.owner(0) % 3 + 1);
     until("the block is written back", LIMIT, || {

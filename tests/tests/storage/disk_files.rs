@@ -33,7 +33,7 @@ fn a_sparse_file_is_filled_or_refused_with_the_reason() {
     // The journal would fit into this file system, but not the whole disk.
     let small = SmallFs::mount(&cluster.folder().join("small"), 512);
     let too_large = sparse(&small.path().join("disk"));
-    let token = cluster.json(1, &["token", "create"]);
+    let token = cluster.json(1, &["join-token", "create"]);
     let join = ["join", token["token"].as_str().expect("a token is text")];
     for command in [&["init"][..], &join, &["disk", "add"]] {
         let (dir, address) = (cluster.folder().join(command[0]), format!("{}9", cluster.address(1)));

@@ -64,9 +64,9 @@ fn a_clone_is_flattened_under_writes_and_kills_and_its_origin_is_freed() {
     cluster.run(1, "volume clone demo child");
     cluster.fill("child", 0..8, 2);
     cluster.open(1, "child").trim(8 * BLOCK as u64, 8 * BLOCK as u32).expect("a discard");
-    cluster.run(1, "volume snapshot child early");
+    cluster.run(1, "volume snapshot create child early");
     cluster.run(1, "volume clone child@early grandchild");
-    cluster.run(1, "volume rm demo --yes --disconnect");
+    cluster.run(1, "volume rm demo --yes --force");
     assert!(cluster.run(1, "bin rm demo --yes").contains("not freed: it is held by clone child"));
     let base_bytes = (EXTENTS + 1) << 20;
     assert_eq!(held_by(&cluster), json!([base_bytes, "child"]));
@@ -97,7 +97,7 @@ fn a_clone_is_flattened_under_writes_and_kills_and_its_origin_is_freed() {
     let early = [(0..8, 2), (8..16, 0), (16..BLOCKS, 1), (far.clone(), 1)];
     cluster.assert_content(2, "child@early", &early);
     assert_eq!(held_by(&cluster), json!([base_bytes, "child@early"]));
-    assert!(cluster.run(1, "volume snapshot child early --rm --yes").contains("held by clone grandchild"));
+    assert!(cluster.run(1, "volume snapshot rm child early --yes").contains("held by clone grandchild"));
     cluster.run(1, "volume flatten grandchild");
     assert_eq!(cluster.json(1, &["bin", "held"])["items"], json!([]));
     // Each clone has as much data as the origin had. The child also has its discard bits.
@@ -131,5 +131,5 @@ fn a_flattening_that_lacks_space_is_refused_before_it_copies() {
     });
     let refusal = cluster.refused(1, &["volume", "flatten", "child"]);
     assert!(refusal.contains(&format!("needs up to {extents} MiB")), "{refusal}");
-    assert_eq!(cluster.json(1, &["volume", "snapshots", "child"])["current"]["total"], 0);
+    assert_eq!(cluster.json(1, &["volume", "snapshot", "ls", "child"])["current"]["total"], 0);
 }

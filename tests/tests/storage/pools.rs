@@ -33,7 +33,7 @@ fn a_second_pool_holds_every_kind_of_volume_and_is_deleted_only_when_empty() {
     create("volume create db --size 8M");
     open("db").write(0, &data).expect("a write");
     cluster.run(1, &format!("backup target add {folder}/repository"));
-    cluster.run(1, "backup now db");
+    cluster.run(1, "backup create db");
     cluster.run(1, "backup restore db --as restored");
     until("the histories show the backup and the restore", LIMIT, || {
         ["db", "restored"]
@@ -61,8 +61,8 @@ fn a_second_pool_holds_every_kind_of_volume_and_is_deleted_only_when_empty() {
         "vm rm web --now",
         "vm rm old --now",
         "image rm base",
-        "volume rm restored --now --disconnect",
-        "volume rm db --disconnect",
+        "volume rm restored --now --force",
+        "volume rm db --force",
     ] {
         assert_refused("pool rm fast", "still holds volume");
         cluster.run(1, &format!("{line} --yes"));

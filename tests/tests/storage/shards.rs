@@ -58,7 +58,7 @@ fn a_volume_across_shards_and_its_clone_survive_a_kill_and_another_number_of_sha
     let content = |segment: u64| pattern::run(segment, 64, 1);
     let mut client = cluster.open(1, VOLUME);
     (0..4).for_each(|segment| client.write(segment << 30, &content(segment)).expect("a write"));
-    cluster.cli(1, &["volume", "snapshot", VOLUME, "first"]);
+    cluster.cli(1, &["volume", "snapshot", "create", VOLUME, "first"]);
     cluster.cli(1, &["volume", "clone", &format!("{VOLUME}@first"), "clone"]);
 
     let [(_, nbd), (_, iscsi), (_, third)] = Writer::through_each(&cluster);

@@ -142,7 +142,7 @@ fn a_large_trim_under_a_snapshot_waits_instead_of_other_volumes() {
     cluster.run(1, "volume create trimmed --size 256M");
     let (mut client, mebibyte) = (cluster.open(1, "trimmed"), vec![7; 1 << 20]);
     (0..TRIMMED).step_by(1 << 20).for_each(|offset| client.write(offset.into(), &mebibyte).expect("a write"));
-    cluster.run(1, "volume snapshot trimmed before");
+    cluster.run(1, "volume snapshot create trimmed before");
     let plan = WritePlan { blocks_per_write: 8, pause: Duration::ZERO, ..WritePlan::through(&cluster, 1) };
     let writer = Writer::start(plan);
     powered.slow_down(1, Duration::from_millis(20));

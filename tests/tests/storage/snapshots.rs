@@ -91,7 +91,7 @@ impl Chain {
     /// Takes a snapshot, checks that it shows an instant during the command, and returns its content.
     fn snapshot(&self, cluster: &Cluster, host: usize, name: &str) -> Vec<u64> {
         let earliest = self.acknowledged.load(SeqCst);
-        cluster.run(host, &format!("volume snapshot demo {name}"));
+        cluster.run(host, &format!("volume snapshot create demo {name}"));
         let latest = self.acknowledged.load(SeqCst) + 1;
         let found = Self::read(&mut cluster.open(host, &format!("demo@{name}")));
         let count = found.iter().copied().max().unwrap_or(0);
@@ -125,7 +125,7 @@ fn snapshots_and_clones_stay_right_while_owners_die_and_all_space_comes_back() {
         state[0] = 1 << 40 | round;
         cluster.fill("parent", 0..1, state[0]);
         cluster.run(3, &format!("volume clone parent child{round}"));
-        cluster.run(1, "volume rm parent --now --yes --disconnect");
+        cluster.run(1, "volume rm parent --now --yes --force");
         state[2] = 0;
         cluster.open(2, &format!("child{round}")).trim(BLOCK as u64, BLOCK as u32).expect("a discard");
         expected.push((format!("child{round}"), state));
@@ -139,7 +139,7 @@ fn snapshots_and_clones_stay_right_while_owners_die_and_all_space_comes_back() {
             expected.push((format!("demo@{name}"), chain.snapshot(&cluster, other, &name)));
             chain.wait_more(100);
         }
-        cluster.run(other, &format!("volume snapshot demo b{round} --rm --yes"));
+        cluster.run(other, &format!("volume snapshot rm demo b{round} --yes"));
         expected.retain(|(export, _)| *export != format!("demo@b{round}"));
         cluster.start_host(owner);
         cluster.wait_healthy();
@@ -160,11 +160,11 @@ fn snapshots_and_clones_stay_right_while_owners_die_and_all_space_comes_back() {
     cluster
         .snapshots(VOLUME)
         .iter()
-        .for_each(|name| drop(cluster.run(1, &format!("volume snapshot demo {name} --rm --yes"))));
+        .for_each(|name| drop(cluster.run(1, &format!("volume snapshot rm demo {name} --yes"))));
     let (clone, state) = expected.iter().rfind(|(export, _)| export.starts_with("child")).expect("a clone");
     assert_eq!(Chain::read(&mut cluster.open(3, clone)), *state, "a clone outlives its origin");
     (1..=rounds)
-        .for_each(|round| drop(cluster.run(1, &format!("volume rm child{round} --now --yes --disconnect"))));
+        .for_each(|round| drop(cluster.run(1, &format!("volume rm child{round} --now --yes --force"))));
     until("only the two written extents are allocated", LIMIT, || {
         (1..=3).all(|host| cluster.allocated(host) == 2)
     });
@@ -176,9 +176,10 @@ fn snapshots_and_clones_stay_right_while_owners_die_and_all_space_comes_back() {
 fn a_rollback_keeps_the_previous_state_and_sizes_add_up() {
     let cluster = start(Options { volume: "64M".into(), ..Options::new(3) });
     cluster.fill(VOLUME, 0..512, 1);
-    let too_long = cluster.refused(1, &["volume", "snapshot", VOLUME, "--description", &"x".repeat(257)]);
+    let too_long =
+        cluster.refused(1, &["volume", "snapshot", "create", VOLUME, "--description", &"x".repeat(257)]);
     assert!(too_long.contains("at most 256"), "{too_long}");
-    let taken = cluster.json(1, &["volume", "snapshot", VOLUME, "Before update"]);
+    let taken = cluster.json(1, &["volume", "snapshot", "create", VOLUME, "Before update"]);
     assert_eq!(taken["name"], "before-update");
     assert_eq!(taken["description"], "Before update");
     cluster.run(1, "volume resize demo --size 2G");
@@ -192,7 +193,7 @@ fn a_rollback_keeps_the_previous_state_and_sizes_add_up() {
     };
     // A copy learns a moment after the client that the last write is committed.
     until("the sizes add up", LIMIT, || {
-        let list = cluster.json(2, &["volume", "snapshots", VOLUME]);
+        let list = cluster.json(2, &["volume", "snapshot", "ls", VOLUME]);
         [blocks(&list["items"][0]["usage"]), blocks(&list["current"])]
             == [[512, 20, 492].map(Some), [596, 104, 492].map(Some)]
     });
@@ -227,7 +228,7 @@ fn a_rollback_keeps_the_previous_state_and_sizes_add_up() {
 fn an_interrupted_rollback_leaves_the_volume_read_only_until_it_is_repeated() {
     let mut cluster = start(Options { volume: "64M".into(), ..Options::new(3) });
     cluster.fill(VOLUME, 0..8192, 1);
-    cluster.run(1, "volume snapshot demo good");
+    cluster.run(1, "volume snapshot create demo good");
     cluster.fill(VOLUME, 0..8192, 2);
     let begun =
         cluster.post(2, "/v1/volumes/demo/snapshots/good/rollback", &serde_json::json!({ "force": true }));
@@ -241,7 +242,7 @@ fn an_interrupted_rollback_leaves_the_volume_read_only_until_it_is_repeated() {
     let refused = cluster.open(1, VOLUME).write(0, &content(0, 9)).expect_err("a mixed volume is read-only");
     assert!(is_refusal(&refused), "{refused}");
     assert!(
-        cluster.refused(1, &["volume", "snapshot", VOLUME, "good", "--rm", "--yes"]).contains("interrupted")
+        cluster.refused(1, &["volume", "snapshot", "rm", VOLUME, "good", "--yes"]).contains("interrupted")
     );
     cluster.run(1, "volume rollback demo good --force");
     cluster.assert_content(3, VOLUME, &[(0..8192, 1)]);
@@ -252,9 +253,9 @@ fn an_interrupted_rollback_leaves_the_volume_read_only_until_it_is_repeated() {
 fn the_bin_returns_a_volume_with_its_snapshots_and_a_schedule_keeps_the_latest() {
     let cluster = start(Options::new(1));
     cluster.fill(VOLUME, 0..16, 1);
-    cluster.run(1, "volume snapshot demo mine");
+    cluster.run(1, "volume snapshot create demo mine");
     cluster.fill(VOLUME, 0..8, 2);
-    assert!(cluster.run(1, "volume rm demo --yes --disconnect").contains("holdfast bin restore"));
+    assert!(cluster.run(1, "volume rm demo --yes --force").contains("holdfast bin restore"));
     assert!(Client::connect(cluster.address(1), VOLUME, LIMIT).is_err());
     cluster.run(1, "volume create demo --size 64M");
     assert!(cluster.refused(1, &["bin", "restore", VOLUME]).contains("choose another name"));
@@ -262,7 +263,7 @@ fn the_bin_returns_a_volume_with_its_snapshots_and_a_schedule_keeps_the_latest()
     cluster.assert_content(1, "old", &[(0..8, 2), (8..16, 1)]);
     cluster.assert_content(1, "old@mine", &[(0..16, 1)]);
 
-    cluster.run(1, "volume schedule old --every 5s --keep 2");
+    cluster.run(1, "volume snapshot-schedule set old --every 5s --keep 2");
     let mut seen = std::collections::BTreeSet::new();
     until("three scheduled snapshots were taken, and two are left", LIMIT, || {
         let kept = cluster.snapshots("old");
@@ -271,7 +272,7 @@ fn the_bin_returns_a_volume_with_its_snapshots_and_a_schedule_keeps_the_latest()
         seen.len() > 3 && kept.len() == 3
     });
 
-    cluster.run(1, "volume rm old --yes --disconnect");
+    cluster.run(1, "volume rm old --yes --force");
     cluster.run(1, "bin rm old --yes");
     until("the space is free", LIMIT, || cluster.allocated(1) == 0);
 }
@@ -286,7 +287,7 @@ fn a_pool_that_fills_up_refuses_writes_and_harms_no_snapshot() {
     cluster.run(1, "volume create scratch --size 8M");
     // The volume gets one block in each extent, and each block takes a whole extent.
     (0..8).for_each(|extent| cluster.fill("scratch", extent * EXTENT_BLOCKS..extent * EXTENT_BLOCKS + 1, 1));
-    cluster.run(1, "volume rm scratch --yes --disconnect");
+    cluster.run(1, "volume rm scratch --yes --force");
     let (blocks, mut client) = (48 * EXTENT_BLOCKS, cluster.open(1, VOLUME));
     let mut writes = (1..)
         .flat_map(|version| (0..blocks).step_by(EXTENT_BLOCKS as usize).map(move |first| (version, first)));
@@ -294,7 +295,7 @@ fn a_pool_that_fills_up_refuses_writes_and_harms_no_snapshot() {
         let (version, first) = writes.next().expect("there is no end");
         assert!(version < 10, "the disks are smaller than this");
         if first == 0 && version > 1 {
-            cluster.run(1, &format!("volume snapshot demo v{}", version - 1));
+            cluster.run(1, &format!("volume snapshot create demo v{}", version - 1));
         }
         match client.write(first * BLOCK as u64, &pattern::run(first, EXTENT_BLOCKS, version)) {
             Ok(()) => {}
@@ -309,14 +310,14 @@ fn a_pool_that_fills_up_refuses_writes_and_harms_no_snapshot() {
         alarms.contains("bin entry scratch (8 MiB)") && alarms.contains("snapshot demo@v1 (48 MiB)")
     });
     assert!(cluster.run(1, "bin ls").contains("scratch"), "nothing is deleted without consent");
-    cluster.run(1, "pool reclaim --after 5s");
+    cluster.run(1, "pool set default --reclaim-after 5s");
     cluster.wait_event("space-reclaimed", "bin entry scratch was deleted", "");
-    cluster.run(2, "volume snapshot demo full");
+    cluster.run(2, "volume snapshot create demo full");
     for host in 1..=3 {
         (1..version).for_each(|v| cluster.assert_content(host, &format!("demo@v{v}"), &[(0..blocks, v)]));
         cluster.assert_content(host, "demo@full", &[(0..first, version), (first..blocks, version - 1)]);
     }
-    cluster.run(1, "volume snapshot demo v1 --rm --yes");
+    cluster.run(1, "volume snapshot rm demo v1 --yes");
     until("writes continue", LIMIT, || client.write(0, &content(0, 99)).is_ok());
     cluster.assert_copies_equal();
 }
@@ -325,7 +326,7 @@ fn a_pool_that_fills_up_refuses_writes_and_harms_no_snapshot() {
 fn a_hundred_clones_are_read_from_all_copies_of_their_origin() {
     let cluster = start(Options { volume: "4M".into(), ..Options::new(3) });
     cluster.fill(VOLUME, 0..256, 1);
-    cluster.run(1, "volume snapshot demo base");
+    cluster.run(1, "volume snapshot create demo base");
     (0..100).for_each(|number| drop(cluster.run(1, &format!("volume clone demo@base c{number}"))));
     let served = || [1, 2, 3].map(|host| cluster.metric(host, "holdfast_snapshot_reads_total"));
     let before = served();

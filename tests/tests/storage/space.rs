@@ -30,11 +30,11 @@ fn jobs_that_do_not_fit_are_refused_with_figures_and_those_that_only_seem_large_
     let path = |name: &str| cluster.folder().join(name).to_string_lossy().into_owned();
     let blocks = 0..JOB_EXTENTS * EXTENT_BLOCKS;
     cluster.fill(VOLUME, blocks.clone(), 1);
-    cluster.run(1, "volume snapshot demo old");
+    cluster.run(1, "volume snapshot create demo old");
     cluster.fill(VOLUME, blocks.clone(), 2);
-    cluster.run(1, "volume snapshot demo recent");
+    cluster.run(1, "volume snapshot create demo recent");
     cluster.run(1, &format!("backup target add {}", path("repository")));
-    cluster.run(1, "backup now demo");
+    cluster.run(1, "backup create demo");
     touch(&cluster, VOLUME, JOB_EXTENTS, 3);
     let write_back =
         || until("all is written back", LIMIT, || cluster.metric(1, "holdfast_dirty_bytes") == 0.0);

@@ -30,7 +30,7 @@ fn add(cluster: &Cluster, disk: &Path) -> Result<String, String> {
 }
 
 fn join(cluster: &Cluster, disk: &Path) -> Result<String, String> {
-    let token = cluster.json(1, &["token", "create"]);
+    let token = cluster.json(1, &["join-token", "create"]);
     set_up(cluster, &["join", token["token"].as_str().expect("a token is text")], disk)
 }
 
@@ -71,7 +71,7 @@ fn the_disk_of_a_stopped_host_is_wiped_only_after_it_was_given_up_and_no_volume_
     assert_refused(join(&cluster, disk), disk, "holdfast disk lost");
     cluster.cli(1, &["disk", "lost", &disk.to_string_lossy(), "--accept-loss"]);
     assert_refused(add(&cluster, disk), disk, "only copy");
-    cluster.cli(1, &["volume", "rm", "single", "--yes", "--now", "--disconnect"]);
+    cluster.cli(1, &["volume", "rm", "single", "--yes", "--now", "--force"]);
     join(&cluster, disk).expect("the disk is free");
     assert!(!is_formatted(disk));
 }

@@ -68,7 +68,7 @@ fn the_guest_agent_reports_addresses_freezes_and_shuts_down() {
     // A snapshot contains data that was only in the guest's cache, and the guest can write afterwards.
     cluster.type_into("web", 1, "echo \"only\" cached >/mnt/note\n");
     until("a snapshot is taken of a frozen guest", LIMIT, || {
-        cluster.json(1, &["vm", "snapshot", "web"])["frozen"] == true
+        cluster.json(1, &["vm", "snapshot", "create", "web"])["frozen"] == true
     });
     let name = cluster.snapshots("files").pop().expect("the snapshot includes every disk");
     let files = cluster.open(1, &format!("files@{name}")).read(0, 16 << 20).expect("a read");

@@ -48,10 +48,10 @@ fn a_running_vm_is_snapshotted_migrated_rolled_back_cloned_and_restored() {
     cluster.run(1, "vm disk add web --size 8M");
     let disk = cluster.vm("web")["disks"][2]["volume"].as_str().expect("the new disk").to_owned();
     write_mark(&cluster, "web", "good");
-    cluster.run(2, "vm snapshot web before-update");
+    cluster.run(2, "vm snapshot create web before-update");
     write_mark(&cluster, "web", "bad");
     cluster.run(1, "vm migrate web");
-    cluster.run(3, "vm snapshot web after-update");
+    cluster.run(3, "vm snapshot create web after-update");
     let beat = beats.latest().map(|latest| beats.wait_more(&latest, 5)).unwrap_or(beat);
     drop(beats);
 
@@ -73,9 +73,9 @@ fn a_running_vm_is_snapshotted_migrated_rolled_back_cloned_and_restored() {
 
     let (original, folder) = (cluster.vm("web"), cluster.folder().join("repository"));
     cluster.run(1, &format!("backup target add {}", folder.display()));
-    cluster.run(1, "backup now web");
+    cluster.run(1, "backup create web");
     cluster.run(1, "vm clone web@after-update copy");
-    cluster.run(1, &format!("volume snapshot {disk} before-update --rm --yes"));
+    cluster.run(1, &format!("volume snapshot rm {disk} before-update --yes"));
     assert!(
         cluster
             .refused(1, &["vm", "clone", "web@before-update", "half"])
@@ -111,7 +111,7 @@ fn a_rollback_or_clone_never_leaves_out_a_disk_unless_it_is_told_to() {
     cluster.run(1, "vm run tiny db --memory 128M --stopped");
     cluster.run(1, "vm disk add db --size 8M");
     cluster.fill("db-2", 0..1, 1);
-    cluster.run(1, "vm snapshot db good");
+    cluster.run(1, "vm snapshot create db good");
     cluster.run(1, "vm disk rm db db-2");
     cluster.fill("db-2", 0..1, 2);
     assert!(
@@ -131,7 +131,7 @@ fn the_rollback_of_a_running_vm_needs_no_space_for_the_empty_part_of_a_grown_dis
     cluster.add_image();
     cluster.run(1, "vm run tiny db --memory 128M --stopped");
     cluster.run(1, "vm disk add db --size 8M");
-    cluster.run(1, "vm snapshot db good");
+    cluster.run(1, "vm snapshot create db good");
     cluster.run(1, "volume resize db-2 --size 2G");
     cluster.run(1, "vm start db");
     cluster.run(1, "vm rollback db good --restart");

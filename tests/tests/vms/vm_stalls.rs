@@ -63,7 +63,7 @@ fn a_guest_that_a_full_disk_has_paused_raises_an_alarm_and_continues_by_itself()
         cluster.vm("web")["state"] == "paused" && has_alarm(&cluster, "vm-paused")
     });
     let last = pulse.latest().expect("it wrote before");
-    cluster.cli(1, &["volume", "rm", VOLUME, "--yes", "--now", "--disconnect"]);
+    cluster.cli(1, &["volume", "rm", VOLUME, "--yes", "--now", "--force"]);
     console.wait_for("has written");
     pulse.wait_more(&last, 10);
     until("the problem has ended", LIMIT, || {

@@ -120,7 +120,7 @@ fn run_collect(matches: &ArgMatches) -> ExitCode {
 
 fn run_diagnose(matches: &ArgMatches) -> ExitCode {
     match matches.subcommand() {
-        Some(("rules", sub)) => rules::run(sub),
+        Some(("rule", sub)) => rules::run(sub),
         _ => run_analysis(matches),
     }
 }

@@ -1,7 +1,7 @@
 //! The knowledge base: possible causal links between facts, definitions of causes, and the files to request
 //! if no cause is found. The data is in `rules/edges.toml`, `rules/causes.toml` and `rules/decides.toml`.
 //!
-//! `rules lint` checks that a rule or computation produces every fact ID used there. This module does not
+//! `rule lint` checks that a rule or computation produces every fact ID used there. This module does not
 //! read bundles.
 
 use std::collections::BTreeSet;
@@ -279,7 +279,7 @@ impl Knowledge {
 }
 
 impl CauseRule {
-    /// Describes the cause for `rules explain`.
+    /// Describes the cause for `rule show`.
     pub fn explain(&self) -> String {
         let mut out = format!("{} (a cause)\n  {}\n  {}\n", self.id, self.title, chinese(&self.title));
         let mut line = |name: &str, text: String| {

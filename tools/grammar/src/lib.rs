@@ -29,7 +29,7 @@ Examples:
   holdfast diagnose /var/log --at 2026-03-03T10:15 --pack
   holdfast diagnose host1/ host2/ -o report.html
   holdfast diagnose bundle --rules ./my-rules --json | jq .lines
-  holdfast diagnose rules explain iscsi.refused";
+  holdfast diagnose rule show iscsi.refused";
 
 /// Global `holdfast` options that select a host, as (ID, long name). `diagnose` takes them only with
 /// `--cluster`, and `collect` never connects to a host. `collect` has its own `--dir` instead.
@@ -57,6 +57,16 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 pub fn given_option<'a>(matches: &ArgMatches, options: &[(&str, &'a str)]) -> Option<&'a str> {
     let is_given = |id: &str| matches.value_source(id) == Some(ValueSource::CommandLine);
     options.iter().find(|(id, _)| is_given(id)).map(|(_, long)| *long)
+}
+
+/// The common verbs that have a second spelling (docs/decisions/0115).
+pub const ALIASES: [(&str, &str); 4] =
+    [("create", "add"), ("add", "create"), ("ls", "list"), ("rm", "delete")];
+
+/// Gives every verb at or below `command` its second spelling.
+pub fn with_aliases(command: Command) -> Command {
+    let alias = ALIASES.into_iter().find(|(verb, _)| *verb == command.get_name()).map(|(_, alias)| alias);
+    command.visible_aliases(alias).mut_subcommands(with_aliases)
 }
 
 /// Defines the `diagnose` command.
@@ -126,7 +136,7 @@ pub fn diagnose_command() -> Command {
                 .help("Write the report to FILE (.html, .pdf, .json or text)"),
         )
         .args(CONNECT_OPTIONS.map(|(id, long)| Arg::new(id).long(long).hide(true)))
-        .subcommand(rules_command())
+        .subcommand(with_aliases(rules_command()))
 }
 
 fn own_rules() -> Arg {
@@ -138,13 +148,13 @@ fn own_rules() -> Arg {
 }
 
 fn rules_command() -> Command {
-    Command::new("rules")
+    Command::new("rule")
         .about("List, explain and check the rules")
         .arg(own_rules().global(true))
         .subcommand_required(true)
         .subcommand(Command::new("ls").about("List all rules, computed facts and causes"))
         .subcommand(
-            Command::new("explain")
+            Command::new("show")
                 .about("Explain a rule, computed fact or cause")
                 .arg(Arg::new("id").required(true)),
         )
@@ -226,7 +236,7 @@ mod tests {
     #[test]
     fn options_of_commands_that_ask_a_host_are_not_shown() {
         for (path, shown) in
-            [(&["diagnose"][..], &[][..]), (&["diagnose", "rules"], &[]), (&["collect"], &["--dir"])]
+            [(&["diagnose"][..], &[][..]), (&["diagnose", "rule"], &[]), (&["collect"], &["--dir"])]
         {
             let args = ["holdfast"].iter().chain(path).chain(&["--help"]);
             let help = forwarded_command().try_get_matches_from(args).unwrap_err().to_string();

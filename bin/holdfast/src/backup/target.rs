@@ -4,6 +4,7 @@ use super::consent::Consent;
 use super::{TargetOption, attempt_text, count_text, report};
 use crate::failure::Failure;
 use crate::global::Context;
+use crate::value::read_secret;
 use crate::{output, value};
 use clap::{Args, Subcommand};
 use holdfast_api::backups::{
@@ -11,9 +12,10 @@ use holdfast_api::backups::{
     CONFIRM_BACKUP_PASSWORD, ChangeBackupTarget, PRUNE_BACKUP_TARGET, PruneBackupTarget, PruneReport,
     REMOVE_BACKUP_TARGET, SHOW_BACKUP_PASSWORD,
 };
+use holdfast_api::cluster::ObjectType;
 use holdfast_api::size;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Manage the places outside the cluster where backups are stored
 #[derive(Subcommand)]
@@ -41,6 +43,14 @@ Nothing is changed unless the new settings open the same repository. Running job
     #[command(after_help = "Examples:
   holdfast backup target ls")]
     Ls,
+    /// Show one target, without its secrets
+    #[command(after_help = "Examples:
+  holdfast backup target show default")]
+    Show {
+        /// Target name
+        #[arg(value_parser = value::name)]
+        name: String,
+    },
     /// Show the password of a new target, or confirm that it is stored outside the cluster
     #[command(after_help = "Examples:
   holdfast backup target password default
@@ -155,13 +165,6 @@ struct Connection {
     known_hosts: Option<String>,
 }
 
-fn read_secret(path: Option<&Path>) -> Result<Option<String>, Failure> {
-    let read = |path: &Path| {
-        std::fs::read_to_string(path).map_err(|source| Failure::File { path: path.into(), source })
-    };
-    Ok(path.map(read).transpose()?.map(|text| text.trim_end_matches(['\r', '\n']).to_owned()))
-}
-
 fn bytes(text: &str) -> Result<u64, String> {
     if text == "0" { Ok(0) } else { size::parse(text).map_err(|error| error.to_string()) }
 }
@@ -272,27 +275,18 @@ impl Target {
                 if context.json() {
                     return output::json(&all);
                 }
-                let row = |t: &BackupTarget| {
-                    [
-                        t.name.clone(),
-                        t.location.clone(),
-                        output::or_dash(t.used_bytes.map(size::show)),
-                        output::or_dash(t.bytes_per_second.map(|rate| format!("{}/s", size::show(rate)))),
-                        output::or_dash(t.check_bytes.map(|bytes| format!("{}/day", size::show(bytes)))),
-                        attempt_text(t.described.as_ref()),
-                        attempt_text(t.verified.as_ref()),
-                        match &t.damage {
-                            Some(damage) => format!("paused, like retention: {damage}"),
-                            None if t.append_only => "append-only".into(),
-                            None => attempt_text(t.pruned.as_ref()),
-                        },
-                    ]
-                };
                 let empty = "No backup targets; `holdfast backup target add LOCATION` adds one.";
-                output::table(
-                    ["TARGET", "LOCATION", "USED", "LIMIT", "CHECK LIMIT", "DESCRIBED", "VERIFIED", "PRUNED"],
-                    all.iter().map(row).collect(),
-                    empty,
+                output::table(COLUMNS, all.iter().map(row).collect(), empty)
+            }
+            Target::Show { name } => {
+                let target =
+                    context.find(&BACKUP_TARGETS, ObjectType::BackupTarget, &name, |it| it.name.clone())?;
+                output::record(
+                    context.json(),
+                    &target,
+                    COLUMNS,
+                    row(&target),
+                    &[("repository", target.repository.clone())],
                 )
             }
             Target::Password { name, stored: false } => {
@@ -311,4 +305,24 @@ impl Target {
             }
         }
     }
+}
+
+const COLUMNS: [&str; 8] =
+    ["TARGET", "LOCATION", "USED", "LIMIT", "CHECK LIMIT", "DESCRIBED", "VERIFIED", "PRUNED"];
+
+fn row(t: &BackupTarget) -> [String; 8] {
+    [
+        t.name.clone(),
+        t.location.clone(),
+        output::or_dash(t.used_bytes.map(size::show)),
+        output::or_dash(t.bytes_per_second.map(|rate| format!("{}/s", size::show(rate)))),
+        output::or_dash(t.check_bytes.map(|bytes| format!("{}/day", size::show(bytes)))),
+        attempt_text(t.described.as_ref()),
+        attempt_text(t.verified.as_ref()),
+        match &t.damage {
+            Some(damage) => format!("paused, like retention: {damage}"),
+            None if t.append_only => "append-only".into(),
+            None => attempt_text(t.pruned.as_ref()),
+        },
+    ]
 }

@@ -1,5 +1,7 @@
 //! `holdfast vm set`, `vm disk` and `vm interface`.
 
+mod listing;
+
 use super::settings::SettingFlags;
 use crate::failure::Failure;
 use crate::global::Context;
@@ -86,6 +88,24 @@ If the volume does not exist, it is created with the given --size.")]
         #[arg(long, requires = "volume")]
         force: bool,
     },
+    /// List the disks
+    #[command(after_help = "Examples:
+  holdfast vm disk ls web")]
+    Ls {
+        /// Name of the virtual machine
+        #[arg(value_parser = value::name)]
+        name: String,
+    },
+    /// Show one disk
+    #[command(after_help = "Examples:
+  holdfast vm disk show web web-2")]
+    Show {
+        /// Name of the virtual machine
+        #[arg(value_parser = value::name)]
+        name: String,
+        /// Volume that backs the disk
+        volume: String,
+    },
     /// Change a disk for the next start
     #[command(after_help = "Examples:
   holdfast vm disk set erp erp --bus virtio
@@ -130,6 +150,8 @@ impl Disk {
                 let request = AddVmDisk { volume, size, copies, pool, force };
                 show(context, &context.send(&ADD_VM_DISK, &name, &request)?)
             }
+            Disk::Ls { name } => listing::disks(context, &name),
+            Disk::Show { name, volume } => listing::disk(context, &name, &volume),
             Disk::Set { name, volume, bus, boot_first } => {
                 let request = ChangeVmDisk { bus, boot_first };
                 show(
@@ -174,6 +196,24 @@ pub enum Interface {
         /// Adapter model: virtio is fast, and e1000e needs no extra driver
         #[arg(long, default_value = "virtio", value_parser = api_value::<InterfaceModel>)]
         model: InterfaceModel,
+    },
+    /// List the network interfaces
+    #[command(after_help = "Examples:
+  holdfast vm interface ls web")]
+    Ls {
+        /// Name of the virtual machine
+        #[arg(value_parser = value::name)]
+        name: String,
+    },
+    /// Show one network interface
+    #[command(after_help = "Examples:
+  holdfast vm interface show web 52:54:00:12:34:56")]
+    Show {
+        /// Name of the virtual machine
+        #[arg(value_parser = value::name)]
+        name: String,
+        /// MAC address of the interface
+        mac: String,
     },
     /// Change a network interface; only another model needs a restart
     #[command(after_help = "Examples:
@@ -251,6 +291,8 @@ impl Interface {
                 let request = CreateInterface { network, mac, model, down: false };
                 context.send(&ADD_VM_INTERFACE, &name, &request)?
             }
+            Interface::Ls { name } => return listing::interfaces(context, &name),
+            Interface::Show { name, mac } => return listing::interface(context, &name, &mac),
             Interface::Set { name, mac, changes } => {
                 let InterfaceChanges { network, model, down, up, rate, no_rate, allow, deny } = changes;
                 let rate = rate.map(Rate::bits_per_second).or(no_rate.then_some(0));

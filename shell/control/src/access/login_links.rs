@@ -72,7 +72,7 @@ impl Links {
             // indefinitely.
             let what = "a web console session cannot create login links";
             return Err(ApiError::new(ErrorKind::Forbidden, what)
-                .hint("run `holdfast console` on a host to get a link"));
+                .hint("run `holdfast web-console` on a host to get a link"));
         }
         let role = asked.role.unwrap_or(caller.role);
         if role > caller.role {
@@ -114,7 +114,7 @@ impl Links {
             let what =
                 format!("this link has already been used, is older than {minutes} minutes, or was revoked");
             ApiError::new(ErrorKind::Unauthorized, what)
-                .hint("run `holdfast console` on a host to get a new link")
+                .hint("run `holdfast web-console` on a host to get a new link")
         })
     }
 

@@ -183,7 +183,9 @@ async fn a_host_joins_with_a_token_once() {
     };
     let error = join_with(&three, &token).await.unwrap_err();
     assert!(
-        error.to_string().contains("already used by host 2; create a new token with `holdfast token create`"),
+        error
+            .to_string()
+            .contains("already used by host 2; create a new token with `holdfast join-token create`"),
         "{error}"
     );
 }

@@ -2,10 +2,13 @@
 
 use crate::context::Context;
 use crate::routes::Routes;
-use holdfast_alarm::{AlarmChange, AlarmRegistry, Causes, DeliveryMethod, Message, MessageKind};
+use holdfast_alarm::{
+    AlarmChange, AlarmRegistry, Causes, DeliveryMethod, Message, MessageKind, NotificationTarget,
+};
 use holdfast_api::alarms::{
-    ACKNOWLEDGE_ALARM, ALARM, ALARM_TARGETS, ALARMS, Alarm, AlarmTarget, CreateMute, DELETE_ALARM_TARGET,
-    MUTE, MUTES, Mute, SET_ALARM_TARGET, SetTarget, TEST_ALARM_TARGET, UNMUTE, Via,
+    ACKNOWLEDGE_ALARM, ADD_ALARM_TARGET, ALARM, ALARM_TARGETS, ALARMS, AddAlarmTarget, Alarm, AlarmTarget,
+    CHANGE_ALARM_TARGET, ChangeAlarmTarget, CreateMute, DELETE_ALARM_TARGET, MUTE, MUTES, Mute,
+    TEST_ALARM_TARGET, UNMUTE, Via,
 };
 use holdfast_api::cluster::Severity;
 use holdfast_api::list::{List, ListQuery};
@@ -28,7 +31,8 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&MUTE, |ask| ask.host.mute(ask.body))
         .on(&UNMUTE, |ask| ask.host.unmute(ask.path))
         .on(&ALARM_TARGETS, |ask| ask.host.alarm_targets(ask.query))
-        .on(&SET_ALARM_TARGET, |ask| ask.host.set_alarm_target(ask.path, ask.body))
+        .on(&ADD_ALARM_TARGET, |ask| ask.host.add_alarm_target(ask.body))
+        .on(&CHANGE_ALARM_TARGET, |ask| ask.host.change_alarm_target(ask.path, ask.body))
         .on(&DELETE_ALARM_TARGET, |ask| ask.host.delete_alarm_target(ask.path))
         .on(&TEST_ALARM_TARGET, |ask| ask.host.test_alarm_target(ask.path))
 }
@@ -72,6 +76,53 @@ fn parse_via(via: Via) -> Result<DeliveryMethod, ApiError> {
         Via::Webhook { url, secret } => Ok(DeliveryMethod::Webhook { url, secret }),
         Via::Chat { url } => Ok(DeliveryMethod::Chat { url }),
         Via::Alertmanager { url } => Ok(DeliveryMethod::Alertmanager { url }),
+    }
+}
+
+/// Returns a target's delivery settings with a change. Refuses the settings of another delivery method.
+fn changed_via(old: DeliveryMethod, mut change: ChangeAlarmTarget) -> Result<Via, ApiError> {
+    let invalid = |field: &str, what: &str, next: &str| {
+        Err(ApiError::new(ErrorKind::Invalid, what).hint(next).field(field))
+    };
+    let via = match old {
+        DeliveryMethod::Mail { server, user, password, from, to } => {
+            // The API never returns the password, so a caller must not get it through a server of its own.
+            let moves = change.url.as_ref().is_some_and(|url| *url != server);
+            if moves && !password.is_empty() && change.password.is_none() {
+                return invalid(
+                    "password",
+                    "the stored password belongs to the old mail server",
+                    "give the password too",
+                );
+            }
+            Via::Mail {
+                server: change.url.unwrap_or(server),
+                user: change.user.take().unwrap_or(user),
+                password: change.password.take().unwrap_or(password),
+                from: change.from.take().unwrap_or(from),
+                to: change.to.take().unwrap_or(to),
+            }
+        }
+        DeliveryMethod::Webhook { url, secret } => {
+            Via::Webhook { url: change.url.unwrap_or(url), secret: change.secret.take().unwrap_or(secret) }
+        }
+        DeliveryMethod::Chat { url } => Via::Chat { url: change.url.unwrap_or(url) },
+        DeliveryMethod::Alertmanager { url } => Via::Alertmanager { url: change.url.unwrap_or(url) },
+    };
+    let unused = [
+        change.from.and(Some("from")),
+        change.to.and(Some("to")),
+        change.user.and(Some("user")),
+        change.password.and(Some("password")),
+        change.secret.and(Some("secret")),
+    ];
+    match unused.into_iter().flatten().next() {
+        Some(field) => invalid(
+            field,
+            &format!("this kind of target has no setting {field:?}"),
+            "leave it out, or add a target of another kind",
+        ),
+        None => Ok(via),
     }
 }
 
@@ -170,23 +221,40 @@ impl Context {
         query.page(all, revision, |target: &AlarmTarget| target.name.clone())
     }
 
-    /// Creates or replaces a notification target.
-    async fn set_alarm_target(self, name: String, request: SetTarget) -> Result<(), ApiError> {
-        if !holdfast_control::config::is_valid_name(&name) {
-            let what =
-                format!("invalid name {name:?}: use 1 to 63 characters from a-z, 0-9 and inner hyphens");
-            return Err(ApiError::new(ErrorKind::Invalid, what).field("name"));
-        }
+    async fn add_alarm_target(self, request: AddAlarmTarget) -> Result<AlarmTarget, ApiError> {
         let min_severity = request.min_severity.unwrap_or(Severity::Warning);
-        let target = holdfast_alarm::NotificationTarget {
-            name: name.clone(),
-            kind: parse_via(request.via)?,
-            min_severity,
-        };
+        let target = NotificationTarget { name: request.name, kind: parse_via(request.via)?, min_severity };
         send::check_installed("curl").await?;
-        self.propose_alarm_change(AlarmChange::SetTarget(target)).await?;
-        self.audit(AlarmEvent::TargetSet { name });
-        Ok(())
+        self.save_alarm_target(AlarmChange::AddTarget, target).await
+    }
+
+    async fn change_alarm_target(
+        self,
+        name: String,
+        request: ChangeAlarmTarget,
+    ) -> Result<AlarmTarget, ApiError> {
+        let old = self.alarm_target(&name).await?;
+        let min_severity = request.min_severity.unwrap_or(old.min_severity);
+        let kind = parse_via(changed_via(old.kind, request)?)?;
+        self.save_alarm_target(AlarmChange::SetTarget, NotificationTarget { name, kind, min_severity }).await
+    }
+
+    async fn save_alarm_target(
+        &self,
+        change: fn(NotificationTarget) -> AlarmChange,
+        target: NotificationTarget,
+    ) -> Result<AlarmTarget, ApiError> {
+        let shown = shown_target(&target);
+        self.propose_alarm_change(change(target)).await?;
+        self.audit(AlarmEvent::TargetSet { name: shown.name.clone() });
+        Ok(shown)
+    }
+
+    async fn alarm_target(&self, name: &str) -> Result<NotificationTarget, ApiError> {
+        let map = self.newest_map().await;
+        let target = map.alarms.as_ref().and_then(|book| book.targets.get(name));
+        let target = target.ok_or_else(|| ApiError::not_found(ObjectType::AlarmTarget, name))?;
+        Ok(NotificationTarget::clone(target))
     }
 
     async fn delete_alarm_target(self, name: String) -> Result<(), ApiError> {
@@ -197,10 +265,7 @@ impl Context {
 
     /// Sends a test notification to the target.
     pub(super) async fn test_alarm_target(self, name: String) -> Result<(), ApiError> {
-        let map = self.newest_map().await;
-        let book = map.alarms.as_ref().ok_or_else(|| ApiError::not_found(ObjectType::AlarmTarget, &name))?;
-        let target =
-            book.targets.get(&name).ok_or_else(|| ApiError::not_found(ObjectType::AlarmTarget, &name))?;
+        let target = self.alarm_target(&name).await?;
         let message = Message { kind: MessageKind::Test, alarms: Vec::new(), effects: Vec::new() };
         let sent = send::send(&self.services, &target.kind, &message).await;
         sent.map_err(|why| {

@@ -264,7 +264,7 @@ impl Context {
             }
             (Ok(all), None) if all.is_empty() && !is_recorded => {
                 let what = format!("backup target {target} has no backup yet");
-                Err(ApiError::new(ErrorKind::NotFound, what).hint("`holdfast backup now NAME` stores one"))
+                Err(ApiError::new(ErrorKind::NotFound, what).hint("`holdfast backup create NAME` stores one"))
             }
             _ => {
                 self.begin_backup_job(BackupJob {

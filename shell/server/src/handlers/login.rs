@@ -41,7 +41,7 @@ impl Context {
                 ErrorKind::Unreachable,
                 format!("{} created this link, but does not answer", self.services.map().host_name(creator)),
             )
-            .hint("run `holdfast console` on another host to get a new link")
+            .hint("run `holdfast web-console` on another host to get a new link")
         })?
     }
 

@@ -78,7 +78,7 @@ pub(super) fn find_snapshot(
     found.map(|(_, ids)| ids).ok_or_else(|| {
         let (command, owner) = (subject_type(subject).command(), map.name_of(subject).unwrap_or_default());
         ApiError::new(ErrorKind::NotFound, format!("{} has no snapshot {name:?}", map.describe(subject)))
-            .hint(format!("list them with `holdfast {command} snapshots {owner}`"))
+            .hint(format!("list them with `holdfast {command} snapshot ls {owner}`"))
     })
 }
 

@@ -297,7 +297,7 @@ impl Context {
         if !delete {
             return Ok(VmAfterDetach { vm, deleted: None });
         }
-        self.check_unused(id, &format!("holdfast volume rm {volume} --disconnect")).await?;
+        self.check_unused(id, &format!("holdfast volume rm {volume} --force")).await?;
         self.propose_one(Self::delete_command(holdfast_cluster::Subject::Volume(id), false)).await?;
         let deleted = self.show_deleted(&[id]).await;
         self.audit(VolumeAction::Deleted { name: volume.into(), held_by: deleted.holders() });

@@ -436,7 +436,7 @@ fn no_room(reason: NoRoom) -> ApiError {
         ))
         .hint("specify a smaller --memory"),
         NoRoom::Failover => refused("with this VM, the cluster could not restart all VMs after a host failure").hint(
-            "give the VM less memory, add a host, or accept the risk with --overcommit; see `holdfast ha status`",
+            "give the VM less memory, add a host, or accept the risk with --overcommit; see `holdfast ha show`",
         ),
     }
 }

@@ -247,7 +247,7 @@ impl Context {
     /// Moves a volume to the bin, or deletes it permanently.
     async fn delete_volume(self, name: String, request: DeleteVolume) -> Result<Deleted, ApiError> {
         let volume = self.find_volume(&name)?.id;
-        if !request.disconnect {
+        if !request.force {
             self.check_unused(volume, "disconnect").await?;
         }
         let revision = |map: &ClusterMap| map.volumes.get(&volume).map(view::volume_revision);

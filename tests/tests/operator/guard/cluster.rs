@@ -21,7 +21,7 @@ pub fn guard_of(cluster: &Cluster, host: usize) -> GuardedTree {
 fn each_finding_is_one_alarm_and_is_notified_without_its_secrets() {
     let cluster = Cluster::start(3);
     let web = WebServer::start(cluster.address(1));
-    cluster.cli(1, &["alarm", "target", "webhook", "pager", &web.url()]);
+    cluster.cli(1, &["alarm", "target", "add", "pager", "--webhook", &web.url()]);
     let leader = cluster.leader();
     let host = leader % 3 + 1;
     let (mut tree, other) = (guard_of(&cluster, host), guard_of(&cluster, leader));
@@ -66,7 +66,7 @@ fn each_finding_is_one_alarm_and_is_notified_without_its_secrets() {
 fn the_page_of_a_host_shows_its_findings() {
     let cluster = Cluster::start(1);
     let mut browser = Browser::start();
-    browser.open(cluster.json(1, &["console"])["url"].as_str().expect("a link has a URL"));
+    browser.open(cluster.json(1, &["web-console"])["url"].as_str().expect("a link has a URL"));
     browser.wait_text(&["All is well"]);
     browser.evaluate("document.querySelector('a[href=\"/hosts/1\"]').click()");
     browser.wait_text(&["No guard has run on this host"]);

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 pub fn start() -> (Cluster, WebServer) {
     let cluster = Cluster::start(3);
     let web = WebServer::start(cluster.address(1));
-    cluster.cli(1, &["alarm", "target", "webhook", "pager", &web.url()]);
+    cluster.cli(1, &["alarm", "target", "add", "pager", "--webhook", &web.url()]);
     (cluster, web)
 }
 
@@ -60,8 +60,9 @@ fn root_on_the_leader_can_neither_accept_nor_erase_nor_mute_unnoticed() {
     until("the acceptance is announced", LIMIT, || senders(&web, "nothing to see").contains(&first));
     wait_copied(&cluster, leader, "nothing to see");
 
-    cluster.cli(1, &["alarm", "target", "webhook", "night", &web.url(), "--min-severity", "critical"]);
-    cluster.cli(leader, &["alarm", "mute", "--for", "1h", "--reason", "hush"]);
+    cluster
+        .cli(1, &["alarm", "target", "add", "night", "--webhook", &web.url(), "--min-severity", "critical"]);
+    cluster.cli(leader, &["alarm", "mute", "add", "--for", "1h", "--reason", "hush"]);
     until("two hosts announce the mute to both targets", LIMIT, || senders(&web, "hush").len() == 4);
     tree.signal("TERM");
     tree.shell("sed -i /crontab/d ../state/journal.jsonl");
@@ -170,7 +171,7 @@ fn a_power_cut_is_no_rewrite() {
 fn a_stopped_guard_is_reported_also_on_the_leader_and_a_host_without_power_is_not() {
     let mut cluster = Cluster::start(5);
     let web = WebServer::start(cluster.address(1));
-    cluster.cli(1, &["alarm", "target", "webhook", "pager", &web.url()]);
+    cluster.cli(1, &["alarm", "target", "add", "pager", "--webhook", &web.url()]);
     let leader = cluster.leader();
     let first = if leader == 1 { 2 } else { leader - 1 };
     let others = Vec::from_iter((1..=5).filter(|host| ![leader, first].contains(host)));

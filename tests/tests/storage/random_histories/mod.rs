@@ -358,7 +358,7 @@ impl History {
             self.delete_snapshot();
         }
         let name = format!("s{}", self.next_number());
-        self.command(&format!("volume snapshot {volume} {name}"));
+        self.command(&format!("volume snapshot create {volume} {name}"));
         self.images.insert(format!("{volume}@{name}"), self.images[volume].clone());
     }
 
@@ -387,13 +387,13 @@ impl History {
         let Some(wanted) = self.random.choose(self.exports(true)) else { return };
         let (volume, name) = wanted.split_once('@').expect("a snapshot");
         self.command(&format!("volume rollback {volume} {name} --force"));
-        let list = self.cluster.json(self.gateway, &["volume", "snapshots", volume, "--no-sizes"]);
+        let list = self.cluster.json(self.gateway, &["volume", "snapshot", "ls", volume, "--no-sizes"]);
         let names = list["items"].as_array().expect("a list").iter().filter_map(|item| item["name"].as_str());
         let new: Vec<&str> =
             names.filter(|name| !self.images.contains_key(&format!("{volume}@{name}"))).collect();
         // Only the first attempt kept the previous state. Later ones may have kept a mixture.
         let (previous, mixtures) = new.split_first().expect("a rollback keeps the previous state");
-        mixtures.iter().for_each(|name| self.command(&format!("volume snapshot {volume} {name} --rm --yes")));
+        mixtures.iter().for_each(|name| self.command(&format!("volume snapshot rm {volume} {name} --yes")));
         self.images.insert(format!("{volume}@{previous}"), self.images[volume].clone());
         self.image(volume).versions = self.images[&wanted].versions.clone();
         self.compare(self.gateway, volume);
@@ -402,13 +402,13 @@ impl History {
     fn delete_snapshot(&mut self) {
         let Some(export) = self.random.choose(self.exports(true)) else { return };
         self.compare(self.gateway, &export);
-        self.cluster.run(self.gateway, &format!("volume snapshot {} --rm --yes", export.replace('@', " ")));
+        self.cluster.run(self.gateway, &format!("volume snapshot rm {} --yes", export.replace('@', " ")));
         self.images.remove(&export);
     }
 
     fn delete_volume(&mut self, volume: &str) {
         self.compare(self.gateway, volume);
-        self.cluster.run(self.gateway, &format!("volume rm {volume} --now --yes --disconnect"));
+        self.cluster.run(self.gateway, &format!("volume rm {volume} --now --yes --force"));
         self.images.retain(|export, _| export.split('@').next() != Some(volume));
     }
 
@@ -471,7 +471,7 @@ impl History {
 
     /// Checks that all copies become equal once they have space, and that deletions free all the space.
     fn finish(&mut self) {
-        self.cluster.run(self.gateway, &format!("volume rm {BALLAST} --now --yes --disconnect"));
+        self.cluster.run(self.gateway, &format!("volume rm {BALLAST} --now --yes --force"));
         until("all copies are in sync", LIMIT, || self.is_redundant());
         for volume in self.exports(false) {
             let report = self.cluster.json(self.gateway, &["volume", "check", &volume]);

@@ -38,7 +38,7 @@ pub(super) fn run(matches: &ArgMatches) -> ExitCode {
             }
             ExitCode::SUCCESS
         }
-        Some(("explain", sub)) => {
+        Some(("show", sub)) => {
             explain(rules, knowledge, sub.get_one::<String>("id").map_or("", String::as_str))
         }
         _ => lint(rules, knowledge),
@@ -74,7 +74,7 @@ fn explain(rules: &RuleSet, knowledge: &Knowledge, id: &str) -> ExitCode {
             print(&cause.explain());
             ExitCode::SUCCESS
         }
-        None => fail(&format!("no rule and no cause {id}; `rules ls` lists them")),
+        None => fail(&format!("no rule and no cause {id}; `rule ls` lists them")),
     }
 }
 

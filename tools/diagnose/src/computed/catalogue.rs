@@ -1,7 +1,7 @@
 //! Catalogue of the facts that code computes, as opposed to those that a rule finds in a log line.
 //!
 //! Each entry states what the fact means, how it is derived, and which evidence would refute it. Reports and
-//! `rules explain` take these texts from here.
+//! `rule show` take these texts from here.
 
 /// The description of a computed fact.
 pub struct ComputedFactInfo {

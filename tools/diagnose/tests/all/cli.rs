@@ -88,7 +88,7 @@ fn the_command_line_forwarded_by_holdfast_is_accepted() {
         let output = started(&args);
         assert_eq!((output.status.code(), out(&output) == json), (Some(0), true), "{args:?}");
     }
-    assert_eq!(started(&["diagnose", "rules", "explain", "iscsi.refused"]).status.code(), Some(0));
+    assert_eq!(started(&["diagnose", "rule", "show", "iscsi.refused"]).status.code(), Some(0));
     for args in [["--connect", "192.0.2.1", "diagnose", "b"], ["collect", "--dir", "absent", "-ob.tar.gz"]] {
         assert_eq!(started(&args).status.code(), Some(2), "{args:?}");
     }
@@ -263,22 +263,22 @@ fn chinese_has_chinese_titles_and_headings() {
 #[test]
 fn every_id_that_the_rules_list_can_be_explained() {
     let bundle = Bundle::new();
-    let listed = out(&bundle.run(&["rules", "ls"]));
+    let listed = out(&bundle.run(&["rule", "ls"]));
     let ids: Vec<&str> = listed.lines().filter_map(|l| l.split_whitespace().next()).collect();
     for kind in ["critical", "computed", "cause"] {
         assert!(listed.lines().any(|l| l.split_whitespace().nth(1) == Some(kind)), "{kind}");
     }
     for id in ["malware-xorddos", "host.reset", "iscsi.refused", "disk-failure"] {
         assert!(ids.contains(&id), "{id}");
-        let told = bundle.run(&["rules", "explain", id]);
+        let told = bundle.run(&["rule", "show", id]);
         assert_eq!(told.status.code(), Some(0), "{id}");
         assert!(out(&told).starts_with(id) && out(&told).lines().count() > 3, "{}", out(&told));
     }
-    assert!(out(&bundle.run(&["rules", "explain", "malware-xorddos"])).contains("malware.cron-run"));
-    assert!(out(&bundle.run(&["rules", "explain", "host.reset"])).contains("refuted by a shutdown line"));
-    let absent = bundle.run(&["rules", "explain", "nosuch"]);
+    assert!(out(&bundle.run(&["rule", "show", "malware-xorddos"])).contains("malware.cron-run"));
+    assert!(out(&bundle.run(&["rule", "show", "host.reset"])).contains("refuted by a shutdown line"));
+    let absent = bundle.run(&["rule", "show", "nosuch"]);
     assert_eq!((absent.status.code(), err(&absent).contains("no rule and no cause nosuch")), (Some(2), true));
-    assert_eq!(bundle.run(&["rules", "lint"]).status.code(), Some(0));
+    assert_eq!(bundle.run(&["rule", "lint"]).status.code(), Some(0));
 }
 
 #[test]

@@ -126,7 +126,14 @@ pub(crate) fn alarm(map: &mut ClusterMap, change: &AlarmChange) -> Outcome {
         AlarmChange::Mute(Mute { subject: Some(subject), .. }) => {
             check_text("name of the muted object", &subject.id, MAX_MUTED_NAME_BYTES)?
         }
-        AlarmChange::SetTarget(target) if !book.targets.contains_key(&target.name) => {
+        AlarmChange::AddTarget(target) => {
+            check_name("alarm target", &target.name)?;
+            if book.targets.contains_key(&target.name) {
+                return Err(CommandError::NameTaken {
+                    what: ObjectType::AlarmTarget,
+                    name: target.name.clone(),
+                });
+            }
             check_limit("alarm targets", book.targets.len(), MAX_ENTRIES)?
         }
         _ => {}

@@ -167,7 +167,7 @@ impl Settings {
     /// Names what needs a secret or data that no backup has.
     fn warn_of_manual_steps(&self, planner: &mut Planner<'_>) {
         let (map, mut all) = (&planner.map, Vec::new());
-        for Notification { target: AlarmTarget { name, kind, to, min_severity }, mail } in
+        for Notification { target: AlarmTarget { name, kind, to, min_severity, .. }, mail } in
             &self.notification_targets
         {
             if map.alarms.as_ref().is_none_or(|registry| !registry.targets.contains_key(name)) {
@@ -176,7 +176,7 @@ impl Settings {
                     .map(|(server, from)| format!(" from {from} through {server}"))
                     .unwrap_or_default();
                 all.push(format!(
-                    "Add notification target {name} again with `holdfast alarm target`: {kind} to {to}{via}, from severity {min_severity}."
+                    "Add notification target {name} again with `holdfast alarm target add`: {kind} to {to}{via}, from severity {min_severity}."
                 ));
             }
         }

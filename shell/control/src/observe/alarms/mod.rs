@@ -54,7 +54,14 @@ pub fn shown_target(target: &NotificationTarget) -> AlarmTarget {
         DeliveryMethod::Chat { url } => ("chat", host(url)),
         DeliveryMethod::Alertmanager { url } => ("alertmanager", without_secrets(url)),
     };
-    AlarmTarget { name: target.name.clone(), kind: kind.into(), to, min_severity: target.min_severity }
+    let recipients = if let DeliveryMethod::Mail { to, .. } = &target.kind { to.clone() } else { Vec::new() };
+    AlarmTarget {
+        name: target.name.clone(),
+        kind: kind.into(),
+        to,
+        recipients,
+        min_severity: target.min_severity,
+    }
 }
 
 /// Alarm state of this host that is not in the cluster map.

@@ -215,7 +215,7 @@ impl Test {
         let map = self.begin("sending a test notification").await;
         let targets = Vec::from_iter(map.alarms.iter().flat_map(|book| book.targets.keys()));
         if targets.is_empty() {
-            let advice = "add one with `holdfast alarm target mail`";
+            let advice = "add one with `holdfast alarm target add`";
             self.add(
                 "notification",
                 "cluster",

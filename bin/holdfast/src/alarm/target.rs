@@ -1,0 +1,227 @@
+//! `holdfast alarm target`.
+
+use super::parse_enum;
+use crate::failure::Failure;
+use crate::global::Context;
+use crate::value::{self, read_secret};
+use crate::{lists, output};
+use clap::{ArgGroup, Args, Subcommand};
+use holdfast_api::alarms::{
+    ADD_ALARM_TARGET, ALARM_TARGETS, AddAlarmTarget, AlarmTarget, CHANGE_ALARM_TARGET, ChangeAlarmTarget,
+    DELETE_ALARM_TARGET, TEST_ALARM_TARGET, Via,
+};
+use holdfast_api::cluster::{ObjectType, Severity};
+use std::path::PathBuf;
+
+/// Manage the targets that get notifications
+#[derive(Subcommand)]
+pub enum Target {
+    /// Send notifications by e-mail, or to a webhook, a chat service or an Alertmanager
+    #[command(after_help = "Examples:
+  holdfast alarm target add night --mail smtp://mail.example.org:25 --from holdfast@example.org --to night@example.org
+  holdfast alarm target add pager --webhook https://pager.example.org/holdfast --secret-file secret
+  holdfast alarm target add ops --chat https://chat.example.org/hooks/abc
+  holdfast alarm target add prometheus --alertmanager http://192.0.2.9:9093
+
+A webhook's header X-Holdfast-Signature contains `sha256=` and the HMAC of the body, keyed with the
+secret.")]
+    Add(Box<Add>),
+    /// List the notification targets
+    #[command(after_help = "Examples:
+  holdfast alarm target ls")]
+    Ls,
+    /// Show one notification target, without its secrets
+    #[command(after_help = "Examples:
+  holdfast alarm target show night")]
+    Show {
+        /// Target name
+        #[arg(value_parser = value::name)]
+        name: String,
+    },
+    /// Change a notification target; the settings that are not given stay
+    #[command(after_help = "Examples:
+  holdfast alarm target set night --add-to anna@example.org
+  holdfast alarm target set pager --min-severity critical --secret-file secret")]
+    Set(Box<Set>),
+    /// Remove a notification target
+    #[command(after_help = "Examples:
+  holdfast alarm target rm night")]
+    Rm {
+        /// Target name
+        #[arg(value_parser = value::name)]
+        name: String,
+    },
+    /// Send a test notification
+    #[command(after_help = "Examples:
+  holdfast alarm target test
+  holdfast alarm target test night")]
+    Test {
+        /// Target name [default: all targets]
+        name: Option<String>,
+    },
+}
+
+/// The arguments that `add` and `set` share.
+#[derive(Args)]
+struct Settings {
+    /// Target name: 1 to 63 characters from a-z, 0-9 and inner hyphens
+    #[arg(value_parser = value::name)]
+    name: String,
+    /// Mail: the sender's address
+    #[arg(long, value_name = "ADDRESS")]
+    from: Option<String>,
+    /// Mail: all recipients
+    #[arg(long, value_name = "ADDRESS,...", value_delimiter = ',')]
+    to: Option<Vec<String>>,
+    /// Mail: the user name for the server
+    #[arg(long, requires = "password_file")]
+    user: Option<String>,
+    /// Mail: file with the password for the server
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// Webhook: file with the secret for signing requests
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<PathBuf>,
+    /// Minimum severity to send: info, warning or critical
+    #[arg(long, value_name = "SEVERITY", value_parser = severity)]
+    min_severity: Option<Severity>,
+}
+
+const MAIL_OPTIONS: [&str; 4] = ["from", "to", "user", "password_file"];
+
+/// Arguments of `holdfast alarm target add`.
+#[derive(Args)]
+#[command(group = ArgGroup::new("kind").required(true))]
+pub struct Add {
+    /// Send e-mail through this server: smtp://HOST:PORT, or smtps://HOST:PORT for implicit TLS
+    #[arg(long, group = "kind", value_name = "URL", requires_all = ["from", "to"], conflicts_with = "secret_file")]
+    mail: Option<String>,
+    /// Send an HTTP POST with JSON to this URL
+    #[arg(long, group = "kind", value_name = "URL", conflicts_with_all = MAIL_OPTIONS)]
+    webhook: Option<String>,
+    /// Send to this incoming webhook of Slack, Mattermost, Rocket.Chat or Teams
+    #[arg(long, group = "kind", value_name = "URL", conflicts_with_all = MAIL_OPTIONS, conflicts_with = "secret_file")]
+    chat: Option<String>,
+    /// Send to this Alertmanager, which does its own grouping and routing
+    #[arg(long, group = "kind", value_name = "URL", conflicts_with_all = MAIL_OPTIONS, conflicts_with = "secret_file")]
+    alertmanager: Option<String>,
+    #[command(flatten)]
+    settings: Settings,
+}
+
+/// Arguments of `holdfast alarm target set`.
+#[derive(Args)]
+pub struct Set {
+    /// URL of the mail server, webhook, chat service or Alertmanager
+    #[arg(long)]
+    url: Option<String>,
+    #[command(flatten)]
+    settings: Settings,
+    /// Mail: send to these recipients too
+    #[arg(long, value_name = "ADDRESS,...", value_delimiter = ',')]
+    add_to: Vec<String>,
+    /// Mail: no longer send to these recipients
+    #[arg(long, value_name = "ADDRESS,...", value_delimiter = ',')]
+    remove_to: Vec<String>,
+}
+
+fn severity(text: &str) -> Result<Severity, String> {
+    parse_enum(text).ok_or_else(|| "use info, warning or critical".to_owned())
+}
+
+impl Target {
+    pub fn run(self, context: &Context) -> Result<(), Failure> {
+        match self {
+            Target::Add(add) => add.run(context),
+            Target::Ls => {
+                let all = context.all_pages(&ALARM_TARGETS, ())?;
+                if context.json() {
+                    return output::json(&all);
+                }
+                let empty = "No notification targets; `holdfast alarm target add` adds one.";
+                output::table(COLUMNS, all.iter().map(row).collect(), empty)
+            }
+            Target::Show { name } => {
+                let target = find(context, &name)?;
+                output::record(context.json(), &target, COLUMNS, row(&target), &[])
+            }
+            Target::Set(set) => set.run(context),
+            Target::Rm { name } => {
+                let done = context.ask(&DELETE_ALARM_TARGET, &name)?;
+                output::done(context.json(), &done, &format!("Target {name} is removed."))
+            }
+            Target::Test { name } => test(context, name),
+        }
+    }
+}
+
+impl Add {
+    fn run(self, context: &Context) -> Result<(), Failure> {
+        let Settings { name, from, to, user, password_file, secret_file, min_severity } = self.settings;
+        let secret = read_secret(password_file.or(secret_file).as_deref())?.unwrap_or_default();
+        let via = match (self.webhook, self.chat, self.alertmanager) {
+            (Some(url), ..) => Via::Webhook { url, secret },
+            (_, Some(url), _) => Via::Chat { url },
+            (.., Some(url)) => Via::Alertmanager { url },
+            (None, None, None) => {
+                let [server, user, from] = [self.mail, user, from].map(Option::unwrap_or_default);
+                Via::Mail { server, user, password: secret, from, to: to.unwrap_or_default() }
+            }
+        };
+        let text = format!("Target {name} is added. Test it with `holdfast alarm target test {name}`.");
+        let added = context.send(&ADD_ALARM_TARGET, (), &AddAlarmTarget { name, via, min_severity })?;
+        output::done(context.json(), &added, &text)
+    }
+}
+
+impl Set {
+    fn run(self, context: &Context) -> Result<(), Failure> {
+        let Settings { name, from, to, user, password_file, secret_file, min_severity } = self.settings;
+        let old = find(context, &name)?.recipients;
+        let to = lists::edited("recipients", &old, to, &self.add_to, &self.remove_to)?;
+        let request = ChangeAlarmTarget {
+            url: self.url,
+            from,
+            to: (to != old).then_some(to),
+            user,
+            password: read_secret(password_file.as_deref())?,
+            secret: read_secret(secret_file.as_deref())?,
+            min_severity,
+        };
+        let new = context.send(&CHANGE_ALARM_TARGET, &name, &request)?;
+        let (to, removed) =
+            (output::printable(&new.to), lists::removed_text("recipients", &old, &new.recipients));
+        let text = format!("Target {name} sends alarms from severity {} to {to}.{removed}", new.min_severity);
+        output::done(context.json(), &new, &text)
+    }
+}
+
+fn find(context: &Context, name: &str) -> Result<AlarmTarget, Failure> {
+    context.find(&ALARM_TARGETS, ObjectType::AlarmTarget, name, |it| it.name.clone())
+}
+
+fn test(context: &Context, only: Option<String>) -> Result<(), Failure> {
+    let client = context.client()?;
+    context.block_on(async {
+        let targets = match only {
+            Some(name) => vec![name],
+            None => {
+                client.all_pages(&ALARM_TARGETS, ()).await?.into_iter().map(|target| target.name).collect()
+            }
+        };
+        if targets.is_empty() {
+            return Err(Failure::NoTargets);
+        }
+        for name in targets {
+            let done = client.ask(&TEST_ALARM_TARGET, &name).await?;
+            output::done(context.json(), &done, &format!("Target {name} accepted a test notification."))?;
+        }
+        Ok(())
+    })
+}
+
+const COLUMNS: [&str; 4] = ["TARGET", "KIND", "TO", "MIN SEVERITY"];
+
+fn row(target: &AlarmTarget) -> [String; 4] {
+    [target.name.clone(), target.kind.clone(), target.to.clone(), output::api_name(&target.min_severity)]
+}

@@ -1,0 +1,66 @@
+//! The lists that a `set` command replaces, extends or shortens (docs/decisions/0115).
+
+use crate::failure::Failure;
+use crate::output;
+use holdfast_api::{ApiError, ErrorKind};
+
+/// Returns `new`, or else `old`, with `add` and without `remove`. `what` names the list, such as "recipients".
+/// Removing an entry that is not there fails, because a misspelt name would otherwise look like a success.
+pub fn edited(
+    what: &str,
+    old: &[String],
+    new: Option<Vec<String>>,
+    add: &[String],
+    remove: &[String],
+) -> Result<Vec<String>, Failure> {
+    let mut list: Vec<String> = Vec::new();
+    for entry in new.unwrap_or_else(|| old.to_vec()).iter().chain(add) {
+        if !entry.is_empty() && !list.contains(entry) {
+            list.push(entry.clone());
+        }
+    }
+    if let Some(absent) = remove.iter().find(|entry| !list.contains(entry)) {
+        let hint =
+            if list.is_empty() { "there are none".into() } else { format!("they are {}", list.join(", ")) };
+        return Err(ApiError::new(ErrorKind::NotFound, format!("{absent:?} is not among the {what}"))
+            .hint(hint)
+            .into());
+    }
+    list.retain(|entry| !remove.contains(entry));
+    Ok(list)
+}
+
+/// Returns a sentence with the entries that a change has removed, after a space. It is empty if there are none.
+pub fn removed_text(what: &str, old: &[String], new: &[String]) -> String {
+    let removed = Vec::from_iter(old.iter().filter(|entry| !new.contains(entry)).map(String::as_str));
+    match removed.is_empty() {
+        true => String::new(),
+        false => output::printable(&format!(" Removed from the {what}: {}.", removed.join(", "))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_is_replaced_extended_or_shortened_and_its_losses_are_named() {
+        let list = |text: &str| Vec::from_iter(text.split_terminator(',').map(String::from));
+        let old = list("a,b");
+        let edit = |new: Option<&str>, add, remove| match edited(
+            "VMs",
+            &old,
+            new.map(list),
+            &list(add),
+            &list(remove),
+        ) {
+            Ok(new) => new.concat() + &removed_text("VMs", &old, &new),
+            Err(error) => error.to_string(),
+        };
+        assert_eq!(edit(None, "b,c", ""), "abc");
+        assert_eq!(edit(None, "c", "a"), "bc Removed from the VMs: a.");
+        assert_eq!(edit(Some("c"), "", ""), "c Removed from the VMs: a, b.");
+        assert_eq!(edit(Some(","), "", ""), " Removed from the VMs: a, b.");
+        assert_eq!(edit(None, "", "x"), "\"x\" is not among the VMs; they are a, b");
+    }
+}
