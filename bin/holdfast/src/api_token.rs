@@ -9,10 +9,9 @@ use holdfast_api::cluster::ObjectType;
 use holdfast_api::endpoint;
 
 /// The role that a token grants.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum RoleArg {
     /// View everything except tokens and virtual machine consoles
-    #[default]
     Viewer,
     /// Do everything a viewer can; also start, stop, reset and migrate virtual machines, use their consoles,
     /// and evacuate hosts for maintenance
@@ -46,9 +45,9 @@ Events record the token's name as the user who acted.")]
         /// Token name: 1 to 63 characters from a-z, 0-9 and inner hyphens
         #[arg(value_parser = value::name)]
         name: String,
-        /// Role that the token grants
-        #[arg(long, value_enum, default_value_t)]
-        role: RoleArg,
+        /// Role that the token grants [default: $role]
+        #[arg(long, value_enum)]
+        role: Option<RoleArg>,
         /// Expire the token after this many days [default: never]
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=36500))]
         days: Option<u32>,
@@ -79,7 +78,7 @@ impl ApiToken {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             ApiToken::Create { name, role, days } => {
-                let request = CreateApiToken { name, role: role.into(), days };
+                let request = CreateApiToken { name, role: role.map(Into::into).unwrap_or_default(), days };
                 let made = context.send(&CREATE_API_TOKEN, (), &request)?;
                 if context.json() {
                     return output::json(&made);

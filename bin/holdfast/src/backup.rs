@@ -271,7 +271,7 @@ impl Backup {
                     &[("disks", backup.disks.join(", "))],
                 )
             }),
-            Backup::Restore(restore) => context.block_on(restore.run(client, json)),
+            Backup::Restore(restore) => context.block_on(restore.run(context, client)),
             Backup::Verify { all: true, accept_loss, target, .. } => {
                 context.block_on(check(client, target, accept_loss, json))
             }

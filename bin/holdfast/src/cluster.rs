@@ -23,7 +23,7 @@ you interrupt it. The exit code is 1 if a check failed.")]
         /// Image from `holdfast image ls` for the temporary VM, which gets no network
         #[arg(value_parser = value::name)]
         image: String,
-        /// Memory of the temporary VM; by default 1G
+        /// Memory of the temporary VM [default: $memory]
         #[arg(long, value_parser = value::memory)]
         memory: Option<u64>,
         /// Boot the image with UEFI instead of BIOS

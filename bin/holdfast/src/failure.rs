@@ -99,6 +99,17 @@ impl Failure {
         }
     }
 
+    /// Replaces the fields that the server's message names with their flags.
+    pub fn worded(mut self, flags: &crate::wording::Flags) -> Self {
+        match &mut self {
+            Failure::Api(error) | Failure::Setup(SetupError::Refused(error)) => flags.word_error(error),
+            // The setup of a host shares its checks of disks with the server.
+            Failure::Setup(_) => return Failure::Api(self.into_api_error()).worded(flags),
+            _ => {}
+        }
+        self
+    }
+
     fn exit_code(&self) -> u8 {
         match self {
             Failure::Api(e) => e.kind.exit_code(),

@@ -3,6 +3,7 @@
 use crate::failure::Failure;
 use crate::question::Asker;
 use crate::remote::Remote;
+use crate::wording::Flags;
 use clap::Args;
 use holdfast_api::cluster::ObjectType;
 use holdfast_api::endpoint::{Empty, Endpoint, PathParams};
@@ -50,15 +51,16 @@ pub struct Global {
 /// The execution context of a command, built from the global options.
 #[derive(Clone)]
 pub struct Context {
+    pub flags: Flags,
     asker: Asker,
     global: Rc<Global>,
     is_dry_run: bool,
 }
 
 impl Context {
-    pub fn new(global: Global) -> Self {
+    pub fn new(global: Global, flags: Flags) -> Self {
         let asker = Asker { yes: global.yes, json: global.json, ..Asker::default() };
-        Self { asker, global: global.into(), is_dry_run: false }
+        Self { flags, asker, global: global.into(), is_dry_run: false }
     }
 
     /// Returns a context whose changes are only validated, if `is_dry_run` is true.

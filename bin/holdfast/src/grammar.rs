@@ -34,7 +34,7 @@ const MAX_SUGGESTIONS: usize = 3;
 
 /// Returns the full command tree, including the commands that separate programs implement.
 pub fn tree() -> Command {
-    let root = holdfast_grammar::with_aliases(crate::Arguments::command())
+    let root = holdfast_grammar::with_aliases(crate::wording::with_defaults(crate::Arguments::command()))
         .subcommands(holdfast_grammar::forwarded_subcommands());
     let mut help = String::from("{about}\n\n{usage-heading} {usage}\n");
     for (heading, names) in GROUPS {

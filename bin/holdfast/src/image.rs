@@ -58,10 +58,10 @@ receives the request. A URL can point to an ISO, raw or qcow2 image.")]
         /// URL of a checksum file, such as SHA256SUMS, to verify SOURCE against
         #[arg(long, requires = "source", conflicts_with = "checksum", value_name = "URL")]
         checksums: Option<String>,
-        /// Pool to store the image in [default: default]
+        /// Pool to store the image in [default: $pool]
         #[arg(long, value_parser = value::name)]
         pool: Option<String>,
-        /// Number of copies [default: 3, or the number of hosts if that is smaller]
+        /// Number of copies [default: $copies]
         #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
         copies: Option<u8>,
     },

@@ -51,6 +51,7 @@ mod value;
 mod vm;
 mod volume;
 mod why;
+mod wording;
 
 use clap::{FromArgMatches, Parser, Subcommand};
 use failure::Failure;
@@ -169,7 +170,7 @@ enum Command {
 
 fn diagnose_cluster() -> Result<ExitCode, clap::Error> {
     let matches = grammar::tree().mut_subcommand("diagnose", diagnose::for_cluster).try_get_matches()?;
-    let context = Context::new(Global::from_arg_matches(&matches)?);
+    let context = Context::new(Global::from_arg_matches(&matches)?, wording::Flags::default());
     let arguments = matches.subcommand_matches("diagnose").unwrap_or(&matches);
     Ok(diagnose::run(&context, arguments).unwrap_or_else(|failure| {
         failure.report(context.json());
@@ -178,7 +179,8 @@ fn diagnose_cluster() -> Result<ExitCode, clap::Error> {
 }
 
 fn main() -> ExitCode {
-    let matches = match grammar::tree().try_get_matches() {
+    let mut tree = grammar::tree();
+let matches = match tree.try_get_matches_from_mut(std::env::args_os()) {
         Ok(matches) => matches,
         Err(error) => return failure::usage(&error),
     };
@@ -193,14 +195,15 @@ fn main() -> ExitCode {
         Err(error) => return failure::usage(&error),
     };
     let json = arguments.global.json;
-    match run(arguments) {
+    let flags = wording::Flags::of(&tree, &matches);
+    match run(arguments, flags.clone()) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.report(json),
+        Err(failure) => failure.worded(&flags).report(json),
     }
 }
 
-fn run(arguments: Arguments) -> Result<(), Failure> {
-    let context = Context::new(arguments.global);
+fn run(arguments: Arguments, flags: wording::Flags) -> Result<(), Failure> {
+    let context = Context::new(arguments.global, flags);
     match arguments.command {
         Command::Init(c) => {
             holdfast_daemon::keep_files_private();

@@ -1,4 +1,4 @@
-//! Checks that the commands mentioned in messages and in the manual exist.
+//! Checks that the commands mentioned in messages and in the manual exist, and that the server names no flags.
 
 use clap::Command;
 use std::path::{Path, PathBuf};
@@ -90,4 +90,41 @@ fn mentioned_commands_and_options_exist() {
         assert!(checked > 0, "found no commands in {place}");
     }
     assert!(wrong.is_empty(), "unknown subcommands or options:\n{}", wrong.join("\n"));
+}
+
+/// Returns the string literals that name a flag in a sentence, outside a whole command in backticks.
+fn sentences_with_flags(source: &str) -> Vec<String> {
+    let code = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+    let code: String = code.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
+    let code = code.replace("\\\\", "").replace("\\\"", "").replace("'\"'", "");
+    let is_flag = |word: &str| {
+        word.trim_start_matches('(').starts_with("--") && !word.ends_with('-') && !word.contains('=')
+    };
+    let names_flag = |(at, part): (usize, &str)| match at % 2 {
+        0 => part.split(' ').any(is_flag),
+        _ => part.starts_with("--"),
+    };
+    let is_sentence = |text: &&str| text.contains(' ') && !text.starts_with("holdfast ");
+    let sentences = code.split('"').skip(1).step_by(2).filter(is_sentence);
+    sentences.filter(|text| text.split('`').enumerate().any(names_flag)).map(String::from).collect()
+}
+
+#[test]
+fn the_servers_messages_name_fields_instead_of_flags() {
+    let sample = r#"f("add --force", "use `--now`", "use `force`", "run `holdfast vm rm --now`", "--quiet")"#;
+    assert_eq!(sentences_with_flags(sample), ["add --force", "use `--now`"]);
+
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let places = "core/alarm core/backup core/cluster core/director core/health core/network core/procedures \
+        core/settings core/vm shell/backup shell/bridges shell/control shell/server shell/worker";
+    let mut wrong = Vec::new();
+    for place in places.split(' ') {
+        let sources = files(&root.join(place), "rs");
+        assert!(!sources.is_empty(), "{place} has no sources");
+        for file in sources {
+            let found = sentences_with_flags(&std::fs::read_to_string(&file).unwrap());
+            wrong.extend(found.iter().map(|text| format!("{}: {text}", file.display())));
+        }
+    }
+    assert!(wrong.is_empty(), "write the request's field in backticks instead:\n{}", wrong.join("\n"));
 }

@@ -61,7 +61,7 @@ Rebalancing is automatic and slow. Each copy is rebuilt on another disk before i
 volume has fewer copies meanwhile. Nothing moves while a host is down or copies are being rebuilt.")]
     Rebalance {
         /// Pool name
-        #[arg(default_value = "default")]
+        #[arg(default_value = holdfast_control::defaults::DEFAULT_POOL)]
         pool: String,
         /// Show how full the disks are and which copies would move next, without changing anything
         #[arg(long, group = "action")]

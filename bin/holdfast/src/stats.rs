@@ -25,14 +25,14 @@ pub struct Stats {
     /// Name of the host, virtual machine or volume [default: the cluster]
     #[arg(value_name = "HOST|VM|VOLUME")]
     object: Option<String>,
-    /// Number of hours to show, up to 24
-    #[arg(long, value_name = "HOURS", default_value_t = 1)]
-    hours: u8,
+    /// Number of hours to show, up to 24 [default: $stats_hours]
+    #[arg(long, value_name = "HOURS")]
+    hours: Option<u8>,
 }
 
 impl Stats {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let query = StatsQuery { hours: Some(self.hours) };
+        let query = StatsQuery { hours: self.hours };
         let answer = match self.object.as_deref() {
             Some(object) => context.query(&OBJECT_STATS, object, &query),
             None => context.query(&CLUSTER_STATS, (), &query),

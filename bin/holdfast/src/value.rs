@@ -82,8 +82,8 @@ pub fn volume_size(text: &str) -> Result<u64, String> {
     }
     if !bytes.is_multiple_of(BLOCK) {
         return Err(format!(
-            "the size must be a multiple of 4KiB; the next one is {}",
-            bytes.checked_next_multiple_of(BLOCK).unwrap_or(bytes - bytes % BLOCK)
+            "the size must be a multiple of 4KiB; the next one is {}K",
+            bytes.checked_next_multiple_of(BLOCK).unwrap_or(bytes - bytes % BLOCK) / 1024
         ));
     }
     Ok(bytes)

@@ -188,9 +188,9 @@ The guest needs qemu-guest-agent. Its file systems thaw automatically when the t
         /// Name of the virtual machine
         #[arg(value_parser = value::name)]
         name: String,
-        /// Thaw automatically after this time, at most 60s
-        #[arg(long = "for", value_name = "TIME", default_value = "10s", value_parser = value::duration)]
-        time: Duration,
+        /// Thaw automatically after this time, at most 60s [default: $freeze_time]
+        #[arg(long = "for", value_name = "TIME", value_parser = value::duration)]
+        time: Option<Duration>,
     },
     /// Thaw the guest's file systems after `holdfast vm freeze`
     #[command(after_help = "Examples:
@@ -245,13 +245,13 @@ Volumes that existed before they were attached to the virtual machine are kept."
 pub struct NewVmOptions {
     #[command(flatten)]
     settings: settings::SettingFlags,
-    /// Number of copies of each disk, on separate hosts [default: 3, or the number of hosts if smaller]
+    /// Number of copies of each disk, on separate hosts [default: $copies]
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
     copies: Option<u8>,
-    /// Pool for the disks [default: default]
+    /// Pool for the disks [default: $pool]
     #[arg(long, value_parser = value::name)]
     pool: Option<String>,
-    /// Network to attach, from `holdfast network ls`; may be repeated [default: `user`, the built-in NAT
+    /// Network to attach, from `holdfast network ls`; may be repeated [default: `$network`, the built-in NAT
     /// network]
     #[arg(long, value_name = "NETWORK", value_parser = value::name)]
     network: Vec<String>,
@@ -322,9 +322,12 @@ impl Vm {
             Vm::Disk(disk) => disk.run(context),
             Vm::Interface(interface) => interface.run(context),
             Vm::Freeze { name, time } => {
-                let request = FreezeVm { seconds: time.as_secs() };
+                let request = FreezeVm { seconds: time.unwrap_or_default().as_secs() };
                 let frozen = context.send(&FREEZE_VM, &name, &request)?;
-                let (count, time) = (frozen.file_systems, time.as_secs());
+                let (count, time) = (
+                    frozen.file_systems,
+                    time.map_or(holdfast_api::defaults::freeze_seconds(), |time| time.as_secs()),
+                );
                 output::done(
                     context.json(),
                     &frozen,
@@ -454,9 +457,9 @@ impl NewVmOptions {
     fn request(&self) -> CreateVm {
         let (disk_bus, model) = match self.compatible {
             true => (DiskBus::Sata, InterfaceModel::E1000e),
-            false => (DiskBus::Virtio, InterfaceModel::Virtio),
+            false => Default::default(),
         };
-        let networks = if self.network.is_empty() { vec!["user".into()] } else { self.network.clone() };
+        let networks = if self.network.is_empty() { vec![String::new()] } else { self.network.clone() };
         let interface = |network| CreateInterface { network, model, ..CreateInterface::default() };
         CreateVm {
             settings: self.settings.patch(),

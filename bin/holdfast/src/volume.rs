@@ -30,10 +30,10 @@ pub enum Volume {
         /// Volume size: a whole number with K, M, G, T or P (or KiB, MiB …)
         #[arg(long, value_parser = value::volume_size)]
         size: u64,
-        /// Number of copies, on separate hosts [default: 3, or the number of hosts if smaller]
+        /// Number of copies, on separate hosts [default: $copies]
         #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
         copies: Option<u8>,
-        /// Pool to store the volume in [default: default]
+        /// Pool to store the volume in [default: $pool]
         #[arg(long, value_parser = value::name)]
         pool: Option<String>,
     },

@@ -200,7 +200,7 @@ fn bad_input_is_answered_with_one_line_and_a_code() {
         "volume create demo --size 4G",
         "volume create big --size 1P",
         "volume create zero --size 0",
-        "volume create odd --size 5000",
+        "volume create odd --size 5000B",
         "volume create unit --size 4GB",
         "volume create half --size 1.5G",
         "volume create huge --size 99999999P",

@@ -12,6 +12,8 @@ use crate::PART_BYTES;
 use crate::error::{Error, ErrorKind, Result};
 
 const SSH_PORT: u16 = 22;
+/// Default size of the unit of deduplication. Data on a disk does not shift, so fixed sizes suffice.
+pub const DEFAULT_CHUNK_BYTES: u64 = 1 << 20;
 /// Smallest chunk. The index of smaller ones would not fit into memory.
 const CHUNK_BYTES_MIN: u64 = 64 << 10;
 /// Lowest bandwidth limit, at which a pack is still sent before its request times out.

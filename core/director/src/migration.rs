@@ -191,7 +191,7 @@ pub fn evacuation(map: &ClusterMap, host: HostId) -> Vec<PlannedMigration> {
     let plan = |vm: &Vm| {
         let hosts = hosts.get_or_insert_with(|| HostIndex::new(map));
         let to = match vm.spec.settings.high_availability {
-            false => Err("it was created with --no-ha and stays on its host: stop it or migrate it manually"
+            false => Err("it has no high availability and stays on its host: stop it or migrate it manually"
                 .to_string()),
             true => hosts.migration_target(vm),
         };

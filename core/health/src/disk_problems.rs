@@ -220,10 +220,15 @@ pub fn unplaced_problems(map: &ClusterMap, unplaced: &[Unplaced]) -> Vec<Problem
         let advice = format!("{first_advice}{}", pools(of));
         found.push(Problem::new(Code::CopiesUnplaceable, Subject::cluster(), what).advice(advice));
     };
+    // A copy whose host or disk only does not answer may return with its data.
+    let may_return =
+        |it: &&Unplaced| matches!(it.reason, ReplacementReason::Away | ReplacementReason::Silent);
+    let state = if gone.iter().any(may_return) { "unavailable" } else { "lost" };
+    let bring_back = if gone.iter().all(may_return) { "bring back the host or the disk, or " } else { "" };
     match gone.len() {
         0 => {}
-        1 => add("1 lost copy has no disk to be rebuilt on".into(), &gone, ""),
-        n => add(format!("{n} lost copies have no disk to be rebuilt on"), &gone, ""),
+        1 => add(format!("1 {state} copy has no disk to be rebuilt on"), &gone, bring_back),
+        n => add(format!("{n} {state} copies have no disk to be rebuilt on"), &gone, bring_back),
     }
     let delete = "delete snapshots, volumes or entries of the bin, or ";
     match short.len() {
@@ -275,7 +280,7 @@ mod tests {
         );
         let lines: Vec<String> = found.iter().map(ToString::to_string).collect();
         assert_eq!(lines.len(), 2, "{lines:?}");
-        let gone = "1 lost copy has no disk to be rebuilt on: add a disk to pool 'b'";
+        let gone = "1 unavailable copy has no disk to be rebuilt on: bring back the host or the disk, or add a disk to pool 'b'";
         assert!(lines[0].starts_with(gone), "{lines:?}");
         let short =
             "2 copies are not in sync, their disks are full, and no other disk has space: delete snapshots";

@@ -220,7 +220,9 @@ fn host(map: &ClusterMap, host: &holdfast_cluster::Host) -> Option<Problem> {
         problem.advice =
             "start its daemon and read its log, or undo its `join` with `holdfast host rm HOST`".into();
     } else if code == Code::HostDown && map.volume_needing_host(host.id).is_some() {
-        problem.advice = "check the host; if it is permanently lost, add a replacement host and run `holdfast host lost HOST`".into();
+        problem.advice =
+            "bring the host back, or add a replacement host; until then, no other host can take its copies"
+                .into();
     }
     if map.is_locked_out(host.id) && !map.is_lost(host.id) {
         problem.severity = Severity::Critical;

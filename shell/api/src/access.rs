@@ -27,8 +27,8 @@ pub struct ApiToken {
 pub struct CreateApiToken {
     /// Token name: 1 to 63 characters from a-z, 0-9 and inner hyphens.
     pub name: String,
-    /// Role that the token grants. Defaults to `viewer`.
-    #[serde(default)]
+    /// Role that the token grants. Defaults to `$role`.
+    #[serde(default, skip_serializing_if = "crate::defaults::is_unset")]
     pub role: Role,
     /// Lifetime in days. If omitted, the token never expires.
     #[serde(default)]

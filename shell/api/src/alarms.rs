@@ -76,6 +76,7 @@ pub struct CreateMute {
     #[serde(default)]
     pub subject: Option<Subject>,
     /// Duration of the mute: 1 second to 30 days.
+    #[serde(default = "crate::defaults::mute_seconds", skip_serializing_if = "crate::defaults::is_unset")]
     pub seconds: u64,
     /// The reason for the mute, shown to other operators.
     pub reason: String,
@@ -151,7 +152,7 @@ pub struct AddAlarmTarget {
     pub name: String,
     /// Delivery method.
     pub via: Via,
-    /// Minimum severity of the alarms to send. Defaults to `warning`.
+    /// Minimum severity of the alarms to send. Defaults to `$min_severity`.
     #[serde(default)]
     pub min_severity: Option<Severity>,
 }

@@ -54,6 +54,7 @@ pub struct BackupAttempt {
 #[serde(deny_unknown_fields)]
 pub struct AddBackupTarget {
     /// Target name: 1 to 63 characters from a-z, 0-9 and inner hyphens.
+    #[serde(default = "crate::defaults::backup_target", skip_serializing_if = "crate::defaults::is_unset")]
     pub name: String,
     /// `/FOLDER`, `s3:https://HOST/BUCKET[/PATH]`, `rest:https://HOST[/PATH]` or `sftp:USER@HOST[:PORT]:/PATH`.
     /// Every host must reach it.
@@ -77,7 +78,7 @@ pub struct AddBackupTarget {
     /// Limit for the data that the daily check downloads. 0 means none.
     #[serde(default)]
     pub check_bytes: Option<u64>,
-    /// Unit of deduplication in a new repository: a power of two from 64 KiB to 4 MiB. Defaults to 1 MiB.
+    /// Unit of deduplication in a new repository: a power of two from 64 KiB to 4 MiB. Defaults to $chunk_size.
     #[serde(default)]
     pub chunk_bytes: Option<u64>,
 }
@@ -233,7 +234,7 @@ pub struct RestoreBackup {
     /// Pool for the volumes. Each defaults to that of its original, whose copies it also gets outside `default`.
     #[serde(default)]
     pub pool: Option<String>,
-    /// Number of copies. Defaults to 3, or the number of hosts if that is smaller.
+    /// Number of copies. Defaults to $copies.
     #[serde(default)]
     pub copies: Option<u8>,
     /// The network for a virtual machine that had only one. It is refused for others, because it would join networks.

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub struct TestCluster {
     /// The image from which the temporary virtual machine boots. That machine has no network.
     pub image: String,
-    /// The machine's memory in bytes. Defaults to 1 GiB.
+    /// The machine's memory in bytes. Defaults to $memory.
     #[serde(default)]
     pub memory: Option<u64>,
     /// True if the image boots only with UEFI.

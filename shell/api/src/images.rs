@@ -52,10 +52,10 @@ pub struct AddImage {
     /// URL of a checksum file in `sha256sum` format. The image is verified against its entry in this file.
     #[serde(default)]
     pub checksums: Option<String>,
-    /// The pool to store the image in. Defaults to `default`.
+    /// The pool to store the image in. Defaults to `$pool`.
     #[serde(default)]
     pub pool: Option<String>,
-    /// Number of copies. Defaults to 3, or the number of hosts if that is smaller.
+    /// Number of copies. Defaults to $copies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copies: Option<u8>,
 }

@@ -22,6 +22,7 @@ pub mod cluster_test;
 pub mod console;
 pub mod cpu;
 pub mod danger;
+pub mod defaults;
 pub mod diagnosis;
 pub mod disks;
 pub mod endpoint;

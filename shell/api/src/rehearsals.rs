@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub struct RehearsalPlan {
     /// Interval between two rehearsals of a virtual machine: one hour to one year.
     pub every_seconds: u64,
-    /// Time that a guest gets to boot: at most one hour, and 300 by default.
+    /// Time that a guest gets to boot: at most one hour, and $boot_time by default.
     #[serde(default)]
     pub wait_seconds: Option<u64>,
 }
@@ -20,7 +20,7 @@ pub struct RehearsalPlan {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Rehearse {
-    /// Time that the guest gets to boot; defaults to that of its policies, or else to 300.
+    /// Time that the guest gets to boot; defaults to that of its policies, or else to $boot_time.
     #[serde(default)]
     pub wait_seconds: Option<u64>,
 }

@@ -20,7 +20,7 @@ pub struct RestoreSite {
     pub networks: BTreeMap<String, String>,
     /// Pool for all volumes. Each defaults to that of its original.
     pub pool: Option<String>,
-    /// Number of copies. Defaults to 3, or the number of hosts if that is smaller; outside `default` to the original's.
+    /// Number of copies. Defaults to $copies; outside `default` to the original's.
     pub copies: Option<u8>,
     /// Names of the virtual machines and volumes to leave out.
     pub except: Vec<String>,

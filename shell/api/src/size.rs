@@ -1,6 +1,6 @@
-//! Human-readable sizes such as `4G`, `512MiB` and `4096`. K, M, G, T and P are powers of 1024, with or
+//! Human-readable sizes such as `4G`, `512MiB` and `4096B`. K, M, G, T and P are powers of 1024, with or
 //! without the `iB` suffix. `KB`, `MB` and so on are ambiguous and are rejected. Only whole numbers are
-//! accepted.
+//! accepted, and only 0 needs no unit.
 
 use holdfast_types::Size;
 use thiserror::Error;
@@ -11,8 +11,11 @@ pub enum SizeError {
     /// The text does not start with a whole number.
     #[error("{0:?} is not a size: write a whole number and a unit, like 512MiB or 4G")]
     NotANumber(String),
+    /// The text is a bare number, which people mean as bytes, MiB or GiB.
+    #[error("{0} has no unit: write it like {0}M or {0}G")]
+    NoUnit(String),
     /// The unit is unknown.
-    #[error("unknown unit {0:?}: use K, M, G, T or P (or KiB, MiB, GiB, TiB, PiB), or none for bytes")]
+    #[error("unknown unit {0:?}: use K, M, G, T or P (or KiB, MiB, GiB, TiB, PiB), or B for bytes")]
     Unit(String),
     /// The size does not fit in a `u64`.
     #[error("{0:?} exceeds the maximum volume size")]
@@ -32,6 +35,9 @@ pub fn parse(text: &str) -> Result<u64, SizeError> {
     let shift = shift_of(unit.trim()).ok_or_else(|| SizeError::Unit(unit.trim().into()))?;
     let too_large = || SizeError::TooLarge(text.into());
     let number: u64 = number.parse().map_err(|_| too_large())?;
+    if unit.is_empty() && number != 0 {
+        return Err(SizeError::NoUnit(text.into()));
+    }
     number.checked_mul(1 << shift).ok_or_else(too_large)
 }
 
@@ -58,7 +64,7 @@ mod tests {
     #[test]
     fn sizes_are_read_as_people_write_them() {
         for (text, bytes) in [
-            ("4096", 4096),
+            ("4096B", 4096),
             ("4G", 4 << 30),
             ("4g", 4 << 30),
             ("512MiB", 512 << 20),
@@ -73,6 +79,7 @@ mod tests {
 
     #[test]
     fn invalid_sizes_are_rejected_with_the_reason() {
+        assert_eq!(parse("4096").unwrap_err().to_string(), "4096 has no unit: write it like 4096M or 4096G");
         assert_eq!(parse("4GB"), Err(SizeError::Unit("GB".into())));
         assert_eq!(parse("4X"), Err(SizeError::Unit("X".into())));
         assert_eq!(parse("1.5G"), Err(SizeError::NotANumber("1.5G".into())));

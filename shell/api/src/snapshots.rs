@@ -82,6 +82,10 @@ pub struct Snapshot {
 #[serde(deny_unknown_fields)]
 pub struct Schedule {
     /// Interval in seconds.
+    #[serde(
+        default = "crate::defaults::schedule_seconds",
+        skip_serializing_if = "crate::defaults::is_unset"
+    )]
     pub every_seconds: u64,
     /// Runs are due this many seconds after each multiple of the interval since 1970, in local time.
     #[serde(default)]

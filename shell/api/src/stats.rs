@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StatsQuery {
-    /// Number of hours to cover, 1 to 24. Defaults to 1. The resolution is one minute for up to 4 hours, and
+    /// Number of hours to cover, 1 to 24. Defaults to $stats_hours. The resolution is one minute for up to 4 hours, and
     /// five minutes beyond that.
     #[schemars(range(min = 1, max = 24))]
     pub hours: Option<u8>,

@@ -30,7 +30,7 @@ pub struct AddVmDisk {
     /// volume.
     #[serde(default)]
     pub size: Option<u64>,
-    /// Number of copies of a new volume. Defaults to 3, or the number of hosts if that is smaller.
+    /// Number of copies of a new volume. Defaults to $copies.
     #[serde(default)]
     pub copies: Option<u8>,
     /// Pool of a new volume. Defaults to that of the first disk, whose copies it also gets outside `default`.

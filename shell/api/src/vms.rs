@@ -190,7 +190,7 @@ pub struct CreateVm {
     #[serde(flatten)]
     pub settings: VmSettingsPatch,
     /// Bus of the disk created from the image.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "crate::defaults::is_unset")]
     pub disk_bus: DiskBus,
     /// Size in bytes of the disk created from the image. Defaults to the image's size.
     #[serde(default)]
@@ -204,10 +204,10 @@ pub struct CreateVm {
     /// Hardware UUID seen by the guest. Generated if omitted.
     #[serde(default)]
     pub uuid: Option<String>,
-    /// Number of copies of each disk. Defaults to 3, or the number of hosts if that is smaller.
+    /// Number of copies of each disk. Defaults to $copies.
     #[serde(default)]
     pub copies: Option<u8>,
-    /// Pool for the disks. Defaults to `default`.
+    /// Pool for the disks. Defaults to `$pool`.
     #[serde(default)]
     pub pool: Option<String>,
     /// Networks to attach, with one interface each.
@@ -248,7 +248,7 @@ pub struct CreateDisk {
     #[serde(default)]
     pub boot_order: Option<u32>,
     /// The bus through which the guest sees the disk.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "crate::defaults::is_unset")]
     pub bus: DiskBus,
 }
 
@@ -256,12 +256,13 @@ pub struct CreateDisk {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CreateInterface {
     /// The network to attach to.
+    #[serde(default = "crate::defaults::network", skip_serializing_if = "crate::defaults::is_unset")]
     pub network: String,
     /// MAC address. Generated if omitted.
     #[serde(default)]
     pub mac: Option<String>,
     /// Network adapter model.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "crate::defaults::is_unset")]
     pub model: InterfaceModel,
     /// True if the link is down, as if the cable were pulled.
     #[serde(default)]
@@ -309,6 +310,7 @@ pub struct MigrateVm {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FreezeVm {
     /// Number of seconds after which the file systems thaw automatically, 1 to 60.
+    #[serde(default = "crate::defaults::freeze_seconds", skip_serializing_if = "crate::defaults::is_unset")]
     pub seconds: u64,
 }
 

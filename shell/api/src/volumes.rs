@@ -142,10 +142,10 @@ pub struct CreateVolume {
     pub name: String,
     /// Size in bytes.
     pub size: u64,
-    /// Pool for the volume. Defaults to `default`.
+    /// Pool for the volume. Defaults to `$pool`.
     #[serde(default)]
     pub pool: Option<String>,
-    /// Number of copies. Defaults to 3, or the number of hosts if that is smaller.
+    /// Number of copies. Defaults to $copies.
     #[serde(default)]
     pub copies: Option<u8>,
 }

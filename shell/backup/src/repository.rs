@@ -21,8 +21,6 @@ use crate::gate::Gate;
 use crate::storage::{Files, Storage, file_name};
 use crate::{Backup, layout};
 
-/// Default size of the unit of deduplication. Data on a disk does not shift, so fixed sizes suffice.
-const CHUNK_BYTES: u64 = 1 << 20;
 /// Limit for a pack file, because a backup holds several of them in memory.
 const PACK_SIZE_MAX: &str = "64MiB";
 
@@ -147,8 +145,13 @@ impl Repository {
         } else {
             let mut config = ConfigOptions::default();
             config.set_chunker = Some(Chunker::FixedSize);
-            config.set_chunk_size =
-                target.options.chunk_bytes.unwrap_or(CHUNK_BYTES).to_string().parse().ok();
+            config.set_chunk_size = target
+                .options
+                .chunk_bytes
+                .unwrap_or(holdfast_backup_core::DEFAULT_CHUNK_BYTES)
+                .to_string()
+                .parse()
+                .ok();
             config.set_datapack_size_limit = PACK_SIZE_MAX.parse().ok();
             let created =
                 closed(&storage).and_then(|closed| closed.init(&password, &KeyOptions::default(), &config));

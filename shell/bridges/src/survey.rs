@@ -107,11 +107,11 @@ impl Survey {
                 // A created bridge has a VLAN device as its uplink, which does the tagging.
                 _ if is_created => Ok(Switch::Linux),
                 (None, Vlans::Access(id)) => lacks(format!(
-                    "bridge {bridge} is not VLAN-aware: turn on its vlan_filtering, or use --uplink {bridge} --vlan {id}"
+                    "bridge {bridge} is not VLAN-aware: turn on its vlan_filtering, or name it as `uplink`, with `vlan` {id}"
                 )),
                 (None, _) => Ok(Switch::Linux),
                 (Some(0), Vlans::Untagged) => {
-                    lacks(format!("bridge {bridge} has no default VLAN: choose one with --vlan"))
+                    lacks(format!("bridge {bridge} has no default VLAN: choose one with `vlan`"))
                 }
                 (Some(default), _) => Ok(Switch::VlanAware { default }),
             };
@@ -122,10 +122,10 @@ impl Survey {
             (_, Some(error)) => silent(error),
             (Err(error), _) if may_be_its => silent(error),
             _ if link.is_some_and(Link::may_be_open_vswitch) => {
-                lacks(format!("{bridge} is a port or a fake bridge: name its parent bridge, with --vlan"))
+                lacks(format!("{bridge} is a port or a fake bridge: name its parent bridge, with `vlan`"))
             }
             _ if link.is_some() => {
-                lacks(format!("{bridge} is no bridge: name its bridge, or use --uplink {bridge}"))
+                lacks(format!("{bridge} is no bridge: name its bridge, or name it as `uplink`"))
             }
             _ => lacks(format!("there is no bridge {bridge}")),
         }

@@ -122,7 +122,7 @@ fn vlan_conflict(links: &[Link], uplink: &str, network: &HostNetwork) -> Option<
         others.find_map(|link| Some((&link.name, link.vlan().filter(|id| network.vlans.contains(*id))?)))?;
     let advice = match network.vlans {
         Vlans::Trunk(_) => "leave it out of the trunk",
-        _ => "make a bridge on it yourself and use --bridge",
+        _ => "make a bridge on it yourself and use `bridge`",
     };
     Some(format!("{name} is VLAN {id} on {uplink} already: {advice}"))
 }
@@ -131,15 +131,15 @@ fn vlan_conflict(links: &[Link], uplink: &str, network: &HostNetwork) -> Option<
 fn device_conflict(device: &Link, bridge: &str) -> Option<String> {
     let name = &device.name;
     if device.is_bridge() {
-        return Some(format!("{name} is a bridge itself: use --bridge {name}"));
+        return Some(format!("{name} is a bridge itself: name it as `bridge`"));
     }
     if let Some(address) = device.address() {
         return Some(format!(
-            "{name} has the host's own address {address}: make a bridge yourself and use --bridge"
+            "{name} has the host's own address {address}: make a bridge yourself and use `bridge`"
         ));
     }
     let master = device.master.as_ref().filter(|master| **master != bridge)?;
-    Some(format!("{name} belongs to {master} already: use --bridge, or another device"))
+    Some(format!("{name} belongs to {master} already: use `bridge`, or another device"))
 }
 
 async fn execute_step(
@@ -247,10 +247,10 @@ mod tests {
             (device("eth1"), "there is no device eth0"),
             (
                 addressed.clone(),
-                "eth0 has the host's own address 10.0.0.1: make a bridge yourself and use --bridge",
+                "eth0 has the host's own address 10.0.0.1: make a bridge yourself and use `bridge`",
             ),
             (with(device("eth0"), "master", "bond0".into()), "eth0 belongs to bond0 already"),
-            (bridge, "eth0 is a bridge itself: use --bridge eth0"),
+            (bridge, "eth0 is a bridge itself: name it as `bridge`"),
         ];
         for (link, reason) in cases {
             let (steps, why) = plan_on(&links(&[link]), "eth0", Vlans::Untagged);

@@ -8,6 +8,7 @@ pub mod access;
 pub mod backups;
 pub mod callers;
 pub mod config;
+pub mod defaults;
 pub mod disks;
 pub mod dispatch;
 pub mod events;

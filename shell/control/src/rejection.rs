@@ -9,11 +9,23 @@ use holdfast_consensus::ProposeError;
 /// Returns the API error for a command that the control plane has rejected.
 pub fn rejected(error: CommandError) -> ApiError {
     let (kind, next) = kind_and_hint(&error);
-    let said = ApiError::new(kind, error.to_string()).hint(next);
+    let said = ApiError::new(kind, error.to_string()).hint(next).code(&code(&error));
     match field(&error) {
         Some(field) => said.field(field),
         None => said,
     }
+}
+
+/// Returns the name of the error's variant, such as `name-taken`.
+fn code(error: &CommandError) -> String {
+    let mut code = String::new();
+    for letter in format!("{error:?}").chars().take_while(char::is_ascii_alphanumeric) {
+        if letter.is_ascii_uppercase() && !code.is_empty() {
+            code.push('-');
+        }
+        code.push(letter.to_ascii_lowercase());
+    }
+    code
 }
 
 /// Returns the request field that caused the error, if any.
@@ -24,6 +36,8 @@ fn field(error: &CommandError) -> Option<&'static str> {
         E::BadSize { .. } | E::PoolTooSmall { .. } | E::CannotShrink { .. } => "size",
         E::BadCopies { .. } | E::NotEnoughDisks { .. } => "copies",
         E::WouldLower { .. } => "lower",
+        E::WouldLose { .. } => "accept_loss",
+        E::VmRuns { .. } => "force",
         E::NothingToResolve { .. } => "keep",
         E::BadChapSecret { .. } => "secret",
         E::BadDevice(_) | E::UplinkTaken { .. } => "uplink",
@@ -46,10 +60,9 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
             (Invalid, "choose another value")
         }
         E::TooLong { .. } => (Invalid, "use a shorter value"),
-        E::NameTaken { what: ObjectType::Host, .. } => (
-            Conflict,
-            "choose another name with --host-name; hosts cloned from one image often share a hostname",
-        ),
+        E::NameTaken { what: ObjectType::Host, .. } => {
+            (Conflict, "choose another `name`; hosts cloned from one image often share a hostname")
+        }
         E::NameTaken { .. } => (Conflict, "choose another name"),
         E::UuidTaken { .. } => (Conflict, "delete that virtual machine first"),
         E::DiskTaken { .. } => (Conflict, "use another disk"),
@@ -124,7 +137,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::WouldLose { .. } => (
             Refused,
             "if possible, bring back its host, or move its disks and data directory to another host; \
-             otherwise add --accept-loss",
+             otherwise use `accept_loss`",
         ),
         E::NothingToSalvage { name, .. } | E::TooFewInSync { name, .. } => {
             return (Refused, format!("`holdfast volume show {name}` lists its copies"));
@@ -151,7 +164,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::NoSuchTask(_) => return (NotFound, list_hint(ObjectType::Task)),
         E::ReadOnlySata { .. } => (Invalid, "use the bus virtio for this disk"),
         E::VmRuns { name } => {
-            return (Conflict, format!("stop it first, with `holdfast vm stop {name}`, or add --force"));
+            return (Conflict, format!("stop it first, with `holdfast vm stop {name}`, or use `force`"));
         }
         E::VmMigrates { .. } => (Conflict, "`holdfast task ls` shows the progress"),
         E::VolumeUsed { .. } => (
@@ -160,8 +173,8 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
              `holdfast image rm`",
         ),
         E::BadDevice(_) => (Invalid, "`ip -brief link` lists a host's devices"),
-        E::ReservedBridge { .. } => (Invalid, "name the device below it with --uplink"),
-        E::RateOnUserNetwork => (Invalid, "choose another network, or remove the limit with --no-rate"),
+        E::ReservedBridge { .. } => (Invalid, "name the device below it with `uplink`"),
+        E::RateOnUserNetwork => (Invalid, "choose another network, or remove the limit"),
         E::BadVlan(_) => (Invalid, "choose another number"),
         E::UplinkTaken { .. } => (Conflict, "use that network, or another device or VLAN"),
         E::NetworkUsed { vm, .. } => {

@@ -4,6 +4,7 @@ use crate::routes::Routes;
 use holdfast_api::ApiError;
 use holdfast_api::danger::Danger;
 use holdfast_api::endpoint::{Endpoint, PathParams, Role, Verb};
+use holdfast_control::defaults;
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
@@ -84,12 +85,7 @@ impl Operation {
 
     /// Returns the operation ID. For example, `get /v1/vms/{vm}/disks` becomes `getVmsVmDisks`.
     fn id(&self) -> String {
-        let words = self.path.trim_start_matches("/v1/").split(['/', '-', '{', '}']);
-        let capital = |word: &str| {
-            let mut chars = word.chars();
-            chars.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(chars).collect::<String>()
-        };
-        format!("{}{}", self.method_name(), words.map(capital).collect::<String>())
+        format!("{}{}", self.method_name(), camel_case(self.path.trim_start_matches("/v1/")))
     }
 
     fn parameters(&self, query: &Value) -> Vec<Value> {
@@ -196,7 +192,7 @@ pub fn document(version: &str) -> Value {
         path[operation.method_name()] = operation.describe(&mut generator);
     }
     let error = generator.subschema_for::<ApiError>().to_value();
-    json!({
+    let mut document = json!({
         "openapi": "3.1.0",
         "info": {
             "title": "Holdfast",
@@ -207,6 +203,8 @@ pub fn document(version: &str) -> Value {
             "license": {"name": "Apache-2.0", "identifier": "Apache-2.0"},
         },
         "security": [{"token": []}],
+        "x-defaults": Value::from_iter(defaults::texts()),
+        "x-vm-settings": holdfast_api::vms::VmSettings::default(),
         "paths": paths,
         "components": {
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
@@ -214,9 +212,47 @@ pub fn document(version: &str) -> Value {
                 "description": "An error, with advice on how to fix it (RFC 9457)",
                 "content": {holdfast_api::error::CONTENT_TYPE: {"schema": error}},
             }},
-            "schemas": generator.take_definitions(true),
+            "schemas": with_named_variants(generator.take_definitions(true)),
         },
-    })
+    });
+    fill_defaults(&mut document);
+    document
+}
+
+/// Gives a name to each object inside an enum's variant, such as `ViaMail`. Generators of clients need one.
+fn with_named_variants(mut schemas: Map<String, Value>) -> Map<String, Value> {
+    let mut named = Vec::new();
+    for (name, schema) in &mut schemas {
+        let variants = schema.get_mut("oneOf").and_then(Value::as_array_mut).into_iter().flatten();
+        let fields = variants.filter_map(|variant| variant.get_mut("properties")?.as_object_mut()).flatten();
+        for (field, inner) in fields.filter(|(_, inner)| inner.get("properties").is_some()) {
+            let name = format!("{name}{}", camel_case(field));
+            let reference = json!({"$ref": format!("#/components/schemas/{name}")});
+            named.push((name, std::mem::replace(inner, reference)));
+        }
+    }
+    for (name, schema) in named {
+        assert!(schemas.insert(name.clone(), schema).is_none(), "two schemas are named {name}");
+    }
+    schemas
+}
+
+fn camel_case(text: &str) -> String {
+    let capital = |word: &str| {
+        let mut chars = word.chars();
+        chars.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(chars).collect::<String>()
+    };
+    text.split(['/', '-', '{', '}']).map(capital).collect()
+}
+
+/// Writes the server's defaults into all descriptions.
+fn fill_defaults(value: &mut Value) {
+    match value {
+        Value::String(text) if text.contains('$') => *text = defaults::fill(text),
+        Value::Array(items) => items.iter_mut().for_each(fill_defaults),
+        Value::Object(fields) => fields.values_mut().for_each(fill_defaults),
+        _ => {}
+    }
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ fn bad_input_to_a_running_cluster_is_refused_in_one_line() {
         &["volume", "create", "vast", "--size", "1PiB"],
         &["volume", "create", "unit", "--size", "4X"],
         &["volume", "create", "unit", "--size", "-4G"],
-        &["volume", "create", "odd", "--size", "4097"],
+        &["volume", "create", "odd", "--size", "4097B"],
         &["volume", "create", &name_300, "--size", "1G"],
         &["volume", "create", "", "--size", "1G"],
         &["volume", "create", "UPPER case/../", "--size", "1G"],

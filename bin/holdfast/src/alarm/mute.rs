@@ -25,9 +25,9 @@ Muted alarms still appear in `alarm ls` and `status`.")]
         /// Mute only alarms about this object: host:beta, disk:3fa2…, volume:web, vm:web
         #[arg(long, value_name = "WHAT:WHICH", value_parser = subject)]
         about: Option<Subject>,
-        /// Duration of the mute, at most 30d
-        #[arg(long = "for", value_name = "TIME", default_value = "4h", value_parser = value::duration)]
-        time: Duration,
+        /// Duration of the mute, at most 30d [default: $mute_time]
+        #[arg(long = "for", value_name = "TIME", value_parser = value::duration)]
+        time: Option<Duration>,
         /// Reason for the mute, shown to other operators
         #[arg(long)]
         reason: String,
@@ -69,7 +69,7 @@ impl Mute {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Mute::Add { code, about, time, reason } => {
-                let request = CreateMute { code, subject: about, seconds: time.as_secs(), reason };
+                let request = CreateMute { code, subject: about, seconds: time.unwrap_or_default().as_secs(), reason };
                 let done = context.send(&MUTE, (), &request)?;
                 output::done(
                     context.json(),

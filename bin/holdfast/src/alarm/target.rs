@@ -82,7 +82,7 @@ struct Settings {
     /// Webhook: file with the secret for signing requests
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
-    /// Minimum severity to send: info, warning or critical
+    /// Minimum severity to send: info, warning or critical; initially $min_severity
     #[arg(long, value_name = "SEVERITY", value_parser = severity)]
     min_severity: Option<Severity>,
 }

@@ -17,8 +17,6 @@ use holdfast_api::cluster::ObjectType;
 use holdfast_api::snapshots::Schedule;
 use std::time::Duration;
 
-const DEFAULT_INTERVAL_SECONDS: u64 = 24 * 3600;
-
 /// Back up many virtual machines and volumes regularly, and delete their old backups
 #[derive(Subcommand)]
 pub enum Policy {
@@ -82,7 +80,7 @@ pub struct Settings {
     exclude_disks: Option<Vec<String>>,
     #[command(flatten)]
     target: TargetOption,
-    /// Interval, such as 4h or 7d [default: 1d]
+    /// Interval, such as 4h or 7d [default: $interval]
     #[arg(long, value_name = "TIME", value_parser = value::duration)]
     every: Option<Duration>,
     #[command(flatten)]
@@ -143,7 +141,7 @@ impl Policy {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Policy::Add(settings) => {
-                let schedule = Schedule { every_seconds: DEFAULT_INTERVAL_SECONDS, ..Schedule::default() };
+                let schedule = Schedule::default();
                 let (consent, target) = (settings.consent, one_target(context, &settings.target)?);
                 let new = settings.applied_to(BackupPolicy { target, schedule, ..BackupPolicy::default() });
                 consent.change(context, &new.name, |to| to.send(&ADD_BACKUP_POLICY, (), &new), saved_text)

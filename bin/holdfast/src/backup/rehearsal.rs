@@ -22,7 +22,7 @@ pub struct Rehearse {
     /// Name of the virtual machine
     #[arg(value_parser = value::name)]
     vm: String,
-    /// Time that the guest gets to boot [default: that of its policy, or 5m]
+    /// Time that the guest gets to boot [default: that of its policy, or $boot_time]
     #[arg(long, value_name = "TIME", value_parser = value::duration)]
     wait: Option<Duration>,
     #[command(flatten)]
@@ -87,7 +87,7 @@ pub struct PlanOptions {
     /// Boot each virtual machine from its last backup: daily, weekly, monthly, an interval such as 14d, or off
     #[arg(long, value_name = "WHEN", value_parser = interval)]
     rehearse: Option<Duration>,
-    /// With --rehearse: time that a guest gets to boot [default: 5m]
+    /// With --rehearse: time that a guest gets to boot [default: $boot_time]
     #[arg(long, value_name = "TIME", value_parser = value::duration, requires = "rehearse")]
     rehearse_wait: Option<Duration>,
 }

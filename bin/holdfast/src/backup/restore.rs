@@ -2,6 +2,7 @@
 
 use super::{TargetOption, describe};
 use crate::failure::Failure;
+use crate::global::Context;
 use crate::{output, task, value};
 use clap::Args;
 use holdfast_api::backups::{LostRange, RESTORE_BACKUP, RestoreBackup, RestoreReport};
@@ -32,7 +33,7 @@ pub struct Restore {
     /// Pool for the volumes [default: each original's pool; outside `default` also its copies]
     #[arg(long, value_parser = value::name)]
     pool: Option<String>,
-    /// Number of copies of each volume [default: 3, or the number of hosts if smaller]
+    /// Number of copies of each volume [default: $copies]
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
     copies: Option<u8>,
     /// Use network NEW in place of OLD; repeat it for several. NEW alone is for a machine with one network
@@ -109,7 +110,8 @@ fn omissions(report: &RestoreReport, name: &str) -> Vec<String> {
 }
 
 impl Restore {
-    pub(super) async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
+    pub(super) async fn run(self, context: &Context, client: &Client) -> Result<(), Failure> {
+        let json = context.json();
         let Self { name, pool, copies, disk, in_place, new_identity, accept_loss, force, .. } = self;
         let (network, networks) = replacements(self.network)?;
         let Some(backup) = self.backup else {
@@ -118,7 +120,7 @@ impl Restore {
                 return Err(ApiError::new(ErrorKind::Invalid, what).hint("give --network OLD=NEW").into());
             }
             let shared = RestoreSite { networks, pool, copies, accept_loss, force, ..RestoreSite::default() };
-            return self.site.run(client, &self.target.one(client).await?, shared, json).await;
+            return self.site.run(context, client, &self.target.one(client).await?, shared).await;
         };
         let backup = self.target.find_to_read(client, &backup, disk.as_ref()).await?;
         let (what, is_vm) = (describe(&backup), backup.subject_type == SubjectType::Vm && disk.is_none());

@@ -114,14 +114,18 @@ impl SiteOptions {
     /// Restores a site. `shared` has the options that a single restore has too.
     pub(super) async fn run(
         self,
+        context: &Context,
         client: &Client,
         target: &str,
         shared: RestoreSite,
-        json: bool,
     ) -> Result<(), Failure> {
+        let json = context.json();
         let Self { start, afresh, except, before, cluster, .. } = self;
         let request = RestoreSite { start, afresh, except, before_ms: before, cluster, ..shared };
-        let plan = client.send(&PLAN_SITE_RESTORE, target, &request).await?;
+        let mut plan = client.send(&PLAN_SITE_RESTORE, target, &request).await?;
+        for text in plan.warnings.iter_mut().chain(&mut plan.obstacles) {
+            *text = context.flags.word(text);
+        }
         if self.dry_run || !json {
             output::done(json, &plan, &plan_text(&plan))?;
         }

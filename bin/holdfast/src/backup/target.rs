@@ -80,9 +80,9 @@ Nothing is changed unless the new settings open the same repository. Running job
 pub struct Add {
     /// /FOLDER, s3:https://HOST/BUCKET[/PATH], rest:https://HOST[/PATH] or sftp:USER@HOST[:PORT]:/PATH
     location: String,
-    /// Target name
-    #[arg(long, default_value = "default", value_parser = value::name)]
-    name: String,
+    /// Target name [default: $backup_target]
+    #[arg(long, value_parser = value::name)]
+    name: Option<String>,
     /// File with the password of an existing repository [default: create a repository with a random password]
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
@@ -92,7 +92,7 @@ pub struct Add {
     /// Delete nothing there; another computer applies the retention and prunes
     #[arg(long)]
     append_only: bool,
-    /// Unit of deduplication in a new repository, 64K to 4M; smaller chunks save space and cost memory [default: 1M]
+    /// Unit of deduplication in a new repository, 64K to 4M; smaller chunks save space and cost memory [default: $chunk_size]
     #[arg(long, value_name = "SIZE", value_parser = bytes)]
     chunk_size: Option<u64>,
     #[command(flatten)]
@@ -166,7 +166,7 @@ struct Connection {
 }
 
 fn bytes(text: &str) -> Result<u64, String> {
-    if text == "0" { Ok(0) } else { size::parse(text).map_err(|error| error.to_string()) }
+    size::parse(text).map_err(|error| error.to_string())
 }
 
 /// Returns a warning about the hosts that cannot open a target, or an empty text.
@@ -238,7 +238,7 @@ impl Add {
     fn run(self, context: &Context) -> Result<(), Failure> {
         let password = read_secret(self.password_file.as_deref())?;
         let request = AddBackupTarget {
-            name: self.name,
+            name: self.name.unwrap_or_default(),
             location: self.location,
             password,
             create: self.create,

@@ -76,8 +76,7 @@ If the volume does not exist, it is created with the given --size.")]
         /// Size of a new volume
         #[arg(long, value_parser = value::volume_size)]
         size: Option<u64>,
-        /// Number of copies of a new volume, on separate hosts [default: 3, or the number of hosts if
-        /// smaller]
+        /// Number of copies of a new volume, on separate hosts [default: $copies]
         #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
         copies: Option<u8>,
         /// Pool for a new volume [default: the first disk's pool; outside `default` also its copies]
@@ -193,9 +192,9 @@ pub enum Interface {
         /// MAC address [default: generated]
         #[arg(long)]
         mac: Option<String>,
-        /// Adapter model: virtio is fast, and e1000e needs no extra driver
-        #[arg(long, default_value = "virtio", value_parser = api_value::<InterfaceModel>)]
-        model: InterfaceModel,
+        /// Adapter model: virtio is fast, and e1000e needs no extra driver [default: $model]
+        #[arg(long, value_parser = api_value::<InterfaceModel>)]
+        model: Option<InterfaceModel>,
     },
     /// List the network interfaces
     #[command(after_help = "Examples:
@@ -288,7 +287,7 @@ impl Interface {
     pub(super) fn run(self, context: &Context) -> Result<(), Failure> {
         let vm = match self {
             Interface::Add { name, network, mac, model } => {
-                let request = CreateInterface { network, mac, model, down: false };
+                let request = CreateInterface { network, mac, model: model.unwrap_or_default(), down: false };
                 context.send(&ADD_VM_INTERFACE, &name, &request)?
             }
             Interface::Ls { name } => return listing::interfaces(context, &name),

@@ -38,10 +38,10 @@ pub struct Import {
     /// named in the XML file]
     #[arg(long, value_name = "NETWORK", value_parser = value::name)]
     network: Vec<String>,
-    /// Number of copies of each disk, on separate hosts [default: 3, or the number of hosts if smaller]
+    /// Number of copies of each disk, on separate hosts [default: $copies]
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
     copies: Option<u8>,
-    /// Pool for the disks [default: default]
+    /// Pool for the disks [default: $pool]
     #[arg(long, value_parser = value::name)]
     pool: Option<String>,
     /// Proceed even if the cluster could then no longer restart all virtual machines after a host failure

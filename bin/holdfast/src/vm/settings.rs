@@ -19,16 +19,16 @@ enum Boot {
 /// The flags for the fields of [`VmSettings`].
 #[derive(Args)]
 pub struct SettingFlags {
-    /// Number of CPUs; initially 1
+    /// Number of CPUs; initially $cpus
     #[arg(long)]
     cpus: Option<u16>,
-    /// CPU model: cluster (initially; all hosts run it), host (migrates only between equal CPUs), or one from `holdfast cpu show`
+    /// CPU model, initially $cpu_model: cluster (all hosts run it), host (migrates only between equal CPUs), or one from `holdfast cpu show`
     #[arg(long, value_name = "MODEL")]
     cpu: Option<String>,
-    /// Physical block size that the disks announce: 4096 (initially), or 512 for databases that were made on such disks
+    /// Physical block size that the disks announce, initially $physical_block_size: 4096, or 512 for databases that were made on such disks
     #[arg(long, value_name = "BYTES")]
     physical_block_size: Option<u16>,
-    /// Memory size; initially 1G
+    /// Memory size; initially $memory
     #[arg(long, value_parser = value::memory)]
     memory: Option<u64>,
     /// CD-ROM from `holdfast image ls`, replacing the current ones; give it twice for both drives
@@ -44,7 +44,7 @@ pub struct SettingFlags {
     /// first
     #[arg(long)]
     priority: Option<u8>,
-    /// High availability: restart the virtual machine on another host when its host fails; initially on
+    /// High availability: restart the virtual machine on another host when its host fails; initially $ha
     #[arg(long)]
     ha: bool,
     /// Do not restart the virtual machine on another host when its host fails

@@ -71,7 +71,9 @@ impl HostCpu {
             return Err(format!("lacks the CPU flags {flags}"));
         }
         match guest.model.is_none().then(|| flag_list(self.flags.difference(&guest.flags))).flatten() {
-            Some(flags) => Err(format!("would add the CPU flags {flags} to a guest with `--cpu host`")),
+            Some(flags) => {
+                Err(format!("would add the CPU flags {flags} to a guest with the CPU model `host`"))
+            }
             None => Ok(()),
         }
     }

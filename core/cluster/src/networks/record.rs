@@ -7,9 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum length of a network device name: the kernel's IFNAMSIZ without the terminating NUL.
 pub const MAX_DEVICE_BYTES: usize = 15;
-/// Name of QEMU's user-mode network, which shares the host's address and always exists. An interface selects
-/// it with an empty network name.
-pub const USER_NETWORK: &str = "user";
+pub use holdfast_network::USER_NETWORK;
 
 /// A network that VMs can attach to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

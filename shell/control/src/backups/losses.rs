@@ -48,7 +48,7 @@ pub async fn check_restore(
     after: &ClusterMap,
     target: &str,
 ) -> Result<(), ApiError> {
-    let hint = "let its policies keep more, restore it with --new-identity, or add --force to accept this";
+    let hint = "let its policies keep more, restore it with `new_identity`, or use `force` to accept this";
     let loss = loss_by_restore(shared, before, after, target).await?;
     loss.map_or(Ok(()), |what| Err(ApiError::new(ErrorKind::Conflict, what).hint(hint)))
 }
@@ -67,10 +67,10 @@ pub async fn check_bin_restore(
                 kind,
                 format!("the backups that retention may delete are not counted yet: {message}"),
             )
-            .hint("add --force to restore without counting them")
+            .hint("use `force` to restore without counting them")
         })?;
     let losses = counted.into_iter().flatten().reduce(|all, next| format!("{all}; {next}"));
-    let hint = "let its policies keep more, or add --force to accept this";
+    let hint = "let its policies keep more, or use `force` to accept this";
     losses.map_or(Ok(()), |what| Err(ApiError::new(ErrorKind::Conflict, what).hint(hint)))
 }
 

@@ -72,7 +72,7 @@ impl Repository<'_> {
     ) -> Result<(String, Vec<holdfast_backup_core::Backup>), ApiError> {
         self.in_time(Operation::Connect { is_new }).await?.map_err(|error| match error.kind {
             holdfast_backup_core::ErrorKind::NoRepository => {
-                worker::api_error(error).hint("only if you want a new, empty repository there, add --create")
+                worker::api_error(error).hint("only if you want a new, empty repository there, use `create`")
             }
             _ => worker::api_error(error),
         })

@@ -32,7 +32,7 @@ pub fn replacements(
     let list = if used.is_empty() { "none".into() } else { Vec::from_iter(used.iter().copied()).join(", ") };
     let invalid = |what: String| {
         Err(ApiError::new(ErrorKind::Invalid, what)
-            .hint("give --network OLD=NEW for each network of the backup that you want to replace"))
+            .hint("use `networks` with OLD=NEW for each network of the backup that you want to replace"))
     };
     if let Some(unknown) = named.keys().find(|old| !used.contains(old.as_str())) {
         return invalid(format!("the backup has no network {unknown}; it has {list}"));
@@ -80,7 +80,7 @@ impl MissingNetworks {
         let (steps, plural) = (Vec::from_iter(steps).join(" and "), if names.len() == 1 { "" } else { "s" });
         let what = format!("this cluster lacks the network{plural} {}", names.join(", "));
         Err(ApiError::new(ErrorKind::NotFound, what)
-            .hint(format!("{steps}, or replace a network with --network OLD=NEW")))
+            .hint(format!("{steps}, or replace a network with `networks` OLD=NEW")))
     }
 }
 

@@ -43,9 +43,9 @@ pub fn restored(
         let model = first_stored.filter(|_| must_move).unwrap_or(disk);
         let (pool, copies) = pool_and_copies(map, request.pool.clone(), request.copies, model.pool.clone());
         if !exists(&pool) {
-            return Err(
-                ApiError::not_found(ObjectType::Pool, &pool).hint("create it, or choose another with --pool")
-            );
+            return Err(ApiError::not_found(ObjectType::Pool, &pool)
+                .hint("create it, or choose another with `pool`")
+                .field("pool"));
         }
         sources.push(NewDisk { size: disk.size, pool, copies, ..NewDisk::default() });
     }

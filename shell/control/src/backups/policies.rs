@@ -35,15 +35,15 @@ pub fn api_policy(map: &ClusterMap, name: &str, policy: &cluster::BackupPolicy) 
 pub fn cluster_policy(map: &ClusterMap, given: BackupPolicy) -> Result<cluster::BackupPolicy, ApiError> {
     let invalid = |what: &str, hint: &str| Err(ApiError::new(ErrorKind::Invalid, what).hint(hint));
     if !given.all && given.vms.is_empty() && given.volumes.is_empty() {
-        return invalid("the policy covers nothing", "give --all, --vms or --volumes");
+        return invalid("the policy covers nothing", "give `all`, `vms` or `volumes`");
     }
     if given.all && !given.vms.is_empty() {
-        return invalid("a policy for all virtual machines cannot name some", "give either --all or --vms");
+        return invalid("a policy for all virtual machines cannot name some", "give either `all` or `vms`");
     }
     if !given.all && !given.except.is_empty() {
         return invalid(
             "only a policy for all virtual machines has exceptions",
-            "add --all, or omit --except",
+            "use `all`, or omit `except`",
         );
     }
     let vms = |names: &[String]| -> Result<BTreeSet<VmId>, ApiError> {

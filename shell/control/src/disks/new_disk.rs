@@ -98,13 +98,13 @@ pub enum RefusedReason {
     WrongType,
     /// The disk holds foreign data, with these types of signatures.
     #[error(
-        "holds data already{}; use another disk, or add --wipe-disk to destroy that data",
+        "holds data already{}; use another disk, or use `wipe` to destroy that data",
         if .0.is_empty() { String::new() } else { format!(" ({})", .0.join(", ")) }
     )]
     HoldsData(Vec<String>),
     /// A Holdfast host has formatted the disk.
     #[error(
-        "holds data already, as disk {} of host {} in cluster {}; use another disk, or add --wipe-disk to \
+        "holds data already, as disk {} of host {} in cluster {}; use another disk, or use `wipe` to \
          destroy that data",
         .0.disk, .0.host, .0.cluster
     )]
@@ -112,7 +112,7 @@ pub enum RefusedReason {
     /// A build with another disk format has formatted the disk.
     #[error(
         "holds data already, in Holdfast's format version {0}, which this build does not read; use another disk, \
-         or add --wipe-disk to destroy that data"
+         or use `wipe` to destroy that data"
     )]
     OtherFormat(u16),
     /// The disk is mounted, or another process holds its lock.

@@ -111,8 +111,9 @@ impl HostPaths {
             Some(Place { folder: folder.clone(), rest: below(folder, path.as_ref())?.to_owned() })
         };
         self.allowed.iter().find_map(split).ok_or_else(|| {
-            only_at_socket(format!("use {path}"))
-                .hint("run the command on that host without --connect, or add the folder to paths.allowed in its holdfast.toml")
+            only_at_socket(format!("use {path}")).hint(
+                "use that host's own command line, or add the folder to paths.allowed in its holdfast.toml",
+            )
         })
     }
 }
@@ -149,7 +150,7 @@ pub(crate) fn open_file(path: &str, place: Option<&Place>) -> Result<File, ApiEr
 /// Returns the refusal of an `action` that needs the Unix socket.
 pub(crate) fn only_at_socket(action: String) -> ApiError {
     ApiError::new(ErrorKind::Forbidden, format!("a request over the network cannot {action}"))
-        .hint("run the command on that host without --connect")
+        .hint("use that host's own command line")
 }
 
 /// Returns a path by which the daemon and its jobs reach a file that this process has open.

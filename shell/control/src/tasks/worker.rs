@@ -81,15 +81,20 @@ pub(crate) fn api_error(Error { kind, message }: Error) -> ApiError {
     match kind {
         BackupError::Invalid | BackupError::WrongPassword => ApiError::new(ErrorKind::Invalid, message),
         BackupError::Locked => ApiError::new(ErrorKind::Conflict, message),
-        BackupError::Unfinished => ApiError::new(ErrorKind::Unfinished, message).hint("repeat the request to continue"),
-        BackupError::NoBackup => ApiError::new(ErrorKind::NotFound, message),
-        BackupError::Exists => ApiError::new(ErrorKind::Conflict, message)
-            .hint("to use it, give its password with --password-file and omit --create; or choose an empty location"),
-        BackupError::Damaged | BackupError::Differs => ApiError::new(ErrorKind::Conflict, message)
-            .hint("see \"Repair a damaged target\" in the manual"),
-        BackupError::NoRepository | BackupError::WrongRepository | BackupError::Storage | BackupError::Disk => {
-            ApiError::new(ErrorKind::Refused, message)
+        BackupError::Unfinished => {
+            ApiError::new(ErrorKind::Unfinished, message).hint("repeat the request to continue")
         }
+        BackupError::NoBackup => ApiError::new(ErrorKind::NotFound, message),
+        BackupError::Exists => ApiError::new(ErrorKind::Conflict, message).hint(
+            "to use it, give its password with `password` and omit `create`; or choose an empty location",
+        ),
+        BackupError::Damaged | BackupError::Differs => {
+            ApiError::new(ErrorKind::Conflict, message).hint("see \"Repair a damaged target\" in the manual")
+        }
+        BackupError::NoRepository
+        | BackupError::WrongRepository
+        | BackupError::Storage
+        | BackupError::Disk => ApiError::new(ErrorKind::Refused, message),
     }
 }
 

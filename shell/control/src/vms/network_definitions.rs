@@ -15,7 +15,7 @@ pub fn create_command(request: AddNetwork) -> Result<Command, ApiError> {
         (None, None) => Vlans::Untagged,
         (Some(id), None) => Vlans::Access(id),
         (None, Some(trunk)) => Vlans::Trunk(trunk.parse().map_err(bad_trunk)?),
-        _ => return invalid("a network is either one VLAN or a trunk", "use --vlan or --trunk"),
+        _ => return invalid("a network is either one VLAN or a trunk", "use `vlan` or `trunk`"),
     };
     let bridge = match (bridge, &uplink) {
         (Some(bridge), None) => bridge,
@@ -23,7 +23,7 @@ pub fn create_command(request: AddNetwork) -> Result<Command, ApiError> {
         _ => {
             return invalid(
                 "a network needs either an existing bridge or an uplink, but not both",
-                "use --bridge or --uplink",
+                "use `bridge` or `uplink`",
             );
         }
     };

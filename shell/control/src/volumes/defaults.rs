@@ -2,9 +2,9 @@
 
 use holdfast_cluster::{ClusterMap, DEFAULT_POOL};
 
-/// Returns the default number of copies for a volume: 3, or the number of hosts if that is lower.
+/// Returns the default number of copies for a volume. Hosts count even while they are down.
 pub fn default_copies(map: &ClusterMap) -> u8 {
-    map.hosts.len().clamp(1, 3) as u8
+    map.hosts.len().clamp(1, crate::defaults::COPIES.into()) as u8
 }
 
 /// Returns the pool and the copies of a new disk. What the request leaves open follows a `related` disk.

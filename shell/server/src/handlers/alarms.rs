@@ -10,7 +10,6 @@ use holdfast_api::alarms::{
     CHANGE_ALARM_TARGET, ChangeAlarmTarget, CreateMute, DELETE_ALARM_TARGET, MUTE, MUTES, Mute,
     TEST_ALARM_TARGET, UNMUTE, Via,
 };
-use holdfast_api::cluster::Severity;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Command, ObjectType};
@@ -222,7 +221,7 @@ impl Context {
     }
 
     async fn add_alarm_target(self, request: AddAlarmTarget) -> Result<AlarmTarget, ApiError> {
-        let min_severity = request.min_severity.unwrap_or(Severity::Warning);
+        let min_severity = request.min_severity.unwrap_or(holdfast_control::defaults::MIN_SEVERITY);
         let target = NotificationTarget { name: request.name, kind: parse_via(request.via)?, min_severity };
         send::check_installed("curl").await?;
         self.save_alarm_target(AlarmChange::AddTarget, target).await

@@ -99,7 +99,8 @@ impl Context {
         let began = std::time::Instant::now();
         if request.chunk_bytes.is_some() && password.is_some() && !create {
             return Err(ApiError::new(ErrorKind::Invalid, "an existing repository keeps its chunk size")
-                .hint("omit --chunk-size"));
+                .hint("omit `chunk_bytes`")
+                .field("chunk_bytes"));
         }
         // Only this request creates a repository. Afterwards, hosts use a folder only if the password opens one there.
         if location.starts_with('/') {
@@ -108,7 +109,8 @@ impl Context {
         if location.starts_with("sftp:") && credentials.get("known-hosts-file").is_none_or(String::is_empty) {
             let what = "SFTP needs a file with the server's public key, to recognise the server";
             return Err(ApiError::new(ErrorKind::Invalid, what)
-                .hint("create it with ssh-keyscan, and add --known-hosts"));
+                .hint("create it with ssh-keyscan, and use `known_hosts`")
+                .field("credentials.known_hosts"));
         }
         let generated = password.is_none().then(new_password);
         let (password, created) = (password.or(generated.clone()).unwrap_or_default(), unix_seconds());

@@ -90,7 +90,7 @@ impl Context {
         }
         if request.pool.is_none() && map.pools.len() > 1 {
             let pools = Vec::from_iter(map.pools.keys().map(String::as_str)).join(", ");
-            return Err(ApiError::new(ErrorKind::Invalid, format!("the cluster has several pools: {pools}")).hint("choose one with --pool; `holdfast disk ls` shows the pool of a disk that this one replaces").field("pool"));
+            return Err(ApiError::new(ErrorKind::Invalid, format!("the cluster has several pools: {pools}")).hint("choose one with `pool`; `holdfast disk ls` shows the pool of a disk that this one replaces").field("pool"));
         }
         let pool = request.pool.unwrap_or_else(|| DEFAULT_POOL.into());
         if !map.pools.contains_key(&pool) {

@@ -41,8 +41,8 @@ fn predict(map: &ClusterMap, host: HostId, accept_loss: bool) -> Result<Expulsio
     let lost_volumes = Vec::from_iter(lost.into_iter().map(|loss| loss.volume));
     if let Some(first) = lost_volumes.first().filter(|_| !accept_loss) {
         return Err(rejected(CommandError::WouldLose { segments }).hint(format!(
-            "nothing was changed; this affects volume '{first}', and --dry-run --accept-loss lists all; wait \
-             until other copies are in sync, move the data with `holdfast disk evacuate`, or add --accept-loss"
+            "nothing was changed; this affects volume '{first}', and a dry run with `accept_loss` lists all; wait \
+             until other copies are in sync, move the data with `holdfast disk evacuate`, or use `accept_loss`"
         )));
     }
     let blocked = volumes_blocked_without(map, host);

@@ -51,7 +51,7 @@ fn overwritten(
     manifest: &Manifest,
     request: &RestoreBackup,
 ) -> Result<(Subject, Vec<(VolumeId, u16)>), ApiError> {
-    const INSTEAD: &str = "restore it as a new object, or restore single disks with --disk and --as";
+    const INSTEAD: &str = "restore it as a new object, or restore single disks with `disk` and `name`";
     let unknown = || conflict("this version cannot read the backup's description".into(), INSTEAD);
     let only = chosen_disk(manifest, request)?;
     // A single disk can be restored even if the description is unreadable.
@@ -67,7 +67,7 @@ fn overwritten(
             None => original(map, &description, position).ok_or_else(|| {
                 conflict(
                     format!("the original of {} is deleted, or belongs to another machine", disk.name),
-                    "restore it as a new volume, or name the volume to overwrite with --as",
+                    "restore it as a new volume, or name the volume to overwrite with `name`",
                 )
             })?,
         };
@@ -126,11 +126,11 @@ impl Context {
         {
             return Err(conflict(
                 format!("backup {backup:.8} {warning}"),
-                "choose another backup, restore it as a new object, or add --accept-loss",
+                "choose another backup, restore it as a new object, or use `accept_loss`",
             ));
         }
         if !request.force {
-            self.check_no_clients(&map, &ids, "--force").await?;
+            self.check_no_clients(&map, &ids, "force").await?;
         }
         let work = format!("restore backup {backup:.8} into {}", map.describe(subject));
         let (task, accept_loss, now) =

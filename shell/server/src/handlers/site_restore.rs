@@ -52,7 +52,7 @@ impl Context {
         }
         if is_refused {
             let what = format!("nothing was restored. {}", plan.obstacles.join(" ").trim_end_matches('.'));
-            return Err(ApiError::new(ErrorKind::Refused, what).hint("--force restores as much as possible"));
+            return Err(ApiError::new(ErrorKind::Refused, what).hint("`force` restores as much as possible"));
         }
         self.begin_site_job(BackupJob {
             target,

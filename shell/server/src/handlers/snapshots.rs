@@ -119,9 +119,9 @@ pub(super) fn find_whole_snapshot(
         faults.join(", and ")
     );
     Err(ApiError::new(ErrorKind::Conflict, what).hint(match purpose {
-        Purpose::Clone => "add --partial to clone the other disks, or use another snapshot",
+        Purpose::Clone => "use `partial` to clone the other disks, or use another snapshot",
         Purpose::Rollback if ids.is_empty() => "attach its disks again with `holdfast vm disk add`, or clone the snapshot",
-        Purpose::Rollback => "attach a detached disk again with `holdfast vm disk add`, or add --partial to roll back only the other disks",
+        Purpose::Rollback => "attach a detached disk again with `holdfast vm disk add`, or use `partial` to roll back only the other disks",
     }))
 }
 
@@ -281,7 +281,7 @@ impl Context {
             (Subject::Vm(_), Some(_)) if !request.restart => {
                 let what = format!("{} is running", map.describe(subject));
                 return Err(
-                    ApiError::new(ErrorKind::Conflict, what).hint("shut it down first, or add --restart")
+                    ApiError::new(ErrorKind::Conflict, what).hint("shut it down first, or use `restart`")
                 );
             }
             (Subject::Vm(vm), Some(_)) => {
@@ -299,7 +299,7 @@ impl Context {
             (Subject::Volume(volume), _) if map.writers.get(&volume).is_some_and(|w| w.process.is_some()) => {
                 // Leave the refusal to the control plane, which names the VM that uses the volume.
             }
-            _ => self.check_no_clients(&map, &volumes, "--force").await?,
+            _ => self.check_no_clients(&map, &volumes, "force").await?,
         }
         let ResultOf::Batch(results) = self.propose(Command::Batch(commands)).await? else {
             return Err(unexpected_result());

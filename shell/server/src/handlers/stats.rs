@@ -41,7 +41,7 @@ fn steps(hours: u8, now_ms: u64) -> StatsRequest {
 
 impl Context {
     async fn charts(&self, object: Option<&str>, query: StatsQuery) -> Result<Stats, ApiError> {
-        let hours = query.hours.unwrap_or(1);
+        let hours = query.hours.unwrap_or(holdfast_control::defaults::STATS_HOURS);
         if !(1..=MAX_HOURS).contains(&hours) {
             let what = format!("charts cover 1 to {MAX_HOURS} hours, not {hours}");
             return Err(ApiError::new(ErrorKind::Invalid, what).field("hours"));

@@ -44,7 +44,7 @@ impl Context {
         if self.caller().from.is_some() && !self.caller().dry_run {
             let what = "a trust reset ends this token, and the old authority cannot prove who answers";
             return Err(ApiError::new(ErrorKind::Refused, what)
-                .hint("run `holdfast trust reset` on a host that you trust, without --connect"));
+                .hint("run `holdfast trust reset` locally on a host that you trust"));
         }
         let before = self.confirmed_map().await?;
         let without =

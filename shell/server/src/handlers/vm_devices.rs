@@ -168,7 +168,9 @@ impl Context {
             }
             (None, None) => {
                 let what = format!("volume {volume} does not exist");
-                return Err(ApiError::new(ErrorKind::Invalid, what).hint("specify --size to create it"));
+                return Err(ApiError::new(ErrorKind::Invalid, what)
+                    .hint("specify `size` to create it")
+                    .field("size"));
             }
             (_, size) => size.unwrap_or_default(),
         };

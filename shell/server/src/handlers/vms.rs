@@ -211,7 +211,7 @@ impl Context {
         }
         // The only client of unfinished disks is the task that fills them.
         if !force && vm.creation_task.is_none() {
-            self.check_no_clients(&map, &vm.spec.own_volumes().collect::<Vec<_>>(), "--force").await?;
+            self.check_no_clients(&map, &vm.spec.own_volumes().collect::<Vec<_>>(), "force").await?;
         }
         let want = SingleCommand::Vm(VmCommand::SetDesiredState {
             vm: id,
@@ -221,7 +221,11 @@ impl Context {
         self.propose_if_match(|map| map.vms.get(&id).map(|vm| view::revision(vm)), want).await?;
         self.wait_for_exit(id, "deleted by force").await?;
         self.propose_one(delete).await?;
-        let deleted = self.show_deleted(&Vec::from_iter(vm.spec.own_volumes())).await;
+        let mut deleted = self.show_deleted(&Vec::from_iter(vm.spec.own_volumes())).await;
+        // The bin also keeps a VM that has no volume of its own.
+        let map = self.newest_map().await;
+        let kept = map.bin.iter().find(|(_, entry)| entry.vm.as_ref().is_some_and(|vm| vm.id == id));
+        deleted.bin_entry = kept.map(|(entry, _)| *entry);
         self.audit(VmEvent::Deleted { held_by: deleted.holders() }.of(name));
         Ok(deleted)
     }
@@ -306,7 +310,7 @@ impl Context {
             Some(host) => {
                 let to = self.find_host(&host)?;
                 HostIndex::new(&map).can_take(vm, to).map_err(|why| {
-                    let next = "omit --to to choose a host automatically";
+                    let next = "omit `host` to choose a host automatically";
                     refused(format!("{} cannot take virtual machine {name}: {why}", map.host_name(to)), next)
                 })?;
                 to
@@ -389,7 +393,8 @@ fn check_cloud_init(given: &CloudInit) -> Result<(), ApiError> {
             format!("user {user} has neither an SSH key nor a password, and could not log in"),
             "ssh_keys",
         )
-        .hint("add --ssh-key")),
+        .hint("use `ssh_keys`")
+        .field("cloud_init.ssh_keys")),
         (None, None) if has_credentials => {
             Err(invalid("an SSH key or a password needs a user".into(), "user").hint("name the user"))
         }
@@ -434,9 +439,9 @@ fn no_room(reason: NoRoom) -> ApiError {
             show(wanted),
             show(largest)
         ))
-        .hint("specify a smaller --memory"),
+        .hint("specify a smaller `memory`").field("memory"),
         NoRoom::Failover => refused("with this VM, the cluster could not restart all VMs after a host failure").hint(
-            "give the VM less memory, add a host, or accept the risk with --overcommit; see `holdfast ha show`",
+            "give the VM less memory, add a host, or accept the risk with `overcommit`; see `holdfast ha show`",
         ),
     }
 }
@@ -458,7 +463,9 @@ pub(super) fn size_by_image(
     if size < source.size {
         let (given, name, needs) = (show(size), &image.name, show(source.size));
         let what = format!("a disk of {given} is too small for image {name}, which needs {needs}");
-        return Err(ApiError::new(ErrorKind::Invalid, what).hint("specify a larger --disk, or omit it"));
+        return Err(ApiError::new(ErrorKind::Invalid, what)
+            .hint("specify a larger `disk_size`, or omit it")
+            .field("disk_size"));
     }
     Ok((size, image.volume))
 }

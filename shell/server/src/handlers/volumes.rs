@@ -64,23 +64,23 @@ impl Context {
         ask_for_reports(&self.services, map, hosts.collect()).await
     }
 
-    /// Fails unless the volume belongs to no VM or image, and is known to have no clients. `flag` is the option
+    /// Fails unless the volume belongs to no VM or image, and is known to have no clients. `way_out` is the field
     /// that skips the check.
     pub(super) async fn check_unused(&self, volume: VolumeId, way_out: &str) -> Result<(), ApiError> {
         let map = self.confirmed_map().await?;
         if let Some((used_by, volume)) = map.used_by(volume).zip(map.volumes.get(&volume)) {
             return Err(rejected(CommandError::VolumeUsed { name: volume.name.clone(), used_by }));
         }
-        self.check_no_clients(&map, &[volume], flag).await
+        self.check_no_clients(&map, &[volume], way_out).await
     }
 
     /// Fails unless the volumes are known to have no clients. Also fails if a host does not reply, because
-    /// clients may be waiting for that host to return. `flag` is the option that skips the check.
+    /// clients may be waiting for that host to return. `way_out` is the field that skips the check.
     pub(super) async fn check_no_clients(
         &self,
         map: &ClusterMap,
         volumes: &[VolumeId],
-        flag: &str,
+        way_out: &str,
     ) -> Result<(), ApiError> {
         let Answers { answered, silent } = self.reports(map).await;
         // Also check a fresh map, because initiators may have logged in or out while the hosts were queried.
@@ -107,7 +107,7 @@ impl Context {
             ErrorKind::Conflict,
             format!("volume {name:?} may be in use: {why} and may have clients"),
         )
-        .hint(format!("try again when every host answers, or add {flag} if no client needs the volume")))
+        .hint(format!("try again when every host answers, or use `{way_out}` if no client needs the volume")))
     }
 
     async fn volumes(self, query: ListQuery) -> Result<List<Volume>, ApiError> {

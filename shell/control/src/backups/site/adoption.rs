@@ -149,7 +149,7 @@ pub fn plan(
             names(&differing)
         );
         return Err(ApiError::new(ErrorKind::Conflict, what)
-            .hint("remove them and repeat `holdfast backup restore --all`, or add --force"));
+            .hint("remove them and repeat `holdfast backup restore --all`, or use `force`"));
     }
     let mut predecessors = super::stored(map, target).predecessors;
     predecessors.extend(stored.predecessors);
@@ -219,7 +219,7 @@ fn adopt_policy(
                 some_names(&dropped)
             );
             return Err(ApiError::new(ErrorKind::Conflict, what)
-                .hint("remove that policy to get the old site's, or keep it with --force"));
+                .hint("remove that policy to get the old site's, or keep it with `force`"));
         }
         adoption.losses.push(format!("This cluster has a policy {name} already, which stays as it is."));
         return Ok(None);

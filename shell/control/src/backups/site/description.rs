@@ -132,12 +132,12 @@ impl Chosen {
             [at] => at,
             _ if all.is_empty() => {
                 return Err(ApiError::new(ErrorKind::NotFound, "the target has no readable description of a cluster")
-                    .hint("choose a later time if you gave --before, or restore single backups from `holdfast backup ls`"));
+                    .hint("choose a later time if you gave `before_ms`, or restore single backups from `holdfast backup ls`"));
             }
             _ => {
                 let what = format!("the target describes these clusters: {}", others.join(", "));
                 return Err(ApiError::new(ErrorKind::Invalid, what)
-                    .hint("choose one with --cluster ID; --afresh drops the choices of an earlier restore")
+                    .hint("choose one with `cluster` ID; `afresh` drops the choices of an earlier restore")
                     .field("cluster"));
             }
         };
@@ -147,7 +147,7 @@ impl Chosen {
                 ErrorKind::Refused,
                 format!("the description of cluster {shown} cannot be read: {error}"),
             )
-            .hint("use the version of Holdfast that stored it, or an earlier description with --before")
+            .hint("use the version of Holdfast that stored it, or an earlier description with `before_ms`")
         })?;
         Ok(Self { stored, site, others })
     }

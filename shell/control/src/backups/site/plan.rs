@@ -174,13 +174,13 @@ impl Planner<'_> {
                 .is_some_and(|it| it.adopted.predecessors.contains_key(&stored.cluster));
         if !others.is_empty() {
             self.warn(format!(
-                "The target also describes {}; --cluster ID chooses another cluster.",
+                "The target also describes {}; `cluster` ID chooses another cluster.",
                 some_names(others)
             ));
         }
         if !unreadable.is_empty() {
             self.refuse(format!(
-                "These files of the target cannot be read, and may be newer than the rest: {}. --force does without them.",
+                "These files of the target cannot be read, and may be newer than the rest: {}. `force` does without them.",
                 some_names(unreadable)
             ));
         }
@@ -199,7 +199,7 @@ impl Planner<'_> {
         match step {
             SiteStep::NoBackup => self.warn_of(&name, "This target has no backup of"),
             SiteStep::DeletedHere => self
-                .warn_of(&name, "These were restored and then deleted here, and return only with --afresh"),
+                .warn_of(&name, "These were restored and then deleted here, and return only with `afresh`"),
             SiteStep::Differs => self.totals.differing.push(name.clone()),
             SiteStep::Restore => {
                 if let Err(error) = self.try_restore(&part) {
@@ -269,7 +269,7 @@ impl Planner<'_> {
             if self.request.copies.is_none()
                 && old.pools.get(position).is_some_and(|(_, copies)| *copies > disk.copies)
             {
-                self.warn_of(&disk.name, "Unless you add hosts first or give --copies, these volumes get fewer copies than they had");
+                self.warn_of(&disk.name, "Unless you add hosts first or give `copies`, these volumes get fewer copies than they had");
             }
         }
         // A pool without disks is one obstacle, and not one for each of its volumes.
@@ -283,7 +283,7 @@ impl Planner<'_> {
         let Totals { obstacles, warnings, bytes, memory_mib, differing } = std::mem::take(&mut self.totals);
         if !differing.is_empty() {
             self.refuse(format!(
-                "These came from other backups than the plan would take: {}. Remove them to restore them anew, or keep them with --force.",
+                "These came from other backups than the plan would take: {}. Remove them to restore them anew, or keep them with `force`.",
                 some_names(&differing)
             ));
         }
@@ -293,13 +293,13 @@ impl Planner<'_> {
             let usable: u64 = room.values().map(|free| one_copy.min(*free)).sum();
             if room.is_empty() {
                 self.refuse(format!(
-                    "Pool {pool} needs {}, and has no disks. Create it and add disks, or choose another with --pool.",
+                    "Pool {pool} needs {}, and has no disks. Create it and add disks, or choose another with `pool`.",
                     show(needed_bytes)
                 ));
             } else if usable < needed_bytes {
                 self.refuse(format!(
                     "Pool {pool} needs up to {} for all copies, but its hosts can take only {}. Add disks, or leave \
-                     something out with --except.",
+                     something out with `except`.",
                     show(needed_bytes),
                     show(usable)
                 ));

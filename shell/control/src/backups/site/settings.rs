@@ -110,7 +110,7 @@ impl Settings {
             match (lacking(&old.uplink), lacking(&old.bridge)) {
                 (Some(_), _) => planner.refuse(format!(
                     "Network {name} was {}, and this host has no such device. Add the network yourself with \
-                     `holdfast network add`, or give --network {name}=NEW.",
+                     `holdfast network add`, or give `networks` {name}=NEW.",
                     place(old)
                 )),
                 (_, Some(bridge)) => planner.warn(format!(

@@ -136,7 +136,7 @@ impl Test {
                 return Err(Finding::new(
                     Failed,
                     "the guest runs, but loads no system",
-                    "use a bootable image, and --uefi if it needs that",
+                    "use a bootable image, and `uefi` if it needs that",
                 ));
             }
             sleep(POLL_INTERVAL).await;

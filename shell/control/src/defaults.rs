@@ -1,0 +1,62 @@
+//! The server's defaults in words, for `--help`, the OpenAPI document and the console's forms (decision 0119).
+//!
+//! Each text is made from the value that the server applies. A description names it as `$copies`, for example.
+
+use holdfast_api::cluster::Severity;
+use holdfast_api::endpoint::Role;
+use holdfast_api::vms::{DiskBus, InterfaceModel, VmSettings};
+use holdfast_api::{defaults, size};
+use holdfast_cluster::RehearsalPlan;
+use serde::Serialize;
+
+pub use holdfast_cluster::DEFAULT_POOL;
+
+/// Number of copies of a new volume, if the cluster has so many hosts.
+pub const COPIES: u8 = 3;
+/// Lowest severity that a new notification target receives.
+pub const MIN_SEVERITY: Severity = Severity::Warning;
+/// Period that a query for statistics covers.
+pub const STATS_HOURS: u8 = 1;
+
+/// Returns the name and the text of each default.
+pub fn texts() -> Vec<(&'static str, String)> {
+    let vm = VmSettings::default();
+    vec![
+        ("backup_target", defaults::backup_target()),
+        ("boot_time", duration(RehearsalPlan::DEFAULT_WAIT_SECONDS)),
+        ("bus", word(DiskBus::default())),
+        ("chunk_size", size::show(holdfast_backup_core::DEFAULT_CHUNK_BYTES)),
+        ("copies", format!("{COPIES}, or the number of hosts if that is smaller")),
+        ("cpu_model", vm.cpu),
+        ("cpus", vm.cpus.to_string()),
+        ("freeze_time", duration(defaults::freeze_seconds())),
+        ("ha", if vm.high_availability { "on" } else { "off" }.into()),
+        ("interval", duration(defaults::schedule_seconds())),
+        ("memory", size::show(vm.memory)),
+        ("min_severity", word(MIN_SEVERITY)),
+        ("model", word(InterfaceModel::default())),
+        ("mute_time", duration(defaults::mute_seconds())),
+        ("network", defaults::network()),
+        ("physical_block_size", vm.physical_block_size.to_string()),
+        ("pool", DEFAULT_POOL.into()),
+        ("role", word(Role::default())),
+        ("stats_hours", STATS_HOURS.to_string()),
+    ]
+}
+
+/// Replaces each `$name` in a description with the text of that default.
+pub fn fill(description: &str) -> String {
+    texts().iter().fold(description.to_owned(), |all, (name, text)| all.replace(&format!("${name}"), text))
+}
+
+fn word(value: impl Serialize) -> String {
+    serde_json::json!(value).as_str().unwrap_or_default().into()
+}
+
+fn duration(seconds: u64) -> String {
+    match (seconds % 3600, seconds % 60) {
+        (0, _) => format!("{}h", seconds / 3600),
+        (_, 0) => format!("{}m", seconds / 60),
+        _ => format!("{seconds}s"),
+    }
+}
