@@ -287,8 +287,8 @@ codes! {
     BackupMissing = "backup-missing", Warning after 0 s, Healthy {
         title: "Virtual machines have no verified backup",
         impact: "Their data may exist only in this cluster.",
-        advice: "see `holdfast backup status`; cover them with `holdfast backup policy add NAME --all`, and name \
-            those that need no backup with --except",
+        advice: "see `holdfast backup status`; cover them with `holdfast backup policy add NAME --all`, and give \
+            the policy exceptions for those that need no backup",
     }
     BackupUnverified = "backup-unverified", Critical after 0 s, Degraded {
         title: "A backup could not be read back",
@@ -298,8 +298,8 @@ codes! {
     BackupPasswordUnconfirmed = "backup-password-unconfirmed", Warning after 0 s, Healthy {
         title: "The password of a backup target may exist only in this cluster",
         impact: "If the cluster is lost, no backup in this target can be restored.",
-        advice: "`holdfast backup target password TARGET` shows it; store it outside the cluster, then repeat \
-            the command with --stored",
+        advice: "`holdfast backup target password TARGET` shows it; store it outside the cluster, then run \
+            `holdfast backup target password TARGET --stored`",
     }
     BackupDescriptionFailed = "backup-description-failed", Warning after 900 s, Healthy {
         title: "A backup target lacks the current description of the cluster",
@@ -320,7 +320,7 @@ codes! {
     BackupPruneFailed = "backup-prune-failed", Warning after 0 s, Healthy {
         title: "A backup target could not be pruned",
         impact: "Deleted backups keep their space, so the target fills up.",
-        advice: "remove the cause, then run `holdfast backup prune`; add --now if the target is full",
+        advice: "remove the cause, then run `holdfast backup prune`, or `holdfast backup prune --now` if the target is full",
     }
     // Wait longer than a daemon restart takes, so that a restart raises no alarm.
     VmUnresponsive = "vm-unresponsive", Critical after 20 s, Stalled {

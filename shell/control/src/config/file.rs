@@ -66,7 +66,7 @@ metrics_users = []    # the metrics page, for example [\"prometheus\"]
 
 # Folders of this host that the cluster may use. A command on this host itself may name any path.
 [paths]
-# Folders in which the console and --connect may name images, disk files and backup folders, like
+# Folders in which the console and remote commands may name images, disk files and backup folders, like
 # [\"/srv/images\"]. Every admin, and root on every other host, can read all files below them.
 allowed = []
 ssh = \"/etc/holdfast\"   # the only folder from which SFTP backup targets take keys and known hosts
