@@ -88,7 +88,7 @@ function CurrentUser() {
   const left = until_ms ? until_ms - now.value : Infinity;
   return (
     <p class="visitor">
-      <span title={actor}>{session_user ?? actor}</span> <small>{role}</small>
+      <span title={actor}>{session_user ?? actor}</span> <small>role: {role}</small>
       <button class="bare" onClick={leave}>Log out</button>
       {left < 600_000 && <small class="soon">session expires in {span(left)}</small>}
     </p>

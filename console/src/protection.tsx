@@ -93,7 +93,7 @@ export const snapshotActions = (of: Named): Action<Snapshot>[] => [
 async function scheduleSnapshots(of: Named) {
   const { schedule } = await callApi<SnapshotList>("GET", `${pathOf(of)}/snapshots`);
   openDialog({
-    title: `Schedule snapshots of ${of.name}`, about: "A scheduled snapshot is deleted when no rule keeps it, or when space runs out.",
+    title: `Schedule snapshots of ${of.name}`, about: "A scheduled snapshot is deleted when no rule keeps it. A lack of space deletes snapshots only in a pool whose early deletion is turned on.",
     fields: scheduleFields(schedule), verb: "Save",
     act: async (values) => void (await callApi("PUT", `${pathOf(of)}/snapshot-schedule`, readSchedule(values))),
   });

@@ -48,12 +48,14 @@ impl Events {
             .as_ref()
             .map(|vm| format!("vm:{vm}"))
             .or(self.volume.map(|name| format!("volume:{name}")));
-        let recorder = self.recorded_by.map(|host| context.ask(&HOST, &host)).transpose()?;
+        // A host that has left the cluster has only its ID.
+        let find =
+            |host: String| host.parse().or_else(|_| context.ask(&HOST, &host).map(|detail| detail.host.id));
         let query = EventQuery {
             after: None,
             since_ms: self.since,
             last: Some(self.last),
-            host: recorder.map(|detail| detail.host.id),
+            host: self.recorded_by.map(find).transpose()?,
             about,
         };
         if !self.follow {

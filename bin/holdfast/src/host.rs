@@ -74,7 +74,7 @@ sockets.")]
     /// Declare an unreachable host permanently lost and immediately rebuild its data copies on other hosts
     #[command(after_help = "Examples:
   holdfast host lost gamma
-  holdfast host lost 3 --accept-loss
+  holdfast host lost gamma --accept-loss
 
 Make sure that the host is not running. An isolated host may still accept writes, which would be
 lost. Its disks count as failed from now on, and start empty if the host comes back.
@@ -147,7 +147,7 @@ its segments.")]
     /// Remove a permanently lost host, including its disks and its control plane vote
     #[command(after_help = "Examples:
   holdfast host rm gamma
-  holdfast host rm 3
+  holdfast host rm gamma
 
 The host must be down and its copies must already be on other hosts, so no data is lost. If its
 daemon starts again, it learns that it was removed. The host can join again as a new member.
@@ -362,7 +362,10 @@ fn text(detail: &hosts::HostDetail, names: &HostNames) -> String {
         text.extend(guard.not_checked.iter().map(|what| format!("  not checked: {what}\n")));
     }
     if let Some(reason) = &n.quarantine_reason {
-        text.push_str(&format!("\nThis host is quarantined: {reason}. See `holdfast why host:{}`.\n", n.id));
+        text.push_str(&format!(
+            "\nThis host is quarantined: {reason}. See `holdfast why host:{name}`.\n",
+            name = n.name
+        ));
     }
     text.push_str(&format!("\n{}\n", output::table_text(disk::COLUMNS, disk::rows(&detail.attached, names))));
     text.push_str(&format!(

@@ -110,7 +110,7 @@ impl Init {
             });
         }
         output::line(&format!(
-            "Cluster {} is created; this host is host 1, {}.\n\n\
+            "Cluster {} is created; this host is {}.\n\n\
              {}\n\n\
              Then run this on the next host (valid once, for {JOIN_TOKEN_HOURS} hours; \
              `holdfast join-token create` prints another):\n  \

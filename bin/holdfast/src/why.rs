@@ -14,7 +14,7 @@ use holdfast_api::why::{
   holdfast why
   holdfast why web
   holdfast why web --at 03:12
-  holdfast why host:2 --at '2026-12-20 03:12'
+  holdfast why host:beta --at '2026-12-20 03:12'
   holdfast --json why volume:web | jq -r .headline
 
 A virtual machine and its disk have the same name; `volume:web` selects the volume. Times are in

@@ -332,7 +332,10 @@ fn host_stop_without_a_name_stops_the_host_that_is_asked() {
     let cluster = Cluster::recorded("host stop");
     cluster.ok("host stop");
     cluster.ok("host stop beta");
-    assert_eq!(cluster.requests(), ["GET /v1/status", "POST /v1/hosts/1/stop", "POST /v1/hosts/beta/stop"]);
+    assert_eq!(
+        cluster.requests(),
+        ["GET /v1/status", "POST /v1/hosts/alpha/stop", "POST /v1/hosts/beta/stop"]
+    );
 }
 
 #[test]
@@ -417,11 +420,11 @@ fn a_second_host_joins_with_the_printed_token() {
     let two = cluster.dir().join("two");
     let output = run(&two, &format!("join {token} --addr 127.0.0.2"));
     let out = String::from_utf8(output.stdout).unwrap();
-    assert!(out.starts_with("This host is host 2 of cluster lab, host-2."), "{out}");
+    assert!(out.starts_with("This host has joined cluster lab as host-2."), "{out}");
     let (code, err) = fails(&cluster.dir().join("three"), &format!("join {token} --addr 127.0.0.3"));
     assert_eq!(code, 1);
     assert!(
-        err.contains("already used by host 2; create a new token with `holdfast join-token create`"),
+        err.contains("already used by host-2; create a new token with `holdfast join-token create`"),
         "{err}"
     );
     let (code, err) = fails(&two, &format!("join {token} --addr 127.0.0.2"));

@@ -6,9 +6,17 @@ import { callApi } from "../api.js";
 import { showError } from "../dialog.js";
 import { span, time } from "../format.js";
 import { Section, SeverityMark, Text } from "../parts.js";
-import { readOnlyReason, may } from "../store.js";
+import { readOnlyReason, may, hostName } from "../store.js";
 import { Table } from "../table.js";
 import type { Alarm, Mute } from "../types.js";
+
+/** Describes a mute's subject. The IDs of hosts, paths and links begin with the numbers of their hosts. */
+function subjectText({ type, id }: { type: string; id: string }) {
+  if (!["host", "path", "link"].includes(type)) return `${type} ${id}`;
+  const [hosts = "", link] = id.split("/");
+  const names = hosts.split("-").map((host) => hostName(Number(host))).join(" and ");
+  return type === "host" ? names : link ? `link ${link} of ${names}` : `the path between ${names}`;
+}
 
 export function Alarms() {
   const again = alarms.value.map((alarm) => `${alarm.id} ${alarm.muted_until_ms}`).join();
@@ -27,7 +35,7 @@ export function Alarms() {
           <Table rows={mutes} id={(mute) => mute.id} empty="" texts
             act={(mute) => may("operator") && <button disabled={!!readOnlyReason.value} onClick={() => unmute(mute)}>Unmute</button>}
             columns={[
-              { title: "Matches", by: (mute) => [mute.code?.replaceAll("-", " "), mute.subject && `${mute.subject.type} ${mute.subject.id}`].filter(Boolean).join(", ") || "everything" },
+              { title: "Matches", by: (mute) => [mute.code?.replaceAll("-", " "), mute.subject && subjectText(mute.subject)].filter(Boolean).join(", ") || "everything" },
               { title: "Reason", by: (mute) => mute.reason },
               { title: "Actor", by: (mute) => mute.actor, wide: true },
               { title: "Until", by: (mute) => mute.until_ms, show: (mute) => time(mute.until_ms) },

@@ -135,7 +135,7 @@ impl MemberEvent {
                          shows; add --discard if it reports newer state",
             ),
             Self::Recovery { step } => warning("control-recovery", step)
-                .by("operator")
+                .by("local-admin")
                 .because("the control plane lost its majority"),
         }
     }

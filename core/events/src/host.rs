@@ -72,6 +72,7 @@ impl HostEvent {
                     .because("heartbeats")
                     .about("host", host)
                     .about("liveness", word)
+                    .about("name", hosts.name(host))
             }
             Self::Maintenance { host, on } => {
                 let state = match on {

@@ -369,9 +369,9 @@ impl Witness {
 
     fn rewritten(&self, at: UnixSeconds, text: &str) -> GuardFinding {
         let advice = format!(
-            "trust nothing; read `holdfast guard changes --host {}` on one of its witnesses. If you restored the host \
+            "trust nothing; read `holdfast guard changes --host {name}` on one of its witnesses. If you restored the host \
              or removed its history yourself, acknowledge the alarm",
-            self.name
+            name = self.name
         );
         self.finding(REWRITTEN, text, &advice, Some(at))
     }

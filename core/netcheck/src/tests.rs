@@ -135,10 +135,7 @@ fn a_missing_vlan_of_the_largest_trunk_is_found_and_stays_found() {
     let drops = |from, _, frame: &[u8]| from == 2 && frame[14..16] == 4000_u16.to_be_bytes();
     world.probe(300, drops);
     let summaries = Vec::from_iter(world.judge.problems().map(|it| &it.summary));
-    assert_eq!(
-        summaries,
-        ["host 2 (h2), device br0: on network lan (VLAN 4000), no frames pass to hosts 1, 3"]
-    );
+    assert_eq!(summaries, ["h2, device br0: on network lan (VLAN 4000), no frames pass to h1, h3"]);
     assert_eq!(World::new(20, 1..=4094).probe(5, cut(2)), ["network-unreachable 2/lan"]);
 }
 

@@ -19,8 +19,8 @@ pub struct Event {
     pub host: u16,
     /// Severity level.
     pub level: EventLevel,
-    /// The user or component that caused the event, such as `operator`, `control` (the control plane),
-    /// `host 2` or an iSCSI initiator's `iqn.…`.
+    /// The user or component that caused the event, such as `local-admin`, `control` (the control plane),
+    /// a host's name, or an iSCSI initiator's `iqn.…`.
     pub actor: String,
     /// Machine-readable event type, such as `volume-created` or `host-down`.
     pub kind: String,

@@ -27,7 +27,7 @@ pub enum SessionRejection {
 /// The identity of an API caller and the options of its request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Caller {
-    /// The caller's name in the event log. It is `operator` on the Unix socket, `admin` for the admin token,
+    /// The caller's name in the event log. It is `local-admin` on the Unix socket, `admin` for the admin token,
     /// the token's name for other tokens, and `console (NAME)` for a web console session.
     pub who: String,
     pub role: Role,
@@ -54,7 +54,7 @@ pub struct Caller {
 impl Caller {
     /// Returns the caller for the Unix socket. Anyone who can open the socket is an admin.
     pub fn at_socket() -> Self {
-        Self { who: "operator".into(), role: Role::Admin, is_at_socket: true, ..Self::default() }
+        Self { who: "local-admin".into(), role: Role::Admin, is_at_socket: true, ..Self::default() }
     }
 
     /// Returns the name under which the caller's use of resources is counted. A named token shares it with its

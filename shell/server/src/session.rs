@@ -229,11 +229,11 @@ mod tests {
     #[test]
     fn every_host_takes_a_session_until_it_ends_or_the_admin_token_is_replaced() {
         let (one, other) = (accepted(1), accepted(1));
-        let cookie = session("operator", false, now_seconds() + 60).signed(&one.session_key());
+        let cookie = session("local-admin", false, now_seconds() + 60).signed(&one.session_key());
         let look = request(Method::GET, &[]);
         let caller = authenticate_cookie(&other, &cookie, &look, None).unwrap();
         assert_eq!((caller.who.as_str(), caller.role), ("console (operator)", Role::Operator));
-        let ended = session("operator", false, now_seconds()).signed(&one.session_key());
+        let ended = session("local-admin", false, now_seconds()).signed(&one.session_key());
         assert_eq!(
             authenticate_cookie(&one, &ended, &look, None).unwrap_err().message,
             "this session has expired"
@@ -242,7 +242,7 @@ mod tests {
         other.set_admin_hash([9; 32]);
         assert!(authenticate_cookie(&other, &cookie, &look, None).is_err());
         assert!(authenticate_cookie(&accepted(2), &cookie, &look, None).is_err());
-        let forged = cookie.replacen("operator", "admin", 1);
+        let forged = cookie.replacen("local-admin", "admin", 1);
         assert!(authenticate_cookie(&one, &forged, &look, None).is_err());
         assert_eq!(one.take_rejections().into_keys().collect::<Vec<_>>(), [SessionRejection::ForgedSession]);
     }
@@ -264,7 +264,7 @@ mod tests {
     #[test]
     fn changes_and_websockets_need_the_same_origin() {
         let accepted = accepted(1);
-        let cookie = session("operator", false, now_seconds() + 60).signed(&accepted.session_key());
+        let cookie = session("local-admin", false, now_seconds() + 60).signed(&accepted.session_key());
         let is_let = |method, headers: &[(&str, &str)]| {
             authenticate_cookie(&accepted, &cookie, &request(method, headers), None).is_ok()
         };

@@ -20,7 +20,7 @@ fn each_network_fault_is_one_alarm_that_names_its_host_and_device() {
             began,
             2,
             "network-unreachable",
-            "vs0: on network edge (VLAN 31), no frames pass to hosts 1, 3",
+            "vs0: on network edge (VLAN 31), no frames pass to host-1, host-3",
         );
         cluster.wait_named(began, 3, "mtu-mismatch", "eth1: on network lan, no frames with 1500 bytes pass");
         assert_eq!(

@@ -87,7 +87,7 @@ fn check_relay(cut: Cut) {
     let third = 6 - owner - other;
     assert!(cluster.metric(third, "holdfast_relays") > 0.0, "host {third} carries nothing");
     let (low, high) = (owner.min(other), owner.max(other));
-    let line = format!("hosts {low} and {high} cannot reach each other directly");
+    let line = format!("host-{low} and host-{high} cannot reach each other directly");
     // Once the network checks have found the cause, their problem takes the place of that line.
     let names_cause = |p: &Value| matches!(cut, Cut::Large) && p["code"] == "mtu-mismatch";
     let says = |p: &Value| names_cause(p) || p["summary"].as_str().is_some_and(|p| p.starts_with(&line));

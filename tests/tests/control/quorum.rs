@@ -172,7 +172,7 @@ fn status_without_a_majority_reports_silent_hosts_and_the_map_age() {
         text.contains("no majority: 1 of its 3 members answer, and this status has not been updated for "),
         "{text}"
     );
-    assert!(text.contains("host 2 ") && text.contains("does not answer"), "{text}");
+    assert!(text.contains("host-2 ") && text.contains("does not answer"), "{text}");
     let later = cluster.json(1, &["status"])["map_age_ms"].as_u64().expect("still");
     assert!(later > age, "it grows older: {age}, {later}");
     // A daemon that starts without a majority reports no map age.

@@ -128,7 +128,7 @@ fn an_older_copy_of_a_control_database_catches_up_and_is_named_by_the_leader() {
         volumes.as_array().is_some_and(|all| all.len() == 7)
     });
     assert_in_time(cluster.leader() == leader, "there was no election");
-    let what = format!("host {host} has lost control plane changes");
+    let what = format!("host-{host} has lost control plane changes");
     cluster.wait_event("control-reverted", &what, "its disk lost");
     // The restored host still counts towards the majority.
     let third = (1..=3).find(|n| *n != host && *n != cluster.leader()).expect("three hosts");

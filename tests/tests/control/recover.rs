@@ -41,9 +41,9 @@ fn the_survivor_of_two_hosts_recovers_and_gets_a_new_partner() {
     assert!(said.contains("daemon") && !said.contains("whole control plane"), "{said}");
     cluster.kill(1);
     let said = cluster.cli(1, &["recover"]);
-    assert!(said.contains("Nothing was changed") && said.contains("--lost 2"), "{said}");
+    assert!(said.contains("Nothing was changed") && said.contains("--lost host-2"), "{said}");
     for (wrong, why) in [
-        (&["recover", "--lost", "nobody"][..], "no host \"nobody\""),
+        (&["recover", "--lost", "nobody"][..], "no host named \"nobody\""),
         (&["recover", "--lost", "1"], "this host"),
         (&["recover", "--lost", "2", "--survivor", "2=1.1"], "named twice"),
         (&["recover", "--survivor", "2=1.1"], "a majority"),
@@ -78,7 +78,7 @@ fn the_survivor_of_two_hosts_recovers_and_gets_a_new_partner() {
     cluster.assert_copies_equal();
     let events = cluster.events("control-recovery");
     assert!(
-        events.iter().any(|e| e["message"].as_str().is_some_and(|w| w.contains("without hosts 2"))),
+        events.iter().any(|e| e["message"].as_str().is_some_and(|w| w.contains("without host-2"))),
         "{events:?}"
     );
     // Restart both remaining hosts, to check that the result of `recover` is persistent.
@@ -108,10 +108,10 @@ fn two_of_five_hosts_recover_and_a_lost_one_reappears() {
     let (host, follower) = (left[best], left[other]);
     let lost = lost.join(",");
     let said = cluster.refused(host, &["recover", "--lost", &lost]);
-    assert!(said.contains(&format!("host {follower} must be named too")), "{said}");
+    assert!(said.contains(&format!("host-{follower} must be named too")), "{said}");
     let further = format!("{follower}={}.{}", positions[best].0, positions[best].1 + 1);
     let said = cluster.refused(host, &["recover", "--lost", &lost, "--survivor", &further]);
-    assert!(said.contains(&format!("host {follower} has a newer log")), "{said}");
+    assert!(said.contains(&format!("host-{follower} has a newer log")), "{said}");
     let survivor = format!("{follower}={}.{}", positions[other].0, positions[other].1);
     let done = cluster.json(host, &["recover", "--lost", &lost, "--survivor", &survivor]);
     let ticket = done["ticket"].as_str().expect("a ticket").to_owned();
@@ -126,7 +126,7 @@ fn two_of_five_hosts_recover_and_a_lost_one_reappears() {
     // the cluster.
     cluster.start_host(found);
     until("it says so itself", LIMIT, || problems(&cluster, found).contains("recover --follow"));
-    cluster.wait_event("lost-host-running", &format!("host {found} is running"), "");
+    cluster.wait_event("lost-host-running", &format!("host-{found} is running"), "");
     let order = ["volume", "resize", VOLUME, "--size", "2G"];
     assert!(cluster.refused(found, &order).contains("recover --follow"));
     writer.wait_more(500, LIMIT);

@@ -101,7 +101,7 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
         cluster.wait_diagnosed_since(
             asked,
             filled,
-            &[&format!("host {victim} {PROBLEM_TEXT}"), "No space left"],
+            &[&format!("host-{victim} {PROBLEM_TEXT}"), "No space left"],
         );
         wait_more(&writers, 500);
         until("a change is made without it", LIMIT, || {

@@ -68,7 +68,7 @@ fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
     let letter = mail.messages().pop().expect("it came");
     assert!(
         letter.contains("CRITICAL")
-            && letter.contains(&format!("host {victim} "))
+            && letter.contains(&format!("host-{victim} "))
             && letter.contains("what to do"),
         "{letter}"
     );
@@ -80,7 +80,7 @@ fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
     });
     let id = down["id"].to_string();
     assert!(cluster.cli(other, &["alarm", "ack", &id]).contains("is acknowledged"));
-    assert!(cluster.cli(other, &["alarm", "show", &id]).contains("acknowledged by operator"));
+    assert!(cluster.cli(other, &["alarm", "show", &id]).contains("acknowledged by local-admin"));
     assert!(cluster.metrics_page(other).contains(&format!(
         "holdfast_alarm{{code=\"host-down\",severity=\"critical\",object=\"host {victim}\"}} 1"
     )));

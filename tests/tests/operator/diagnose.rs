@@ -33,7 +33,7 @@ fn a_diagnosis_reads_the_hosts_that_answer_and_names_the_others() {
         .output()
         .expect("it runs");
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(errors.contains("host 3 sent no logs: it does not answer"), "{errors}");
+    assert!(errors.contains("host-3 sent no logs: it does not answer"), "{errors}");
     let report: Value = serde_json::from_slice(&output.stdout).expect("the report is JSON");
     // This machine's own logs are in the bundles too, so the verdict may be any.
     assert_eq!(output.status.code(), Some(i32::from(report["summary"]["verdict"] != "cause-found")));
@@ -60,7 +60,7 @@ fn a_diagnosis_reads_the_hosts_that_answer_and_names_the_others() {
         .output()
         .expect("it runs");
     let text = Vec::from_iter(String::from_utf8_lossy(&output.stdout).split_whitespace()).join(" ");
-    assert!(text.contains("\"host 3 is dead (heartbeats)\""), "{output:?}");
+    assert!(text.contains("\"host-3 is dead (heartbeats)\""), "{output:?}");
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn an_orderly_restart_is_no_fault_but_a_suspended_daemon_and_a_killed_one_are() 
     cluster.signal(2, Signal::Stop);
     cluster.wait_alarm(1, "host-down", "host-2");
     until("the host's account has the alarm", LIMIT, || {
-        cluster.cli(1, &["why", "host-2"]).contains("still down. Open alarm: host 2 (host-2) does not answer")
+        cluster.cli(1, &["why", "host-2"]).contains("still down. Open alarm: host-2 does not answer")
     });
     cluster.signal(2, Signal::Cont);
     cluster.wait_diagnosed(1, &["Host host-2 had its daemon suspended by a signal"]);
@@ -107,7 +107,7 @@ fn a_path_that_works_in_one_direction_is_named() {
     isolated(|| {
         let cluster = three_hosts();
         drop_from("port2", &format!("ip daddr {}", namespaces::address(3)));
-        cluster.wait_diagnosed(1, &["loses all packets on the path from host 2 to host 3"]);
+        cluster.wait_diagnosed(1, &["loses all packets on the path from host-2 to host-3"]);
     });
 }
 
@@ -136,7 +136,7 @@ fn an_alarm_in_the_console_leads_to_a_diagnosis_with_a_timeline() {
         &format!("No logs came from {dead}"),
         &format!("Host {dead} became unreachable"),
         "Timeline",
-        "host 3 is not heard",
+        "host-3 is not heard",
     ]);
     assert_ne!(browser.evaluate("document.querySelectorAll('.lanes circle').length"), 0);
     assert_eq!(browser.errors(), [""; 0]);

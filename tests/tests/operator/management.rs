@@ -159,7 +159,7 @@ fn a_missing_management_address_is_an_alarm_until_it_appears() {
         cluster.kill(1);
         cluster.start_host(1);
         let code = "address-unusable";
-        cluster.wait_alarm(1, code, "host 1 cannot listen on 192.0.2.1, because it lacks");
+        cluster.wait_alarm(1, code, "host-1 cannot listen on 192.0.2.1, because it lacks");
         cluster.namespaces().ip(1, &["address", "add", "192.0.2.1/24", "dev", "net"]);
         cluster.wait_healthy();
     });
@@ -342,7 +342,7 @@ fn a_change_with_an_unknown_outcome_has_an_author() {
     assert_in_time(said.contains("may or may not"), "the leader stepped down before the request");
     cluster.signal(3 - leader, Signal::Cont);
     cluster.wait_event("outcome-unknown", "POST /v1/pools", "");
-    assert_eq!(cluster.events("outcome-unknown")[0]["actor"], "operator");
+    assert_eq!(cluster.events("outcome-unknown")[0]["actor"], "local-admin");
 }
 
 #[test]

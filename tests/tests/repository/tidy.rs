@@ -4,6 +4,7 @@
 //! The checks work on text, not on syntax trees. A rule that needs more belongs in the clippy configuration.
 
 mod documents;
+mod host_names;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -169,7 +169,7 @@ fn a_wrong_clock_raises_an_alarm() {
     cluster.set_clock(victim, "+1h");
     listener.wait_message("raised", "clock-skew");
     let first = listener.server.posts()[0].body.clone();
-    assert!(first.contains(&format!("the clock of host {victim} is ")), "it says whose: {first}");
+    assert!(first.contains(&format!("the clock of host-{victim} is ")), "it says whose: {first}");
     cluster.set_clock(victim, "+0");
     listener.wait_message("ended", "clock-skew");
     listener.assert_notified_once();
@@ -190,7 +190,7 @@ fn a_certificate_that_cannot_be_renewed_raises_an_alarm() {
     }
     listener.wait_message("raised", "certificate-expiring");
     let first = listener.server.posts()[0].body.clone();
-    assert!(first.contains("the certificate of host 3 expires in"), "it says whose: {first}");
+    assert!(first.contains("the certificate of host-3 expires in"), "it says whose: {first}");
     std::fs::rename(&aside, &key).expect("the key can be brought back");
     listener.wait_message("ended", "certificate-expiring");
     listener.assert_notified_once();

@@ -103,7 +103,7 @@ fn partial_loss_towards_a_host_is_named() {
     isolated(|| {
         let (cluster, began) = (tested_hosts(), Instant::now());
         cluster.namespaces().cut(3, &[1, 2], Cut::Loss);
-        cluster.wait_named(began, 3, "packets-lost", "host 3 (device net) loses packets");
+        cluster.wait_named(began, 3, "packets-lost", "host-3 (device net) loses packets");
         assert_only(&cluster, &["packets-lost 3"]);
     });
 }
@@ -118,7 +118,7 @@ fn total_loss_in_one_direction_is_named() {
             began,
             3,
             "path-one-way",
-            "net: the storage network loses all packets on the path from host 2 to host 3",
+            "net: the storage network loses all packets on the path from host-2 to host-3",
         );
         assert_only(&cluster, &["path-one-way 2-3"]);
     });

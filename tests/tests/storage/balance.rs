@@ -78,7 +78,7 @@ fn copies_move_to_a_new_disk_and_to_a_new_host_under_writes() {
     cluster.cli(1, &["pool", "rebalance", "--resume"]);
     until("the owner's copy has moved", LIMIT, || copies_on(&cluster, 1) == 1);
     assert_eq!(disk(&cluster, &new)["copies"], 1);
-    cluster.wait_event("copy-replaced", "is being rebuilt on host 1", "rebalancing");
+    cluster.wait_event("copy-replaced", "is being rebuilt on host-1", "rebalancing");
 
     let fourth = cluster.add_host("1G", None);
     until("a copy has moved to the new host", LIMIT, || {

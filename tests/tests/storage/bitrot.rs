@@ -81,7 +81,7 @@ fn a_flipped_bit_that_nobody_reads_is_found_by_the_scrub_healed_and_reported() {
     cluster.stop_host(host);
     DiskImage::open(cluster.disk(host)).flip_bit_of(&content(block, 1));
     cluster.start_host(host);
-    cluster.wait_event("scrub-errors", &format!("host {host}"), "");
+    cluster.wait_event("scrub-errors", &format!("host-{host}"), "");
     let found = cluster.events("scrub-errors");
     let what = found[0]["message"].to_string();
     println!("{what}");
@@ -89,7 +89,7 @@ fn a_flipped_bit_that_nobody_reads_is_found_by_the_scrub_healed_and_reported() {
         what.contains("volume demo, segment 0: 1 bad block") && what.contains("wrong checksum; 1 repaired")
     );
     assert_eq!(found[0]["level"], "warning");
-    cluster.wait_diagnosed(owner, &["reported a fault", "block", &format!("on host {host}")]);
+    cluster.wait_diagnosed(owner, &["reported a fault", "block", &format!("on host-{host}")]);
     let metrics: Vec<f64> = (1..=3).map(|n| cluster.metric(n, "holdfast_scrub_findings_total")).collect();
     assert!(metrics.iter().sum::<f64>() >= 1.0, "{metrics:?}");
     cluster.wait_healthy();
@@ -289,7 +289,7 @@ fn check_disk_refused(damage: impl Fn(&mut Cluster, usize), words: &[&str]) {
         assert!(event.contains(word), "'{word}' is not in the event: {event}");
     }
     let path = cluster.disk(host).display().to_string();
-    let line = format!("disk {path} of host {host} is missing or cannot be used");
+    let line = format!("disk {path} of host-{host} is missing or cannot be used");
     until("status names the disk", LIMIT, || cluster.cli(1, &["status"]).contains(&line));
     cluster.wait_diagnosed(1, &[&line, words[0]]);
     // The other hosts keep serving I/O.
@@ -326,7 +326,7 @@ fn a_disk_of_another_cluster_is_refused_by_name() {
         |c, n| {
             std::fs::copy(&other, c.disk(n)).expect("the disk can be copied");
         },
-        &["of host 1 in cluster", "connect the disk"],
+        &["of cluster", "connect the disk"],
     );
     std::fs::remove_file(&other).expect("the copy is ours");
 }
@@ -352,7 +352,7 @@ fn a_full_disk_loses_nothing_and_continues_after_space_is_given_back() {
         cluster.cli(1, &["status"]).contains("is full: writes of new data fail")
     });
     assert_eq!(cluster.events("disk-full").len(), 1);
-    cluster.wait_diagnosed(1, &["of host 1 is full"]);
+    cluster.wait_diagnosed(1, &["of host-1 is full"]);
     let freed: u32 = 128 << 20;
     // Acknowledged data stays readable on a full disk, and freed space is reused.
     verify(&cluster, freed.into()..written);

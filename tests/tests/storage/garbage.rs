@@ -137,7 +137,7 @@ fn a_host_with_the_certificate_of_another_cluster_cannot_join_read_or_write() {
         status["hosts"].as_array().is_some_and(|n| n.iter().any(|n| n["id"] == 3 && n["state"] == "down"))
     });
     // Check that host 3 is down because its certificate is rejected, and not because its daemon has exited.
-    cluster.wait_event("no-connection", "host 3", "does not belong to this cluster");
+    cluster.wait_event("no-connection", "host-3", "does not belong to this cluster");
     assert!(!cluster.is_healthy());
     assert_serves(&cluster, 3);
 }

@@ -80,7 +80,7 @@ fn deleting_a_volume_in_use_requires_disconnect() {
     let mut client = Client::connect(cluster.address(2), VOLUME, LIMIT).expect("the export opens");
     client.write(0, &[1; 4096]).expect("a write");
     let said = cluster.refused(1, &["volume", "rm", VOLUME, "--yes"]);
-    assert!(said.contains("through host 2") && said.contains("--force"), "{said}");
+    assert!(said.contains("through host-2") && said.contains("--force"), "{said}");
     client.write(0, &[2; 4096]).expect("it is served as before");
     cluster.cli(1, &["volume", "rm", VOLUME, "--yes", "--force"]);
     until("its session ends", LIMIT, || client.read(0, 4096).is_err());
@@ -100,7 +100,7 @@ fn a_volume_is_not_deleted_while_a_host_that_may_have_clients_is_silent_or_down(
     let mut client = Client::connect(cluster.address(silent), VOLUME, LIMIT).expect("the export opens");
     client.write(0, &[1; 4096]).expect("a write");
     cluster.signal(silent, Signal::Stop);
-    let why = format!("host {silent} does not answer");
+    let why = format!("host-{silent} does not answer");
     assert_refused(&cluster, &why);
     cluster.wait_down(asked, silent);
     assert_refused(&cluster, &why);
@@ -117,6 +117,6 @@ fn a_volume_is_not_deleted_while_a_host_that_may_have_clients_is_silent_or_down(
     cluster.kill(silent);
     cluster.start_host(silent);
     cluster.wait_healthy();
-    assert_refused(&cluster, &format!("holdfast.bench:1 through host {silent}"));
+    assert_refused(&cluster, &format!("holdfast.bench:1 through host-{silent}"));
     cluster.cli(asked, &["volume", "rm", VOLUME, "--yes", "--force"]);
 }

@@ -55,7 +55,7 @@ fn a_lost_host_is_replaced_under_writes_and_frees_its_copy_if_it_returns() {
     assert!(took >= REPLACE_AFTER, "it was not waited for");
     assert!(cluster.copies().0.contains(&spare), "the spare host took it over");
     let events = cluster.events("copy-replaced");
-    let why = format!("host {lost} has been unavailable for too long");
+    let why = format!("host-{lost} has been unavailable for too long");
     assert!(events.iter().any(|e| e["reason"] == why.as_str()), "no event says why: {events:?}");
     writer.wait_more(500, LIMIT);
     cluster.assert_copies_equal();
@@ -320,7 +320,7 @@ fn a_disk_that_only_the_map_lists_is_reported_as_missing() {
     cluster.start_host(host);
     until("the disk is found to be missing", LIMIT, || state(&cluster) == Some("missing".into()));
     let problems = cluster.query_any(&["status"])["problems"].to_string();
-    assert!(problems.contains(&format!("{path} of host {host} is missing or cannot be used")), "{problems}");
+    assert!(problems.contains(&format!("{path} of host-{host} is missing or cannot be used")), "{problems}");
     let refused = cluster.events("disk-refused");
     assert!(
         refused.iter().any(|e| e["reason"].as_str().is_some_and(|w| w.contains("disk add` was interrupted"))),

@@ -103,7 +103,7 @@ fn a_replica_whose_log_overlaps_the_owners_gets_records_and_no_image() {
     let mut cluster = Cluster::start(3);
     let owner = cluster.owner(0);
     let away = owner % 3 + 1;
-    let named = format!("resync of the copy on host {away}");
+    let named = format!("resync of the copy on host-{away}");
     // First case: a short outage. The copy stays in the in-sync set and receives the records that it missed,
     // so no resync may be logged.
     let writer = Writer::start(WritePlan::through(&cluster, owner));
@@ -119,7 +119,7 @@ fn a_replica_whose_log_overlaps_the_owners_gets_records_and_no_image() {
     cluster.kill(away);
     write_blocks(&cluster, owner, FAR..FAR + 64, 1);
     until("it left the set", LIMIT, || {
-        !cluster.replication_events(&format!("copy on host {away} leaves the set")).is_empty()
+        !cluster.replication_events(&format!("copy on host-{away} leaves the set")).is_empty()
     });
     let mut plan = WritePlan::through(&cluster, owner);
     plan.first = FAR + 64;
@@ -228,7 +228,7 @@ fn a_check_waits_for_a_returning_copy_and_names_an_absent_one() {
     cluster.kill(away);
     cluster.wait_down(asked, away);
     let skipped = cluster.check()["skipped"].clone();
-    let named = format!("host {away} ");
+    let named = format!("host-{away} ");
     let said =
         skipped.as_array().expect("a list").iter().map(|s| s.as_str().unwrap_or("")).collect::<Vec<_>>();
     assert!(

@@ -46,7 +46,7 @@ fn a_resync_that_was_interrupted_continues_from_what_is_there() {
     cluster.start_host(away);
     let (second, total) = wait_resync_progress(&cluster, away, MISSED / 2);
     cluster.kill(owner);
-    let named = format!("resync of the copy on host {away} done");
+    let named = format!("resync of the copy on host-{away} done");
     let said = wait_for("the resync ends under another owner", LIMIT, || {
         cluster.replication_events(&named).into_iter().next()
     });

@@ -15,7 +15,7 @@ const REPLICA_GOAL: Duration = Duration::from_millis(200);
 
 /// Returns true if every host reports the disk of `victim` as unresponsive.
 fn is_reported(cluster: &Cluster, victim: usize) -> bool {
-    let line = format!("of host {victim} does not answer");
+    let line = format!("of host-{victim} does not answer");
     cluster.all_report_problem(&line)
 }
 

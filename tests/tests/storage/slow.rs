@@ -18,7 +18,7 @@ const MEASURED_REQUESTS: u64 = 1_000;
 
 /// Returns true if every host reports the disk of `victim` as slow.
 fn is_reported(cluster: &Cluster, victim: usize) -> bool {
-    let line = format!("of host {victim} is slow");
+    let line = format!("of host-{victim} is slow");
     cluster.all_report_problem(&line)
 }
 
@@ -48,7 +48,7 @@ fn while_an_owners_disk_is_slow_other_hosts_serve() {
     }
     let status = cluster.json(victim, &["status"]);
     assert_in_time(status["health"] == "degraded", format!("{status:#}"));
-    cluster.wait_diagnosed(victim, &[&format!("of host {victim} is slow")]);
+    cluster.wait_diagnosed(victim, &[&format!("of host-{victim} is slow")]);
     assert_in_time(cluster.metric(victim, "holdfast_disks_slow") == 1.0, "the disk is slow, not silent");
     powered.slow_down(victim, Duration::ZERO);
     until("nobody complains any more", LIMIT, || {
@@ -115,7 +115,7 @@ fn a_leader_whose_data_folder_is_on_a_slow_disk_hands_over_leadership() {
          the longest {longest:.3?}",
         moment.elapsed()
     );
-    let line = format!("host {victim} is slow to write its control plane state");
+    let line = format!("host-{victim} is slow to write its control plane state");
     until("every host names it", LIMIT, || cluster.all_report_problem(&line));
     cluster.wait_diagnosed(asked, &[&line]);
     let mut times: Vec<Duration> = (0..9).map(|_| change()).filter(|c| c.0).map(|c| c.1).collect();

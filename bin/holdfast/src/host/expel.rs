@@ -57,12 +57,12 @@ fn effects(of: &Expulsion) -> String {
     text
 }
 
-fn next_steps(Expulsion { id, name, .. }: &Expulsion) -> String {
+fn next_steps(Expulsion { name, .. }: &Expulsion) -> String {
     format!(
         "Next (\"After a break-in\" in the manual):
   1. Disconnect {name} from all networks. Its old guests may still run.
   2. Run `holdfast trust reset` on a host that you trust. Until then, {name} can pose as a member to clients.
   3. Reinstall the host, and join it again.
-  4. Run `holdfast host rm {id}` once the copies are rebuilt."
+  4. Once the copies are rebuilt, run `holdfast host rm` for the entry that `holdfast host ls` shows as expelled."
     )
 }

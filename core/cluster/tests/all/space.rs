@@ -78,7 +78,7 @@ fn a_refusal_has_the_figures_of_the_disk_that_lacks_most_and_changes_nothing() {
         .expect_err("it does not fit");
     assert_eq!(
         refused.to_string(),
-        "too little space: the job needs up to 300 MiB, but disk /dev/sd0 of host 2 has 512 MiB free and keeps \
+        "too little space: the job needs up to 300 MiB, but disk /dev/sd0 of n2 has 512 MiB free and keeps \
          422.40 MiB for other writes"
     );
     assert_eq!(map, before);

@@ -225,7 +225,7 @@ fn a_task_ends_when_its_daemon_restarts() {
             && map
                 .tasks
                 .values()
-                .all(|task| task.error.as_ref().is_some_and(|error| error.contains("host 2"))),
+                .all(|task| task.error.as_ref().is_some_and(|error| error.contains("n2 stopped"))),
         "{:?}",
         map.tasks
     );

@@ -141,7 +141,7 @@ mod tests {
         let link = make(Some(Role::Viewer));
         assert!(link.url.starts_with("https://192.0.2.1:7402/login?code="));
         let guest = links.open(&proof(&link)).unwrap();
-        assert_eq!((guest.who.as_str(), guest.role), ("operator", Role::Viewer));
+        assert_eq!((guest.who.as_str(), guest.role), ("local-admin", Role::Viewer));
         assert_eq!(links.open(&proof(&link)).unwrap_err().kind, ErrorKind::Unauthorized);
         let link = make(None);
         assert_eq!(link.role, Role::Admin);

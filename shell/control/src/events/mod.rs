@@ -343,7 +343,7 @@ impl Events {
             }
             _ => CopyEvent::Replication { segment, level, report }.into(),
         };
-        let logged = with_change(self.describe(logged), event);
+        let logged = with_change(self.describe(logged), event, |host| self.host_name(host));
         match Topic::of(event) {
             Some(topic) => self.append_unless_repeated(Some(segment), topic, logged),
             None => self.append_all([logged]),
@@ -395,7 +395,7 @@ fn objects_of_task(map: &ClusterMap, task: TaskId) -> Vec<Object> {
 }
 
 /// Adds the words by which scripts and the rules of `diagnose` tell the events of the kind `replication` apart.
-fn with_change(entry: Entry, event: &ReplicationEvent) -> Entry {
+fn with_change(entry: Entry, event: &ReplicationEvent, name_of: impl Fn(HostId) -> String) -> Entry {
     use ReplicationEvent as E;
     let (change, replica) = match event {
         E::Superseded { .. } => return entry.about("change", "superseded"),
@@ -408,7 +408,7 @@ fn with_change(entry: Entry, event: &ReplicationEvent) -> Entry {
         E::BadBlock { replica, .. } | E::Healed { replica, .. } => ("bad-block", replica),
         _ => return entry,
     };
-    entry.about("change", change).about("copy", replica.host)
+    entry.about("change", change).about("copy", replica.host).about("name", name_of(replica.host))
 }
 
 fn path_change(event: &PathEvent) -> PathChange {

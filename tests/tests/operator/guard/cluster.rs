@@ -38,7 +38,7 @@ fn each_finding_is_one_alarm_and_is_notified_without_its_secrets() {
 
     other.write(CRONTAB, tree.read(CRONTAB));
     until("the status names both hosts", LIMIT, || {
-        cluster.cli(leader, &["status"]).contains("; also on host ")
+        cluster.cli(leader, &["status"]).contains("; also on host-")
     });
     let alarms = cluster.json(host, &["alarm", "ls"]);
     assert_eq!(

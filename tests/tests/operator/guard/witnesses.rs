@@ -187,7 +187,7 @@ fn a_stopped_guard_is_reported_also_on_the_leader_and_a_host_without_power_is_no
     trees[1].signal("STOP");
     trees[0].signal("TERM");
     let began = Instant::now();
-    let told = |host: usize| senders(&web, &format!("host {host}: the guard has not answered"));
+    let told = |host: usize| senders(&web, &format!("host-{host}: the guard has not answered"));
     until("the leader's guard is missed", Duration::from_secs(200), || !told(leader).is_empty());
     record_measurement("a stopped guard is notified after", began.elapsed(), Duration::from_secs(135));
     until("the hanging guard is missed", LIMIT, || !told(hanging).is_empty());

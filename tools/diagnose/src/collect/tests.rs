@@ -47,7 +47,7 @@ fn write_killed_host_dir(data: &Path, host: u32) {
         fs::create_dir_all(data.join(folder)).unwrap();
     }
     let events = concat!(
-        r#"133035a9 {"seq":13,"time_ms":1795637168058,"host":1,"level":"warning","who":"failure detector","kind":"liveness","what":"host 2 is dead","why":"heartbeats","subjects":{"liveness":"dead","host":"2"}}"#,
+        r#"133035a9 {"seq":13,"time_ms":1795637168058,"host":1,"level":"warning","who":"failure detector","kind":"liveness","what":"host 2 is dead","why":"heartbeats","subjects":{"host":"2","liveness":"dead","name":"host2"}}"#,
         "\n",
         r#"f5a0da37 {"seq":15,"time_ms":1795637168059,"host":1,"level":"error","who":"control","kind":"segments-wait","what":"1 segments have too few copies in reach","why":"host 1 leads","clue":{"stall":{"segments-wait":{"segments":1,"volumes":[1]}}}}"#,
         "\n",

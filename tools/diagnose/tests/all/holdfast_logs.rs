@@ -83,7 +83,10 @@ fn a_refused_disk_is_read_from_a_log_as_text_and_as_json() {
 fn hosts_that_declare_each_other_dead_at_once_have_lost_their_network() {
     let events = |host: u32, dead: u32, after_ms: u64| {
         let at = 1_795_559_990_000 + after_ms;
-        let subjects = [format!(r#""liveness":"dead","host":"{dead}""#), r#""waited_ms":"1000""#.into()];
+        let subjects = [
+            format!(r#""host":"{dead}","liveness":"dead","name":"host{dead}""#),
+            r#""waited_ms":"1000""#.into(),
+        ];
         String::from_iter(subjects.map(|subjects| {
             format!("0dfa63dc {{\"seq\":1,\"time_ms\":{at},\"host\":{host},\"level\":\"warning\",\"message\":\"any words\",\"subjects\":{{{subjects}}}}}\n")
         }))

@@ -15,8 +15,18 @@ use holdfast_types::Growing;
 
 /// The actors that events name besides the named tokens. A token must not pass for any of them.
 const RESERVED_NAMES: &[&str] = &[
-    "admin", "operator", "agent", "alarms", "disk", "scrub", "witness", "console", "host", "control",
-    "network", "guard",
+    "admin",
+    "local-admin",
+    "agent",
+    "alarms",
+    "disk",
+    "scrub",
+    "witness",
+    "console",
+    "host",
+    "control",
+    "network",
+    "guard",
 ];
 
 pub(crate) fn set_certificate(

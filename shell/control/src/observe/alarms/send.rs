@@ -31,8 +31,9 @@ pub async fn send(shared: &Shared, to: &DeliveryMethod, message: &Message) -> Re
     let map = shared.map();
     let registry = map.alarms.clone().unwrap_or_default();
     let console = &console_url(map.console_certificate.as_deref(), shared.config.api_address());
-    let host = &map.host_name(shared.host);
-    let from = text::Sender { cluster: &map.name, host, console, registry: &registry };
+    let host_name = &map.host_name(shared.host);
+    let from =
+        text::Sender { cluster: &map.name, host: shared.host.0, host_name, console, registry: &registry };
     let mut config = Curl::default();
     config.set("connect-timeout", "10").set("max-time", SEND_TIMEOUT_SECONDS);
     let letter = match to {

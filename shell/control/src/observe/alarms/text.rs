@@ -9,7 +9,8 @@ use serde_json::json;
 pub(super) struct Sender<'a> {
     /// The cluster's name.
     pub(super) cluster: &'a str,
-    pub(super) host: &'a str,
+    pub(super) host: u16,
+    pub(super) host_name: &'a str,
     /// The console's URL, used for the documentation links in messages.
     pub(super) console: &'a str,
     /// The alarm registry in the cluster map.
@@ -79,7 +80,7 @@ pub(super) fn plain(from: &Sender<'_>, message: &Message) -> String {
         text += "\nResulting alarms (not notified separately):\n";
         message.effects.iter().for_each(|alarm| text += &format!("  {}\n", alarm.summary));
     }
-    text + &format!("\nCluster {}, sent by {}.\n", from.cluster, from.host)
+    text + &format!("\nCluster {}, sent by {}.\n", from.cluster, from.host_name)
 }
 
 /// Formats the message as an e-mail (RFC 5322).
@@ -119,6 +120,7 @@ pub(super) fn json(from: &Sender<'_>, message: &Message) -> String {
         "kind": kind,
         "cluster": from.cluster,
         "host": from.host,
+        "host_name": from.host_name,
         "text": plain(from, message),
         "alarms": all(&message.alarms),
         "effects": all(&message.effects),
@@ -204,8 +206,10 @@ mod tests {
         let (console, message) = ("https://192.0.2.1:7402", message(MessageKind::Raised));
         let same_id = Alarm { code: Code::DiskFull, ..message.alarms[0].clone() };
         for registry in [AlarmRegistry::default(), registry_with(same_id)] {
-            let text =
-                plain(&Sender { cluster: "lab", host: "alpha", console, registry: &registry }, &message);
+            let text = plain(
+                &Sender { cluster: "lab", host: 1, host_name: "alpha", console, registry: &registry },
+                &message,
+            );
             assert!(text.contains("was not recorded") && !text.contains("alarm ack"), "{text}");
         }
     }
@@ -214,7 +218,7 @@ mod tests {
     fn a_notification_states_the_problem_its_impact_and_the_advice() {
         let console = "https://192.0.2.1:7402";
         let registry = registry_with(message(MessageKind::Raised).alarms.remove(0));
-        let from = Sender { cluster: "lab", host: "alpha", console, registry: &registry };
+        let from = Sender { cluster: "lab", host: 1, host_name: "alpha", console, registry: &registry };
         let mut text = email(
             &from,
             &message(MessageKind::Raised),
