@@ -93,3 +93,6 @@ pub fn suggestion(error: &clap::Error, words: &[String]) -> Option<String> {
         false => Some(format!("did you mean {}?", meant.join(" or "))),
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,4 +1,4 @@
-//! Checks that the commands mentioned in messages and in the manual exist, and that the server names no flags.
+//! Checks that the commands mentioned in messages, the console and the manual exist, and that the server names no flags.
 
 use clap::Command;
 use std::path::{Path, PathBuf};
@@ -9,19 +9,21 @@ fn files(path: &Path, extension: &str) -> Vec<PathBuf> {
         Vec::new()
     } else if path.is_dir() {
         path.read_dir().unwrap().flat_map(|entry| files(&entry.unwrap().path(), extension)).collect()
-    } else if path.extension().is_some_and(|found| found == extension) {
+    } else if path.extension().unwrap_or_default() == extension {
         vec![path.to_owned()]
     } else {
         Vec::new()
     }
 }
 
-/// Returns the arguments of each `holdfast` command in backticks or, for Markdown, in a code block.
-fn mentions(text: &str, is_markdown: bool) -> Vec<String> {
+/// Returns the arguments of each `holdfast` command in backticks or, for Markdown and scripts, in an indented or fenced line.
+fn mentions(text: &str, has_code_lines: bool) -> Vec<String> {
     let text = text.replace("\\\n", " ").replace("///", "").replace("//!", "");
+    // The console has its own ways to quote a command.
+    let text = text.replace("<code>", "`").replace("</code>", "`").replace(['“', '”'], "`");
     let quoted = text.split("`holdfast").skip(1).filter(|rest| rest.starts_with([' ', '\n']));
     let mut found: Vec<String> = quoted.filter_map(|rest| rest.split('`').next()).map(String::from).collect();
-    if !is_markdown {
+    if !has_code_lines {
         return found;
     }
     let mut is_fenced = false;
@@ -56,6 +58,8 @@ fn unknown_word<'a>(mut command: &Command, arguments: &'a str) -> Option<&'a str
             }
         } else if let Some(subcommand) = command.find_subcommand(word) {
             command = subcommand;
+        } else if word.parse::<u16>().is_ok() {
+            // The script `x` puts the number of a host before the command.
         } else if command.has_subcommands() && command.get_positionals().next().is_none() {
             // Nothing after a placeholder, such as `{}` or `COMMAND`, can be checked.
             return word.starts_with(|c: char| c.is_ascii_lowercase()).then_some(word);
@@ -75,12 +79,20 @@ fn mentioned_commands_and_options_exist() {
 
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut wrong = Vec::new();
-    for (place, extension) in
-        [("core", "rs"), ("shell", "rs"), ("bin/holdfast", "rs"), ("README.md", "md"), ("docs/manual", "md")]
-    {
+    for (place, extension) in [
+        ("core", "rs"),
+        ("shell", "rs"),
+        ("bin/holdfast", "rs"),
+        ("tools", "rs"),
+        ("console/src", "tsx"),
+        ("x", ""),
+        ("README.md", "md"),
+        ("docs/manual", "md"),
+    ] {
         let mut checked = 0;
         for file in files(&root.join(place), extension) {
-            for mention in mentions(&std::fs::read_to_string(&file).unwrap(), extension == "md") {
+            for mention in mentions(&std::fs::read_to_string(&file).unwrap(), matches!(extension, "md" | ""))
+            {
                 checked += 1;
                 if let Some(word) = unknown_word(&grammar, &mention) {
                     wrong.push(format!("{}: {word:?} in `holdfast {}`", file.display(), mention.trim()));

@@ -2,6 +2,7 @@
 
 use crate::failure::Failure;
 use crate::global::Context;
+use crate::host_names::HostNames;
 use crate::output;
 use clap::Subcommand;
 use holdfast_api::tasks::{self, CANCEL_TASK, TASK, TASKS, TaskState, Wait};
@@ -50,12 +51,12 @@ impl Task {
                     return output::json(&all);
                 }
                 let names = context.host_names()?;
-                output::table(COLUMNS, all.iter().map(row).collect(), "No tasks.")
+                output::table(COLUMNS, all.iter().map(|task| row(task, &names)).collect(), "No tasks.")
             }
             Task::Show { id } => {
                 let task = context.query(&TASK, id, &Wait { wait_ms: 0 })?;
                 let ended = ("ended", output::or_dash(task.ended_ms.map(output::time)));
-                output::record(context.json(), &task, COLUMNS, row(&task), &[ended])
+                output::record(context.json(), &task, COLUMNS, row(&task, &context.host_names()?), &[ended])
             }
             Task::Wait { id } => {
                 let client = context.client()?;
@@ -117,7 +118,7 @@ pub async fn follow(client: &Client, id: u64, quiet: bool) -> Result<tasks::Task
 
 const COLUMNS: [&str; 6] = ["TASK", "STARTED", "HOST", "ACTOR", "DESCRIPTION", "STATE"];
 
-fn row(task: &tasks::Task) -> [String; 6] {
+fn row(task: &tasks::Task, names: &HostNames) -> [String; 6] {
     let per_cent = task.progress.map(|p| p.done_bytes * 100 / p.total_bytes.max(1));
     let state = match (task.state, &task.error) {
         (TaskState::Running, _) => per_cent.map_or_else(|| "running".into(), |p| format!("{p} %")),

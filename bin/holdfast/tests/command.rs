@@ -63,27 +63,34 @@ fn tables_match_their_snapshot() {
         "disk lost 3fa2",
         "volume salvage demo --yes",
         "pool ls",
+        "pool show default",
         "volume rm demo --yes",
         "volume snapshot create demo before-update",
         "volume snapshot ls demo",
+        "volume snapshot show demo before-update",
         "volume snapshot rm demo before-update --yes",
         "vm rollback web before-update --restart",
         "vm snapshot-schedule set web --every 4h --keep 12 --keep-daily 7",
         "vm snapshot-schedule rm web",
         "bin ls",
+        "bin show scratch",
         "bin held",
         "volume flatten demo",
         "bin restore scratch --as found",
         "bin rm scratch --yes",
         "backup target add /mnt/backup",
         "backup target ls",
+        "backup target show default",
         "backup schedule web --every 24h --at 02:30 --keep-daily 14",
         "backup status",
         "backup ls",
+        "backup show web",
         "backup restore web --as web-restored",
         "backup rm 4f2a9c1e --yes",
         "vm ls",
         "vm show web",
+        "vm disk list web",
+        "vm interface ls web",
         "why web --at 2026-12-20T03:12:07Z",
         "stats web",
         "vm run tiny web --memory 256M",
@@ -103,6 +110,7 @@ fn tables_match_their_snapshot() {
         "task wait 7",
         "task cancel 7",
         "api-token ls",
+        "api-token show graphs",
         "api-token rm graphs",
         "ha show",
         "ha what-if beta",
@@ -185,9 +193,32 @@ fn json_output_equals_the_api_response() {
 #[test]
 fn the_console_is_opened_by_a_link_of_this_host() {
     let cluster = Cluster::real();
-    let said = cluster.ok("console --role viewer");
+    let said = cluster.ok("web-console --role viewer");
     assert!(said.starts_with(&format!("https://{}/login?code=", cluster.address())), "{said}");
     assert!(said.ends_with("once, within 5 minutes, with the role viewer.\n"), "{said}");
+}
+
+#[test]
+fn an_alarm_target_is_never_replaced_and_a_change_names_the_removed_recipients() {
+    let cluster = Cluster::real();
+    let password = cluster.dir().join("password");
+    std::fs::write(&password, "secret").unwrap();
+    let login = format!("--user u --password-file {}", password.display());
+    cluster.ok(&format!("alarm target create ops --mail smtp://127.0.0.1:9 --from h@x --to a@x,b@x {login}"));
+    for (line, reason) in [
+        ("add ops --chat http://127.0.0.1:9", "choose another name"),
+        ("set other --min-severity info", "does not exist"),
+        ("set ops --secret-file /dev/null", "has no setting"),
+        ("set ops --url smtp://127.0.0.2:9", "belongs to the old mail server"),
+    ] {
+        let (_, said) = fails(&cluster.dir(), &format!("alarm target {line}"));
+        assert!(said.contains(reason), "{line}: {said}");
+    }
+    assert!(cluster.ok("alarm target set ops --add-to c@x").ends_with(" to a@x, b@x, c@x.\n"));
+    assert!(
+        cluster.ok("alarm target set ops --to b@x").ends_with("Removed from the recipients: a@x, c@x.\n")
+    );
+    assert!(cluster.ok("alarm target show ops").contains(" b@x\n"));
 }
 
 #[test]
@@ -372,9 +403,10 @@ fn a_chap_secret_comes_from_standard_input_and_is_never_printed() {
     let output = child.wait_with_output().unwrap();
     assert!(output.status.success());
     assert!(!String::from_utf8_lossy(&output.stdout).contains("horse"));
+    assert!(String::from_utf8_lossy(&output.stdout).contains("User earlier can no longer log in."));
     assert_eq!(cluster.sent("PUT /v1/chap", "secret"), ["correct-horse-battery"]);
     cluster.ok("chap rm");
-    assert_eq!(cluster.requests(), ["PUT /v1/chap", "DELETE /v1/chap"]);
+    assert_eq!(cluster.requests(), ["GET /v1/chap", "PUT /v1/chap", "DELETE /v1/chap"]);
 }
 
 /// Makes the host log an event that ends with `text`.

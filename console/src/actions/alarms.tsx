@@ -39,7 +39,7 @@ const target = (kind: string, label: string, fields: Field[]): Creation => ({
         { name: "min_severity", label: "Minimum severity", kind: "choice", options: ["warning", "critical"] },
       ],
       verb: "Add",
-      act: async ({ name, min_severity, ...via }) => void (await callApi("PUT", `/alarm-targets/${pathSegment(String(name))}`, { via: { [kind]: via }, min_severity })),
+      act: async ({ name, min_severity, ...via }) => void (await callApi("POST", "/alarm-targets", { name, via: { [kind]: via }, min_severity })),
     }),
 });
 
