@@ -159,6 +159,11 @@ impl Cluster {
         self.cli(1, &[&["vm", "run", IMAGE, name, "--memory", "128M"][..], options].concat());
     }
 
+    /// Works like [`Self::run_vm`], but does not start the VM.
+    pub fn create_vm(&self, name: &str, options: &[&str]) {
+        self.cli(1, &[&["vm", "create", IMAGE, name, "--memory", "128M"][..], options].concat());
+    }
+
     /// Types `lines` into a VM's console through the given host. Returns the shell's output for those lines.
     pub fn type_into(&self, vm: &str, host: usize, lines: &str) -> String {
         static COUNT: AtomicU64 = AtomicU64::new(1);

@@ -1,21 +1,21 @@
 //! `holdfast vm`.
 
+mod create;
 mod devices;
 mod import;
+mod power;
 mod screen;
 mod settings;
 
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, snapshot, task, terminal, value};
-use clap::{Args, Subcommand};
-use holdfast_api::images::{ADD_IMAGE, AddImage, IMAGES};
+use clap::Subcommand;
 use holdfast_api::size::show;
 use holdfast_api::snapshots::{CLONE_VM, SubjectType};
 use holdfast_api::vms::{
-    self, CREATE_VM, CloudInit, CreateDisk, CreateInterface, CreateVm, DELETE_VM, DiskBus, FREEZE_VM,
-    FreezeVm, InterfaceModel, MIGRATE_VM, MigrateVm, THAW_VM, VM, VM_CONSOLE, VMS, VmAction, VmState,
-    action_endpoint,
+    self, DELETE_VM, DiskBus, FREEZE_VM, FreezeVm, InterfaceModel, MIGRATE_VM, MigrateVm, THAW_VM, VM,
+    VM_CONSOLE, VMS, VmAction, VmState,
 };
 use holdfast_api::{ApiError, Client};
 use std::io::{self, IsTerminal, Write};
@@ -39,7 +39,18 @@ pub enum Vm {
   holdfast vm run tiny web --memory 256M --console
   holdfast vm run tiny web --network lan --network dmz
   holdfast vm run debian-13 db --cpus 4 --memory 8G --disk 100G --user admin --ssh-key ~/.ssh/id_ed25519.pub")]
-    Run(Run),
+    Run(create::Run),
+    /// Create a virtual machine without starting it
+    #[command(
+        allow_missing_positional = true,
+        after_help = "Examples:
+  holdfast vm create debian-13 web --tag prod --note 'Owner: finance'
+  holdfast vm create debian-13 db --network lan --ip 192.0.2.10/24 --gateway 192.0.2.1 --name-servers 192.0.2.53
+  holdfast vm create files --disk 40G --cdrom debian-installer
+
+Without an image, the machine gets an empty disk."
+    )]
+    Create(create::Create),
     /// Create a virtual machine with an empty disk and boot it from a CD-ROM
     #[command(after_help = "Examples:
   holdfast vm install files --cdrom debian-installer --disk 40G --memory 2G
@@ -48,7 +59,7 @@ pub enum Vm {
 Create the image with `holdfast image add debian-installer debian-13-amd64-netinst.iso`, and watch
 the installer with `holdfast vm screen`. The machine boots from the CD-ROM until its disk is
 bootable. `holdfast vm set NAME --no-cdrom` removes the CD-ROMs.")]
-    Install(Install),
+    Install(create::Install),
     /// Import a libvirt virtual machine and its disks, without starting it
     #[command(after_help = "Examples:
   holdfast vm import web.xml --dry-run
@@ -62,8 +73,13 @@ be on the host that receives the request. The machine keeps its name, MAC addres
     /// List the virtual machines
     #[command(after_help = "Examples:
   holdfast vm ls
+  holdfast vm ls --tag prod
   holdfast --json vm ls | jq -r '.[] | select(.state != \"running\") | .name'")]
-    Ls,
+    Ls {
+        /// List only the virtual machines that have one of these tags
+        #[arg(long, visible_alias = "tag", value_name = "TAG,...", value_delimiter = ',')]
+        tags: Vec<String>,
+    },
     /// Show one virtual machine
     #[command(after_help = "Examples:
   holdfast vm show web
@@ -75,30 +91,43 @@ be on the host that receives the request. The machine keeps its name, MAC addres
     },
     /// Start a virtual machine
     #[command(after_help = "Examples:
-  holdfast vm start web")]
-    Start {
-        /// Name of the virtual machine
-        #[arg(value_parser = value::name)]
-        name: String,
-    },
+  holdfast vm start web
+  holdfast vm start --tag prod")]
+    Start(power::Selection),
     /// Ask the guest to shut down, like pressing the power button
     #[command(after_help = "Examples:
   holdfast vm shutdown web
+  holdfast vm shutdown web db --tag test
 
 The machine stays off until you start it. A guest may be slow or ignore the request;
 `holdfast vm stop` stops it immediately.")]
-    Shutdown {
-        /// Name of the virtual machine
-        #[arg(value_parser = value::name)]
-        name: String,
-    },
+    Shutdown(power::Selection),
     /// Stop a virtual machine immediately, like cutting the power
     #[command(after_help = "Examples:
-  holdfast vm stop web")]
-    Stop {
+  holdfast vm stop web
+  holdfast vm stop --tag test")]
+    Stop(power::Selection),
+    /// Shut the guest down, apply the pending changes, and start it again
+    #[command(after_help = "Examples:
+  holdfast vm restart web
+  holdfast vm restart --tag test
+
+The cluster completes the restart even if you close this command. It never cuts the power: a guest
+that ignores the request keeps running, and is asked again. `holdfast vm start` then cancels the
+restart, and `holdfast vm stop` cuts the power. A machine that is stopped stays stopped.")]
+    Restart(power::Selection),
+    /// Rename a virtual machine and its volumes, even while it is running
+    #[command(after_help = "Examples:
+  holdfast vm rename erp-restored erp
+
+The machine keeps its snapshots, backups and policies. The guest keeps its own host name.")]
+    Rename {
         /// Name of the virtual machine
         #[arg(value_parser = value::name)]
         name: String,
+        /// New name: 1 to 63 characters from a-z, 0-9 and inner hyphens
+        #[arg(value_parser = value::name)]
+        new_name: String,
     },
     /// Ask the guest in a QEMU process to shut down, and wait until it has; called by the process's systemd
     /// unit, and works without the daemon
@@ -111,7 +140,7 @@ The machine stays off until you start it. A guest may be slow or ignore the requ
         /// Directory in which Holdfast keeps the files of the QEMU process
         folder: PathBuf,
     },
-    /// Restart a virtual machine immediately, like pressing the reset button
+    /// Restart a virtual machine immediately, like pressing the reset button; pending changes stay pending
     #[command(after_help = "Examples:
   holdfast vm reset web")]
     Reset {
@@ -140,6 +169,7 @@ the migration.")]
   holdfast vm set web --cpus 4 --memory 8G
   holdfast vm set web --cdrom rescue --boot cdrom,disk
   holdfast vm set web --no-cdrom --priority 10
+  holdfast vm set web --tag prod --untag test --note 'Owner: finance'
   holdfast vm set web --copies 3")]
     Set(devices::Set),
     /// Attach, change or detach disks, even while the virtual machine is running
@@ -240,82 +270,12 @@ Volumes that existed before they were attached to the virtual machine are kept."
     },
 }
 
-/// Options shared by the commands that create a virtual machine.
-#[derive(Args)]
-pub struct NewVmOptions {
-    #[command(flatten)]
-    settings: settings::SettingFlags,
-    /// Number of copies of each disk, on separate hosts [default: $copies]
-    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
-    copies: Option<u8>,
-    /// Pool for the disks [default: $pool]
-    #[arg(long, value_parser = value::name)]
-    pool: Option<String>,
-    /// Network to attach, from `holdfast network ls`; may be repeated [default: `$network`, the built-in NAT
-    /// network]
-    #[arg(long, value_name = "NETWORK", value_parser = value::name)]
-    network: Vec<String>,
-    /// Use SATA and e1000e devices, which are slower than virtio but need no extra drivers
-    #[arg(long)]
-    compatible: bool,
-    /// Proceed even if the cluster could then no longer restart all virtual machines after a host failure
-    #[arg(long)]
-    overcommit: bool,
-    /// Create the virtual machine without starting it
-    #[arg(long, conflicts_with = "console")]
-    stopped: bool,
-    /// Open the serial console in this terminal
-    #[arg(long)]
-    console: bool,
-}
-
-/// Arguments of `holdfast vm run`.
-#[derive(Args)]
-pub struct Run {
-    /// An image from `holdfast image ls`, or a distribution image to download (debian-13, ubuntu-2404 ...)
-    #[arg(value_parser = value::name)]
-    image: String,
-    /// Name of the virtual machine: 1 to 63 characters from a-z, 0-9 and inner hyphens
-    #[arg(value_parser = value::name)]
-    name: String,
-    /// Disk size [default: the size of the image]
-    #[arg(long, value_parser = value::volume_size)]
-    disk: Option<u64>,
-    /// Copy the image instead of sharing its blocks
-    #[arg(long)]
-    full_copy: bool,
-    /// Login user to create at first boot; requires cloud-init, which cloud images include
-    #[arg(long, value_name = "NAME")]
-    user: Option<String>,
-    /// File with public SSH keys for the user given with --user; may be repeated
-    #[arg(long, value_name = "FILE", requires = "user")]
-    ssh_key: Vec<PathBuf>,
-    /// File with custom user-data for cloud-init
-    #[arg(long, value_name = "FILE", conflicts_with = "user")]
-    user_data: Option<PathBuf>,
-    #[command(flatten)]
-    like: NewVmOptions,
-}
-
-/// Arguments of `holdfast vm install`.
-#[derive(Args)]
-#[command(mut_arg("cdrom", |flag| flag.required(true)), mut_arg("no_cdrom", |flag| flag.hide(true)))]
-pub struct Install {
-    /// Name of the virtual machine: 1 to 63 characters from a-z, 0-9 and inner hyphens
-    #[arg(value_parser = value::name)]
-    name: String,
-    /// Disk size
-    #[arg(long, value_parser = value::volume_size)]
-    disk: u64,
-    #[command(flatten)]
-    like: NewVmOptions,
-}
-
 impl Vm {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let client = context.client()?;
         match self {
             Vm::Run(run) => context.block_on(run.run(client, context.json())),
+            Vm::Create(create) => context.block_on(create.run(client, context.json())),
             Vm::Install(install) => context.block_on(install.run(client, context.json())),
             Vm::Import(import) => context.block_on(import.run(client, context.json())),
             Vm::Set(set) => set.run(context),
@@ -343,29 +303,30 @@ impl Vm {
                 )
             }
             Vm::Screen { name, port } => context.block_on(screen::show(&client, &name, port)),
-            Vm::Ls => {
-                let all = context.all_pages(&VMS, ())?;
+            Vm::Ls { tags } => {
+                let mut all = context.all_pages(&VMS, ())?;
+                all.retain(|vm| tags.is_empty() || tags.iter().any(|tag| vm.tags.contains(tag)));
                 if context.json() {
                     return output::json(&all);
                 }
                 let empty = "No virtual machines; `holdfast vm run IMAGE NAME` creates one.";
+                let empty = if tags.is_empty() { empty } else { "No virtual machine has such a tag." };
                 output::table(COLUMNS, all.iter().map(row).collect(), empty)
             }
             Vm::Show { name } => {
                 let vm = context.ask(&VM, &name)?;
                 if context.json() { output::json(&vm) } else { output::line(&text(&vm)) }
             }
-            Vm::Start { name } => context.block_on(async {
-                client.ask(action_endpoint(VmAction::Start), &name).await?;
-                print_state(&until_running(&client, &name).await?, context.json())
-            }),
-            Vm::Shutdown { name } => act(context, &name, VmAction::Shutdown),
-            Vm::Stop { name } => act(context, &name, VmAction::Stop),
+            Vm::Start(selection) => selection.run(context, VmAction::Start),
+            Vm::Shutdown(selection) => selection.run(context, VmAction::Shutdown),
+            Vm::Stop(selection) => selection.run(context, VmAction::Stop),
+            Vm::Restart(selection) => selection.run(context, VmAction::Restart),
+            Vm::Rename { name, new_name } => devices::rename(context, &name, new_name),
             Vm::PowerButton { folder } => context.block_on(async {
                 let asked = holdfast_qemu::shut_down_guest(&folder).await;
                 asked.map_err(|source| Failure::File { path: folder, source })
             }),
-            Vm::Reset { name } => act(context, &name, VmAction::Reset),
+            Vm::Reset { name } => power::act(context, &name, VmAction::Reset),
             Vm::Migrate { name, to } => context.block_on(async {
                 let task = client.send(&MIGRATE_VM, &name, &MigrateVm { host: to }).await?;
                 task::follow(&client, task.id, context.json()).await?;
@@ -405,98 +366,6 @@ fn remove(context: &Context, name: &str, request: vms::DeleteVm) -> Result<(), F
     let deleted = volumes("Volumes deleted", false);
     let undo = crate::bin::deleted_text(&done);
     output::done(context.json(), &done, &format!("Virtual machine {name} is deleted.{undo}{deleted}{kept}"))
-}
-
-impl Run {
-    /// Builds the cloud-init configuration. Returns `None` if no cloud-init option was given.
-    fn cloud_init(&self) -> Result<Option<CloudInit>, Failure> {
-        let read = |path: &PathBuf| {
-            std::fs::read_to_string(path).map_err(|source| Failure::File { path: path.clone(), source })
-        };
-        let mut ssh_keys = Vec::new();
-        for file in &self.ssh_key {
-            let text = read(file)?;
-            let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-            ssh_keys.extend(lines.map(str::to_owned));
-        }
-        let user_data = self.user_data.as_ref().map(read).transpose()?;
-        let is_any = self.user.is_some() || user_data.is_some();
-        Ok(is_any.then(|| CloudInit { user: self.user.clone(), ssh_keys, password_hash: None, user_data }))
-    }
-
-    async fn run(self, client: Client, json: bool) -> Result<(), Failure> {
-        let cloud_init = self.cloud_init()?;
-        let Self { image, name, disk, full_copy, like, .. } = self;
-        if !client.all_pages(&IMAGES, ()).await?.iter().any(|known| known.name == image) {
-            // The cluster has no image of this name, so try to download a distribution image with that name.
-            let image = AddImage { name: image.clone(), ..AddImage::default() };
-            task::follow(&client, client.send(&ADD_IMAGE, (), &image).await?.id, json).await?;
-        }
-        let request =
-            CreateVm { name, image: Some(image), disk_size: disk, full_copy, cloud_init, ..like.request() };
-        like.create(&client, &request, json).await
-    }
-}
-
-impl Install {
-    async fn run(self, client: Client, json: bool) -> Result<(), Failure> {
-        let Self { name, disk, like } = self;
-        let mut request = CreateVm { name, ..like.request() };
-        request.disks = vec![CreateDisk { size: Some(disk), bus: request.disk_bus, ..CreateDisk::default() }];
-        like.create(&client, &request, json).await?;
-        if !json && io::stderr().is_terminal() {
-            let next = format!("To see its screen: holdfast vm screen {}", request.name);
-            writeln!(io::stderr(), "{next}").map_err(Failure::Output)?;
-        }
-        Ok(())
-    }
-}
-
-impl NewVmOptions {
-    /// Builds a creation request from these options.
-    fn request(&self) -> CreateVm {
-        let (disk_bus, model) = match self.compatible {
-            true => (DiskBus::Sata, InterfaceModel::E1000e),
-            false => Default::default(),
-        };
-        let networks = if self.network.is_empty() { vec![String::new()] } else { self.network.clone() };
-        let interface = |network| CreateInterface { network, model, ..CreateInterface::default() };
-        CreateVm {
-            settings: self.settings.patch(),
-            disk_bus,
-            copies: self.copies,
-            pool: self.pool.clone(),
-            interfaces: Some(networks.into_iter().map(interface).collect()),
-            stopped: self.stopped,
-            overcommit: self.overcommit,
-            ..CreateVm::default()
-        }
-    }
-
-    /// Creates a VM and waits for it to run, unless `stopped` is set. Then prints its state or opens its
-    /// console.
-    async fn create(&self, client: &Client, request: &CreateVm, json: bool) -> Result<(), Failure> {
-        let making = client.send(&CREATE_VM, (), request).await?;
-        task::follow(client, making.id, json).await?;
-        if self.stopped {
-            return print_state(&client.ask(&VM, &request.name).await?, json);
-        }
-        let vm = until_running(client, &request.name).await?;
-        if !self.console {
-            return print_state(&vm, json);
-        }
-        if vm.is_blocked() {
-            let message = format!("VM {} is created but pending: {}", vm.name, vm.reason.unwrap_or_default());
-            let error = ApiError::new(holdfast_api::ErrorKind::Refused, message);
-            return Err(error.hint("when it runs, open its console with `holdfast vm console NAME`").into());
-        }
-        open_console(client, &request.name).await
-    }
-}
-
-fn act(context: &Context, name: &str, action: VmAction) -> Result<(), Failure> {
-    let vm = context.ask(action_endpoint(action), name)?;
-    print_state(&vm, context.json())
 }
 
 /// Polls until the VM runs or the timeout for its state elapses, and returns its latest state. Fails if the hosts
@@ -579,6 +448,8 @@ fn text(vm: &vms::Vm) -> String {
     let mut rows = vec![("name", format!("{} (ID {})", vm.name, vm.id)), ("state", state_text(vm.state))];
     rows.extend(vm.reason.clone().map(|reason| ("reason", reason)));
     rows.extend(vm.host_name.clone().map(|host| ("host", host)));
+    rows.extend((!vm.tags.is_empty()).then(|| ("tags", vm.tags.join(", "))));
+    rows.extend(vm.note.lines().map(|line| ("note", line.to_owned())));
     rows.extend(vm.image.clone().map(|image| ("image", image)));
     rows.extend(settings::rows(vm));
     rows.extend(

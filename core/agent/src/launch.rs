@@ -2,7 +2,7 @@
 
 use alloc::{format, vec::Vec};
 use holdfast_cluster::{BootDevice, ClusterMap, Interface, Vm, VmDisk};
-use holdfast_types::{Growing, ProcessId};
+use holdfast_types::{Growing, ProcessId, VolumeId};
 use holdfast_vm::{Boot, Firmware, Launch, LaunchDisk, LaunchInterface, LaunchNetwork, Medium, tap_name};
 
 /// The properties of a host that shape its processes.
@@ -40,13 +40,14 @@ pub(crate) fn medium(map: &ClusterMap, vm: &Vm, drive: usize) -> Medium {
 /// Builds the launch parameters for one of the VM's processes.
 pub fn launch(map: &ClusterMap, host: &HostFeatures, vm: &Vm, process: ProcessId) -> Launch {
     let (incoming, process) = (vm.run.is_none_or(|run| run.process != process), process.0);
-    let volume = |id| map.volumes.get(&id).map(|v| v.name.clone()).unwrap_or_default();
+    // The export has the ID of the volume, because its name may change while the process runs.
+    let export = |volume: VolumeId| format!("={}@{}.{process}", volume.0, vm.name);
     // Omit devices that are being detached, unless this process is a migration target. The migrating guest
     // still has them.
     let stays = |detaching: bool| !detaching || incoming;
     let disk = |disk: &Growing<VmDisk>| LaunchDisk {
         slot: disk.slot,
-        export: format!("{}@{}.{process}", volume(disk.volume), vm.name),
+        export: export(disk.volume),
         serial: format!("vol{}", disk.volume),
         read_only: disk.read_only,
         bus: disk.bus,
@@ -66,10 +67,7 @@ pub fn launch(map: &ClusterMap, host: &HostFeatures, vm: &Vm, process: ProcessId
         memory_mib: spec.settings.memory_mib(),
         firmware: match spec.uefi_variables.filter(|_| spec.settings.uefi) {
             None => Firmware::Bios,
-            Some(variables) => {
-                let variables = format!("{}@{}.{process}", volume(variables), vm.name);
-                Firmware::Uefi { code: host.uefi_code.into(), variables }
-            }
+            Some(variables) => Firmware::Uefi { code: host.uefi_code.into(), variables: export(variables) },
         },
         machine: vm.hardware.as_ref().map(|version| format!("pc-q35-{version}")),
         boot: Vec::new(),

@@ -120,5 +120,6 @@ pub use uptime::Moment;
 pub use vms::command::*;
 pub use vms::record::*;
 pub use volumes::command::*;
+pub use volumes::names::follow_owner;
 pub use volumes::record::*;
 pub use volumes::space::{Shortage, SpaceNeed, VolumeSpace};

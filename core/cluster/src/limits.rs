@@ -39,6 +39,10 @@ pub const MAX_ENDED_SESSIONS: usize = 256;
 pub const MAX_NEXUS_BYTES: usize = 256;
 /// Maximum length of an address or path.
 pub const MAX_TEXT_BYTES: usize = 4096;
+/// Maximum number of tags of a VM.
+pub const MAX_TAGS: usize = 16;
+/// Maximum length of a VM's note.
+pub const MAX_NOTE_BYTES: usize = 1000;
 /// Maximum number of commands in a batch.
 pub const MAX_BATCH: usize = 4096;
 /// A disk accepts no new segments when its free space is below `size / FULL_FRACTION`.

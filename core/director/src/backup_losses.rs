@@ -5,6 +5,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_cluster::{BackupPlan, ClusterMap, Moment, Retention, Schedule, Subject, UnixSeconds};
+use holdfast_types::VmId;
 
 /// Number of objects that one sentence names.
 const MAX_NAMES: usize = 100;
@@ -159,6 +160,11 @@ pub fn describe(
         if old.all_vms_except.is_some() && new.is_none_or(|new| new.all_vms_except.is_none()) {
             all.push(format!("Policy {name} will no longer cover future virtual machines."));
         }
+        let is_kept =
+            |tag: &String| new.is_some_and(|new| new.all_vms_except.is_some() || new.tags.contains(tag));
+        for tag in old.tags.iter().filter(|tag| !is_kept(tag)) {
+            all.push(format!("Policy {name} will no longer cover virtual machines that get the tag {tag}."));
+        }
     }
     for (target, counted) in deletions {
         match counted {
@@ -169,8 +175,20 @@ pub fn describe(
             Err(_) => {}
         }
     }
-    all.extend(left_out(before, after));
+    all.extend(left_out(before, after, before.backup_subjects()));
     all.extend(removed_targets(before, after));
+    all
+}
+
+/// Says which backups a VM loses with its tags, or does not inherit with the name of a deleted VM.
+pub fn by_vm_change(before: &ClusterMap, after: &ClusterMap, vm: VmId) -> Vec<String> {
+    let Some((old, new)) = before.vms.get(&vm).zip(after.vms.get(&vm)) else { return Vec::new() };
+    let (name, mut all) = (&new.name, left_out(before, after, [Subject::Vm(vm)].into_iter()));
+    if old.name != *name && after.bin.values().any(|entry| entry.vm.is_some() && entry.name == *name) {
+        all.push(format!(
+            "The deleted virtual machine {name} stays in the bin. This one does not inherit its tags or its backup policies."
+        ));
+    }
     all
 }
 
@@ -207,10 +225,10 @@ fn deleted(map: &ClusterMap, target: &str, counts: &[(Subject, usize)]) -> Optio
 }
 
 /// Describes the subjects and the disks that future backups lack.
-fn left_out(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
+fn left_out(before: &ClusterMap, after: &ClusterMap, subjects: impl Iterator<Item = Subject>) -> Vec<String> {
     let (mut dropped, mut disks) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
     let mut unprotected = Vec::new();
-    for subject in before.backup_subjects() {
+    for subject in subjects {
         let plans =
             |map| BTreeSet::from_iter(ClusterMap::backup_plans(map, subject).map(|it| (it.name, it.target)));
         let (old, new) = (plans(before), plans(after));

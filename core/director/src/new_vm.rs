@@ -13,6 +13,9 @@ use holdfast_vm::{Seed, SeedAddress, SeedError, SeedInterface, SeedUser, uuid_te
 pub struct FirstBoot {
     pub user: Option<SeedUser>,
     pub user_data: Option<String>,
+    /// The address of the first interface. The others use DHCP.
+    pub address: SeedAddress,
+    pub name_servers: Vec<core::net::IpAddr>,
 }
 
 /// The reason why the cluster cannot take a VM.
@@ -65,9 +68,12 @@ pub fn build(
 }
 
 fn seed(new: &NewVm, given: &FirstBoot) -> Seed {
-    let FirstBoot { user, user_data } = given.clone();
+    let FirstBoot { user, user_data, address, name_servers } = given.clone();
     let dhcp = |mac| SeedInterface { mac, address: SeedAddress::Dhcp, nameservers: Vec::new() };
     let mut network = Vec::from_iter(new.spec.interfaces.iter().map(|interface| dhcp(interface.mac)));
+    if let Some(first) = network.first_mut() {
+        (first.address, first.nameservers) = (address, name_servers);
+    }
     // Without a configuration, cloud-init uses DHCP on the first interface.
     if matches!(&network[..], [only] if *only == dhcp(only.mac)) {
         network.clear();

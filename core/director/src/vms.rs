@@ -12,8 +12,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use holdfast_cluster::{
-    BackupCommand, CRASH_RESET_SECONDS, ClusterMap, DesiredState, RestoreCommand, SingleCommand, Task,
-    TaskCommand, TaskId, UnixSeconds, Vm, VmCommand, VmExit, VmExitKind, VmRun,
+    BackupCommand, CRASH_RESET_SECONDS, ClusterMap, RestoreCommand, SingleCommand, Task, TaskCommand, TaskId,
+    UnixSeconds, Vm, VmCommand, VmExit, VmExitKind, VmRun,
 };
 use holdfast_types::{Duration, Growing, HostId, Time, VmId};
 
@@ -213,7 +213,7 @@ impl VmScheduler {
                 !self.is_guest_lost(now, map, vm, run.host)
                     || clock < map.disarmed_until && !map.is_former_member(run.host)
             });
-            vm.wanted_of_process() == DesiredState::Running && !has_host && !self.can_roll_back(now, map, vm)
+            vm.should_run() && !has_host && !self.can_roll_back(now, map, vm)
         };
         let mut due: Vec<_> = map.real_vms().filter(|vm| is_due(vm)).collect();
         if due.is_empty() {
@@ -259,7 +259,7 @@ impl VmScheduler {
         clock: UnixSeconds,
         map: &ClusterMap,
     ) -> Vec<SingleCommand> {
-        let not_wanted = map.vms.values().filter(|vm| vm.wanted_of_process() != DesiredState::Running);
+        let not_wanted = map.vms.values().filter(|vm| !vm.should_run());
         let lost = not_wanted
             .filter_map(|vm| Some((vm.id, vm.run.filter(|run| self.is_guest_lost(now, map, vm, run.host))?)));
         let end = |(vm, run): (VmId, VmRun)| {

@@ -2,7 +2,7 @@
 
 use crate::Event;
 use crate::entry::{Entry, EventLevel, Hosts, info, warning};
-use alloc::{format, string::String};
+use alloc::{format, string::String, vec::Vec};
 use core::time::Duration;
 use holdfast_types::HostId;
 use serde::{Deserialize, Serialize};
@@ -29,6 +29,7 @@ pub enum PowerRequest {
     Start,
     ShutDown,
     Stop,
+    Restart,
 }
 
 /// Something that happened to a VM, or was asked of it.
@@ -95,6 +96,13 @@ pub enum VmEvent {
         took: Duration,
         downtime: Duration,
     },
+    Renamed {
+        from: String,
+    },
+    Labelled {
+        tags: Vec<String>,
+        has_new_note: bool,
+    },
 }
 
 impl VmEvent {
@@ -141,8 +149,18 @@ impl VmEvent {
                     PowerRequest::Start => "start",
                     PowerRequest::ShutDown => "shut down",
                     PowerRequest::Stop => "stop immediately",
+                    PowerRequest::Restart => "restart",
                 };
                 info("vm-wanted", format!("virtual machine {vm} was requested to {verb}"))
+            }
+            Self::Renamed { from } => {
+                info("vm-changed", format!("virtual machine {from} was renamed to {vm}"))
+            }
+            Self::Labelled { tags, has_new_note } => {
+                let tags =
+                    if tags.is_empty() { "no tags".into() } else { format!("the tags {}", tags.join(", ")) };
+                let note = if has_new_note { ", and its note was changed" } else { "" };
+                info("vm-changed", format!("virtual machine {vm} has {tags}{note}"))
             }
             Self::Reset => info("vm-reset", format!("virtual machine {vm} was reset")),
             Self::Started { host: host_id, failed_host } => {

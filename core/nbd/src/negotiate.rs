@@ -73,6 +73,7 @@ struct ResolvedExport<'a> {
 /// `VOLUME@SNAPSHOT` differs from it, because names have no dot.
 ///
 /// `NAME=ID` matches only the volume or snapshot with that ID, and never a later one with the same name.
+/// A VM's process omits `NAME`, so that it finds its disks again after they were renamed.
 fn find<'a>(exports: &'a Exports, name: &'a [u8], for_vms: bool) -> Option<ResolvedExport<'a>> {
     if name.is_empty() && exports.volumes.len() == 1 {
         let (name, export) = exports.volumes.first_key_value()?;
@@ -89,6 +90,10 @@ fn find<'a>(exports: &'a Exports, name: &'a [u8], for_vms: bool) -> Option<Resol
         Some((name, id)) => (name, Some(VolumeId(id.parse().ok()?))),
         None => (name, None),
     };
+    if name.is_empty() && process.is_some() {
+        let (name, export) = exports.volumes.iter().find(|(_, export)| Some(export.volume) == id)?;
+        return Some(ResolvedExport { name, export: *export, process });
+    }
     let export = exports.named(name)?;
     id.is_none_or(|id| id == export.volume).then_some(ResolvedExport { name, export, process })
 }

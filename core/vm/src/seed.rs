@@ -49,8 +49,9 @@ pub struct SeedInterface {
 }
 
 /// The IP address configuration of an interface.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SeedAddress {
+    #[default]
     Dhcp,
     Static {
         address: IpAddr,

@@ -245,6 +245,7 @@ fn why_ended(
         Exit::Panicked => "its guest kernel panicked".into(),
         Exit::Refused => format!("{host} could not start it ({})", end.reason),
         Exit::ShutDown if is_command(PowerRequest::ShutDown) => "its guest was shut down by command".into(),
+        Exit::ShutDown if is_command(PowerRequest::Restart) => "it was restarted by command".into(),
         Exit::ShutDown => "its guest shut down by itself".into(),
         Exit::Crashed => match oom_evidence(facts.host(end.host), end, pid) {
             Some(said) => {

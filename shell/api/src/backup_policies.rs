@@ -28,6 +28,9 @@ pub struct BackupPolicy {
     /// The virtual machines to cover, unless `all` is set.
     #[serde(default)]
     pub vms: Vec<String>,
+    /// Tags. Unless `all` is set, the policy covers each virtual machine while it has one of them.
+    #[serde(default)]
+    pub tags: Vec<String>,
     /// The volumes to cover.
     #[serde(default)]
     pub volumes: Vec<String>,

@@ -17,6 +17,31 @@ pub struct ChangeVm {
     /// Give a Windows guest its host's newest virtual hardware at the next start. Other guests always get it.
     #[serde(default)]
     pub upgrade_hardware: bool,
+    /// New name. The volumes that are named after the virtual machine follow it, and so do its backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// Tags that replace the current ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tags: Option<Vec<String>>,
+    /// Tags to add.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub add_tags: Vec<String>,
+    /// Tags to remove. A backup policy that selects by such a tag no longer covers the virtual machine.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remove_tags: Vec<String>,
+    /// New note; an empty text removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
+}
+
+/// A virtual machine after a change.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ChangedVm {
+    #[serde(flatten)]
+    pub vm: Vm,
+    /// Sentences that say which backups the virtual machine loses, or does not inherit.
+    #[serde(default)]
+    pub warnings: Vec<String>,
 }
 
 /// A request to add a disk to a virtual machine.
@@ -93,8 +118,8 @@ pub struct VmAfterDetach {
     pub deleted: Option<Deleted>,
 }
 
-pub const CHANGE_VM: Endpoint<String, Empty, ChangeVm, Vm> =
-    Endpoint::patch("/v1/vms/{vm}", Role::Admin, "Change a virtual machine's settings")
+pub const CHANGE_VM: Endpoint<String, Empty, ChangeVm, ChangedVm> =
+    Endpoint::patch("/v1/vms/{vm}", Role::Admin, "Change a virtual machine's settings, name, tags or note")
         .dry_run()
         .if_match()
         .harmless();

@@ -35,6 +35,8 @@ pub enum VmState {
     Frozen,
     /// The guest has been asked to shut down.
     ShuttingDown,
+    /// The guest has been asked to shut down, and the virtual machine starts again afterwards.
+    Restarting,
     /// The host or QEMU does not respond, so the state is unknown. The virtual machine's `reason` field describes
     /// what happens next.
     Unknown,
@@ -51,6 +53,12 @@ pub struct Vm {
     pub uuid: String,
     /// Generation ID (`vmgenid`) seen by the guest. A rollback changes it; clones and restored backups get their own.
     pub generation_id: String,
+    /// Tags, by which backup policies and power actions select virtual machines. A tag has the form of a name.
+    #[serde(default)]
+    pub tags: Vec<String>,
+    /// Free text for operators; empty if there is none.
+    #[serde(default)]
+    pub note: String,
     /// Current state.
     pub state: VmState,
     /// The reason for the current state.
@@ -226,6 +234,12 @@ pub struct CreateVm {
     /// First-boot configuration for a guest with cloud-init.
     #[serde(default)]
     pub cloud_init: Option<CloudInit>,
+    /// Tags, by which backup policies and power actions select virtual machines. A tag has the form of a name.
+    #[serde(default)]
+    pub tags: Vec<String>,
+    /// Free text for operators; empty if there is none.
+    #[serde(default)]
+    pub note: String,
 }
 
 /// A disk of a new virtual machine.
@@ -285,6 +299,16 @@ pub struct CloudInit {
     /// Custom cloud-init user-data, used instead of `user`, `ssh_keys` and `password_hash`.
     #[serde(default)]
     pub user_data: Option<String>,
+    /// Static address of the first interface with its prefix length, such as `192.0.2.10/24`. If omitted, the guest
+    /// uses DHCP.
+    #[serde(default)]
+    pub ip: Option<String>,
+    /// Default gateway for the static address.
+    #[serde(default)]
+    pub gateway: Option<String>,
+    /// Addresses of DNS servers.
+    #[serde(default)]
+    pub name_servers: Vec<String>,
 }
 
 /// Options for deleting a virtual machine.
@@ -333,10 +357,33 @@ pub enum VmAction {
     Stop,
     /// Restart immediately, like pressing the reset button.
     Reset,
+    /// Ask the guest to shut down, apply the pending changes, and start again.
+    Restart,
+}
+
+/// A power action on several virtual machines. Nothing happens if a name or a tag matches none.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ActOnVms {
+    /// The action, which cannot be `reset`. A restart leaves out the virtual machines that are not running.
+    pub action: VmAction,
+    /// Names of virtual machines.
+    #[serde(default)]
+    pub names: Vec<String>,
+    /// Tags. The action also applies to each virtual machine that has one of them.
+    #[serde(default)]
+    pub tags: Vec<String>,
+}
+
+/// The result of a power action on several virtual machines.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct SelectedVms {
+    /// The selected virtual machines after the request, sorted by name.
+    pub items: Vec<Vm>,
 }
 
 impl VmAction {
-    pub const ALL: [VmAction; 4] = [VmAction::Start, VmAction::Shutdown, VmAction::Stop, VmAction::Reset];
+    pub const ALL: [VmAction; 5] =
+        [VmAction::Start, VmAction::Shutdown, VmAction::Stop, VmAction::Reset, VmAction::Restart];
 
     /// Returns the action's name, which is the last segment of its API path.
     pub const fn as_str(self) -> &'static str {
@@ -345,6 +392,7 @@ impl VmAction {
             VmAction::Shutdown => "shutdown",
             VmAction::Stop => "stop",
             VmAction::Reset => "reset",
+            VmAction::Restart => "restart",
         }
     }
 }
@@ -385,6 +433,25 @@ pub const RESET: Endpoint<String, Empty, Empty, Vm> = Endpoint::post(
     "Reset a virtual machine immediately, like the reset button",
 )
 .dangerous(&[Danger::disruptive("Virtual machine {vm} is reset at once, and its guest loses unsaved data.")]);
+pub const RESTART: Endpoint<String, Empty, Empty, Vm> = Endpoint::post(
+    "/v1/vms/{vm}/restart",
+    Role::Operator,
+    "Shut the guest down, apply the pending changes, and start it again",
+)
+.dry_run()
+.dangerous(&[Danger::disruptive("The guest of {vm} shuts down and starts again.")]);
+pub const ACT_ON_VMS: Endpoint<(), Empty, ActOnVms, SelectedVms> = Endpoint::post(
+    "/v1/vm-actions",
+    Role::Operator,
+    "Start, shut down, stop or restart virtual machines by name or tag",
+)
+.dry_run()
+.dangerous(&[
+    Danger::disruptive("This cuts the power of the selected guests. They lose unsaved data.")
+        .when_equal("action", "stop"),
+    Danger::disruptive("The selected guests shut down.").when_equal("action", "shutdown"),
+    Danger::disruptive("The selected guests shut down and start again.").when_equal("action", "restart"),
+]);
 pub const MIGRATE_VM: Endpoint<String, Empty, MigrateVm, Task> =
     Endpoint::post("/v1/vms/{vm}/migrate", Role::Operator, "Live-migrate a virtual machine to another host")
         .dry_run()
@@ -410,5 +477,6 @@ pub const fn action_endpoint(action: VmAction) -> &'static Endpoint<String, Empt
         VmAction::Shutdown => &SHUTDOWN,
         VmAction::Stop => &STOP,
         VmAction::Reset => &RESET,
+        VmAction::Restart => &RESTART,
     }
 }

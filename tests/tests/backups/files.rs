@@ -75,7 +75,7 @@ fn back_up_guest(cluster: &Cluster) {
     succeed("nbdcopy", &[&cluster.folder().join("windows").to_string_lossy(), &cluster.nbd(1)]);
     let add = ["image", "add", "linux", &cluster.folder().join("system").display().to_string()];
     until("the host takes images", LIMIT, || cluster.try_cli(1, &add).is_ok());
-    cluster.run(1, "vm run linux db --memory 128M --stopped");
+    cluster.run(1, "vm create linux db --memory 128M");
     cluster.run(1, "vm disk add db --size 8M --volume scratch");
     cluster.run(1, "vm disk add db --volume demo");
     cluster.run(1, "backup policy add p --vms db --exclude-disks scratch --every 300d --keep 1");

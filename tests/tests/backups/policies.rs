@@ -102,7 +102,7 @@ fn a_deleted_vm_loses_nothing_in_silence(cluster: &Cluster) {
     crate::histories::add_cheap_target(cluster, "vms", &cluster.folder().join("vms"));
     cluster.add_image();
     for name in ["db", "web"] {
-        run(&format!("vm run tiny {name} --memory 128M --stopped"));
+        run(&format!("vm create tiny {name} --memory 128M"));
     }
     run("backup policy add gold --vms db --every 300d --keep 5");
     wait_for_backups(cluster, "db", 1);

@@ -42,7 +42,7 @@ fn a_policy_boots_a_backup_a_broken_one_raises_an_alarm_and_no_copy_stays() {
     until("the image is added", LIMIT, || {
         cluster.try_cli(1, &["image", "add", "agent", &format!("{folder}/agent.img")]).is_ok()
     });
-    cluster.run(1, "vm run agent web --memory 192M --stopped");
+    cluster.run(1, "vm create agent web --memory 192M");
     add_cheap_target(&cluster, "default", &cluster.folder().join("repo"));
     cluster.run(1, "backup policy add nightly --all --every 300d --keep 2");
     assert!(cluster.run(1, "backup policy set nightly --rehearse weekly").contains("rehearses every 7d"));

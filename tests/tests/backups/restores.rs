@@ -58,7 +58,7 @@ fn a_restored_vm_keeps_its_disks_and_plans_and_a_reused_name_is_not_overwritten(
     cluster.add_image();
     let run = |command: &str| cluster.run(1, command);
     run(&format!("backup target add {}/repo", cluster.folder().display()));
-    run("vm run tiny db --memory 128M --stopped");
+    run("vm create tiny db --memory 128M");
     for (disk, value) in [("db-3", 3), ("pgdata", 4)] {
         run(&format!("vm disk add db --size 8M --volume {disk}"));
         cluster.fill(disk, 0..1, value);
@@ -99,7 +99,7 @@ fn a_restore_names_all_that_is_missing_joins_no_networks_and_keeps_the_slots() {
     std::fs::write(cluster.folder().join("rescue"), [1; 4096]).expect("an image");
     run(&format!("image add rescue {}/rescue", cluster.folder().display()));
     run(&format!("backup target add {}/repo", cluster.folder().display()));
-    run("vm run tiny fw --memory 128M --stopped --network office --network dmz");
+    run("vm create tiny fw --memory 128M --network office --network dmz");
     run("vm set fw --cdrom rescue");
     for disk in ["cache", "logs"] {
         run(&format!("vm disk add fw --size 8M --volume {disk}"));

@@ -42,13 +42,13 @@ fn lose_site(apps: u64) -> (Cluster, Value) {
     run("network add office --bridge absent0 --vlan 21");
     run("network add dmz --bridge absent1");
     run("alarm target add ops --chat http://127.0.0.1:9/hooks/top-secret");
-    run("vm run tiny fw --memory 128M --stopped --network office --network dmz");
+    run("vm create tiny fw --memory 128M --network office --network dmz");
     run("vm disk add fw --size 8M --volume cache");
     run("vm run tiny web --memory 128M --priority 200");
-    run("vm run tiny retired --memory 128M --stopped");
-    run("vm run tiny scratch --memory 128M --stopped");
+    run("vm create tiny retired --memory 128M");
+    run("vm create tiny scratch --memory 128M");
     for app in 1..=apps {
-        run(&format!("vm run tiny app{app} --memory 128M --stopped"));
+        run(&format!("vm create tiny app{app} --memory 128M"));
         old.fill(&format!("app{app}"), 0..2, app);
     }
     old.fill(VOLUME, 0..2, 7);

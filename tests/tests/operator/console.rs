@@ -227,7 +227,7 @@ fn the_console_changes_the_hardware_of_a_vm_and_the_name_of_a_host() {
     let image = cluster.folder().join("blank.img");
     std::fs::write(&image, vec![1; 1 << 20]).expect("the folder can be written");
     cluster.run(1, &format!("image add base {}", image.display()));
-    cluster.run(1, "vm run base web --memory 256M --stopped");
+    cluster.run(1, "vm create base web --memory 256M");
     let mut browser = Browser::start();
     browser.open(&link(&cluster, 1, "admin"));
     browser.wait_text(&["1 host up"]);

@@ -211,7 +211,7 @@ fn an_upload_is_checked_like_any_file_and_an_iso_never_becomes_a_hard_disk() {
     shell(&cluster, &format!("qemu-img compare -f raw -F raw setup.iso '{export}'"));
     assert_eq!(shell(&cluster, &format!("find {}/vms -name '*.part'", cluster.dir(1).display())), "");
 
-    let create = "vm run setup erp --memory 128M --stopped";
+    let create = "vm create setup erp --memory 128M";
     assert_refused(run(create), "is an ISO");
     assert_refused(run(&format!("{create} --full-copy")), "is an ISO");
     let domain = format!(

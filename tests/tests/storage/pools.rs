@@ -44,7 +44,7 @@ fn a_second_pool_holds_every_kind_of_volume_and_is_deleted_only_when_empty() {
     std::fs::write(format!("{folder}/raw.img"), &data).expect("the folder can be written");
     assert_refused(&format!("image add base {folder}/raw.img --pool fast"), "disk add --pool fast");
     create(&format!("image add base {folder}/raw.img"));
-    create("vm run base web --memory 128M --stopped");
+    create("vm create base web --memory 128M");
     cluster.run(1, "vm disk add web --size 8M");
     let domain = format!(
         "<domain type='kvm'><name>old</name><memory unit='MiB'>128</memory><vcpu>1</vcpu><devices>

@@ -173,7 +173,7 @@ fn invalid_vms_and_images_are_refused_in_one_line_and_leave_nothing() {
     assert_eq!(after, before);
     assert_eq!(cluster.json(1, &["vm", "ls"]).as_array().map(Vec::len), Some(0));
 
-    cluster.run_vm("web", &["--stopped"]);
+    cluster.create_vm("web", &[]);
     assert!(cluster.refused(1, &run("tiny web")).contains("there is a virtual machine named 'web' already"));
     let said = cluster.refused(1, &["volume", "rm", "web", "--yes"]);
     assert!(said.contains("the disk of virtual machine web"), "{said}");
@@ -282,8 +282,7 @@ fn a_vm_gets_a_cloud_init_seed_disk() {
     std::fs::write(&file, format!("{key}\n")).expect("the folder can be written");
     let run = |user, key: &std::path::Path| {
         let key = key.to_string_lossy().into_owned();
-        let line =
-            ["vm", "run", "tiny", "web", "--memory", "128M", "--stopped", "--user", user, "--ssh-key", &key];
+        let line = ["vm", "create", "tiny", "web", "--memory", "128M", "--user", user, "--ssh-key", &key];
         cluster.try_cli(1, &line)
     };
     assert!(run("Not allowed", &file).expect_err("a bad name").contains("is not a valid user name"));
@@ -299,10 +298,8 @@ fn a_vm_gets_a_cloud_init_seed_disk() {
 
     // cloud-init sets up a second interface only if it is told to.
     let key = file.to_string_lossy();
-    cluster.run_vm(
-        "web",
-        &["--stopped", "--user", "admin", "--ssh-key", &key, "--network", "user", "--network", "user"],
-    );
+    cluster
+        .create_vm("web", &["--user", "admin", "--ssh-key", &key, "--network", "user", "--network", "user"]);
     holdfast_tests::succeed("nbdcopy", &[&cluster.nbd(1).replace("demo", "web-seed"), &disk]);
     let network: serde_json::Value =
         serde_json::from_str(&said("network-config")).expect("it is written as JSON");

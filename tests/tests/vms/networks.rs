@@ -131,7 +131,7 @@ fn bridges_are_created_and_restored_on_each_host_but_never_take_its_own_devices(
         // Choose the device that carries the host's own address as a network's uplink. The host must not
         // bridge that device, so a VM on this network must wait and report why.
         cluster.cli(1, &["network", "add", "own", "--uplink", "net"]);
-        let make = ["vm", "run", "tiny", "web", "--memory", "128M", "--network", "own", "--stopped"];
+        let make = ["vm", "create", "tiny", "web", "--memory", "128M", "--network", "own"];
         cluster.cli(1, &make);
         let _start = ChildGuard::spawn_quiet(
             Command::new(binary()).args(["vm", "start", "web", "--dir"]).arg(cluster.dir(1)),

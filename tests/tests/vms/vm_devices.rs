@@ -306,7 +306,7 @@ fn uefi_variables_follow_a_vm_and_its_screen_is_visible() {
     cluster.add_image();
     // Give the VM 256 MiB instead of the usual 128 MiB, because UEFI firmware needs additional memory to load
     // a kernel.
-    cluster.cli(1, &["vm", "run", "tiny", "web", "--memory", "256M", "--stopped"]);
+    cluster.cli(1, &["vm", "create", "tiny", "web", "--memory", "256M"]);
     cluster.run(1, "vm set web --uefi");
     cluster.run(1, "vm start web");
     let home = cluster.wait_vm_runs("web", None);

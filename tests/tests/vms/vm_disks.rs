@@ -15,7 +15,7 @@ fn a_vm_process_reaches_only_its_own_disks_through_its_socket() {
     let mut cluster = Cluster::start(1);
     cluster.add_image();
     cluster.run_vm("web", &[]);
-    cluster.run_vm("mail", &["--stopped"]);
+    cluster.create_vm("mail", &[]);
     cluster.wait_vm_runs("web", None);
     let process = cluster.vm("web")["generation"].to_string();
     let folder = cluster.dir(1).join("vms").join(&process).to_string_lossy().into_owned();
@@ -44,7 +44,7 @@ fn a_vm_process_reaches_only_its_own_disks_through_its_socket() {
 fn volumes_in_use_are_neither_attached_nor_deleted_and_an_attached_volume_outlives_the_vm() {
     let mut cluster = Cluster::start(3);
     cluster.add_image();
-    cluster.run_vm("web", &["--stopped"]);
+    cluster.create_vm("web", &[]);
     let (attach, delete) = (["vm", "disk", "add", "web", "--volume", VOLUME], ["vm", "rm", "web", "--yes"]);
     for (volume, command) in [(VOLUME, &attach[..]), ("web", &delete)] {
         let _client = Client::connect(cluster.address(2), volume, LIMIT).expect("the export opens");

@@ -11,8 +11,7 @@ fn useless_user_data_and_a_mac_address_in_use_are_refused() {
     let cluster = Cluster::start(1);
     cluster.add_image();
     let file = cluster.folder().join("user-data").to_string_lossy().into_owned();
-    let run =
-        |options: &[&str]| cluster.refused(1, &[&["vm", "run", IMAGE, "bad", "--stopped"], options].concat());
+    let run = |options: &[&str]| cluster.refused(1, &[&["vm", "create", IMAGE, "bad"], options].concat());
     for (text, why) in
         [("", "is empty"), ("users: []\n", "no header"), ("#cloud-config\na: [\n", "not valid YAML")]
     {
@@ -24,7 +23,7 @@ fn useless_user_data_and_a_mac_address_in_use_are_refused() {
 
     cluster.cli(1, &["network", "add", "lan", "--bridge", "absent0"]);
     let add = |vm| ["vm", "interface", "add", vm, "lan", "--mac", "52:54:00:12:34:56"];
-    ["one", "two"].into_iter().for_each(|vm| cluster.run_vm(vm, &["--stopped"]));
+    ["one", "two"].into_iter().for_each(|vm| cluster.create_vm(vm, &[]));
     cluster.cli(1, &add("one"));
     let said = cluster.refused(1, &add("two"));
     assert!(said.contains("virtual machine one already has the MAC address 52:54:00:12:34:56"), "{said}");

@@ -68,7 +68,7 @@ fn without_a_majority_a_guest_keeps_running_and_none_is_started() {
     cluster.add_image();
     // The VM starts on the host with the only copy of its disk, so its I/O needs no other host.
     cluster.run_vm("web", &["--copies", "1"]);
-    cluster.run_vm("spare", &["--copies", "1", "--stopped"]);
+    cluster.create_vm("spare", &["--copies", "1"]);
     let home = cluster.wait_vm_runs("web", None);
     let mut pulse = HeartbeatReader::connect(&cluster, home, "web");
     pulse.wait_newer_than(0);

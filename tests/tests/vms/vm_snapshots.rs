@@ -108,7 +108,7 @@ fn a_rollback_or_clone_never_leaves_out_a_disk_unless_it_is_told_to() {
     let cluster = Cluster::start(1);
     cluster.wait_for_snapshots();
     cluster.add_image();
-    cluster.run(1, "vm run tiny db --memory 128M --stopped");
+    cluster.run(1, "vm create tiny db --memory 128M");
     cluster.run(1, "vm disk add db --size 8M");
     cluster.fill("db-2", 0..1, 1);
     cluster.run(1, "vm snapshot create db good");
@@ -129,7 +129,7 @@ fn the_rollback_of_a_running_vm_needs_no_space_for_the_empty_part_of_a_grown_dis
     let cluster = Cluster::start(1);
     cluster.wait_for_snapshots();
     cluster.add_image();
-    cluster.run(1, "vm run tiny db --memory 128M --stopped");
+    cluster.run(1, "vm create tiny db --memory 128M");
     cluster.run(1, "vm disk add db --size 8M");
     cluster.run(1, "vm snapshot create db good");
     cluster.run(1, "volume resize db-2 --size 2G");

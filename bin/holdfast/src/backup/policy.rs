@@ -23,6 +23,7 @@ pub enum Policy {
     /// Add a policy; its first backups start at once
     #[command(after_help = "Examples:
   holdfast backup policy add nightly --all --except scratch --at 02:30 --zone Europe/Berlin --keep-daily 14
+  holdfast backup policy add hourly --tag prod --every 1h --keep 24
   holdfast backup policy add offsite --vms db,erp --target s3 --every 7d --keep 8")]
     Add(Settings),
     /// List the policies
@@ -72,6 +73,9 @@ pub struct Settings {
     /// Cover only these virtual machines
     #[arg(long, value_name = "VM,...", value_delimiter = ',', conflicts_with_all = ["all", "except"])]
     vms: Option<Vec<String>>,
+    /// Cover each virtual machine while it has one of these tags
+    #[arg(long, visible_alias = "tag", value_name = "TAG,...", value_delimiter = ',', conflicts_with_all = ["all", "except"])]
+    tags: Option<Vec<String>>,
     /// Cover these volumes
     #[arg(long, value_name = "VOLUME,...", value_delimiter = ',')]
     volumes: Option<Vec<String>>,
@@ -97,7 +101,7 @@ impl Settings {
         let list = |given: Option<Vec<String>>, old: Vec<String>| -> Vec<String> {
             given.unwrap_or(old).into_iter().filter(|name| !name.is_empty()).collect()
         };
-        let all = self.all || old.all && self.vms.is_none();
+        let all = self.all || old.all && self.vms.is_none() && self.tags.is_none();
         let every_seconds = self.every.map_or(old.schedule.every_seconds, |every| every.as_secs());
         BackupPolicy {
             name: self.name,
@@ -106,6 +110,7 @@ impl Settings {
             all,
             except: list(self.except, if all { old.except } else { Vec::new() }),
             vms: list(self.vms, if all { Vec::new() } else { old.vms }),
+            tags: list(self.tags, if all { Vec::new() } else { old.tags }),
             volumes: list(self.volumes, old.volumes),
             exclude_disks: list(self.exclude_disks, old.exclude_disks),
             rehearse: self.rehearsals.applied_to(old.rehearse),
@@ -119,7 +124,10 @@ fn coverage(policy: &BackupPolicy) -> String {
         |start: &str, names: &[String]| (!names.is_empty()).then(|| format!("{start} {}", names.join(", ")));
     let all = policy.all.then(|| list("all VMs except", &policy.except).unwrap_or("all VMs".into()));
     let parts: Vec<String> =
-        [all, list("VMs", &policy.vms), list("volumes", &policy.volumes)].into_iter().flatten().collect();
+        [all, list("VMs", &policy.vms), list("VMs tagged", &policy.tags), list("volumes", &policy.volumes)]
+            .into_iter()
+            .flatten()
+            .collect();
     let without = list(", without disks", &policy.exclude_disks).unwrap_or_default();
     if parts.is_empty() { "nothing".into() } else { parts.join(" and ") + &without }
 }

@@ -1,4 +1,4 @@
-//! `holdfast vm set`, `vm disk` and `vm interface`.
+//! `holdfast vm set`, `vm rename`, `vm disk` and `vm interface`.
 
 mod listing;
 
@@ -12,7 +12,7 @@ use holdfast_api::vm_devices::{
     ADD_VM_DISK, ADD_VM_INTERFACE, AddVmDisk, CHANGE_VM, CHANGE_VM_DISK, CHANGE_VM_INTERFACE,
     ChangeInterface, ChangeVm, ChangeVmDisk, REMOVE_VM_DISK, REMOVE_VM_INTERFACE, RemoveVmDisk,
 };
-use holdfast_api::vms::{CreateInterface, DiskBus, InterfaceModel, Vm};
+use holdfast_api::vms::{CreateInterface, DiskBus, InterfaceModel, VM, Vm};
 use holdfast_api::volumes::{SET_VM_COPIES, SetCopies};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_network::{Allowance, Rate};
@@ -28,6 +28,18 @@ pub struct Set {
     /// Give a Windows guest its host's newest virtual hardware at the next start
     #[arg(long)]
     upgrade_hardware: bool,
+    /// Replace the tags; an empty list removes them all
+    #[arg(long, value_name = "TAG,...", value_delimiter = ',')]
+    tags: Option<Vec<String>>,
+    /// Add these tags
+    #[arg(long, visible_alias = "tag", value_name = "TAG,...", value_delimiter = ',')]
+    add_tags: Vec<String>,
+    /// Remove these tags; this ends the backups of a policy that selects by them
+    #[arg(long, visible_alias = "untag", value_name = "TAG,...", value_delimiter = ',')]
+    remove_tags: Vec<String>,
+    /// Free text for operators; an empty text removes it
+    #[arg(long, value_name = "TEXT")]
+    note: Option<String>,
     /// Number of copies of each disk, on separate hosts; see `holdfast volume set`
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
     copies: Option<u8>,
@@ -35,18 +47,33 @@ pub struct Set {
 
 impl Set {
     pub(super) fn run(self, context: &Context) -> Result<(), Failure> {
-        let request = ChangeVm { settings: self.settings.patch(), upgrade_hardware: self.upgrade_hardware };
+        let request = ChangeVm {
+            settings: self.settings.patch(),
+            upgrade_hardware: self.upgrade_hardware,
+            name: None,
+            tags: self.tags.map(|tags| tags.into_iter().filter(|tag| !tag.is_empty()).collect()),
+            add_tags: self.add_tags,
+            remove_tags: self.remove_tags,
+            note: self.note,
+        };
         let name = self.name;
         if let Some(copies) = self.copies.filter(|_| request != ChangeVm::default()) {
             context.dry_run(true).send(&SET_VM_COPIES, &name, &SetCopies { copies, lower: true })?;
         }
+        let may_remove = request.tags.is_some() || !request.remove_tags.is_empty();
+        let old_tags = if may_remove { context.ask(&VM, &name)?.tags } else { Vec::new() };
         // The settings go first, because dropped copies cannot be brought back if one of them is refused.
         let vm = (request != ChangeVm::default())
             .then(|| context.send(&CHANGE_VM, &name, &request))
             .transpose()?;
         let set = |copies| volume::set_copies(context, SubjectType::Vm, &name, copies);
         match (vm, self.copies.map(set).transpose()?.zip(self.copies)) {
-            (Some(vm), _) => show(context, &vm),
+            (Some(changed), _) => {
+                let removed = crate::lists::removed_text("tags", &old_tags, &changed.vm.tags);
+                let remarks = format!("{removed} {}", changed.warnings.join(" "));
+                let text = format!("{}\n\n{}", super::text(&changed.vm), remarks.trim());
+                output::done(context.json(), &changed, text.trim_end())
+            }
             (None, Some((changed, copies))) => {
                 output::done(context.json(), &changed, &volume::changed_copies_text(&changed, copies))
             }
@@ -55,6 +82,15 @@ impl Set {
                 .into()),
         }
     }
+}
+
+pub(super) fn rename(context: &Context, name: &str, new_name: String) -> Result<(), Failure> {
+    let changed =
+        context.send(&CHANGE_VM, name, &ChangeVm { name: Some(new_name), ..ChangeVm::default() })?;
+    let disks = Vec::from_iter(changed.vm.disks.iter().map(|disk| disk.volume.as_str())).join(", ");
+    let (new_name, warnings) = (&changed.vm.name, changed.warnings.join(" "));
+    let text = format!("Virtual machine {name} is now {new_name}, with these disks: {disks}.\n{warnings}");
+    output::done(context.json(), &changed, text.trim_end())
 }
 
 /// Subcommands of `holdfast vm disk`.

@@ -146,7 +146,7 @@ fn remove_target(map: &mut ClusterMap, name: String) -> Outcome {
         Subject::Volume(_) => map.has_data_to_back_up(*subject),
     };
     let policies = || map.backup_policies.iter().filter(|(_, policy)| policy.target == name);
-    let policy = policies().find(|(_, it)| it.all_vms_except.is_some() || it.subjects.iter().any(exists));
+    let policy = policies().find(|(_, it)| it.covers_future_vms() || it.subjects.iter().any(exists));
     let policy = policy.map(|(policy, _)| format!("policy {policy}"));
     let job = map.backup_jobs().find(|(_, job)| job.target == name).map(|(id, _)| format!("task {}", id.0));
     if let Some(used_by) = policy.or(job) {

@@ -3,7 +3,7 @@
 use super::apply::check_target;
 use crate::apply::{Changed, Outcome, check_limit, check_name};
 use crate::{BackupPolicy, ClusterMap, CommandError, ObjectType, SingleResult, snapshots};
-use alloc::string::String;
+use alloc::{string::String, vec::Vec};
 use holdfast_types::Growing;
 
 const MAX_POLICIES: usize = 256;
@@ -22,12 +22,15 @@ pub(super) fn set_policy(
         (false, true) => {}
     }
     check_target(map, &policy.target)?;
+    policy.tags.iter().try_for_each(|tag| check_name("tag", tag))?;
     snapshots::check_schedule(&policy.schedule)?;
     policy.rehearsal.iter().try_for_each(crate::RehearsalPlan::check)?;
     policy.subjects.iter().try_for_each(|subject| snapshots::check_lasts(map, *subject))?;
     policy.make_mut().schedule = policy.schedule.starting(map.uptime, None).into();
-    for ((subject, target), state) in &mut map.backups {
-        if is_new && *target == policy.target && policy.covers(*subject) {
+    let is_gained =
+        |(subject, target): &&(_, String)| is_new && *target == policy.target && policy.covers(map, *subject);
+    for key in Vec::from_iter(map.backups.keys().filter(is_gained).cloned()) {
+        if let Some(state) = map.backups.get_mut(&key) {
             // The pause after a failure must not delay the policy's first backup.
             state.make_mut().attempt.take_if(|attempt| attempt.error.is_some());
         }

@@ -21,12 +21,22 @@ pub struct BackupPolicy {
     /// The disks that the backups of VMs leave out.
     pub excluded_disks: BTreeSet<VolumeId>,
     pub rehearsal: Option<crate::RehearsalPlan>,
+    /// The policy also covers each VM that has one of these tags.
+    pub tags: BTreeSet<String>,
 }
 
 impl BackupPolicy {
-    pub fn covers(&self, subject: Subject) -> bool {
-        matches!((subject, &self.all_vms_except), (Subject::Vm(vm), Some(except)) if !except.contains(&vm))
-            || self.subjects.contains(&subject)
+    pub fn covers(&self, map: &ClusterMap, subject: Subject) -> bool {
+        let is_among_all = |vm| self.all_vms_except.as_ref().is_some_and(|except| !except.contains(&vm));
+        let has_tag =
+            |vm| self.tags.iter().any(|tag| map.vms.get(&vm).is_some_and(|vm| vm.labels.tags.contains(tag)));
+        self.subjects.contains(&subject)
+            || matches!(subject, Subject::Vm(vm) if is_among_all(vm) || has_tag(vm))
+    }
+
+    /// Returns true if the policy may cover VMs that it does not name.
+    pub fn covers_future_vms(&self) -> bool {
+        self.all_vms_except.is_some() || !self.tags.is_empty()
     }
 }
 
@@ -38,7 +48,7 @@ pub struct BackupPlan<'a> {
     pub target: &'a str,
     pub schedule: &'a Schedule,
     pub state: Option<&'a BackupState>,
-    /// The time when the VM was created.
+    /// The time when the VM was created, or last got a tag.
     created: Option<UnixSeconds>,
 }
 
@@ -132,8 +142,10 @@ impl ClusterMap {
     pub fn backup_plans(&self, subject: Subject) -> impl Iterator<Item = BackupPlan<'_>> {
         let is_temporary =
             matches!(subject, Subject::Vm(id) if self.vms.get(&id).is_some_and(|vm| vm.is_temporary));
-        let policies =
-            self.backup_policies.iter().filter(move |(_, policy)| !is_temporary && policy.covers(subject));
+        let policies = self
+            .backup_policies
+            .iter()
+            .filter(move |(_, policy)| !is_temporary && policy.covers(self, subject));
         policies.map(move |(name, policy)| {
             let (target, schedule) = (policy.target.as_str(), &*policy.schedule);
             let vm = if let Subject::Vm(id) = subject { self.vms.get(&id) } else { None };
@@ -142,7 +154,7 @@ impl ClusterMap {
                 target,
                 schedule,
                 state: self.backup_state(subject, target),
-                created: vm.map(|vm| vm.created),
+                created: vm.map(|vm| vm.created.max(vm.tagged)),
             }
         })
     }
@@ -155,8 +167,8 @@ impl ClusterMap {
     pub fn own_backup_policies(&self, subject: Subject, target: &str) -> Vec<(&String, &BackupPolicy)> {
         let is_own = |policy: &BackupPolicy| {
             policy.target == target
-                && policy.all_vms_except.is_none()
-                && policy.covers(subject)
+                && !policy.covers_future_vms()
+                && policy.covers(self, subject)
                 && policy.subjects.iter().all(|other| *other == subject || self.name_of(*other).is_none())
         };
         self.backup_policies

@@ -109,8 +109,8 @@ impl ClusterMap {
     pub fn rehearsal_plan(&self, subject: Subject, target: &str) -> Option<RehearsalPlan> {
         let Subject::Vm(_) = subject else { return None };
         let policies = self.backup_policies.values();
-        let plans =
-            policies.filter_map(|it| it.rehearsal.filter(|_| it.target == target && it.covers(subject)));
+        let plans = policies
+            .filter_map(|it| it.rehearsal.filter(|_| it.target == target && it.covers(self, subject)));
         plans.reduce(|a, b| RehearsalPlan {
             every_seconds: a.every_seconds.min(b.every_seconds),
             wait_seconds: a.wait_seconds.max(b.wait_seconds),

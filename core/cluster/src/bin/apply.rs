@@ -5,7 +5,7 @@ use crate::{
     BinEntry, ClusterMap, CommandError, DesiredState, MAX_VMS, ObjectType, SingleResult, Subject,
     UnixSeconds, Vm, networks, snapshots, vms, volumes,
 };
-use alloc::{format, string::ToString, vec, vec::Vec};
+use alloc::{string::ToString, vec, vec::Vec};
 use holdfast_types::Growing;
 
 pub(crate) fn add(map: &mut ClusterMap, subject: Subject, now: UnixSeconds) -> Outcome {
@@ -54,8 +54,7 @@ pub(crate) fn restore(map: &mut ClusterMap, id: u64, name: &str) -> Outcome {
     }
     for volume in &entry.volumes {
         let Some(old) = &map.volumes[volume].former_name else { continue };
-        let wanted =
-            old.strip_prefix(&entry.name).map_or_else(|| old.into(), |suffix| format!("{name}{suffix}"));
+        let wanted = crate::follow_owner(old, &entry.name, name).unwrap_or_else(|| old.clone());
         let free = map.free_volume_name(name, &wanted);
         map.volumes.entry(*volume).and_modify(|volume| (volume.name, volume.former_name) = (free, None));
     }

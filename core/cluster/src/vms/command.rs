@@ -52,6 +52,8 @@ pub enum VmCommand {
     DisarmHa { until: UnixSeconds },
     /// Sets the time for which a host may be down before its VMs restart elsewhere.
     SetTakeoverTime { seconds: u64 },
+    /// Asks the guest to shut down, and lets the VM start again afterwards. Ignored unless [`crate::Vm::can_restart`].
+    Restart { vm: VmId },
 }
 
 impl VmCommand {
@@ -69,6 +71,7 @@ impl VmCommand {
                 | Self::ChangeInterface { .. }
                 | Self::RemoveDevice { .. }
                 | Self::Delete { .. }
+                | Self::Restart { .. }
         )
     }
 
@@ -104,6 +107,7 @@ impl VmCommand {
             Self::ChangeInterface { vm, change } => devices::change_interface(map, vm, &change),
             Self::RemoveDevice { vm, device } => devices::remove(map, vm, device),
             Self::DeviceGone { vm, device, process } => devices::unplugged(map, vm, device, process),
+            Self::Restart { vm } => vms::restart(map, vm),
             Self::Delete { vm } => vms::delete(map, vm),
             Self::DisarmHa { until } => Ok(vms::disarm(map, until)),
         }

@@ -71,6 +71,29 @@ pub struct Vm {
     pub is_temporary: bool,
     /// True for the temporary copy that a rehearsal boots. See [`ClusterMap::real_vms`].
     pub is_rehearsal: bool,
+    /// True from a restart request until the process has exited. `wanted` stays `Running` meanwhile.
+    pub is_restarting: bool,
+    pub labels: Growing<Labels>,
+    /// The time when the VM last got a tag, through which a backup policy may have begun to cover it.
+    pub tagged: UnixSeconds,
+    /// True if the VM was ever renamed. Its backups are then listed under its current name.
+    pub is_renamed: bool,
+}
+
+/// The operator's own description of a VM. Backups store it as JSON, so its fields are never renamed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Labels {
+    pub tags: BTreeSet<String>,
+    pub note: String,
+}
+
+/// A change of a VM's [`Labels`]. Fields that are `None` stay as they are.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LabelChange {
+    pub tags: Option<Vec<String>>,
+    pub add_tags: Vec<String>,
+    pub remove_tags: Vec<String>,
+    pub note: Option<String>,
 }
 
 /// The reason why a guest makes no progress although its process exists.
@@ -85,7 +108,19 @@ pub enum VmStall {
 impl Vm {
     /// Returns the desired state of the VM's current processes. A start does not undo a stop that is under way.
     pub fn wanted_of_process(&self) -> DesiredState {
-        if self.is_stopping { DesiredState::Stopped } else { self.wanted }
+        match (self.is_stopping, self.is_restarting) {
+            (true, _) => DesiredState::Stopped,
+            (_, true) => DesiredState::ShutDown,
+            _ => self.wanted,
+        }
+    }
+    /// Returns true if the VM is meant to run, and no stop is under way. A VM that restarts is meant to run.
+    pub fn should_run(&self) -> bool {
+        self.wanted == DesiredState::Running && !self.is_stopping
+    }
+    /// Returns true if a restart has an effect. It never starts a VM that an operator has switched off.
+    pub fn can_restart(&self) -> bool {
+        self.run.is_some() && self.should_run() && !self.is_rehearsal
     }
     /// Returns the hosts on which the VM has a process.
     pub fn hosts(&self) -> impl Iterator<Item = HostId> {
@@ -259,6 +294,9 @@ pub struct VmChange {
     /// The volume to create if the VM gets UEFI for the first time.
     pub uefi_variables: Option<Growing<NewDisk>>,
     pub disk: Option<Growing<VmDiskChange>>,
+    /// The new name of the VM, which its own volumes follow.
+    pub name: Option<String>,
+    pub labels: Growing<LabelChange>,
     pub now: UnixSeconds,
 }
 
@@ -373,6 +411,7 @@ pub struct NewVm {
     pub created: UnixSeconds,
     /// The map's `last_vm` when the failover capacity was checked. The command fails if a VM was created since.
     pub checked_after: Option<u64>,
+    pub labels: Growing<Labels>,
 }
 
 /// A volume to be created for a VM disk or an image.

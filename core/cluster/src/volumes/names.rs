@@ -15,6 +15,12 @@ pub(crate) fn fit(stem: &str, suffix: &str) -> String {
     }
 }
 
+/// Returns the name that a volume should get when its VM `old` becomes `new`, if the volume is named after that VM.
+pub fn follow_owner(volume: &str, old: &str, new: &str) -> Option<String> {
+    let suffix = volume.strip_prefix(old).filter(|suffix| suffix.is_empty() || suffix.starts_with('-'))?;
+    Some(format!("{new}{suffix}"))
+}
+
 impl ClusterMap {
     /// Returns `wanted` if a new volume can have that name. Otherwise shortens it, and adds `-alt`, `-alt2` and so
     /// on while it is taken. If `wanted` begins with `owner`, the rest is kept whole, such as `-uefi`.

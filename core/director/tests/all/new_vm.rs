@@ -38,3 +38,11 @@ fn a_vm_must_fit_the_largest_host() {
     assert_eq!(check_memory(&map, 1 << 28), Ok(()));
     assert!(matches!(check_memory(&map, 1 << 32), Err(NoRoom::Memory { .. })));
 }
+
+#[test]
+fn a_static_address_reaches_the_seed_of_a_guest_with_one_interface() {
+    let address =
+        holdfast_vm::SeedAddress::Static { address: [192, 0, 2, 10].into(), prefix: 24, gateway: None };
+    let (new, _) = web(Some(&FirstBoot { address, ..FirstBoot::default() }));
+    assert!(matches!(&new.disks[3].content, Some(DiskContent::Seed(text)) if text.contains("192.0.2.10")));
+}

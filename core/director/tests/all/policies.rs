@@ -121,3 +121,29 @@ fn the_short_form_takes_neither_a_shared_policy_nor_its_name() {
     assert_eq!(map.free_backup_policy_name(DEMO, "nas"), "demo-nas-2");
     assert_eq!(map.free_backup_policy_name(DEMO, &"n".repeat(MAX_NAME_CHARS)).len(), MAX_NAME_CHARS);
 }
+
+#[test]
+fn a_policy_covers_a_vm_while_it_has_the_tag() {
+    let (mut map, vm) = (start(), VmId(1));
+    vms(&mut map, &["web"], 100);
+    add_policy(&mut map, "daily", "nas", DAY, 3);
+    let policy = map.backup_policies.get_mut("daily").expect("it was added").make_mut();
+    (policy.all_vms_except, policy.tags) = (None, ["prod".into()].into());
+    let now = UnixSeconds(100 * DAY);
+    let tagged = |tag: &str| {
+        let (mut map, labels) =
+            (map.clone(), LabelChange { add_tags: vec![tag.into()], ..LabelChange::default() });
+        let change = VmChange { labels: labels.into(), now, ..VmChange::default() }.into();
+        must_apply(&mut map, Command::Vm(VmCommand::Change { vm, change }));
+        map
+    };
+    let (prod, test) = (tagged("prod"), tagged("test"));
+    let overdue =
+        Vec::from_iter(prod.backup_plans(Subject::Vm(vm)).map(|plan| plan.is_overdue(right(now.0))));
+    assert_eq!(overdue, [false]);
+    let said = holdfast_director::backup_losses::by_vm_change(&prod, &test, vm).join(" ");
+    assert!(
+        said.contains("Policy daily will no longer back up") && said.contains("No other policy"),
+        "{said}"
+    );
+}

@@ -1,11 +1,12 @@
 //! The list of a target that may withhold some snapshot files (docs/decisions/0111).
 
 use super::Repository;
+use super::store::{owner, vm_owner};
 use crate::tasks::worker;
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::{ApiError, backups as api};
 use holdfast_backup_core::{Backup, Error};
-use holdfast_cluster::Subject;
+use holdfast_cluster::{ClusterMap, Subject};
 use holdfast_worker::Operation;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -26,10 +27,31 @@ impl Listing {
     }
 }
 
+/// Gives the backups of renamed VMs and of their volumes the current names. The old name may be another VM's by now.
+fn follow_renames(map: &ClusterMap, target: &str, listed: &mut [Backup]) {
+    let deleted = map.bin.values().filter_map(|entry| entry.vm.as_ref());
+    let mut names = BTreeMap::new();
+    for vm in deleted.chain(map.vms.values()).filter(|vm| vm.is_renamed) {
+        names.insert(vm_owner(map, vm.uuid), &vm.name);
+        for volume in vm.spec.own_volumes().filter_map(|id| map.volumes.get(&id)) {
+            names.insert(
+                owner(map, Subject::Volume(volume.id)),
+                volume.former_name.as_ref().unwrap_or(&volume.name),
+            );
+        }
+    }
+    let mut claimed = listed.to_vec();
+    super::site::adoption::claim(map, target, &mut claimed);
+    for (backup, claimed) in listed.iter_mut().zip(claimed) {
+        backup.name = names.get(&claimed.owner).map_or(claimed.name, |&name| name.clone());
+    }
+}
+
 impl Repository<'_> {
     /// Returns all backups for an API client, including the withheld ones.
     pub async fn show_all(&self) -> Result<Vec<api::Backup>, ApiError> {
-        let Listing { readable, withheld } = self.ask(Operation::ListReadable).await?;
+        let Listing { mut readable, withheld } = self.ask(Operation::ListReadable).await?;
+        follow_renames(&self.shared.map(), self.name, &mut readable);
         let withheld = withheld.into_iter().map(|(id, error)| self.show_withheld(id, &error));
         Ok(withheld.chain(readable.into_iter().map(|backup| self.show(backup))).collect())
     }

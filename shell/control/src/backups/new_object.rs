@@ -7,7 +7,7 @@ use crate::volumes::defaults::pool_and_copies;
 use holdfast_api::backups::RestoreBackup;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::Manifest;
-use holdfast_cluster::{ClusterMap, DEFAULT_POOL, NewDisk, ObjectType, Restored};
+use holdfast_cluster::{ClusterMap, DEFAULT_POOL, NewDisk, ObjectType, Restored, follow_owner};
 
 /// Returns the position of the only disk that the request wants, if it names one.
 pub fn chosen_disk(manifest: &Manifest, request: &RestoreBackup) -> Result<Option<u16>, ApiError> {
@@ -64,10 +64,8 @@ pub fn restored(
     let originals: Vec<_> = order.into_iter().map(|at| originals.get(usize::from(at?))).collect();
     for (disk, old) in new.disks.iter_mut().zip(&originals) {
         let Some(old) = old else { continue };
-        // A disk that was named after its VM follows the VM's name.
-        let suffix =
-            old.name.strip_prefix(&description.name).filter(|it| it.is_empty() || it.starts_with('-'));
-        disk.make_mut().name = suffix.map_or_else(|| old.name.clone(), |suffix| format!("{name}{suffix}"));
+        disk.make_mut().name =
+            follow_owner(&old.name, &description.name, &name).unwrap_or_else(|| old.name.clone());
     }
     let positions = originals.iter().map(|&old| old?.position).collect();
     let identities = originals.iter().map_while(|&old| old?.identity.clone().filter(|_| !is_copy)).collect();

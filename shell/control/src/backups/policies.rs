@@ -24,6 +24,7 @@ pub fn api_policy(map: &ClusterMap, name: &str, policy: &cluster::BackupPolicy) 
         target: policy.target.clone(),
         schedule: api_schedule(&policy.schedule),
         all: policy.all_vms_except.is_some(),
+        tags: policy.tags.iter().cloned().collect(),
         except: names(map, policy.all_vms_except.iter().flatten().copied().map(Subject::Vm)),
         vms: names(map, policy.subjects.iter().copied().filter(is_vm)),
         volumes: names(map, policy.subjects.iter().copied().filter(|subject| !is_vm(subject))),
@@ -34,11 +35,15 @@ pub fn api_policy(map: &ClusterMap, name: &str, policy: &cluster::BackupPolicy) 
 
 pub fn cluster_policy(map: &ClusterMap, given: BackupPolicy) -> Result<cluster::BackupPolicy, ApiError> {
     let invalid = |what: &str, hint: &str| Err(ApiError::new(ErrorKind::Invalid, what).hint(hint));
-    if !given.all && given.vms.is_empty() && given.volumes.is_empty() {
-        return invalid("the policy covers nothing", "give `all`, `vms` or `volumes`");
+    let selects_vms = !given.vms.is_empty() || !given.tags.is_empty();
+    if !given.all && !selects_vms && given.volumes.is_empty() {
+        return invalid("the policy covers nothing", "give `all`, `vms`, `tags` or `volumes`");
     }
-    if given.all && !given.vms.is_empty() {
-        return invalid("a policy for all virtual machines cannot name some", "give either `all` or `vms`");
+    if given.all && selects_vms {
+        return invalid(
+            "a policy for all virtual machines cannot name some",
+            "omit either `all`, or `vms` and `tags`",
+        );
     }
     if !given.all && !given.except.is_empty() {
         return invalid(
@@ -75,6 +80,7 @@ pub fn cluster_policy(map: &ClusterMap, given: BackupPolicy) -> Result<cluster::
         excluded_disks,
         rehearsal: given.rehearse.map(cluster_plan),
         target: given.target,
+        tags: given.tags.into_iter().collect(),
         schedule: cluster_schedule(given.schedule)?,
     })
 }

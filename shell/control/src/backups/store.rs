@@ -26,11 +26,13 @@ const SCHEDULED_SNAPSHOT: &str = "auto-backup-";
 pub(super) fn owner(map: &ClusterMap, subject: Subject) -> String {
     match subject {
         // A restored VM has another ID, and still owns its backups.
-        Subject::Vm(id) => {
-            format!("{VM_OWNER}{}.{:x}", map.cluster, map.vms.get(&id).map_or(0, |vm| vm.uuid))
-        }
+        Subject::Vm(id) => vm_owner(map, map.vms.get(&id).map_or(0, |vm| vm.uuid)),
         Subject::Volume(id) => format!("volume.{}.{}", map.cluster, id.0),
     }
+}
+
+pub(super) fn vm_owner(map: &ClusterMap, uuid: u128) -> String {
+    format!("{VM_OWNER}{}.{uuid:x}", map.cluster)
 }
 
 /// Returns the time of a backup's content. The source ends with the uptime of the cluster that stored it.

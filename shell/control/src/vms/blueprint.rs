@@ -6,7 +6,8 @@
 use crate::unix_seconds;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, DiskBus, Interface, InterfaceModel, NewDisk, NewVm, USER_NETWORK, Vm, VmSettings, VmSpec,
+    ClusterMap, DiskBus, Interface, InterfaceModel, Labels, NewDisk, NewVm, USER_NETWORK, Vm, VmSettings,
+    VmSpec,
 };
 use holdfast_director::new_vm::{self, FirstBoot};
 use holdfast_network::PortSettings;
@@ -45,6 +46,8 @@ pub struct Blueprint {
     /// The version of the virtual hardware, if the guest keeps it across starts.
     #[serde(default)]
     pub hardware: Option<String>,
+    #[serde(default)]
+    labels: Labels,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -72,7 +75,7 @@ pub struct Adapter {
     settings: PortSettings,
 }
 
-/// The UUID, the MAC addresses and the cloud-init seed that a VM gets.
+/// The UUID, the MAC addresses, the labels and the cloud-init seed that a VM gets.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Identity {
     Original,
@@ -105,6 +108,7 @@ impl Blueprint {
             disks: Vec::new(),
             interfaces: interfaces.collect(),
             hardware: vm.kept_hardware().map(String::from),
+            labels: Labels::clone(&vm.labels),
         }
     }
 
@@ -113,6 +117,7 @@ impl Blueprint {
         let VmSettings { uefi, windows, physical_block_size, .. } = self.settings;
         self.settings = VmSettings { uefi, windows, physical_block_size, ..later.settings.clone() };
         self.interfaces.clone_from(&later.interfaces);
+        self.labels.clone_from(&later.labels);
     }
 
     /// Returns true if the blueprint was made from this machine.
@@ -166,6 +171,8 @@ impl Blueprint {
             name: name.into(),
             uuid: kept(&self.uuid).unwrap_or_else(new_uuid),
             spec: spec.into(),
+            // With the original's tags, a copy would join its backup policies, and start whenever the original does.
+            labels: if is_new { Labels::default() } else { self.labels.clone() }.into(),
             created: unix_seconds(),
             ..NewVm::default()
         };

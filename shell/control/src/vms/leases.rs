@@ -146,7 +146,9 @@ impl Freezes {
                 );
             }
             if was_frozen || frozen.contains(&id) && !known.contains(&id) {
-                shared.events.record(VmEvent::Frozen.of(&process.launch().name));
+                shared.events.record(
+                    VmEvent::Frozen.of(super::view::current_name(&shared.map(), &process.launch())),
+                );
             }
         }
         vms.frozen.send_replace(frozen);

@@ -55,7 +55,7 @@ fn log_drops(shared: &Shared, vms: &LocalVms, mut before: LoggedDrops) -> Logged
                     let can_be_allowed = Allowance::ALL.iter().any(|allowance| allowance.name() == rule);
                     shared.events.record(
                         VmEvent::FramesDropped { mac: mac_text(mac), rule, frames, can_be_allowed }
-                            .of(&launch.name),
+                            .of(super::view::current_name(&shared.map(), &launch)),
                     );
                 }
                 logged.insert(key, known.unwrap_or((frames, Instant::now())));

@@ -45,7 +45,9 @@ pub(super) async fn execute(
         (Action::ShutDown, Some(process)) => within(LIMIT, process.shutdown()).await,
         (Action::Pause, Some(process)) => {
             if !step.is_repeat {
-                shared.events.record(VmEvent::Paused.of(&process.launch().name));
+                shared.events.record(
+                    VmEvent::Paused.of(super::view::current_name(&shared.map(), &process.launch())),
+                );
             }
             within(QUICK_LIMIT, process.pause()).await
         }

@@ -60,6 +60,8 @@ pub fn vm(
         generation: writer
             .map_or(0, |writer| if writer.since.0 > 0 { writer.since } else { writer.generation }.version()),
         generation_id: uuid_text(vm.generation_id),
+        tags: vm.labels.tags.iter().cloned().collect(),
+        note: vm.labels.note.clone(),
         settings: VmSettings::clone(&vm.spec.settings),
         image: vm.image.clone(),
         running_cpu: vm.run.map(|_| vm.cpu.name().into()),
@@ -114,7 +116,7 @@ pub fn vm(
 
 /// Returns a revision string that changes whenever the VM's settings change.
 pub fn revision(vm: &holdfast_cluster::Vm) -> String {
-    crate::view::revision(&(&*vm.spec, &vm.pending_config))
+    crate::view::revision(&(&*vm.spec, &vm.pending_config, &*vm.labels))
 }
 
 /// Returns the report about the VM's current process.
@@ -216,6 +218,7 @@ fn state(
                 )),
             )
         }
+        _ if vm.is_restarting => (VmState::Restarting, Some("it waits for its guest to shut down".into())),
         Some(_) if vm.wanted_of_process() != DesiredState::Running => (VmState::ShuttingDown, None),
         None | Some(ProcessState::Starting) => (VmState::Starting, last_failure(map, vm)),
         Some(ProcessState::Running) => (
@@ -329,4 +332,9 @@ pub fn task(task: &holdfast_cluster::Task, progress: Option<Progress>) -> Task {
         actor: task.actor.clone(),
         result: task.result.as_ref().and_then(|result| serde_json::from_str(result).ok()),
     }
+}
+
+/// Returns the name of a process's VM, which may have changed since the launch.
+pub(super) fn current_name<'a>(map: &'a ClusterMap, launch: &'a holdfast_vm::Launch) -> &'a str {
+    map.vms.values().find(|vm| vm.uuid == launch.uuid).map_or(&launch.name, |vm| &vm.name)
 }

@@ -6,19 +6,20 @@ use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::vm_devices::{
     ADD_VM_DISK, ADD_VM_INTERFACE, AddVmDisk, CHANGE_VM, CHANGE_VM_DISK, CHANGE_VM_INTERFACE,
-    ChangeInterface, ChangeVm, ChangeVmDisk, REMOVE_VM_DISK, REMOVE_VM_INTERFACE, VmAfterDetach,
+    ChangeInterface, ChangeVm, ChangeVmDisk, ChangedVm, REMOVE_VM_DISK, REMOVE_VM_INTERFACE, VmAfterDetach,
 };
 use holdfast_api::vms::{CreateInterface, Vm, VmState};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AddedDisk, ClusterMap, Command, DiskBus, Interface, InterfaceChange, NewDisk, ObjectType, SingleCommand,
-    VmChange, VmCommand, VmDevice, VmDiskChange,
+    AddedDisk, ClusterMap, Command, DiskBus, Interface, InterfaceChange, LabelChange, NewDisk, ObjectType,
+    SingleCommand, VmChange, VmCommand, VmDevice, VmDiskChange,
 };
 use holdfast_control::rejection::unexpected_result;
 use holdfast_control::unix_seconds;
 use holdfast_control::vms::blueprint::new_mac;
 use holdfast_control::vms::view;
 use holdfast_control::volumes::defaults::pool_and_copies;
+use holdfast_director::backup_losses::by_vm_change;
 use holdfast_events::{VmEvent, VolumeAction};
 use holdfast_network::{PortSettings, Rate, mac_text};
 use holdfast_types::VmId;
@@ -97,9 +98,12 @@ fn parse_mac(text: &str) -> Result<[u8; 6], ApiError> {
 }
 
 impl Context {
-    async fn change(&self, name: &str, request: ChangeVm) -> Result<Vm, ApiError> {
+    async fn change(&self, name: &str, request: ChangeVm) -> Result<ChangedVm, ApiError> {
         let map = self.newest_map().await;
-        let (current, ChangeVm { settings, upgrade_hardware }) = (self.find_vm(&map, name)?, request);
+        let ChangeVm { settings, upgrade_hardware, name: new_name, tags, add_tags, remove_tags, note } =
+            request;
+        let (current, labels) =
+            (self.find_vm(&map, name)?, LabelChange { tags, add_tags, remove_tags, note }.into());
         if let Some(memory) = settings.memory {
             fits_a_host(&map, memory)?;
         }
@@ -109,7 +113,8 @@ impl Context {
             given += if given.is_empty() { "the newest hardware" } else { ", the newest hardware" };
         }
         let (vm, has_cdroms) = (current.id, settings.cdroms.is_some());
-        let mut change = VmChange { upgrade_hardware, now: unix_seconds(), ..settings.into() };
+        let mut change =
+            VmChange { upgrade_hardware, name: new_name, labels, now: unix_seconds(), ..settings.into() };
         if change.settings.uefi == Some(true) && current.spec.uefi_variables.is_none() {
             let disk =
                 current.spec.volumes().find_map(|id| map.volumes.get(&id)).ok_or_else(unexpected_result)?;
@@ -119,8 +124,20 @@ impl Context {
         self.propose_if_match(revision, SingleCommand::Vm(VmCommand::Change { vm, change: change.into() }))
             .await?;
         let after = self.newest_map().await;
+        let changed = after.vms.get(&vm).ok_or_else(|| ApiError::not_found(ObjectType::Vm, name))?;
+        let (name, warnings) = (&changed.name, by_vm_change(&map, &after, vm));
+        if *name != current.name {
+            self.audit(VmEvent::Renamed { from: current.name.clone() }.of(name));
+        }
+        if changed.labels != current.labels {
+            let tags = changed.labels.tags.iter().cloned().collect();
+            self.audit(
+                VmEvent::Labelled { tags, has_new_note: changed.labels.note != current.labels.note }.of(name),
+            );
+        }
         if upgrade_hardware
-            || after.vms.get(&vm).is_some_and(|now| view::revision(now) != view::revision(current))
+            || changed.spec != current.spec
+            || changed.pending_config != current.pending_config
         {
             self.audit(VmEvent::Changed { settings: given }.of(name));
         }
@@ -128,7 +145,7 @@ impl Context {
         let is_pending = |vm: &Vm| has_cdroms && (vm.changing_cdroms || vm.state == VmState::Unknown);
         let vm = self.wait_while(vm, DETACH_TIMEOUT, is_pending).await?;
         if !is_pending(&vm) || self.caller().dry_run {
-            return Ok(vm);
+            return Ok(ChangedVm { vm, warnings });
         }
         let why = vm.reason.map(|reason| format!(": {reason}")).unwrap_or_default();
         let what = format!("the change of the CD-ROMs is stored, but not in effect yet{why}");

@@ -9,15 +9,15 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::size::show;
 use holdfast_api::tasks::{Progress, Task};
 use holdfast_api::vms::{
-    CREATE_VM, CloudInit, CreateDisk, CreateInterface, CreateVm, DELETE_VM, DeleteVm, FREEZE_VM, FreezeVm,
-    Frozen, MIGRATE_VM, MigrateVm, PHYSICAL_BLOCK_SIZES, THAW_VM, VM, VM_CONSOLE, VM_SCREEN, VMS, Vm,
-    VmAction, action_endpoint,
+    ACT_ON_VMS, ActOnVms, CREATE_VM, CloudInit, CreateDisk, CreateInterface, CreateVm, DELETE_VM, DeleteVm,
+    FREEZE_VM, FreezeVm, Frozen, MIGRATE_VM, MigrateVm, PHYSICAL_BLOCK_SIZES, SelectedVms, THAW_VM, VM,
+    VM_CONSOLE, VM_SCREEN, VMS, Vm, VmAction, action_endpoint,
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, CommandError, CommandResult, DEFAULT_POOL, DesiredState, DiskContent, Interface,
-    NewDisk, NewVm, ObjectType, SingleCommand, Subject, TaskCommand, TaskId, USER_NETWORK, VmCommand, VmExit,
-    VmExitKind, VmSettings, VmSettingsPatch, VmSpec, VmStall,
+    Labels, MAX_BATCH, NewDisk, NewVm, ObjectType, SingleCommand, Subject, TaskCommand, TaskId, USER_NETWORK,
+    VmCommand, VmExit, VmExitKind, VmSettings, VmSettingsPatch, VmSpec, VmStall,
 };
 use holdfast_control::observe::report::ask_for_reports;
 use holdfast_control::rejection::{rejected, unexpected_result};
@@ -34,8 +34,9 @@ use holdfast_events::{PowerRequest, VmEvent};
 use holdfast_net::Purpose;
 use holdfast_qemu::{UEFI_VARIABLES, volume_bytes};
 use holdfast_types::{BLOCK_BYTES, DiskRole, Growing, HostId, ProcessId, VmId, VolumeId};
-use holdfast_vm::{SeedUser, check_user_data};
+use holdfast_vm::{SeedAddress, SeedUser, check_user_data};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -53,6 +54,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
     VmAction::ALL
         .into_iter()
         .fold(routes, act)
+        .on(&ACT_ON_VMS, |ask| ask.host.act_on_vms(ask.body))
         .on(&VMS, |ask| ask.host.vms(ask.query))
         .on(&VM, |ask| ask.host.vm(ask.path))
         .on(&CREATE_VM, |ask| ask.host.create_vm(ask.body, None))
@@ -96,9 +98,7 @@ impl Context {
 
     pub(super) async fn show_vm(&self, map: &ClusterMap, name: &str) -> Result<Vm, ApiError> {
         let vm = self.find_vm(map, name)?;
-        let (reports, _) = self.fetch_reports_of(map, vm.run.iter().map(|run| run.host).collect()).await;
-        let has_majority = cluster_view::Connectivity::now(&self.services).hears_majority();
-        Ok(view::vm(map, &HostIndex::new(map), vm, &reports, unix_seconds(), has_majority))
+        self.show_vms(map, vec![&**vm]).await.pop().ok_or_else(unexpected_result)
     }
 
     /// Creates a VM. With an `owner`, it lasts only as long as that task.
@@ -116,7 +116,8 @@ impl Context {
         let copies = request.copies.unwrap_or_else(|| default_copies(&map));
         let template = NewDisk { copies, pool: pool.clone(), ..NewDisk::default() };
         let interfaces = interfaces(&request)?;
-        let first_boot = request.cloud_init.clone().map(first_boot).transpose()?;
+        let first_boot =
+            request.cloud_init.clone().map(|given| first_boot(given, !interfaces.is_empty())).transpose()?;
         let mut sources = RequestSources::new(&self.services, &self.services.offers, self.caller());
         let mut disks = self.new_disks(&map, &request, &mut sources, &template).await?;
         disks.extend(first_boot.is_some().then_some((NewDisk { role: DiskRole::Seed, ..template }, None)));
@@ -135,6 +136,7 @@ impl Context {
             name: request.name.clone(),
             uuid,
             image: request.image.clone(),
+            labels: Labels { tags: request.tags.into_iter().collect(), note: request.note }.into(),
             spec: VmSpec { settings: settings.into(), interfaces, ..VmSpec::default() }.into(),
             wanted: if request.stopped { DesiredState::Stopped } else { DesiredState::Running },
             task: Some(self.new_task(&map, what).into()),
@@ -263,10 +265,8 @@ impl Context {
     pub(super) async fn act(&self, name: String, action: VmAction) -> Result<Vm, ApiError> {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, &name)?;
-        let wanted = match action {
-            VmAction::Start => DesiredState::Running,
-            VmAction::Shutdown => DesiredState::ShutDown,
-            VmAction::Stop => DesiredState::Stopped,
+        match action {
+            VmAction::Restart if !vm.can_restart() => return Err(does_not_run(&name)),
             VmAction::Reset => {
                 let run = vm.run.ok_or_else(|| does_not_run(&name))?;
                 let answer =
@@ -284,12 +284,55 @@ impl Context {
                     Err(why) => Err(ApiError::new(ErrorKind::Refused, why)),
                 };
             }
-        };
-        self.propose(Command::Vm(VmCommand::SetDesiredState { vm: vm.id, wanted, now: unix_seconds() }))
-            .await?;
-        self.audit(VmEvent::PowerRequested { request: power_request(wanted) }.of(&name));
+            _ => self.request_power(&[&**vm], action).await?,
+        }
+        self.show_vm(&*self.newest_map().await, &name).await
+    }
+
+    async fn act_on_vms(self, ActOnVms { action, names, tags }: ActOnVms) -> Result<SelectedVms, ApiError> {
         let map = self.newest_map().await;
-        self.show_vm(&map, &name).await
+        let mut selected = select(&map, &names, &tags)?;
+        let ids = Vec::from_iter(selected.iter().map(|vm| vm.id));
+        selected.retain(|vm| action != VmAction::Restart || vm.can_restart());
+        self.request_power(&selected, action).await?;
+        let map = self.newest_map().await;
+        let vms = ids.iter().filter_map(|id| map.vms.get(id)).map(|vm| &**vm).collect();
+        Ok(SelectedVms { items: self.show_vms(&map, vms).await })
+    }
+
+    /// Records an action in the map, from which the leader and the hosts carry it out.
+    async fn request_power(&self, vms: &[&holdfast_cluster::Vm], action: VmAction) -> Result<(), ApiError> {
+        let (request, wanted) = match action {
+            VmAction::Start => (PowerRequest::Start, Some(DesiredState::Running)),
+            VmAction::Shutdown => (PowerRequest::ShutDown, Some(DesiredState::ShutDown)),
+            VmAction::Stop => (PowerRequest::Stop, Some(DesiredState::Stopped)),
+            VmAction::Restart => (PowerRequest::Restart, None),
+            VmAction::Reset => {
+                let error = ApiError::new(ErrorKind::Invalid, "virtual machines cannot be reset together");
+                return Err(error.field("action").hint("reset them one by one, or restart them"));
+            }
+        };
+        let command = |vm| match wanted {
+            Some(wanted) => VmCommand::SetDesiredState { vm, wanted, now: unix_seconds() },
+            None => VmCommand::Restart { vm },
+        };
+        for part in vms.chunks(MAX_BATCH) {
+            let commands = part.iter().map(|vm| SingleCommand::Vm(command(vm.id))).collect();
+            // A single command fails only if its VM was deleted meanwhile.
+            self.propose(Command::Batch(commands)).await?;
+            part.iter().for_each(|vm| self.audit(VmEvent::PowerRequested { request }.of(&vm.name)));
+        }
+        Ok(())
+    }
+
+    /// Returns these VMs with the states that their hosts report, sorted by name.
+    async fn show_vms(&self, map: &ClusterMap, mut vms: Vec<&holdfast_cluster::Vm>) -> Vec<Vm> {
+        vms.sort_by(|a, b| a.name.cmp(&b.name));
+        let asked = vms.iter().filter_map(|vm| vm.run).map(|run| run.host).collect();
+        let ((reports, _), clock) = (self.fetch_reports_of(map, asked).await, unix_seconds());
+        let has_majority = cluster_view::Connectivity::now(&self.services).hears_majority();
+        let hosts = HostIndex::new(map);
+        vms.into_iter().map(|vm| view::vm(map, &hosts, vm, &reports, clock, has_majority)).collect()
     }
 
     pub(super) async fn migrate(&self, name: &str, request: MigrateVm) -> Result<Task, ApiError> {
@@ -325,12 +368,8 @@ impl Context {
     /// Lists VMs, sorted by name.
     async fn vms(self, query: ListQuery) -> Result<List<Vm>, ApiError> {
         let map = cluster_view::observed_map(&self.services);
-        let ((reports, _), clock) = (self.fetch_vm_reports(&map).await, unix_seconds());
-        let has_majority = cluster_view::Connectivity::now(&self.services).hears_majority();
-        let hosts = HostIndex::new(&map);
-        let mut all: Vec<Vm> =
-            map.vms.values().map(|vm| view::vm(&map, &hosts, vm, &reports, clock, has_majority)).collect();
-        all.sort_by(|a, b| a.name.cmp(&b.name));
+        let vms = map.vms.values().map(|vm| &**vm).collect();
+        let all = self.show_vms(&map, vms).await;
         query.page(all, map.version, |vm| vm.name.clone())
     }
 
@@ -359,12 +398,21 @@ impl Context {
     }
 }
 
-const fn power_request(wanted: DesiredState) -> PowerRequest {
-    match wanted {
-        DesiredState::Running => PowerRequest::Start,
-        DesiredState::ShutDown => PowerRequest::ShutDown,
-        DesiredState::Stopped => PowerRequest::Stop,
+/// Returns the VMs that have one of the names or tags. Fails if one of these matches no VM, as after a typing error.
+fn select<'a>(
+    map: &'a ClusterMap,
+    names: &[String],
+    tags: &[String],
+) -> Result<Vec<&'a holdfast_cluster::Vm>, ApiError> {
+    let (mut names, tags) = (BTreeSet::from_iter(names), BTreeSet::from_iter(tags.iter().cloned()));
+    let all = map.vms.values().map(|vm| &**vm);
+    let selected =
+        Vec::from_iter(all.filter(|vm| names.remove(&vm.name) || !vm.labels.tags.is_disjoint(&tags)));
+    if let Some(tag) = tags.iter().find(|tag| selected.iter().all(|vm| !vm.labels.tags.contains(*tag))) {
+        let error = ApiError::new(ErrorKind::NotFound, format!("no virtual machine has the tag {tag:?}"));
+        return Err(error.field("tags").hint("`holdfast vm ls` shows the tags"));
     }
+    names.pop_first().map_or(Ok(selected), |name| Err(ApiError::not_found(ObjectType::Vm, name)))
 }
 
 fn does_not_run(name: &str) -> ApiError {
@@ -372,10 +420,44 @@ fn does_not_run(name: &str) -> ApiError {
         .hint(format!("`holdfast vm start {name}` starts it"))
 }
 
-fn first_boot(given: CloudInit) -> Result<FirstBoot, ApiError> {
+fn first_boot(given: CloudInit, has_interface: bool) -> Result<FirstBoot, ApiError> {
     check_cloud_init(&given)?;
-    let CloudInit { user, ssh_keys, password_hash, user_data } = given;
-    Ok(FirstBoot { user: user.map(|name| SeedUser { name, password_hash, ssh_keys }), user_data })
+    let CloudInit { user, ssh_keys, password_hash, user_data, ip, gateway, name_servers } = given;
+    let invalid = |what: String, field: &str, hint: &str| {
+        ApiError::new(ErrorKind::Invalid, what).field(format!("cloud_init.{field}")).hint(hint)
+    };
+    let parse = |text: &str, field: &str| {
+        text.parse::<IpAddr>()
+            .map_err(|_| invalid(format!("{text:?} is not an IP address"), field, "use the form 192.0.2.1"))
+    };
+    let address = match (ip, gateway.map(|text| parse(&text, "gateway")).transpose()?) {
+        (None, None) => SeedAddress::Dhcp,
+        (None, Some(_)) => {
+            return Err(invalid("a gateway needs a static address".into(), "gateway", "add `ip`"));
+        }
+        (Some(_), _) if !has_interface => {
+            return Err(invalid("a static address needs a network interface".into(), "ip", "add a network"));
+        }
+        (Some(text), gateway) => {
+            let parts = text.split_once('/').and_then(|(address, bits)| Some((address, bits.parse().ok()?)));
+            let (address, prefix) = parts.ok_or_else(|| {
+                invalid(
+                    format!("the address {text:?} has no valid prefix length"),
+                    "ip",
+                    "use the form 192.0.2.10/24",
+                )
+            })?;
+            SeedAddress::Static { address: parse(address, "ip")?, prefix, gateway }
+        }
+    };
+    let name_servers =
+        name_servers.iter().map(|text| parse(text, "name_servers")).collect::<Result<_, _>>()?;
+    Ok(FirstBoot {
+        user: user.map(|name| SeedUser { name, password_hash, ssh_keys }),
+        user_data,
+        address,
+        name_servers,
+    })
 }
 
 /// Rejects a configuration that would leave the guest without the login that was asked for.

@@ -154,3 +154,51 @@ fn the_task_that_fills_a_disk_is_its_only_writer_until_it_ends() {
     ok(&mut map, start(1, None, 1));
     assert_ne!(Some(run_of(&map).process), filling.process);
 }
+
+#[test]
+fn a_restart_waits_for_a_slow_guest_and_yields_to_any_later_request() {
+    use DesiredState::{Running, ShutDown, Stopped};
+    for (later, outcome) in [(None, Running), (Some(Running), Stopped), (Some(ShutDown), Stopped)] {
+        let (mut map, vm) = (cluster(3), VmId(1));
+        ok(&mut map, new_vm("web", &["web"], false));
+        ok(&mut map, start(1, None, 1));
+        ok(&mut map, Command::Vm(VmCommand::Restart { vm }));
+        if let Some(wanted) = later {
+            ok(&mut map, Command::Vm(VmCommand::SetDesiredState { vm, wanted, now: NOW }));
+        }
+        assert_eq!(map.vms[&vm].wanted_of_process(), later.unwrap_or(ShutDown));
+        let process = run_of(&map).process;
+        ok(&mut map, end(process, VmExitKind::ShutDown, 9000));
+        // A VM without a process ignores the request.
+        ok(&mut map, Command::Vm(VmCommand::Restart { vm }));
+        assert_eq!(map.vms[&vm].wanted_of_process(), outcome);
+    }
+}
+
+#[test]
+fn a_failover_completes_a_restart() {
+    let (mut map, vm) = (cluster(3), VmId(1));
+    ok(&mut map, new_vm("web", &["web"], false));
+    ok(&mut map, start(1, None, 1));
+    ok(&mut map, Command::Vm(VmCommand::Restart { vm }));
+    let process = run_of(&map).process;
+    ok(&mut map, start(1, Some(process), 2));
+    assert_eq!(map.vms[&vm].wanted_of_process(), DesiredState::Running);
+}
+
+#[test]
+fn a_rename_takes_along_the_volumes_that_are_named_after_the_vm() {
+    let mut map = cluster(3);
+    ok(&mut map, new_vm("db", &["db", "db-2", "dbase"], true));
+    ok(&mut map, new_vm("web", &["web"], false));
+    let rename = |name: &str| {
+        let change = VmChange { name: Some(name.into()), ..VmChange::default() }.into();
+        Command::Vm(VmCommand::Change { vm: VmId(1), change })
+    };
+    assert!(refused(&mut map, rename("db-2")).contains("task 1"));
+    ok(&mut map, Command::Task(TaskCommand::End { task: TaskId(1), error: None, now: NOW }));
+    assert!(refused(&mut map, rename("web")).contains("web"));
+    ok(&mut map, rename("db-2"));
+    let names = Vec::from_iter(map.volumes.values().map(|volume| volume.name.as_str()));
+    assert_eq!(names, ["db-2", "db-2-2", "dbase", "web"]);
+}

@@ -18,7 +18,7 @@ const MAX_ERROR_CHARS: usize = 400;
 pub enum RehearsalCommand {
     /// Starts to rehearse the VM's last backup in `target`. Returns `Task`.
     Begin { vm: VmId, target: String, wait_seconds: u64, task: Growing<NewTask>, now: UnixSeconds },
-    /// Creates the copy without its interfaces and CD-ROMs. The other fields are those of [`crate::Restored::Vm`].
+    /// Creates the copy without interfaces, CD-ROMs and labels. The other fields are those of [`crate::Restored::Vm`].
     Create { task: TaskId, new: Growing<NewVm>, positions: Vec<Option<u16>>, hardware: Option<String> },
     /// Starts the restored copy on the task's host.
     Boot { task: TaskId, now: UnixSeconds },
@@ -104,6 +104,7 @@ fn create(
     if !running(map, task)?.temporary.is_empty() {
         return Ok((SingleResult::Done, Changed::No));
     }
+    new.make_mut().labels = Growing::default();
     let spec = new.make_mut().spec.make_mut();
     spec.interfaces.clear();
     // A guest that boots from a CD-ROM would prove nothing about its disks.

@@ -4,6 +4,7 @@
 //! Unplugging needs the guest's cooperation. A device marked for removal therefore stays attached until the
 //! host reports that the guest released it, or the process exits.
 
+use super::naming;
 use crate::apply::{Changed, Outcome};
 use crate::snapshots::apply::rollback;
 use crate::vms::{change as change_vm, check, create_derived_volume, create_volume, find, set_writer};
@@ -34,6 +35,9 @@ pub(crate) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
     let (before, mut changed) = (vm.clone(), vm.clone());
     let vm = changed.make_mut();
     change.disk.iter().try_for_each(|disk| change_disk(map, vm, disk))?;
+    naming::relabel(vm, &change.labels, change.now)?;
+    let new_name = change.name.as_ref().filter(|name| **name != vm.name);
+    new_name.iter().try_for_each(|name| naming::check_rename(map, vm, name))?;
     if needs_variables {
         let disk = change.uefi_variables.as_ref().ok_or(CommandError::MapChanged)?;
         let volume = create_derived_volume(map, &vm.name, disk, None, change.now)?;
@@ -50,8 +54,12 @@ pub(crate) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
         *vm.settings_mut() = wanted;
     }
     vm.upgrades_hardware |= change.upgrade_hardware;
-    let is_news = changed != before;
+    new_name.into_iter().for_each(|name| naming::rename(map, vm, name));
+    let (is_news, has_other_tags) = (changed != before, changed.labels.tags != before.labels.tags);
     map.vms.insert(id, changed);
+    if has_other_tags {
+        crate::backups::rehearsal::note_plans(map, Some(Subject::Vm(id)));
+    }
     Ok((SingleResult::Done, if is_news { Changed::Yes } else { Changed::No }))
 }
 

@@ -5,8 +5,9 @@
 
 pub(crate) mod devices;
 pub(crate) mod migration;
+mod naming;
 
-use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
+use crate::apply::{Changed, Outcome, check_limit, check_text};
 use crate::volumes::{self, NewVolume};
 use crate::{
     CRASH_RESET_SECONDS, ClusterMap, CommandError, DesiredState, DiskContent, MAX_SEED_BYTES, MAX_VM_DISKS,
@@ -25,12 +26,10 @@ pub(crate) fn create(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     if new.checked_after.is_some_and(|last| last != map.last_vm) {
         return Err(CommandError::MapChanged);
     }
-    check_name("virtual machine", &new.name)?;
-    if map.vm_named(&new.name).is_some() {
-        return Err(CommandError::NameTaken { what: ObjectType::Vm, name: new.name.clone() });
-    }
+    naming::check_free(map, &new.name)?;
     check_limit("virtual machines", map.vms.len(), MAX_VMS)?;
     check_spec(map, new)?;
+    naming::check_labels(&new.labels)?;
     let mut bridged = new.spec.interfaces.iter().filter(|interface| interface.is_bridged());
     bridged.try_for_each(|interface| networks::check_exists(map, &interface.network))?;
     devices::check_macs_are_free(map, &new.spec.interfaces)?;
@@ -77,6 +76,7 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
         spec,
         wanted: new.wanted,
         image: new.image.clone(),
+        labels: new.labels.clone(),
         creation_task: made_by,
         created: new.created,
         ..Vm::default()
@@ -164,7 +164,7 @@ pub(crate) fn set_desired_state(
     // down.
     let wanted =
         if wanted == DesiredState::ShutDown && vm.run.is_none() { DesiredState::Stopped } else { wanted };
-    if vm.wanted == wanted {
+    if vm.wanted == wanted && !vm.is_restarting {
         return Ok((SingleResult::Done, Changed::No));
     }
     let stops = wanted == DesiredState::Stopped && vm.run.is_some();
@@ -173,10 +173,19 @@ pub(crate) fn set_desired_state(
         if wanted == DesiredState::Running && vm.run.is_some() {
             vm.restart = Some(now);
         }
-        vm.wanted = wanted;
+        (vm.wanted, vm.is_restarting) = (wanted, false);
         // Reset the crash count, so that a manual start is not delayed by the backoff from earlier crashes.
         vm.ended.iter_mut().for_each(|ended| ended.crashes = 0);
     });
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+pub(crate) fn restart(map: &mut ClusterMap, id: VmId) -> Outcome {
+    let vm = find(map, id)?;
+    if vm.is_restarting || !vm.can_restart() {
+        return Ok((SingleResult::Done, Changed::No));
+    }
+    change(map, id, |vm| vm.is_restarting = true);
     Ok((SingleResult::Done, Changed::Yes))
 }
 
@@ -223,7 +232,7 @@ pub(crate) fn start(
         vm.cpu = cpu;
         vm.run = Some(VmRun { process, host: host_id, generation, since: now, loading_memory: false });
         vm.hardware = vm.kept_hardware().map(String::from).or(hardware);
-        (vm.is_stopping, vm.stall, vm.upgrades_hardware) = (false, None, false);
+        (vm.is_stopping, vm.is_restarting, vm.stall, vm.upgrades_hardware) = (false, false, None, false);
     });
     Ok((SingleResult::Done, Changed::Yes))
 }
@@ -255,11 +264,12 @@ pub(crate) fn ended(map: &mut ClusterMap, id: VmId, process: ProcessId, ended: &
             VmExitKind::Crashed | VmExitKind::Refused | VmExitKind::Panicked if was_calm => 1,
             VmExitKind::Crashed | VmExitKind::Refused | VmExitKind::Panicked => crashes_before + 1,
         };
-        let is_restart = vm.restart.is_some_and(|asked| ended.at.0 <= asked.0 + RESTART_WINDOW_SECONDS);
+        let is_restart = vm.is_restarting
+            || vm.restart.is_some_and(|asked| ended.at.0 <= asked.0 + RESTART_WINDOW_SECONDS);
         if vm.wanted == DesiredState::ShutDown || ended.ending == VmExitKind::ShutDown && !is_restart {
             vm.wanted = DesiredState::Stopped;
         }
-        vm.restart = None;
+        (vm.restart, vm.is_restarting) = (None, false);
         (vm.run, vm.ended, vm.is_stopping, vm.stall) = (None, Some(ended), false, None);
     });
     devices::apply_pending_changes(map, id);

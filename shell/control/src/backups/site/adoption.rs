@@ -208,7 +208,7 @@ fn adopt_policy(
     };
     if let Some(own) = map.backup_policies.get(&name) {
         let is_dropped =
-            |it: &Subject| policy.covers(*it) && !(own.target == policy.target && own.covers(*it));
+            |it: &Subject| policy.covers(map, *it) && !(own.target == policy.target && own.covers(map, *it));
         let all =
             map.vms.keys().copied().map(Subject::Vm).chain(map.volumes.keys().copied().map(Subject::Volume));
         let dropped =
