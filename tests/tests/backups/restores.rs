@@ -126,3 +126,30 @@ fn a_restore_names_all_that_is_missing_joins_no_networks_and_keeps_the_slots() {
     cluster.assert_content(1, "logs", &[(0..1, 1)]);
     assert!(run("backup policy ls").contains("cache"), "the empty disk stays excluded");
 }
+
+#[test]
+fn backups_follow_a_renamed_vm_and_a_copy_inherits_no_tags() {
+    let cluster = Cluster::start(1);
+    cluster.wait_for_snapshots();
+    let run = |command: &str| cluster.run(1, command);
+    run(&format!("backup target add {}/repo", cluster.folder().display()));
+    run("vm create db --disk 8M --memory 128M --tag prod");
+    run("backup policy add p --tag prod --every 300d --keep 2");
+    until("the policy has run", LIMIT, || cluster.json(1, &["backup", "status"])[0]["attempt"].is_object());
+
+    run("vm rename db erp");
+    run("vm clone erp db");
+    assert_eq!(cluster.vm("db")["disks"][0]["volume"], "db");
+    run("backup restore erp --as erp-restored");
+    assert_eq!(cluster.json(1, &["vm", "ls", "--tag", "prod"]).as_array().map(Vec::len), Some(1));
+    assert!(run("vm set erp --untag prod").contains("Policy p will no longer back up"));
+    assert!(cluster.refused(1, &["vm", "start", "db", "--tag", "prod"]).contains("has the tag"));
+    assert_eq!(cluster.json(1, &["vm", "restart", "db", "erp"])[0]["state"], "stopped");
+
+    run("vm rm erp");
+    assert!(run("vm rename erp-restored erp").contains("does not inherit"));
+    assert_eq!(cluster.vm("erp")["disks"][0]["volume"], "erp");
+    // The original is gone, so this restore takes its place.
+    run("backup restore erp --as original");
+    assert_eq!(cluster.vm("original")["tags"], json!(["prod"]));
+}

@@ -58,7 +58,7 @@ fn lose_site(apps: u64) -> (Cluster, Value) {
     );
     wait_for_backups(&old);
     run("vm rm retired --yes");
-    run("vm set fw --memory 160M");
+    run("vm set fw --memory 160M --tag edge");
     run("backup describe");
     let firewall = old.vm("fw");
     old.cut_power(1);
@@ -130,6 +130,7 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     (1..=vms - 2).for_each(|app| new.assert_content(1, &format!("app{app}"), &[(0..2, app)]));
     new.assert_content(1, VOLUME, &[(0..2, 7)]);
     assert_eq!(new.vm("fw")["memory"], 160 << 20, "the setting is newer than the backup");
+    assert_eq!(new.vm("fw")["tags"], json!(["edge"]));
     let interfaces = new.vm("fw")["interfaces"].clone();
     assert_eq!([0, 1].map(|at| &interfaces[at]["network"]), ["office", "user"]);
     assert_eq!(interfaces[0]["mac"], firewall["interfaces"][0]["mac"]);

@@ -267,6 +267,14 @@ fn the_console_changes_the_hardware_of_a_vm_and_the_name_of_a_host() {
     ]);
     assert_eq!(hardware, serde_json::json!([true, ["base"], ["cdrom", "disk"], "sata", "e1000e"]));
 
+    click(&mut browser, "header.page", "Tags and note…");
+    submit(&mut browser, "field('tags').value = 'prod, shop'; field('note').value = 'Ask Ada'", "Save");
+    browser.wait_text(&["prod, shop", "Ask Ada"]);
+    click(&mut browser, "header.page", "Rename…");
+    submit(&mut browser, "field('name').value = 'www'", "Rename");
+    browser.wait_text(&["Ask Ada", "www"]);
+    assert_eq!(cluster.vm("www")["tags"], serde_json::json!(["prod", "shop"]));
+
     browser.open(&format!("https://{}:7402/hosts/1", cluster.address(1)));
     click(&mut browser, "header.page", "Rename…");
     submit(&mut browser, "field('name').value = 'kvm7'", "Rename");

@@ -77,11 +77,16 @@ fn a_vm_survives_its_daemon_and_its_host_and_obeys_a_guest_shutdown() {
     let claimed = cluster.nbd(home).replace("demo", &format!("web@web.{}", first.generation));
     assert!(holdfast_tests::command::run("qemu-img", &["info", &claimed]).is_err());
 
-    // Kill only the daemon. The QEMU process keeps running.
+    // Kill only the daemon. The QEMU process keeps running, and finds its disk again under another name.
+    cluster.run(home, "vm rename web www");
     cluster.kill(home);
     cluster.start_host(home);
     let count = pulse.latest().map(|beat| beat.count);
     until("the guest goes on writing", LIMIT, || pulse.latest().map(|beat| beat.count) > count);
+    cluster.run(home % 3 + 1, "vm rename www web");
+    until("all hosts know the name", LIMIT, || {
+        (1..=3).all(|host| cluster.try_cli(host, &["vm", "show", "web"]).is_ok())
+    });
     assert_eq!((cluster.wait_vm_runs("web", None), cluster.vm_pids(home)), (home, process));
 
     // Cut the power of the whole host.
@@ -107,6 +112,15 @@ fn a_vm_survives_its_daemon_and_its_host_and_obeys_a_guest_shutdown() {
     until("the guest sees its disk grown", LIMIT, || {
         cluster.type_into("web", 1, "cat /sys/block/vda/size\n").contains(&(256 * 2048).to_string())
     });
+
+    // The cluster completes a restart after the command has ended.
+    cluster.run(1, "vm set web --memory 160M --tag front");
+    cluster.run(1, "vm restart --tag front");
+    until("the VM runs with its new memory", LIMIT, || {
+        let vm = cluster.vm("web");
+        vm["state"] == "running" && vm["memory"] == 160 << 20
+    });
+    assert_eq!(cluster.vm("web")["ended"]["cause"], "shut-down");
 
     assert!(cluster.refused(1, &["vm", "rm", "web", "--yes"]).contains("virtual machine web is running"));
     cluster.cli(1, &["vm", "rm", "web", "--yes", "--force"]);
@@ -297,12 +311,16 @@ fn a_vm_gets_a_cloud_init_seed_disk() {
     cluster.cli(1, &["vm", "rm", "web", "--yes"]);
 
     // cloud-init sets up a second interface only if it is told to.
-    let key = file.to_string_lossy();
-    cluster
-        .create_vm("web", &["--user", "admin", "--ssh-key", &key, "--network", "user", "--network", "user"]);
+    let address = "--ip 192.0.2.10/24 --gateway 192.0.2.1 --name-servers 192.0.2.53";
+    cluster.run(1, &format!("vm create tiny web --memory 128M --network user --network user {address}"));
     holdfast_tests::succeed("nbdcopy", &[&cluster.nbd(1).replace("demo", "web-seed"), &disk]);
     let network: serde_json::Value =
         serde_json::from_str(&said("network-config")).expect("it is written as JSON");
+    let first = &network["ethernets"]["eth0"];
+    assert_eq!(
+        [&first["addresses"][0], &first["routes"][0]["via"], &first["nameservers"]["addresses"][0]],
+        ["192.0.2.10/24", "192.0.2.1", "192.0.2.53"]
+    );
     let (second, mac) = (&network["ethernets"]["eth1"], &cluster.vm("web")["interfaces"][1]["mac"]);
     assert!(
         second["match"]["macaddress"] == *mac && second["dhcp4"] == true && second["optional"] == true,
