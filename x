@@ -26,7 +26,7 @@ readonly BACKUP_WORKER=holdfast-backup-worker
 readonly WORKER_WAIT_SECONDS=40
 readonly BROWSER=chromium-headless-shell # the name of both the Debian package and the program
 readonly TEST_PACKAGES="libiscsi-dev fuse3 systemd iproute2 nftables openssl ethtool procps libxml2-utils cron"
-readonly SCENARIO_PACKAGES="systemd-container openvswitch-switch isolinux genisoimage python3-aiosmtpd prometheus faketime restic rclone openssh-server ansible-core"
+readonly SCENARIO_PACKAGES="systemd-container openvswitch-switch isolinux genisoimage python3-aiosmtpd python3-venv prometheus faketime restic rclone openssh-server ansible-core"
 readonly INCIDENT_PACKAGES="qemu-utils libiscsi-dev fuse3 e2fsprogs iproute2 nftables ethtool openvswitch-switch procps cron"
 readonly LAB_PACKAGES="python3 qemu-utils iproute2 openssh-client dnsmasq-base e2fsprogs fdisk faketime"
 readonly PACKAGE_TEST_PACKAGES="mmdebstrap debian-archive-keyring systemd-container procps"
@@ -870,6 +870,15 @@ install_s3_server() {
     micromamba create -q -y -p "$at" --override-channels -c conda-forge seaweedfs >/dev/null || say "SeaweedFS could not be installed"
 }
 
+# Provides openapi-python-client, whose client a test runs against a cluster.
+install_client_generator() {
+    local at pins=tests/python/requirements.txt; at=$(target_dir)/openapi-python-client
+    if cmp -s $pins "$at/requirements.txt" && "$at/bin/openapi-python-client" --version >/dev/null 2>&1; then return 0; fi
+    say "Installing openapi-python-client"
+    python3 -m venv --clear "$at" && "$at/bin/pip" install -q -r $pins || fail "openapi-python-client could not be installed"
+    cp $pins "$at/"
+}
+
 # Skips advisories, so that linting needs no network.
 deny() {
     say "dependencies (licences, bans, sources)"
@@ -899,6 +908,7 @@ install_all_packages() {
 build_tests() {
     install_all_packages
     install_s3_server
+    install_client_generator
     build_quick_tests
     # supermin needs this folder even with another kernel, and a container lacks it.
     [ -d /lib/modules ] || as_root mkdir /lib/modules

@@ -59,8 +59,8 @@ fn tables_match_their_snapshot() {
         "disk rm 3fa2",
         "host rm beta",
         "host lost beta --dry-run",
-        "host lost beta",
-        "disk lost 3fa2",
+        "host lost beta --yes",
+        "disk lost 3fa2 --yes",
         "volume salvage demo --yes",
         "pool ls",
         "pool show default",
@@ -147,8 +147,8 @@ fn dry_runs_say_that_nothing_was_changed() {
     for line in [
         "host maintenance on beta",
         "host maintenance off beta",
-        "host lost beta",
-        "disk lost 3fa2",
+        "host lost beta --yes",
+        "disk lost 3fa2 --yes",
         "disk evacuate 3fa2",
         "disk evacuate 3fa2 --cancel",
     ] {
@@ -241,7 +241,7 @@ fn bad_input_is_answered_with_one_line_and_a_code() {
         "volume create many --size 1G --copies 9",
         "volume resize nosuch --size 1G",
         "volume rm nosuch --yes",
-        "volume rm demo",
+        "volume rm demo --now",
         "volume rm busy --yes",
         "volume check nosuch",
         "host show 77",
@@ -374,14 +374,16 @@ fn removal_commands_pass_their_arguments_to_the_api() {
     let cluster = Cluster::recorded("removals");
     cluster.ok("host rm beta");
     cluster.ok("disk rm /dev/disk/by-id/a:1");
-    cluster.ok("host lost beta");
-    cluster.ok("host lost beta --accept-loss");
-    cluster.ok("disk lost 3fa2 --accept-loss");
+    cluster.ok("host lost beta --yes");
+    cluster.ok("host lost beta --accept-loss --yes");
+    cluster.ok("disk lost 3fa2 --accept-loss --yes");
     cluster.ok("volume salvage demo --yes");
     let expected = [
         "DELETE /v1/hosts/beta",
         "DELETE /v1/disks/%2Fdev%2Fdisk%2Fby-id%2Fa%3A1",
+        "POST /v1/hosts/beta/lost?dry_run=true",
         "POST /v1/hosts/beta/lost",
+        "POST /v1/hosts/beta/lost?dry_run=true",
         "POST /v1/hosts/beta/lost",
         "POST /v1/disks/3fa2/lost",
         "POST /v1/volumes/demo/salvage",

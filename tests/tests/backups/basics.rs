@@ -250,7 +250,7 @@ fn a_vanished_backup_pauses_retention() {
         cluster.refused(1, &["backup", "verify", "--all"]).contains(&second),
         "the third one hides nothing"
     );
-    assert!(cluster.run(1, "backup verify --all --accept-loss").contains("is intact"));
+    assert!(cluster.run(1, "backup verify --all --accept-loss --yes").contains("is intact"));
 
     // An older backup is missed too. A backup that restic has given a tag, and thus a new ID, is not.
     for line in [format!("tag --add keep {third}"), format!("forget {first}")] {
@@ -259,7 +259,7 @@ fn a_vanished_backup_pauses_retention() {
     }
     let refusal = cluster.refused(1, &["backup", "prune", "--now"]);
     assert!(refusal.contains(&first) && !refusal.contains(&third), "{refusal}");
-    cluster.run(1, "backup verify --all --accept-loss");
+    cluster.run(1, "backup verify --all --accept-loss --yes");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::command::output_of;
 use holdfast_tests::wait::{LIMIT, assert_in_time};
-use holdfast_tests::{until, wait_for};
+use holdfast_tests::{succeed, until, wait_for};
 use serde_json::{Value, json};
 
 const CURL_TIMED_OUT: i32 = 28;
@@ -149,4 +149,28 @@ fn a_join_with_a_wrong_token_writes_nothing_to_the_control_plane() {
     let log = std::fs::read(cluster.dir(1).join("control/control.redb")).expect("the database");
     let has = |text: &str| log.windows(text.len()).any(|bytes| bytes == text.as_bytes());
     assert!(has("proposed-later") && !has(name));
+}
+
+#[test]
+fn a_generated_python_client_creates_lists_and_deletes_a_vm() {
+    let tools =
+        std::path::PathBuf::from(holdfast_tests::binary()).with_file_name("../openapi-python-client/bin");
+    assert!(tools.exists(), "{} is missing; `./x test --all` installs it", tools.display());
+    let cluster = Cluster::start(1);
+    let (tools, tests) = (tools.display(), env!("CARGO_MANIFEST_DIR"));
+    let folder = cluster.folder().display().to_string();
+    // The hooks would only format the generated code.
+    let config = format!("{folder}/generator.json");
+    std::fs::write(&config, r#"{"post_hooks": []}"#).expect("the folder can be written");
+    let (document, client) =
+        (format!("--path={tests}/../docs/openapi.json"), format!("--output-path={folder}/holdfast_client"));
+    succeed(
+        &format!("{tools}/openapi-python-client"),
+        &["generate", "--fail-on-warning", "--meta=none", "--config", &config, &document, &client],
+    );
+    let token = cluster.json(1, &["api-token", "create", "python", "--role", "admin"]);
+    let (script, url) =
+        (format!("{tests}/python/vm_life.py"), format!("https://{}:7402", cluster.address(1)));
+    succeed(&format!("{tools}/python"), &[&script, &folder, &url, token["token"].as_str().expect("a token")]);
+    assert_eq!(cluster.json(1, &["bin", "ls"])[0]["name"], "web");
 }

@@ -36,6 +36,31 @@ fn assert_same_origin(browser: &Browser, cluster: &Cluster, host: usize) {
     assert_eq!(browser.errors().iter().find(|said| said.contains("exception")), None);
 }
 
+/// Checks both clients while the third of three hosts is down: nothing can be rebuilt, and a volume gets three copies.
+fn assert_missing_host_changes_no_rule(cluster: &Cluster, browser: &mut Browser) {
+    assert!(!browser.text().contains("host lost"), "no alarm advises giving up the host");
+    until("the control plane knows that the host is down", LIMIT, || {
+        cluster.try_cli(1, &["host", "lost", "host-3", "--dry-run"]).is_ok()
+    });
+    let said = cluster.refused(1, &["host", "lost", "host-3"]);
+    assert!(said.contains("cannot be rebuilt") && said.contains("--yes"), "{said}");
+
+    browser.evaluate("document.querySelector('nav a[href=\"/volumes\"]').click()");
+    click(browser, "main", "New volume…");
+    browser.wait_text(&["3, or the number of hosts"]);
+    let wrong_field = "document.querySelector('dialog [aria-invalid=true]')?.name ?? location.pathname";
+    for (name, size, outcome) in
+        [("data", "4096", "size"), (VOLUME, "64M", "name"), ("data", "64M", "/volumes/data")]
+    {
+        for (field, value) in [("name", name), ("size", size)] {
+            browser.evaluate(&format!("document.querySelector('dialog [name={field}]').value = '{value}'"));
+        }
+        click(browser, "dialog[open]", "Create");
+        until(&format!("the form leads to {outcome}"), LIMIT, || browser.evaluate(wrong_field) == outcome);
+    }
+    assert_eq!(cluster.json(1, &["volume", "show", "data"])["copies"], 3);
+}
+
 #[test]
 #[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
 fn the_console_shows_what_happens_without_a_reload() {
@@ -50,7 +75,14 @@ fn the_console_shows_what_happens_without_a_reload() {
 
     browser.evaluate("document.querySelector('nav a[href=\"/\"]').click()");
     cluster.kill(3);
-    browser.wait_text(&["needs attention now", "host-3", "check its host", "Its segments and VMs fail over"]);
+    browser.wait_text(&[
+        "needs attention now",
+        "host-3",
+        "bring the host back",
+        "Its segments and VMs fail over",
+    ]);
+    assert_missing_host_changes_no_rule(&cluster, &mut browser);
+    browser.evaluate("document.querySelector('nav a[href=\"/\"]').click()");
     cluster.start_host(3);
     cluster.wait_healthy();
     browser.wait_text(&["All is well"]);
@@ -326,6 +358,11 @@ fn the_console_loses_neither_a_backup_password_nor_a_retention() {
     click(&mut browser, "dialog[open]", "Save");
     browser.wait_text(&["6 instead of 12 monthly"]);
     assert!(cluster.run(1, "backup policy ls").contains("keeping 12 monthly"));
+    assert_eq!(browser.evaluate("document.querySelector('dialog button.danger').disabled"), true);
+    let name = browser.evaluate(
+        "document.querySelector('#typed').focus(), document.querySelector('[for=typed] b').innerText",
+    );
+    browser.write(name.as_str().expect("the dialog asks for a name"));
     click(&mut browser, "dialog[open]", "Save anyway");
     browser.wait_text(&["keeping 3 latest", "keeping 6 monthly"]);
     assert_same_origin(&browser, &cluster, 1);

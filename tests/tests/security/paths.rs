@@ -63,7 +63,7 @@ fn a_token_names_only_paths_below_the_allowed_folders() {
         "disk add /dev/shm/new:1G",
         "disk add ~/open/up/new:1G",
         "disk add ~/open/all/new:1G",
-        "disk add ~/open/image --wipe-disk",
+        "disk add ~/open/image --wipe-disk --yes",
         "disk add ~/open/zeros",
         "backup target add ~/new",
         "backup target add ~/open/up/new",

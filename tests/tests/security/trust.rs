@@ -137,7 +137,7 @@ async fn after_expel_and_reset_nothing_from_the_host_is_accepted_and_no_write_fa
     let mut open = dial(&cluster, &thieves[2], 1, Purpose::Control).await.expect("a stolen key still works");
     assert!(
         remote(&cluster, 1, 1, &["trust", "reset", "--yes"])
-            .is_err_and(|said| said.contains("without --connect"))
+            .is_err_and(|said| said.contains("locally on a host"))
     );
 
     let said = cluster.cli(1, &["trust", "reset", "--since", "1h", "--yes"]);
@@ -273,7 +273,7 @@ fn a_host_that_ran_in_a_fork_rejoins_only_without_its_copies() {
     for name in singles {
         cluster.cli(1, &["volume", "rm", name, "--yes", "--force", "--now"]);
     }
-    cluster.cli(1, &["host", "lost", "3"]);
+    cluster.cli(1, &["host", "lost", "--yes", "3"]);
     cluster.cli(3, &["trust", "rejoin", &token]);
     cluster.start_host(3);
     cluster.wait_healthy();

@@ -117,14 +117,14 @@ fn a_disk_of_any_size_is_accepted_and_a_wipe_clears_the_signature_at_its_end() {
     let properties = format!("/run/udev/data/b{}:{}", libc::major(number), libc::minor(number));
     std::fs::create_dir_all("/run/udev/data").expect("the tests run as root");
     std::fs::write(&properties, "E:DM_MULTIPATH_DEVICE_PATH=1\n").expect("the tests run as root");
-    let refusal = cluster.try_cli(1, &["disk", "add", &device.0, "--wipe-disk"]);
+    let refusal = cluster.try_cli(1, &["disk", "add", &device.0, "--wipe-disk", "--yes"]);
     std::fs::remove_file(&properties).expect("the file is ours");
     assert!(
         refusal.as_ref().is_err_and(|said| said.contains("one path of a multipath device")),
         "{refusal:?}"
     );
 
-    cluster.cli(1, &["disk", "add", &device.0, "--wipe-disk"]);
+    cluster.cli(1, &["disk", "add", &device.0, "--wipe-disk", "--yes"]);
     assert_eq!(succeed("wipefs", &[&path.to_string_lossy()]), "");
 }
 

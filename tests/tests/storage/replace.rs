@@ -219,7 +219,7 @@ fn a_lost_disk_that_was_removed_is_not_opened_when_it_is_found_again() {
     // The disk still holds data, so reusing it requires `--wipe-disk`.
     let path = file.display().to_string();
     assert!(cluster.refused(lost, &["disk", "add", &path]).contains("holds data already"));
-    cluster.cli(lost, &["disk", "add", &path, "--wipe-disk"]);
+    cluster.cli(lost, &["disk", "add", &path, "--wipe-disk", "--yes"]);
     until("it is a disk again", LIMIT, || disks(&cluster, lost).iter().any(|d| d["state"] == "ok"));
     assert_ne!(disks(&cluster, lost)[0]["id"], id.as_str());
     cluster.assert_copies_equal();
@@ -356,12 +356,12 @@ fn the_last_of_three_hosts_continues_after_the_operator_declares_two_lost() {
     // Start a second writer, which must stall until the volume is salvaged. It uses blocks that the first
     // writer did not touch.
     let waits = Writer::start(WritePlan { first: 1 << 16, ..WritePlan::through(&cluster, others[1]) });
-    cluster.cli(asked, &["host", "lost", &first]);
-    let said = cluster.refused(asked, &["host", "lost", &second]);
+    cluster.cli(asked, &["host", "lost", "--yes", &first]);
+    let said = cluster.refused(asked, &["host", "lost", "--yes", &second]);
     assert!(said.contains("may have no other copy") && said.contains("--accept-loss"), "{said}");
     let said = cluster.refused(asked, &["volume", "salvage", VOLUME, "--yes"]);
     assert!(said.contains("volume 'demo' has nothing to salvage"), "{said}");
-    cluster.cli(asked, &["host", "lost", &second, "--accept-loss"]);
+    cluster.cli(asked, &["host", "lost", "--yes", &second, "--accept-loss"]);
     until("status says what to do", LIMIT, || {
         cluster.query_any(&["status"])["problems"].to_string().contains("holdfast volume salvage demo")
     });
@@ -404,12 +404,12 @@ fn two_of_three_disks_that_died_at_once_are_given_up_and_the_third_one_is_served
     let said = cluster.refused(1, &["volume", "salvage", VOLUME, "--yes"]);
     assert!(said.contains("volume 'demo' has nothing to salvage"), "they may be found: {said}");
     let id = |c: &Cluster, n: usize| disks(c, n)[0]["id"].as_str().expect("an id").to_owned();
-    let said = cluster.refused(1, &["disk", "lost", &id(&cluster, 1)]);
+    let said = cluster.refused(1, &["disk", "lost", "--yes", &id(&cluster, 1)]);
     assert!(said.contains("is still in service"), "{said}");
-    cluster.cli(1, &["disk", "lost", &id(&cluster, 2)]);
-    let said = cluster.refused(1, &["disk", "lost", &id(&cluster, 3)]);
+    cluster.cli(1, &["disk", "lost", "--yes", &id(&cluster, 2)]);
+    let said = cluster.refused(1, &["disk", "lost", "--yes", &id(&cluster, 3)]);
     assert!(said.contains("may have no other copy") && said.contains("--accept-loss"), "{said}");
-    cluster.cli(1, &["disk", "lost", &id(&cluster, 3), "--accept-loss"]);
+    cluster.cli(1, &["disk", "lost", "--yes", &id(&cluster, 3), "--accept-loss"]);
     cluster.cli(1, &["volume", "salvage", VOLUME, "--yes"]);
     // The only surviving copy must serve reads. Writes need two of three copies, so they wait until a disk is
     // added.
@@ -437,7 +437,9 @@ fn a_running_host_that_was_declared_lost_is_not_used() {
     let first = writer.stop();
     cluster.signal(lost, Signal::Stop);
     let number = lost.to_string();
-    until("it is taken for lost", LIMIT, || cluster.try_cli(asked, &["host", "lost", &number]).is_ok());
+    until("it is taken for lost", LIMIT, || {
+        cluster.try_cli(asked, &["host", "lost", "--yes", &number]).is_ok()
+    });
     // The lost host's copy must leave the in-sync set, which starts a new epoch. No writes are running, so
     // this cannot depend on the owner noticing the missing copy.
     let segment = |c: &Cluster| c.json(asked, &["volume", "show", VOLUME])["segments"][0].clone();

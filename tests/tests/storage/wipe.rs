@@ -26,7 +26,7 @@ fn set_up(cluster: &Cluster, command: &[&str], disk: &Path) -> Result<String, St
 }
 
 fn add(cluster: &Cluster, disk: &Path) -> Result<String, String> {
-    cluster.try_cli(1, &["disk", "add", &disk.to_string_lossy(), "--wipe-disk"])
+    cluster.try_cli(1, &["disk", "add", &disk.to_string_lossy(), "--wipe-disk", "--yes"])
 }
 
 fn join(cluster: &Cluster, disk: &Path) -> Result<String, String> {
@@ -69,7 +69,7 @@ fn the_disk_of_a_stopped_host_is_wiped_only_after_it_was_given_up_and_no_volume_
     let disk = cluster.disk(3);
     assert_refused(add(&cluster, disk), disk, "holdfast disk lost");
     assert_refused(join(&cluster, disk), disk, "holdfast disk lost");
-    cluster.cli(1, &["disk", "lost", &disk.to_string_lossy(), "--accept-loss"]);
+    cluster.cli(1, &["disk", "lost", "--yes", &disk.to_string_lossy(), "--accept-loss"]);
     assert_refused(add(&cluster, disk), disk, "only copy");
     cluster.cli(1, &["volume", "rm", "single", "--yes", "--now", "--force"]);
     join(&cluster, disk).expect("the disk is free");

@@ -50,7 +50,7 @@ fn volumes_in_use_are_neither_attached_nor_deleted_and_an_attached_volume_outliv
         let _client = Client::connect(cluster.address(2), volume, LIMIT).expect("the export opens");
         until("the client is named", LIMIT, || {
             let said = cluster.refused(1, command);
-            said.contains("is in use: a client over nbd through host-2") && said.contains("add --force")
+            said.contains("is in use: a client over nbd through host-2") && said.contains("use --force")
         });
     }
     cluster.kill(3);

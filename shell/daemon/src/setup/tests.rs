@@ -83,7 +83,7 @@ fn a_disk_with_data_is_refused_and_untouched_until_it_may_be_wiped() {
     let mut options = options(&folder.path().join("one"), &[disk.to_str().unwrap()]);
     let error = init_in(&options).unwrap_err();
     assert!(error.to_string().contains("holds data already"), "{error}");
-    assert!(error.to_string().contains("--wipe-disk"), "{error}");
+    assert!(error.to_string().contains("`wipe`"), "{error}");
     assert!(!options.dir.exists(), "nothing was made");
     let mut head = [0; 8];
     fs::File::open(&disk).unwrap().read_exact_at(&mut head, 512).unwrap();

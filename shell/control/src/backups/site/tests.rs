@@ -63,7 +63,7 @@ fn plan(clusters: &[&str], backups: Vec<LatestBackup>) -> Result<SitePlan, ApiEr
 fn the_last_successor_is_chosen_and_unrelated_clusters_are_not_guessed() {
     let own = ClusterMap::default().cluster.to_string();
     assert_eq!(plan(&["first", "second", &own], Vec::new()).unwrap().cluster_id, "second");
-    assert!(plan(&["second", "third"], Vec::new()).unwrap_err().to_string().contains("--cluster"));
+    assert!(plan(&["second", "third"], Vec::new()).unwrap_err().to_string().contains("`cluster`"));
 }
 
 #[test]
