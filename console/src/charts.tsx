@@ -1,7 +1,7 @@
-// Charts of the recent load on the cluster or on one object, from the hosts' flight recorders.
+// Charts of the past load on the cluster or on one object, from the hosts' flight recorders.
 import { computed, signal } from "@preact/signals";
 import { useAnswer } from "./answer.js";
-import { bytes, now } from "./format.js";
+import { bytes, date, now } from "./format.js";
 import { Section } from "./parts.js";
 import { param, setParam } from "./place.js";
 import { hostName } from "./store.js";
@@ -46,7 +46,14 @@ function path(points: (number | null)[], top: number): string {
   return points.map(part).join("");
 }
 
-const clock = (ms: number) => new Date(ms).toTimeString().slice(0, 5);
+const [HOUR_MS, DAY_MS] = [3_600_000, 86_400_000];
+const RANGES = [["1", "hour"], ["4", "4 hours"], ["24", "day"], ["168", "week"], ["720", "month"], ["8760", "year"]];
+
+/** Formats a time on the axis as precisely as the chart's steps need. */
+function axisTime(ms: number, stepMs: number): string {
+  const [day, clock] = [date(new Date(ms)), new Date(ms).toTimeString().slice(0, 5)];
+  return stepMs < HOUR_MS ? clock : stepMs < DAY_MS ? `${day.slice(5)} ${clock}` : day;
+}
 
 function ChartView({ of: { title, unit, lines }, stats }: { of: Chart; stats: Stats }) {
   const known = lines.flatMap((line) => line.points).filter((point) => point !== null);
@@ -54,7 +61,8 @@ function ChartView({ of: { title, unit, lines }, stats }: { of: Chart; stats: St
   const steps = lines[0]?.points.length ?? 0;
   const at = hoveredStep.value;
   const value = (points: (number | null)[]) => {
-    const point = at === undefined ? points.findLast((point) => point !== null) : points[at];
+    // The last two steps may not be recorded yet. A point before the third is too old to stand for the present.
+    const point = at === undefined ? points.slice(-3).findLast((point) => point !== null) : points[at];
     return point == null ? "–" : SHOWN[unit](point);
   };
   const point = ({ offsetX, currentTarget }: { offsetX: number; currentTarget: Element }) =>
@@ -63,7 +71,7 @@ function ChartView({ of: { title, unit, lines }, stats }: { of: Chart; stats: St
     const by = { ArrowLeft: -1, ArrowRight: 1 }[key];
     if (by) hoveredStep.value = Math.min(steps - 1, Math.max(0, (at ?? steps) + by));
   };
-  const begins = (step: number) => clock(stats.from_ms + step * stats.step_ms);
+  const begins = (step: number) => axisTime(stats.from_ms + step * stats.step_ms, stats.step_ms);
   return (
     <figure class="chart">
       <figcaption>
@@ -93,10 +101,12 @@ function ChartView({ of: { title, unit, lines }, stats }: { of: Chart; stats: St
 /** Charts for `of`: a VM, a host or a volume, such as `volume:web`. Empty means the whole cluster. */
 export function Charts({ of = "" }: { of?: string }) {
   const hours = param("hours") || "1";
-  const { is: stats, wrong } = useAnswer<Stats>(`/stats${of && `/${encodeURIComponent(of)}`}?hours=${hours}`, minute.value);
+  // Each host reads its whole archive for a chart of more than a day, and such a chart changes slowly.
+  const again = Number(hours) > 24 ? Math.floor(minute.value / 60) : minute.value;
+  const { is: stats, wrong } = useAnswer<Stats>(`/stats${of && `/${encodeURIComponent(of)}`}?hours=${hours}`, again);
   const picker = (
     <span class="picker">
-      {[["1", "hour"], ["4", "4 hours"], ["24", "24 hours"]].map(([value = "", name]) => (
+      {RANGES.map(([value = "", name]) => (
         <button key={value} aria-pressed={hours === value} onClick={() => setParam("hours", value === "1" ? "" : value)}>{name}</button>
       ))}
     </span>

@@ -41,14 +41,19 @@ export function span(ms: number): string {
   return days < 1 ? `${hours} h ${minutes % 60} min` : `${days} d ${hours % 24} h`;
 }
 
+/** Formats a duration in its largest unit only, for a narrow column. */
+export const roughSpan = (ms: number) => span(ms).split(" ", 2).join(" ");
+
 export const twoDigits = (n: number) => String(n).padStart(2, "0");
+
+export const date = (at: Date) => `${at.getFullYear()}-${twoDigits(at.getMonth() + 1)}-${twoDigits(at.getDate())}`;
 
 /** Formats a time in the browser's time zone. Omits the date if it is today. */
 export function time(ms: number): string {
   const at = new Date(ms);
   const clock = `${twoDigits(at.getHours())}:${twoDigits(at.getMinutes())}:${twoDigits(at.getSeconds())}`;
   if (at.toDateString() === new Date().toDateString()) return clock;
-  return `${at.getFullYear()}-${twoDigits(at.getMonth() + 1)}-${twoDigits(at.getDate())} ${clock}`;
+  return `${date(at)} ${clock}`;
 }
 
 export const count = (n: number, one: string, many = `${one}s`) => `${n} ${n === 1 ? one : many}`;

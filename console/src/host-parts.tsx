@@ -1,8 +1,11 @@
 // The parts of a host's row that the overview and the pages of the hosts share.
+import { computed } from "@preact/signals";
 import { bytes } from "./format.js";
+import { LoadBar } from "./load.js";
 import { State, UsageBar } from "./parts.js";
-import { one } from "./store.js";
-import type { Disk, Host } from "./types.js";
+import { all, one } from "./store.js";
+import type { Column } from "./table.js";
+import type { Disk, Host, Summary } from "./types.js";
 
 export const hostState = (host: Host) => (
   <>
@@ -18,9 +21,30 @@ export const file = (path: string) => path.split("/").at(-1) ?? path;
 export const diskState = (disk: Disk) => (one("host", disk.host)?.state === "down" ? "unknown" : disk.state);
 
 /** Shows a disk's usage and state in its host's row. */
-export const DiskMark = ({ of: disk }: { of: Disk }) => (
+const DiskMark = ({ of: disk }: { of: Disk }) => (
   <span class={`disk ${diskState(disk)}`} title={`${disk.path}: ${diskState(disk)}, ${bytes(disk.free)} of ${bytes(disk.size)} free`}>
     {diskState(disk) !== "ok" && <State of={diskState(disk)} />}
     {file(disk.path)} <UsageBar free={disk.free} size={disk.size} />
   </span>
 );
+
+const vmCounts = computed(() => all("vm").reduce((counts, { host }) => counts.set(host, (counts.get(host) ?? 0) + 1), new Map<unknown, number>()));
+
+export const summaryOf = (host: Host, summary?: Summary) => summary?.hosts.find((it) => it.host === host.id);
+
+/** Returns the columns with which each table of hosts begins. */
+export function hostColumns(summary?: Summary): Column<Host>[] {
+  const cpu = (host: Host) => summaryOf(host, summary)?.live?.load?.cpu_percent;
+  const memory = (host: Host) => {
+    const { live, memory } = summaryOf(host, summary) ?? {};
+    return live?.load && memory ? (100 * live.load.memory_used) / memory : undefined;
+  };
+  return [
+    { title: "Host", by: (host) => host.name, show: (host) => <a href={`/hosts/${host.id}`}>{host.name}</a> },
+    { title: "State", by: (host) => host.state, show: hostState, pick: true },
+    { title: "VMs", by: (host) => vmCounts.value.get(host.id) ?? 0, right: true, wide: true },
+    { title: "CPU", by: (host) => cpu(host) ?? -1, show: (host) => <LoadBar percent={cpu(host)} label="CPU in use" />, right: true },
+    { title: "Memory", by: (host) => memory(host) ?? -1, show: (host) => <LoadBar percent={memory(host)} label="memory in use" />, right: true },
+    { title: "Disks", by: (host) => host.disks, show: (host) => <span class="disks">{all("disk").filter((disk) => disk.host === host.id).map((disk) => <DiskMark key={disk.id} of={disk} />)}</span>, grow: true, wide: true },
+  ];
+}

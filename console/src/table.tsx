@@ -9,6 +9,10 @@ export interface Column<T> {
   /** Returns the value used for sorting and searching. */
   by: (it: T) => string | number;
   show?: (it: T) => ComponentChildren;
+  /** Returns further texts by which a search finds the row. */
+  keywords?: (it: T) => string[];
+  /** Cuts long values short, in a table with many columns. */
+  short?: boolean;
   /** Aligns the column to the right, for numbers. */
   right?: boolean;
   /** Hides the column on narrow screens. */
@@ -32,6 +36,8 @@ interface Props<T> {
   tools?: ComponentChildren;
   /** Renders the bulk actions for the listed rows. */
   many?: (found: T[]) => ComponentChildren;
+  /** Gives each row a checkbox, and renders the actions for the rows that are both ticked and listed. */
+  selected?: (them: T[]) => ComponentChildren;
   /** The initial sort column. `-size` sorts by size, largest first. */
   sort?: string;
   /** Lets cells span several lines. This limits the table to a few hundred rows. */
@@ -41,9 +47,11 @@ interface Props<T> {
 
 const key = (title: string) => title.toLowerCase().replaceAll(" ", "-");
 
+const collator = new Intl.Collator("en", { numeric: true });
+
 function compare(a: string | number, b: string | number): number {
   if (typeof a === "number" && typeof b === "number") return a - b;
-  return String(a).localeCompare(String(b), "en", { numeric: true });
+  return collator.compare(String(a), String(b));
 }
 
 export function Table<T>(props: Props<T>) {
@@ -54,15 +62,24 @@ export function Table<T>(props: Props<T>) {
   const facet = columns.find((column) => column.pick);
   const has = (it: T) => {
     // Do not search numbers: byte counts and timestamps would match almost any digits.
-    const texts = words.length ? columns.map((column) => column.by(it)).filter((value) => typeof value === "string") : [];
-    const text = texts.join("\n").toLowerCase();
-    return words.every((word) => text.includes(word));
+    const values = words.length ? columns.flatMap((column) => [column.by(it), ...(column.keywords?.(it) ?? [])]) : [];
+    const texts = values.filter((value) => typeof value === "string").map((text) => text.toLowerCase());
+    // A word like `tag:prod` must match in full, or an action on the result would also hit `tag:production`.
+    return words.every((word) => texts.some((text) => (/^(tag|backup):/.test(text) ? text === word : text.includes(word))));
   };
   const found = rows.filter(has);
   const shown = picked && facet ? found.filter((it) => facet.by(it) === picked) : found;
   const sorter = columns.find((column) => key(column.title) === by.replace(/^-/, ""));
   const order = by.startsWith("-") ? -1 : 1;
   if (sorter) shown.sort((a, b) => order * compare(sorter.by(a), sorter.by(b)) || compare(id(a), id(b)));
+  const [ticked, setTicked] = useState(new Set<string | number>());
+  const chosen = shown.filter((it) => ticked.has(id(it)));
+  const toggle = (it: T) =>
+    setTicked((old) => {
+      const next = new Set(old);
+      return next.delete(id(it)) ? next : next.add(id(it));
+    });
+  const checkbox = (it: T) => <input type="checkbox" aria-label={`Select ${id(it)}`} checked={ticked.has(id(it))} onChange={() => toggle(it)} />;
   return (
     <>
       {title && (
@@ -74,20 +91,26 @@ export function Table<T>(props: Props<T>) {
               onInput={(event) => setParam("q", event.currentTarget.value)} />
           </label>
           {facet && <Picker rows={found} facet={facet} picked={picked} />}
-          <span class="tools">{props.many?.(shown)}{props.tools}</span>
+          <span class="tools">{props.many?.(shown)}{chosen.length ? props.selected?.(chosen) : props.tools}</span>
         </header>
       )}
       {shown.length ? (
         <table class={props.texts ? "texts" : ""} aria-rowcount={shown.length + 1}>
           <thead>
             <tr>
+              {props.selected && (
+                <th class="tick">
+                  <input type="checkbox" aria-label="Select all listed rows" checked={chosen.length === shown.length} indeterminate={chosen.length > 0 && chosen.length < shown.length}
+                    onChange={() => setTicked(new Set(chosen.length ? [] : shown.map(id)))} />
+                </th>
+              )}
               {columns.map((column) => (
                 <Head key={column.title} column={column} by={by} canSort={!!title} />
               ))}
               {props.act && <th class="act"><span class="hidden">Actions</span></th>}
             </tr>
           </thead>
-          <Rows {...props} rows={shown} columns={columns} />
+          <Rows {...props} rows={shown} columns={columns} checkbox={props.selected && checkbox} />
         </table>
       ) : (
         <p class="empty">{rows.length ? "Nothing matches." : props.empty}</p>
@@ -99,10 +122,12 @@ export function Table<T>(props: Props<T>) {
 function Head<T>({ column, by, canSort }: { column: Column<T>; by: string; canSort: boolean }) {
   const name = key(column.title);
   const sorted = by === name ? "ascending" : by === `-${name}` ? "descending" : undefined;
+  // The first click on a column of numbers brings the largest to the top.
+  const isNextDescending = sorted ? sorted === "ascending" : column.right;
   return (
     <th class={kind(column)} aria-sort={sorted} scope="col">
       {canSort ? (
-        <button onClick={() => setParam("sort", by === name ? `-${name}` : name)}>{column.title}</button>
+        <button onClick={() => setParam("sort", isNextDescending ? `-${name}` : name)}>{column.title}</button>
       ) : (
         column.title
       )}
@@ -110,7 +135,7 @@ function Head<T>({ column, by, canSort }: { column: Column<T>; by: string; canSo
   );
 }
 
-const kind = <T,>({ right, wide, grow }: Column<T>) => [right && "right", wide && "wide", grow && "grow"].filter(Boolean).join(" ");
+const kind = <T,>({ right, wide, grow, short }: Column<T>) => [right && "right", wide && "wide", grow && "grow", short && "short"].filter(Boolean).join(" ");
 
 /** A filter that lists a column's values with their row counts. */
 function Picker<T>({ rows, facet, picked }: { rows: T[]; facet: Column<T>; picked: string }) {
@@ -135,7 +160,7 @@ const VIRTUAL_FROM_ROWS = 80;
 /** Number of extra rows rendered above and below the visible ones. */
 const OVERSCAN_ROWS = 15;
 
-function Rows<T>({ rows, columns, id, act, texts }: Props<T>) {
+function Rows<T>({ rows, columns, id, act, texts, checkbox }: Props<T> & { checkbox?: (it: T) => ComponentChildren }) {
   const body = useRef<HTMLTableSectionElement>(null);
   const [[first, last], setRange] = useState<[number, number]>([0, 80]);
   const isLong = rows.length > VIRTUAL_FROM_ROWS && !texts;
@@ -165,6 +190,7 @@ function Rows<T>({ rows, columns, id, act, texts }: Props<T>) {
       {isLong && gap(first)}
       {made.map((it) => (
         <tr key={id(it)}>
+          {checkbox && <td class="tick">{checkbox(it)}</td>}
           {columns.map((column) => (
             <td key={column.title} class={kind(column)}>{column.show ? column.show(it) : column.by(it)}</td>
           ))}

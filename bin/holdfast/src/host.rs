@@ -341,6 +341,12 @@ fn text(detail: &hosts::HostDetail, names: &HostNames) -> String {
             (format!("{} x {}", host.cpus, host.processor), holdfast_api::size::show(host.memory));
         text += &(output::fields(9, &[("cpu", cpu), ("memory", memory), ("guests", guests)]) + "\n");
     }
+    if let Some(live) = &detail.live {
+        let load = live.load.zip(detail.hardware.as_ref());
+        let load = load.map(|(load, has)| crate::summary::load_text(load, has.cpus.into(), has.memory));
+        let version = format!("Holdfast {}, Linux {}", live.version, live.kernel);
+        text += &(output::fields(9, &[("load", output::or_dash(load)), ("version", version)]) + "\n");
+    }
     text.extend(n.failure_domain.iter().map(|name| format!("domain   {name}\n")));
     text.extend(n.fault.iter().map(|fault| format!("fault    {fault}\n")));
     if let Some(guard) = &n.guard {

@@ -43,6 +43,7 @@ mod snapshot;
 mod start_advice;
 mod stats;
 mod status;
+mod summary;
 mod task;
 mod terminal;
 mod token;
@@ -180,7 +181,7 @@ fn diagnose_cluster() -> Result<ExitCode, clap::Error> {
 
 fn main() -> ExitCode {
     let mut tree = grammar::tree();
-let matches = match tree.try_get_matches_from_mut(std::env::args_os()) {
+    let matches = match tree.try_get_matches_from_mut(std::env::args_os()) {
         Ok(matches) => matches,
         Err(error) => return failure::usage(&error),
     };

@@ -12,11 +12,12 @@ use holdfast_api::stats::{CLUSTER_STATS, Line, OBJECT_STATS, Stats as Answer, St
 const WIDTH: usize = 30;
 const HEIGHTS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 
-/// Show the recent load of the cluster, a host, a virtual machine or a volume
+/// Show the past load of the cluster, a host, a virtual machine or a volume
 #[derive(Args)]
 #[command(after_help = "Examples:
   holdfast stats
   holdfast stats web --hours 24
+  holdfast stats kvm1 --days 365
   holdfast --json stats volume:web | jq '.charts[0].lines[0].points'
 
 Each line is scaled from zero to its maximum. A virtual machine and its disk have the same name;
@@ -25,14 +26,17 @@ pub struct Stats {
     /// Name of the host, virtual machine or volume [default: the cluster]
     #[arg(value_name = "HOST|VM|VOLUME")]
     object: Option<String>,
-    /// Number of hours to show, up to 24 [default: $stats_hours]
+    /// Number of hours to show, up to 8760 [default: $stats_hours]
     #[arg(long, value_name = "HOURS")]
-    hours: Option<u8>,
+    hours: Option<u16>,
+    /// Number of days to show, up to 365
+    #[arg(long, value_name = "DAYS", conflicts_with = "hours", value_parser = clap::value_parser!(u16).range(1..=365))]
+    days: Option<u16>,
 }
 
 impl Stats {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let query = StatsQuery { hours: self.hours };
+        let query = StatsQuery { hours: self.days.map(|days| days * 24).or(self.hours) };
         let answer = match self.object.as_deref() {
             Some(object) => context.query(&OBJECT_STATS, object, &query),
             None => context.query(&CLUSTER_STATS, (), &query),

@@ -3,9 +3,10 @@
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::host_names::HostNames;
-use crate::{host, output, pool, volume};
+use crate::{host, output, pool, summary, volume};
 use clap::Args;
 use holdfast_api::cluster::{self, STATUS, Severity};
+use holdfast_api::summary::SUMMARY;
 
 /// Show the status and health of the cluster
 #[derive(Args)]
@@ -13,6 +14,7 @@ use holdfast_api::cluster::{self, STATUS, Severity};
   holdfast status
   holdfast status --connect 192.0.2.1 --token-file admin.token
   holdfast --json status | jq -r .health
+  holdfast --json status --summary | jq .total.load
 
 Problems are listed with advice, most severe first:
     !!  I/O or machines have stopped, or one more fault will stop them
@@ -23,20 +25,28 @@ Problems are listed with advice, most severe first:
 The exit code is 0 if a host answered, even with problems, and 1 if none did. Without a control
 plane majority, the host reports its last known state, the age of that state (map_age_ms), and the
 hosts it cannot reach (silent).")]
-pub struct Status {}
+pub struct Status {
+    /// Show only the load, the failover capacity, the state of backups and the restarted VMs
+    #[arg(long)]
+    summary: bool,
+}
 
 impl Status {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
+        if self.summary {
+            let summary = context.ask(&SUMMARY, ())?;
+            return output::done(context.json(), &summary, &summary::text(&summary));
+        }
         let status = context.ask(&STATUS, ())?;
         if context.json() {
             return output::json(&status);
         }
-        output::line(&text(&status))
+        output::line(&text(&status, &summary::text(&context.ask(&SUMMARY, ())?)))
     }
 }
 
 /// Formats the status for display.
-fn text(status: &cluster::Status) -> String {
+fn text(status: &cluster::Status, summary: &str) -> String {
     let whole = &status.whole;
     let leader = match whole.leader {
         Some(host) => format!("led by {}", HostNames::new(&status.hosts).of(host)),
@@ -45,7 +55,7 @@ fn text(status: &cluster::Status) -> String {
     };
     let s = whole.segments;
     let mut text = format!(
-        "cluster   {} ({})\nhealth    {}\ncontrol   {leader}\nsegments  {}: {} healthy, {} degraded, {} resyncing, {} stalled\n",
+        "cluster   {} ({})\nhealth    {}\ncontrol   {leader}\nsegments  {}: {} healthy, {} degraded, {} resyncing, {} stalled\n{summary}\n",
         whole.name,
         whole.cluster,
         output::api_name(&whole.health),

@@ -3,6 +3,7 @@
 mod create;
 mod devices;
 mod import;
+mod list;
 mod power;
 mod screen;
 mod settings;
@@ -15,7 +16,7 @@ use holdfast_api::size::show;
 use holdfast_api::snapshots::{CLONE_VM, SubjectType};
 use holdfast_api::vms::{
     self, DELETE_VM, DiskBus, FREEZE_VM, FreezeVm, InterfaceModel, MIGRATE_VM, MigrateVm, THAW_VM, VM,
-    VM_CONSOLE, VMS, VmAction, VmState,
+    VM_CONSOLE, VmAction, VmState,
 };
 use holdfast_api::{ApiError, Client};
 use std::io::{self, IsTerminal, Write};
@@ -74,12 +75,9 @@ be on the host that receives the request. The machine keeps its name, MAC addres
     #[command(after_help = "Examples:
   holdfast vm ls
   holdfast vm ls --tag prod
+  holdfast vm ls --sort cpu
   holdfast --json vm ls | jq -r '.[] | select(.state != \"running\") | .name'")]
-    Ls {
-        /// List only the virtual machines that have one of these tags
-        #[arg(long, visible_alias = "tag", value_name = "TAG,...", value_delimiter = ',')]
-        tags: Vec<String>,
-    },
+    Ls(list::List),
     /// Show one virtual machine
     #[command(after_help = "Examples:
   holdfast vm show web
@@ -303,16 +301,7 @@ impl Vm {
                 )
             }
             Vm::Screen { name, port } => context.block_on(screen::show(&client, &name, port)),
-            Vm::Ls { tags } => {
-                let mut all = context.all_pages(&VMS, ())?;
-                all.retain(|vm| tags.is_empty() || tags.iter().any(|tag| vm.tags.contains(tag)));
-                if context.json() {
-                    return output::json(&all);
-                }
-                let empty = "No virtual machines; `holdfast vm run IMAGE NAME` creates one.";
-                let empty = if tags.is_empty() { empty } else { "No virtual machine has such a tag." };
-                output::table(COLUMNS, all.iter().map(row).collect(), empty)
-            }
+            Vm::Ls(list) => list.run(context),
             Vm::Show { name } => {
                 let vm = context.ask(&VM, &name)?;
                 if context.json() { output::json(&vm) } else { output::line(&text(&vm)) }
@@ -423,20 +412,6 @@ fn print_state(vm: &vms::Vm, json: bool) -> Result<(), Failure> {
 /// Formats a VM state for display.
 fn state_text(state: VmState) -> String {
     output::api_name(&state).replace('-', " ")
-}
-
-const COLUMNS: [&str; 6] = ["NAME", "STATE", "HOST", "CPUS", "MEMORY", "REASON"];
-
-fn row(vm: &vms::Vm) -> [String; 6] {
-    let why = vm.reason.clone().unwrap_or_default();
-    [
-        vm.name.clone(),
-        state_text(vm.state),
-        output::or_dash(vm.host_name.as_ref()),
-        vm.settings.cpus.to_string(),
-        show(vm.settings.memory),
-        why,
-    ]
 }
 
 /// Describes the bus or model that a device gets at the next start, after a comma.

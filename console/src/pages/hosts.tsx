@@ -2,15 +2,16 @@
 import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
 import { useAnswer } from "../answer.js";
 import { Charts } from "../charts.js";
-import { bytes, time } from "../format.js";
+import { bytes, count, time } from "../format.js";
 import { ClusterTest, CpuModels } from "../hardware.js";
 import { History } from "../history.js";
-import { DiskMark, diskState, file, hostState } from "../host-parts.js";
+import { diskState, file, hostColumns, hostState, summaryOf } from "../host-parts.js";
+import { LoadBar, Unknown, useCurrent } from "../load.js";
 import { Age, Facts, NotFound, Section, SeverityMark, State, Text, UsageBar } from "../parts.js";
 import { type Objects, all, cluster } from "../store.js";
 import { Table } from "../table.js";
-import type { Disk, HostLoss, Host, HostDetail } from "../types.js";
-import { hostColumn, machineColumns } from "./vms.js";
+import type { Disk, HostLoss, Host, HostDetail, Summary } from "../types.js";
+import { HostedVms } from "./vm-list.js";
 
 /** Describes a drive from its SMART data. */
 const drive = ({ smart }: Disk) =>
@@ -18,21 +19,17 @@ const drive = ({ smart }: Disk) =>
 
 const memory = (host: Host) => all("vm").filter((vm) => vm.host === host.id).reduce((sum, vm) => sum + vm.memory, 0);
 
-export const Hosts = () => <><HostTable /><CpuModels /><ClusterTest /></>;
+export const Hosts = () => <><HostTable summary={useCurrent<Summary>("/summary")} /><CpuModels /><ClusterTest /></>;
 
-const HostTable = () => (
+const HostTable = ({ summary }: { summary?: Summary }) => (
   <Table title="Hosts" rows={all("host")} id={(host) => host.id} sort="host" empty="No hosts."
     tools={<Creations of="host" />}
     many={(hosts) => <BulkActions of="host" them={hosts} name={(host) => host.name} />}
     act={(host) => <ActionMenu of="host" it={host} name={host.name} />}
     columns={[
-      { title: "Host", by: (host) => host.name, show: (host) => <a href={`/hosts/${host.id}`}>{host.name}</a> },
-      { title: "State", by: (host) => host.state, show: hostState, pick: true },
-      { title: "VMs", by: (host) => all("vm").filter((vm) => vm.host === host.id).length, right: true, wide: true },
-      { title: "VM memory", by: memory, show: (host) => bytes(memory(host)), right: true, wide: true },
-      { title: "Disks", by: (host) => host.disks, show: (host) => <span class="disks">{all("disk").filter((disk) => disk.host === host.id).map((disk) => <DiskMark key={disk.id} of={disk} />)}</span>, grow: true },
-      { title: "Owned segments", by: (host) => host.owned_segments, right: true, wide: true },
-      { title: "Copies", by: (host) => host.copies, right: true, wide: true },
+      ...hostColumns(summary),
+      { title: "Given to VMs", by: memory, show: (host) => bytes(memory(host)), right: true, wide: true },
+      { title: "Version", by: (host) => summaryOf(host, summary)?.live?.version ?? "unknown", wide: true },
       { title: "Address", by: (host) => host.address, wide: true },
     ]} />
 );
@@ -77,6 +74,8 @@ function Guard({ of: { guard, name } }: { of: Host }) {
 export function HostPage({ id }: { id: string }) {
   const host = all("host").find((host) => String(host.id) === id || host.name === id);
   const detail = useAnswer<HostDetail>(`/hosts/${encodeURIComponent(id)}`, `${host?.state} ${host?.incarnation}`);
+  const live = useCurrent<HostDetail>(`/hosts/${encodeURIComponent(id)}`)?.live;
+  const [hardware, load] = [detail.is?.hardware, live?.load ?? undefined];
   const placement = [...all("host").map((host) => host.state), ...all("vm").map((vm) => vm.host)];
   const loss = useAnswer<HostLoss>(`/ha/what-if/${encodeURIComponent(id)}`, placement);
   if (!host) return <NotFound what="host" name={id} list="/hosts" />;
@@ -89,10 +88,14 @@ export function HostPage({ id }: { id: string }) {
         <Buttons of="host" it={host} />
       </header>
       <Facts of={[
+        ["CPU", hardware && <><LoadBar percent={load?.cpu_percent} label="CPU in use" /> <small>of {count(hardware.cpus, "CPU")}</small></>],
+        ["Memory", hardware && <><LoadBar percent={load && (100 * load.memory_used) / hardware.memory} label="memory in use" /> <small>of {bytes(hardware.memory)}</small></>],
+        ["Given to VMs", bytes(memory(host))], ["Processor", hardware?.processor], ["CPU models", hardware?.models.join(", ")],
+        ["Version", live ? `Holdfast ${live.version}` : <Unknown />], ["Kernel", live?.kernel],
+        ["QEMU", hardware && (hardware.qemu ? `${hardware.qemu}, ${hardware.kvm ? "with" : "without"} KVM` : "not installed")],
         ["Host ID", host.id], ["Address", host.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
         ["Owns", `${host.owned_segments} segments`], ["Copies", host.copies], ["Initiators", detail.is?.sessions.length],
         ["Votes", host.voter ? "yes" : "no"], ["Failure domain", host.failure_domain], ["Fault", host.fault],
-        ["Processor", detail.is?.hardware?.processor], ["CPU models", detail.is?.hardware?.models.join(", ")],
         ["If it fails", host.state === "up" && loss.is && failover(loss.is)],
       ]} />
       <Section title="Disks" tools={cluster.value?.answered_by === host.id && <Creations of="disk" />}>
@@ -112,8 +115,7 @@ export function HostPage({ id }: { id: string }) {
       </Section>
       <Section title="Guard"><Guard of={host} /></Section>
       <Section title="VMs">
-        <Table rows={all("vm").filter((vm) => vm.host === host.id)} id={(vm) => vm.name} empty="No VMs run on this host." sort="vm"
-          columns={machineColumns.filter((column) => column !== hostColumn)} act={(vm) => <ActionMenu of="vm" it={vm} name={vm.name} />} />
+        <HostedVms host={host.id} />
       </Section>
       <Charts of={`host:${host.id}`} />
       <History type="host" id={String(host.id)} again={host.state} />

@@ -1,4 +1,4 @@
-// The start page: overall health, then alarms, then the inventory.
+// The start page: overall health, then alarms, then load and protection, then the inventory.
 import { ActionMenu, Creations } from "../actions.js";
 import { AlarmList } from "../alarm.js";
 import { alarms, isMuted, urgentAlarms } from "../alarms.js";
@@ -6,12 +6,14 @@ import { useList } from "../answer.js";
 import { Charts } from "../charts.js";
 import { bytes, count, minute, now, span } from "../format.js";
 import { Progress } from "../frame.js";
-import { DiskMark, hostState } from "../host-parts.js";
+import { hostColumns } from "../host-parts.js";
 import { Icon, type Shape } from "../icons.js";
+import { useCurrent } from "../load.js";
 import { Age, Section, State, Text, UsageBar } from "../parts.js";
 import { all, cluster, lastMessageAt, link } from "../store.js";
+import { Figures, Restarted } from "../summary.js";
 import { Table } from "../table.js";
-import type { Pool } from "../types.js";
+import type { Pool, Summary } from "../types.js";
 
 /** Summarises the cluster's health in one line. The health is unknown while the connection is lost. */
 function verdict(): [Shape, string, string] {
@@ -34,6 +36,7 @@ export function Overview() {
   // The watch stream does not contain the forecasts.
   const forecasts = useList<Pool>("/pools", minute.value).is;
   const fullAt = (pool: Pool) => forecasts?.find(({ name }) => name === pool.name)?.full_ms ?? 0;
+  const summary = useCurrent<Summary>("/summary");
   const tasks = all("task").sort((a, b) => b.id - a.id).slice(0, 6);
   return (
     <>
@@ -49,14 +52,10 @@ export function Overview() {
         </div>
       </header>
       {alarms.value.length > 0 && <AlarmList of={alarms.value} />}
+      <Figures of={summary} />
+      <Restarted of={summary?.restarts} />
       <Section title="Hosts and disks">
-        <Table rows={hosts} id={(host) => host.id} empty="" sort="host"
-          columns={[
-            { title: "Host", by: (host) => host.name, show: (host) => <a href={`/hosts/${host.id}`}>{host.name}</a> },
-            { title: "State", by: (host) => host.state, show: hostState },
-            { title: "VMs", by: (host) => vms.filter((vm) => vm.host === host.id).length, right: true, wide: true },
-            { title: "Disks", by: () => "", show: (host) => <span class="disks">{all("disk").filter((disk) => disk.host === host.id).map((disk) => <DiskMark key={disk.id} of={disk} />)}</span>, grow: true },
-          ]} />
+        <Table rows={hosts} id={(host) => host.id} empty="" sort="host" columns={hostColumns(summary)} />
       </Section>
       <Charts />
       <Section title="Space" tools={<Creations of="pool" />}>

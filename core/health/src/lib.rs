@@ -20,6 +20,7 @@ mod path_problems;
 mod rehearsal_problems;
 mod segments;
 mod vm_problems;
+mod vm_summary;
 
 pub use clients::{ClientWatch, GuestState};
 pub use disk_problems::unplaced_problems;
@@ -31,3 +32,4 @@ pub use host_problems::{HostFacts, SpaceHistory, hosts as host_problems};
 pub use path_problems::format_packet_loss;
 pub use segments::{SegmentHealth, UnhealthySegments};
 pub use vm_problems::unfit_hosts;
+pub use vm_summary::{Protection, Restart, last_backup, protection, recent_restart};

@@ -123,6 +123,8 @@ pub struct HostDetail {
     pub nbd: Option<SocketAddr>,
     /// The host's hardware; null until the host has reported it.
     pub hardware: Option<crate::cpu::HostHardware>,
+    /// The host's version and current load; null if the host does not answer.
+    pub live: Option<crate::summary::LiveHost>,
     /// The host's disks.
     pub attached: Vec<Disk>,
     /// Sessions of the initiators logged in to this host.

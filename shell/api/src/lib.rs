@@ -45,6 +45,7 @@ pub mod site_restore;
 pub mod size;
 pub mod snapshots;
 pub mod stats;
+pub mod summary;
 pub mod tasks;
 pub mod token;
 pub mod trust;

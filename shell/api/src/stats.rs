@@ -1,4 +1,4 @@
-//! Load statistics of the last few hours, for charts. The data comes from each host's flight recorder.
+//! Load statistics of up to a year, for charts. The data comes from each host's flight recorder.
 
 use crate::endpoint::{Empty, Endpoint};
 use schemars::JsonSchema;
@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StatsQuery {
-    /// Number of hours to cover, 1 to 24. Defaults to $stats_hours. The resolution is one minute for up to 4 hours, and
-    /// five minutes beyond that.
-    #[schemars(range(min = 1, max = 24))]
-    pub hours: Option<u8>,
+    /// Number of hours to cover, 1 to 8760. Defaults to $stats_hours. The resolution is one minute for up to 4 hours, five
+    /// minutes for up to a day, and one hour to one day beyond that.
+    #[schemars(range(min = 1, max = 8760))]
+    pub hours: Option<u16>,
 }
 
 /// Load charts for the cluster, a host, a virtual machine or a volume. All charts share a time axis.
@@ -66,8 +66,8 @@ pub struct Line {
 }
 
 pub const CLUSTER_STATS: Endpoint<(), StatsQuery, Empty, Stats> =
-    Endpoint::get("/v1/stats", "Get the cluster's I/O statistics for the last hours");
+    Endpoint::get("/v1/stats", "Get the cluster's I/O statistics for up to a year");
 pub const OBJECT_STATS: Endpoint<String, StatsQuery, Empty, Stats> = Endpoint::get(
     "/v1/stats/{object}",
-    "Get recent statistics of a virtual machine, host or volume; `volume:web` selects a volume",
+    "Get statistics of a virtual machine, host or volume; `volume:web` selects a volume",
 );

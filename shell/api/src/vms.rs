@@ -98,6 +98,8 @@ pub struct Vm {
     pub migration_target: Option<u16>,
     /// Details of the most recent stop.
     pub ended: Option<VmEnded>,
+    /// Time of the last start; null while the virtual machine is off. A migration or a reset does not change it.
+    pub started_ms: Option<u64>,
     /// Creation time.
     pub created_ms: u64,
     /// Revision for use with `If-Match`. Changes whenever the virtual machine's settings change.

@@ -16,7 +16,7 @@ pub const COPIES: u8 = 3;
 /// Lowest severity that a new notification target receives.
 pub const MIN_SEVERITY: Severity = Severity::Warning;
 /// Period that a query for statistics covers.
-pub const STATS_HOURS: u8 = 1;
+pub const STATS_HOURS: u16 = 1;
 
 /// Returns the name and the text of each default.
 pub fn texts() -> Vec<(&'static str, String)> {

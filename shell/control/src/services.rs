@@ -7,6 +7,7 @@ use crate::observe::guard;
 use crate::observe::guard::witness::Witnesses;
 use crate::observe::health::Findings;
 use crate::observe::listeners::Listeners;
+use crate::observe::load::LoadMeter;
 use crate::volumes::scrub;
 use crate::{Shared, vms};
 use std::sync::Arc;
@@ -35,6 +36,7 @@ pub struct Services {
     pub guard: Arc<guard::LocalGuard>,
     pub witnesses: Arc<Witnesses>,
     pub listeners: Arc<Listeners>,
+    pub load: Arc<LoadMeter>,
 }
 
 impl Services {
@@ -51,6 +53,7 @@ impl Services {
             witnesses: Default::default(),
             incarnation: Default::default(),
             listeners: Default::default(),
+            load: Default::default(),
             scrubbed: Default::default(),
             accepted,
             links: Default::default(),

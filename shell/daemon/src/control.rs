@@ -96,6 +96,7 @@ pub async fn run(
     tasks.spawn(renew_certificate(shared.clone()));
     tasks.spawn(reports::report(shared.clone(), services.disk_reports.clone()));
     tasks.spawn(holdfast_control::disks::smart::report(shared.clone()));
+    tasks.spawn(services.load.clone().run(vms.clone()));
     tasks.spawn(usage::record(shared.clone(), vms.clone(), record));
     tasks.spawn(refused_connections::report(shared.events.clone(), shared.peers.refusals().clone()));
     tasks.spawn(refused_connections::report_browsers(shared.events.clone(), accepted.clone()));

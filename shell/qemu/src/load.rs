@@ -25,6 +25,13 @@ impl Process {
         Ok(read.max().unwrap_or_default())
     }
 
+    /// Returns the bytes of the host's memory that the process occupies, or `None` if it has stopped.
+    pub fn resident_bytes(&self) -> Option<u64> {
+        let sizes = read_to_string(format!("/proc/{}/statm", self.pid()?)).ok()?;
+        let pages: u64 = sizes.split_whitespace().nth(1)?.parse().ok()?;
+        Some(pages * rustix::param::page_size() as u64)
+    }
+
     /// Returns the resource usage so far, or `None` if the process has stopped.
     pub fn load(&self) -> Option<Load> {
         let pid = self.pid().filter(|_| self.state().borrow().is_alive())?;

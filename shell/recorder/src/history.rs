@@ -40,6 +40,7 @@ pub fn history(records: impl Iterator<Item = Record>, around_ms: u64) -> Recorde
             RecordData::Disks(_)
             | RecordData::Kernel(_)
             | RecordData::KernelLeftOut(_)
+            | RecordData::Hour(_)
             | RecordData::Volumes { .. }
             | RecordData::Vms { .. } => {}
         }

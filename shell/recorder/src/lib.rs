@@ -14,9 +14,11 @@
 //! See docs/formats.md for the format and docs/decisions/0042 for the rationale.
 #![forbid(unsafe_code)]
 
+mod archive;
 mod block;
 mod history;
 mod kernel;
+mod meter;
 mod proc;
 mod pstore;
 mod record;
@@ -25,10 +27,12 @@ mod ring;
 mod sampler;
 mod stats;
 
+pub use archive::archived_stats;
 pub use block::records;
 pub use history::history;
+pub use meter::HostReading;
 pub use record::{
-    DiskUse, Io, KernelMessage, Link, Peer, Record, RecordData, Vitals, VmLoad, VmUse, VolumeUse,
+    DiskUse, HourPart, Io, KernelMessage, Link, Peer, Record, RecordData, Vitals, VmLoad, VmUse, VolumeUse,
 };
 pub use recorder::{Recorder, SampleSource};
-pub use stats::{MINUTE_MS, StatsRequest, Sums, stats};
+pub use stats::{HOUR_MS, MINUTE_MS, StatsRequest, Sums, stats};

@@ -1,5 +1,6 @@
 //! The record types. Add new kinds and fields only at the end, so that older versions can skip them.
 
+use crate::stats::Sums;
 use serde::{Deserialize, Serialize};
 use std::ops::AddAssign;
 
@@ -41,6 +42,21 @@ pub enum RecordData {
         /// The VMs running on this host.
         uses: Vec<VmUse>,
     },
+    /// A part of the totals of the hour that begins at the record's time. Only the archive has such records.
+    Hour(Box<HourPart>),
+}
+
+/// A part of an hour's totals that fits into a block.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HourPart {
+    /// The boot ID and the uptime at the hour's first minute. They tell hours apart if the clock repeats a time.
+    pub begun: (u32, u64),
+    /// The position among the hour's parts.
+    pub number: usize,
+    /// The host's own totals. They are zero except in the first part.
+    pub host: Sums,
+    pub volumes: Vec<VolumeUse>,
+    pub vms: Vec<VmUse>,
 }
 
 /// Host-wide measurements, taken once per second. The CPU and pressure shares cover the preceding second and

@@ -2,6 +2,7 @@
 //! writer blocks. The sampler keeps queueing samples, so the recording has no gap unless the queue fills up.
 //! No daemon thread ever waits for either thread.
 
+use crate::archive::Archive;
 use crate::block::{BLOCK_BYTES, Block};
 use crate::pstore::{PSTORE_DIRS, panic_message};
 use crate::record::{KernelMessage, Peer, Record, RecordData};
@@ -48,7 +49,7 @@ pub trait SampleSource: Send + 'static {
 pub struct Recorder(#[expect(dead_code, reason = "its end is what the thread waits for")] SyncSender<()>);
 
 impl Recorder {
-    /// Starts recording this host to the file at `path`.
+    /// Starts recording this host to the file at `path`. The archive of hourly totals lies beside that file.
     pub fn start(path: PathBuf, source: impl SampleSource) -> io::Result<Self> {
         let (recorder, ended) = sync_channel(0);
         let (notes, noted) = sync_channel(MAX_QUEUED_SAMPLES);
@@ -96,6 +97,7 @@ fn run_writer(path: &Path, notes: &Receiver<Vec<Record>>, known: &SyncSender<u64
         Ok(ring)
     };
     let (mut ring, mut tried, mut is_told) = (open(), Instant::now(), false);
+    let mut archive = Archive::open(path);
     while let Ok(records) = notes.recv() {
         if ring.is_err() && tried.elapsed() >= OPEN_RETRY_INTERVAL {
             (ring, tried) = (open(), Instant::now());
@@ -115,40 +117,51 @@ fn run_writer(path: &Path, notes: &Receiver<Vec<Record>>, known: &SyncSender<u64
             _ => {}
         }
         is_told = is_wrong;
+        archive.add(&records);
     }
 }
 
 /// A ring with its backing file.
-struct RingFile {
+pub(crate) struct RingFile {
     file: File,
     ring: Ring,
 }
 
+/// Opens a ring's file, or creates an empty one.
+pub(crate) fn open_file(path: &Path) -> io::Result<File> {
+    OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)
+}
+
 impl RingFile {
-    /// Opens or creates the ring file. Also returns the sequence number of the first kernel message not yet
-    /// recorded.
-    fn open(path: &Path) -> io::Result<(Self, u64)> {
-        let mut options = OpenOptions::new();
-        let mut file = options.read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
-        if file.metadata()?.len() == 0 {
-            allocate(&file)?;
-        }
-        let length = file.metadata()?.len();
+    /// Continues the ring of `length` bytes in `file`. Also returns the ring's newest block.
+    pub(crate) fn resume(mut file: File, length: u64) -> io::Result<(Self, Option<Block>)> {
         let (mut newest, mut piece) = (None, Vec::with_capacity(SCAN_CHUNK_BYTES));
         while file.by_ref().take(SCAN_CHUNK_BYTES as u64).read_to_end(&mut piece)? > 0 {
             newest = newest.into_iter().chain(Block::newest(&piece)).max_by_key(Block::write_order);
             piece.clear();
         }
-        let seconds = newest.iter().flat_map(Block::records).filter_map(|record| match record.data {
-            RecordData::Vitals(vitals) => Some((record.at_ms, vitals)),
-            _ => None,
-        });
-        let last = seconds.last();
         let Some((ring, first)) = Ring::open(length, newest.as_ref()) else {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the file is too short; delete it"));
         };
         let mut opened = Self { file, ring };
         opened.write(first.as_slice())?;
+        Ok((opened, newest))
+    }
+
+    /// Opens or creates the flight recorder's ring. Also returns the sequence number of the first kernel message
+    /// not yet recorded.
+    fn open(path: &Path) -> io::Result<(Self, u64)> {
+        let file = open_file(path)?;
+        if file.metadata()?.len() == 0 {
+            allocate(&file)?;
+        }
+        let length = file.metadata()?.len();
+        let (mut opened, newest) = Self::resume(file, length)?;
+        let seconds = newest.iter().flat_map(Block::records).filter_map(|record| match record.data {
+            RecordData::Vitals(vitals) => Some((record.at_ms, vitals)),
+            _ => None,
+        });
+        let last = seconds.last();
         let Some((at_ms, vitals)) = last else { return Ok((opened, 0)) };
         if vitals.boot == boot() {
             return Ok((opened, vitals.next_message));
@@ -162,7 +175,7 @@ impl RingFile {
         Ok((opened, 0))
     }
 
-    fn append(&mut self, records: &[Record]) -> io::Result<()> {
+    pub(crate) fn append(&mut self, records: &[Record]) -> io::Result<()> {
         let writes = self.ring.append(records);
         self.write(&writes)?;
         self.ring.flushed();

@@ -1,17 +1,20 @@
 //! Aggregates the records of a host and its workload into time steps for charts.
 
-use crate::record::{DiskUse, Io, Record, RecordData, Vitals, VmLoad};
+use crate::record::{DiskUse, Io, Record, RecordData, Vitals, VmLoad, VmUse, VolumeUse};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// Length of a minute, the interval at which volume and VM activity is recorded.
 pub const MINUTE_MS: u64 = 60_000;
+/// Length of an hour, the interval of the archive.
+pub const HOUR_MS: u64 = 60 * MINUTE_MS;
 
 /// The time range and objects to aggregate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatsRequest {
     /// Start of the first step, in milliseconds since 1970.
     pub from_ms: u64,
-    /// Length of each time step in milliseconds. Must be a whole number of minutes.
+    /// Length of each time step in milliseconds. Must be a whole number of minutes, or of hours for the archive.
     pub step_ms: u64,
     /// Number of steps.
     pub steps: usize,
@@ -24,7 +27,7 @@ pub struct StatsRequest {
     pub vm: Option<u64>,
 }
 
-/// The totals of one time step.
+/// The totals of one time step. The archive stores this type, so a new field changes its format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sums {
     /// Number of one-second host samples. `busy`, `waiting` and `memory_free_mib` are sums over these
@@ -53,6 +56,7 @@ pub struct Sums {
 pub fn stats(records: impl Iterator<Item = Record>, asked: &StatsRequest) -> Vec<Sums> {
     let mut steps = vec![Sums::default(); asked.steps];
     let mut last_minute = 0;
+    let mut counted = BTreeSet::new();
     for Record { at_ms, data } in records {
         // Date a per-minute record by the start of the minute that it covers. Its own timestamp is too late,
         // because it is written after that minute ends.
@@ -69,17 +73,22 @@ pub fn stats(records: impl Iterator<Item = Record>, asked: &StatsRequest) -> Vec
         let Some(step) = step.and_then(|step| steps.get_mut(step)) else { continue };
         match data {
             RecordData::Vitals(vitals) => step.add_vitals(&vitals),
-            RecordData::Disks(disks) => {
-                disks.iter().filter(|disk| disk.is_ours).for_each(|disk| step.disk(disk))
-            }
+            RecordData::Disks(disks) => step.add_disks(&disks),
             RecordData::Volumes { minute, uses } => {
                 step.minutes += u64::from(minute != last_minute);
                 last_minute = minute;
-                let counts = |volume| asked.volumes.as_ref().is_none_or(|only| only.contains(volume));
-                uses.iter().filter(|its| counts(&its.volume)).for_each(|its| step.io += its.io);
+                step.add_volumes(&uses, asked);
             }
-            RecordData::Vms { uses, .. } => {
-                uses.iter().filter(|its| Some(its.vm) == asked.vm).for_each(|its| step.load += its.load);
+            RecordData::Vms { uses, .. } => step.add_vms(&uses, asked),
+            // An interrupted write of an hour is repeated, so the archive may hold a part twice.
+            RecordData::Hour(part) => {
+                if counted.insert((at_ms, part.begun, part.number)) {
+                    step.add_host(&part.host);
+                    // An hour that this host's clock repeated must not lower the means of other hosts' VMs.
+                    step.minutes = step.minutes.min(asked.step_ms / MINUTE_MS);
+                    step.add_volumes(&part.volumes, asked);
+                    step.add_vms(&part.vms, asked);
+                }
             }
             RecordData::Peers(_)
             | RecordData::Link(_)
@@ -91,16 +100,38 @@ pub fn stats(records: impl Iterator<Item = Record>, asked: &StatsRequest) -> Vec
 }
 
 impl Sums {
-    fn add_vitals(&mut self, vitals: &Vitals) {
+    pub(crate) fn add_vitals(&mut self, vitals: &Vitals) {
         self.seconds += 1;
         self.busy += u64::from(vitals.busy);
         self.waiting += u64::from(vitals.waiting);
         self.memory_free_mib += u64::from(vitals.memory_free_mib);
     }
 
-    fn disk(&mut self, disk: &DiskUse) {
-        self.disk_requests += u64::from(disk.answered);
-        self.disk_us += u64::from(disk.answered) * u64::from(disk.took_us);
+    pub(crate) fn add_disks(&mut self, disks: &[DiskUse]) {
+        for disk in disks.iter().filter(|disk| disk.is_ours) {
+            self.disk_requests += u64::from(disk.answered);
+            self.disk_us += u64::from(disk.answered) * u64::from(disk.took_us);
+        }
+    }
+
+    fn add_volumes(&mut self, uses: &[VolumeUse], asked: &StatsRequest) {
+        let counts = |volume| asked.volumes.as_ref().is_none_or(|only| only.contains(volume));
+        uses.iter().filter(|its| counts(&its.volume)).for_each(|its| self.io += its.io);
+    }
+
+    fn add_vms(&mut self, uses: &[VmUse], asked: &StatsRequest) {
+        uses.iter().filter(|its| Some(its.vm) == asked.vm).for_each(|its| self.load += its.load);
+    }
+
+    /// Adds the same host's measurements of another period.
+    pub(crate) fn add_host(&mut self, other: &Self) {
+        self.seconds += other.seconds;
+        self.busy += other.busy;
+        self.waiting += other.waiting;
+        self.memory_free_mib += other.memory_free_mib;
+        self.disk_requests += other.disk_requests;
+        self.disk_us += other.disk_us;
+        self.minutes += other.minutes;
     }
 
     /// Returns true if there was no volume or VM activity.
@@ -119,7 +150,6 @@ impl Sums {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{VmUse, VolumeUse};
 
     const MINUTE: u64 = 30_000_000;
 

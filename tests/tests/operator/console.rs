@@ -67,7 +67,7 @@ fn the_console_shows_what_happens_without_a_reload() {
     let mut cluster = Cluster::start(3);
     let mut browser = Browser::start();
     browser.open(&link(&cluster, 1, "admin"));
-    browser.wait_text(&["All is well", "host-1", "host-2", "host-3"]);
+    browser.wait_text(&["All is well", "host-1", "host-2", "host-3", "Any one host may fail"]);
     browser.evaluate("window.isFirstPage = true; document.querySelector('nav a[href=\"/volumes\"]').click()");
     browser.wait_text(&["New volume", VOLUME]);
     cluster.cli(2, &["volume", "create", "archive", "--size", "1G"]);
@@ -81,6 +81,7 @@ fn the_console_shows_what_happens_without_a_reload() {
         "bring the host back",
         "Its segments and VMs fail over",
     ]);
+    browser.wait_text(&["measured on 2 of 3 hosts", "Too few hosts would be left"]);
     assert_missing_host_changes_no_rule(&cluster, &mut browser);
     browser.evaluate("document.querySelector('nav a[href=\"/\"]').click()");
     cluster.start_host(3);
@@ -90,6 +91,12 @@ fn the_console_shows_what_happens_without_a_reload() {
     // When the serving host dies, the page marks its data as stale. It reconnects when the host is back.
     cluster.kill(1);
     browser.wait_text(&["Status unknown", "host-1 has not answered"]);
+    let figures = "document.querySelectorAll('.figures meter, .figures .ok').length";
+    assert_eq!(browser.evaluate(figures), 0, "old figures are withdrawn");
+    // A page that was never open before works without the host.
+    browser.evaluate("document.querySelector('nav a[href=\"/hosts\"]').click()");
+    browser.wait_text(&["Version", "Add host"]);
+    browser.evaluate("document.querySelector('nav a[href=\"/\"]').click()");
     cluster.start_host(1);
     browser.wait_text(&["All is well"]);
     assert_eq!(browser.evaluate("window.isFirstPage"), true, "it was never loaded anew");
@@ -106,6 +113,8 @@ fn a_login_link_works_once_and_grants_only_its_role() {
     browser.wait_text(&["All is well", "viewer"]);
     browser.evaluate("document.querySelector('nav a[href=\"/volumes\"]').click()");
     browser.wait_text(&[VOLUME]);
+    // No role has buttons until the actions have loaded.
+    browser.evaluate("import(new URL('actions/index.js', document.querySelector('script[src]').src)).then(() => new Promise(requestAnimationFrame))");
     assert!(!browser.text().contains("New volume"), "a viewer sees no button that it may not use");
     let write = "fetch('/v1/volumes', {method: 'POST', body: '{\"name\": \"mine\", \"size\": 4096}'}).then((answer) => answer.status)";
     assert_eq!(browser.evaluate(write), 403);
@@ -140,13 +149,48 @@ fn a_login_link_works_once_and_grants_only_its_role() {
 
 #[test]
 #[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
+fn the_console_finds_vms_and_starts_the_selected_ones_with_one_request() {
+    let cluster = Cluster::start(1);
+    // The VMs are too large for the host, so a start leaves them pending and costs nothing.
+    for (name, tag) in [("db", "prod"), ("mail", "production"), ("web", "prod")] {
+        cluster.run(1, &format!("vm create {name} --disk 1M --memory 3T --overcommit --tags {tag}"));
+    }
+    let mut browser = Browser::start();
+    browser.open(&link(&cluster, 1, "operator"));
+    browser.wait_text(&["3 VMs unscheduled"]);
+    click(&mut browser, "main", "Disarm high availability…");
+    click(&mut browser, "dialog[open]", "Disarm");
+    click(&mut browser, "main", "Arm high availability");
+    browser.wait_text(&["Disarm high availability"]);
+
+    let mac = cluster.vm("mail")["interfaces"][0]["mac"].as_str().expect("an address").replace(':', "-");
+    for (words, found) in [(mac.to_uppercase().as_str(), "mail"), ("tag:prod", "web,db")] {
+        browser.open(&format!("https://{}:7402/vms?q={words}&sort=-vm", cluster.address(1)));
+        let names = "[...document.querySelectorAll('td.tick + td')].map((cell) => cell.innerText).join()";
+        until(&format!("{words} finds {found}"), LIMIT, || browser.evaluate(names) == found);
+    }
+    browser.evaluate("document.querySelector('th input').click()");
+    click(&mut browser, "header.page", "Start 2…");
+    click(&mut browser, "dialog[open]", "Start");
+    browser.wait_text(&["pending"]);
+    assert_eq!(
+        ["db", "mail", "web"].map(|name| cluster.vm(name)["state"] == "stopped"),
+        [false, true, false]
+    );
+    assert_eq!(browser.requested_urls().iter().filter(|url| url.ends_with("/v1/vm-actions")).count(), 1);
+    assert_same_origin(&browser, &cluster, 1);
+}
+
+#[test]
+#[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
 fn the_console_pauses_and_resumes_rebalancing() {
     let cluster = Cluster::start(1);
     let mut browser = Browser::start();
     browser.open(&link(&cluster, 1, "operator"));
     for (before, verb) in [("balanced", "Pause"), ("paused", "Resume")] {
         browser.wait_text(&[before]);
-        browser.evaluate("document.querySelector('[aria-label=\"Actions for default\"]').click()");
+        let menu = "document.querySelector('[aria-label=\"Actions for default\"]')";
+        until("the menu opens", LIMIT, || browser.evaluate(&format!("{menu}?.click(), !!{menu}")) == true);
         browser.wait_text(&[&format!("{verb} rebalancing")]);
         browser.press("Enter", false);
         browser.wait_text(&["the disks are about equally full", "No copy would move"]);
@@ -310,7 +354,7 @@ fn the_console_changes_the_hardware_of_a_vm_and_the_name_of_a_host() {
     browser.open(&format!("https://{}:7402/hosts/1", cluster.address(1)));
     click(&mut browser, "header.page", "Rename…");
     submit(&mut browser, "field('name').value = 'kvm7'", "Rename");
-    browser.wait_text(&["kvm7"]);
+    browser.wait_text(&["kvm7", concat!("Holdfast ", env!("CARGO_PKG_VERSION"))]);
     assert_same_origin(&browser, &cluster, 1);
 }
 

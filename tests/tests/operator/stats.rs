@@ -33,8 +33,15 @@ fn volume_statistics_survive_a_daemon_crash() {
     until("all writes are on record", LIMIT, || (written(&cluster) - 120.0 * 4096.0).abs() < 60.0);
     let before = points(&cluster, &volume, "Data", "written");
     assert!(!points(&cluster, "host:1", "CPU", "busy").is_empty());
+    let is_archived = |cluster: &Cluster| {
+        let year = cluster.json(1, &["stats", &volume, "--days", "365"]);
+        let written = year["charts"][1]["lines"][1]["points"].as_array().expect("a list");
+        written.len() == 365 && written.iter().any(|point| point.as_f64() > Some(0.0))
+    };
+    until("the chart of the year has the writes", LIMIT, || is_archived(&cluster));
     cluster.kill(1);
     cluster.start_host(1);
+    assert!(is_archived(&cluster), "the chart of the year has lost the writes");
     let after = points(&cluster, &volume, "Data", "written");
     assert!(before.iter().all(|point| after.contains(point)), "{before:?} became {after:?}");
 }

@@ -22,7 +22,7 @@ fn link(cluster: &Cluster, host: usize) -> String {
 
 fn open(browser: &mut Browser, cluster: &Cluster, host: usize, path: &str) {
     browser.open(&format!("https://{}:7402{path}", cluster.address(host)));
-    let is_live = "!!document.querySelector('.frame:not(.stale)')";
+    let is_live = "!!document.querySelector('.frame:not(.stale) main h1')";
     until(&format!("{path} is live"), LIMIT, || browser.evaluate(is_live) == true);
 }
 
@@ -83,7 +83,7 @@ fn accessibility_violations(browser: &mut Browser, axe: &str) -> Vec<Value> {
     let found = browser.evaluate(
         "axe.run(document, {resultTypes: ['violations']}).then(({violations}) => violations
             .filter(({impact}) => impact === 'serious' || impact === 'critical')
-            .map(({id, hosts}) => `${id}: ${hosts[0].html}`))",
+            .map(({id, nodes}) => `${id}: ${nodes[0].html}`))",
     );
     found.as_array().expect("a list").clone()
 }
@@ -97,11 +97,17 @@ fn the_console_keeps_its_rules() {
     let mut browser = Browser::start();
     browser.emulate_screen(1280, 800, false);
     let first = link(&cluster, 1);
-    let (before, began) = (browser.received(), Instant::now());
+    let began = Instant::now();
     browser.open(&first);
     browser.wait_text(&["All is well"]);
     record_measurement("rule 11, first view", began.elapsed(), SECOND);
-    record_measurement("rule 11, kB of the first view", (browser.received() - before) / 1000, 100);
+    // The other pages load right after the first view. The HTML page does not name their files.
+    let first_view = browser.evaluate(
+        "performance.getEntries()
+            .filter(({name, transferSize}) => transferSize && (!name.includes('/ui/') || document.head.innerHTML.includes(new URL(name).pathname)))
+            .reduce((sum, entry) => sum + entry.transferSize, 0)",
+    );
+    record_measurement("rule 11, kB of the first view", first_view.as_u64().expect("a number") / 1000, 100);
 
     let made = browser.evaluate(
         "(async () => {

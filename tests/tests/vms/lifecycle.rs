@@ -89,6 +89,13 @@ fn a_vm_survives_its_daemon_and_its_host_and_obeys_a_guest_shutdown() {
     });
     assert_eq!((cluster.wait_vm_runs("web", None), cluster.vm_pids(home)), (home, process));
 
+    let restarts = |cluster: &Cluster, host| cluster.json(host, &["status", "--summary"])["restarts"].clone();
+    assert_eq!(restarts(&cluster, home), serde_json::json!([]));
+    until("another host lists the VM's load", LIMIT, || {
+        cluster.json(home % 3 + 1, &["vm", "ls"])[0]["summary"]["load"]["memory_used"].as_u64()
+            > Some(1 << 20)
+    });
+
     // Cut the power of the whole host.
     let cut = Instant::now();
     cluster.cut_power(home);
@@ -96,6 +103,8 @@ fn a_vm_survives_its_daemon_and_its_host_and_obeys_a_guest_shutdown() {
     record::record_measurement("a dead host's machine runs again after", cut.elapsed(), RESTART_GOAL);
     let second = pulse.wait_newer_than(first.generation);
     assert!(second.count >= first.count, "it goes on from the same disk: {first:?}, {second:?}");
+    let restart = &restarts(&cluster, other)[0];
+    assert!(restart["vms"][0] == "web" && restart["host_name"] == format!("host-{home}"), "{restart}");
     cluster.start_host(home);
 
     // A guest that shuts down stays stopped.

@@ -8,11 +8,7 @@ use holdfast_api::backup_policies::{BACKUP_STATUS, BackupStatus};
 use std::collections::BTreeMap;
 
 fn age_text(seconds: u64) -> String {
-    match seconds / 3600 {
-        0 => format!("{}m old", seconds / 60),
-        hours @ 1..48 => format!("{hours}h old"),
-        hours => format!("{}d old", hours / 24),
-    }
+    format!("{} old", crate::summary::span_text(seconds))
 }
 
 fn row(status: &BackupStatus) -> [String; 9] {

@@ -339,6 +339,8 @@ pub struct VmRun {
     /// True while the process is a migration target that owns the disks but is still receiving memory. It
     /// must not resume the guest yet.
     pub loading_memory: bool,
+    /// The failed host from which the start took the VM over. `None` if the VM had no process then.
+    pub taken_from: Option<HostId>,
 }
 
 /// A live migration in progress. This record describes the side of the migration that does not own the disks.

@@ -4,7 +4,7 @@ use crate::access::{login_links, token_sync, trust};
 use crate::backups::{pictures, rehearsal, targets};
 use crate::liveness::PeerWork;
 use crate::membership::{members, raft_group};
-use crate::observe::{guard, history, log_bundles, measurements, network_check, recorder, report};
+use crate::observe::{guard, history, load, log_bundles, measurements, network_check, recorder, report};
 use crate::rpc::peers::OwnRequest;
 use crate::rpc::{HostRequest, fences};
 use crate::services::Services;
@@ -109,6 +109,7 @@ async fn handle_request(services: &Services, request: Bytes) -> Option<Bytes> {
         history::GetEvents { query } => history::events(shared, query).await,
         history::GetClues {} => history::clues(shared).await,
         history::GetRecorded { around_ms } => history::recorded(shared, around_ms).await,
+        load::GetLoad {} => services.load.current(std::time::Instant::now()),
         recorder::GetStats { asked } => recorder::read_stats(shared, asked).await,
         log_bundles::GetLogs { at_ms, max_kib } => log_bundles::collect(shared, at_ms, max_kib).await,
         guard::GetJournal { from } => guard::journal(shared, from).await,

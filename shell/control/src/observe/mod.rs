@@ -5,6 +5,7 @@ pub mod guard;
 pub mod health;
 pub mod history;
 pub(crate) mod listeners;
+pub mod load;
 pub mod log_bundles;
 pub mod measurements;
 pub mod network_check;

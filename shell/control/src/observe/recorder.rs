@@ -4,7 +4,9 @@ use crate::Shared;
 use crate::liveness::heartbeat::Heartbeats;
 use crate::rpc::host_requests;
 use holdfast_cluster::ClusterMap;
-use holdfast_recorder::{Peer, RecordData, Recorder, SampleSource, StatsRequest, Sums, records, stats};
+use holdfast_recorder::{
+    HOUR_MS, Peer, RecordData, Recorder, SampleSource, StatsRequest, Sums, archived_stats, records, stats,
+};
 use holdfast_types::HostId;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,13 +18,17 @@ host_requests! {
     GetStats { asked: StatsRequest } -> Option<Vec<Sums>>;
 }
 
-/// Semaphore that allows one reader of the flight recorder at a time, because each reader loads the whole 64
-/// MiB file.
+/// Semaphore that allows one reader of the flight recorder at a time, because each reader loads a whole
+/// ring file.
 static READERS: Semaphore = Semaphore::const_new(1);
 
 /// Aggregates this host's flight recorder data. Returns `None` if the recorder cannot be read.
 pub async fn read_stats(shared: &Shared, asked: StatsRequest) -> Option<Vec<Sums>> {
-    read(shared, move |ring| stats(records(ring), &asked)).await
+    if asked.step_ms < HOUR_MS {
+        return read(shared, move |ring| stats(records(ring), &asked)).await;
+    }
+    let path = shared.dir.recorder();
+    as_only_reader(move || archived_stats(&path, &asked).ok()).await
 }
 
 struct Host {
@@ -48,11 +54,15 @@ pub async fn read<T: Send + 'static>(
     with: impl FnOnce(&[u8]) -> T + Send + 'static,
 ) -> Option<T> {
     let path = shared.dir.recorder();
+    as_only_reader(move || Some(with(&std::fs::read(path).ok()?))).await
+}
+
+async fn as_only_reader<T: Send + 'static>(work: impl FnOnce() -> Option<T> + Send + 'static) -> Option<T> {
     let reader = READERS.acquire().await.ok()?;
     let read = move || {
         // Hold the permit until the read finishes, even if the caller is cancelled.
         let _reader = reader;
-        Some(with(&std::fs::read(path).ok()?))
+        work()
     };
     spawn_blocking(read).await.ok()?
 }

@@ -95,6 +95,7 @@ pub fn vm(
             .migration
             .filter(|_| vm.run.is_some_and(|run| !run.loading_memory))
             .map(|target| target.host.0),
+        started_ms: vm.run.map(|run| run.since.as_millis()),
         ended: vm.ended.as_ref().map(|ended| VmEnded {
             cause: match ended.ending {
                 VmExitKind::Stopped => "stopped",

@@ -20,7 +20,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&DISARM, |ask| ask.host.disarm(ask.body))
 }
 
-fn status(map: &ClusterMap, voters: &[HostId]) -> HaStatus {
+pub(super) fn status(map: &ClusterMap, voters: &[HostId]) -> HaStatus {
     let now = unix_seconds();
     let mut losses: Vec<HostLoss> = Vec::new();
     for (host, leaves) in ha::unprotected_vms(map, voters, now) {

@@ -10,6 +10,7 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Command, HostCommand, ObjectType};
 use holdfast_control::membership::members::Stop;
+use holdfast_control::observe::load;
 use holdfast_control::observe::report::ask_for_reports;
 use holdfast_control::view;
 use holdfast_events::ClusterAction;
@@ -79,7 +80,11 @@ impl Context {
         let id = self.find_host(&host)?;
         let map = view::observed_map(&self.services);
         let entry = map.hosts.get(&id).ok_or_else(|| ApiError::not_found(ObjectType::Host, &host))?;
-        let report = ask_for_reports(&self.services, &map, [id].into()).await.answered.remove(&id);
+        let (mut reports, mut loads) = tokio::join!(
+            ask_for_reports(&self.services, &map, [id].into()),
+            load::ask(&self.shared, &map, [id].into())
+        );
+        let report = reports.answered.remove(&id);
         let (api, sessions) = report.map(|r| (r.api, r.sessions)).unwrap_or_default();
         let here = (id == self.services.host).then_some(&self.services.config);
         Ok(HostDetail {
@@ -94,6 +99,7 @@ impl Context {
             iscsi: here.map(|c| c.iscsi_address()),
             nbd: here.map(|c| c.nbd_address()),
             hardware: super::cpu::hardware(&map, entry),
+            live: loads.remove(&id).map(|answer| answer.host),
             attached: view::disks(&map, map.disks_of(id)).collect(),
             sessions,
         })

@@ -34,6 +34,7 @@ mod site_restore;
 mod snapshots;
 mod stated;
 mod stats;
+mod summary;
 mod tasks;
 mod trust;
 mod vm_devices;
@@ -76,6 +77,7 @@ pub(crate) fn routes() -> Routes {
         why::routes,
         diagnosis::routes,
         stats::routes,
+        summary::routes,
         alarms::routes,
         access::routes,
         joining::routes,

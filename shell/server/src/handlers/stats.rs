@@ -1,4 +1,4 @@
-//! API handler for load charts, which cover up to 24 hours. Every host aggregates the data from its own
+//! API handler for load charts, which cover up to a year. Every host aggregates the data from its own
 //! flight recorder.
 
 use super::named::Named;
@@ -16,9 +16,13 @@ use std::time::Duration;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time that hosts are allowed for recording a minute's usage after that minute has ended.
 const RECORDING_LAG_MS: u64 = 5000;
-const MAX_HOURS: u8 = 24;
+const MAX_HOURS: u16 = 365 * 24;
+/// Longest time range, in hours, that the flight recorder covers. Longer charts come from its hourly archive.
+const MAX_RECORDER_HOURS: u16 = 24;
+/// Largest number of points in a chart from the archive.
+const MAX_POINTS: u16 = 365;
 /// Longest time range, in hours, for which a chart has one point per minute.
-const MAX_FINE_STEP_HOURS: u8 = 4;
+const MAX_FINE_STEP_HOURS: u16 = 4;
 /// Time between the points of a chart that covers more than `MAX_FINE_STEP_HOURS`.
 const COARSE_STEP_MINUTES: u64 = 5;
 
@@ -30,10 +34,16 @@ pub(super) fn routes(routes: Routes) -> Routes {
 
 /// Builds the flight recorder query that divides the last `hours` into equal time steps, one per chart point.
 /// The last step contains `now_ms`.
-fn steps(hours: u8, now_ms: u64) -> StatsRequest {
-    let minutes = if hours <= MAX_FINE_STEP_HOURS { 1 } else { COARSE_STEP_MINUTES };
+fn steps(hours: u16, now_ms: u64) -> StatsRequest {
+    let minutes = if hours <= MAX_FINE_STEP_HOURS {
+        1
+    } else if hours <= MAX_RECORDER_HOURS {
+        COARSE_STEP_MINUTES
+    } else {
+        60 * u64::from(hours.div_ceil(MAX_POINTS))
+    };
     let step_ms = minutes * MINUTE_MS;
-    let steps = u64::from(hours) * 60 / minutes;
+    let steps = (u64::from(hours) * 60).div_ceil(minutes);
     let from_ms = (now_ms / step_ms + 1).saturating_sub(steps) * step_ms;
     let noted_ms = now_ms.saturating_sub(RECORDING_LAG_MS);
     StatsRequest { from_ms, step_ms, steps: steps as usize, noted_ms, volumes: None, vm: None }
@@ -163,6 +173,11 @@ mod tests {
         assert_eq!(hour.from_ms + 60 * 60_000, noon + 120_000);
         let day = steps(24, noon);
         assert_eq!((day.steps, day.from_ms + 288 * 300_000), (288, noon + 300_000));
+        let long = [168, 720, MAX_HOURS].map(|hours| steps(hours, noon));
+        assert_eq!(
+            long.map(|asked| (asked.steps, asked.step_ms / 3_600_000)),
+            [(168, 1), (360, 2), (365, 24)]
+        );
     }
 
     #[test]

@@ -152,13 +152,7 @@ fn mark_failed(map: &mut ClusterMap, id: VmId, now: UnixSeconds) {
 fn hand_over(map: &mut ClusterMap, id: VmId, run: VmRun, to: Migration, loads: bool) {
     let generation = assign_disks(map, id, Some(to.process));
     change(map, id, |vm| {
-        vm.run = Some(VmRun {
-            process: to.process,
-            host: to.host,
-            generation,
-            since: run.since,
-            loading_memory: loads,
-        });
+        vm.run = Some(VmRun { process: to.process, host: to.host, generation, loading_memory: loads, ..run });
         vm.stall = None;
         vm.migration =
             Some(Migration { process: run.process, host: run.host, task: to.task, has_exited: false });

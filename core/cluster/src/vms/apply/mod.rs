@@ -230,7 +230,9 @@ pub(crate) fn start(
     let cpu = map.assign_cpu(host_id, &settings.cpu);
     change(map, id, |vm| {
         vm.cpu = cpu;
-        vm.run = Some(VmRun { process, host: host_id, generation, since: now, loading_memory: false });
+        let taken_from = vm.run.map(|old| old.host);
+        vm.run =
+            Some(VmRun { process, host: host_id, generation, since: now, loading_memory: false, taken_from });
         vm.hardware = vm.kept_hardware().map(String::from).or(hardware);
         (vm.is_stopping, vm.is_restarting, vm.stall, vm.upgrades_hardware) = (false, false, None, false);
     });

@@ -1,0 +1,74 @@
+// The list of VMs, with their load and their backups.
+import { useMemo } from "preact/hooks";
+import { ActionMenu, Creations, SelectedVms } from "../actions.js";
+import { bytes, now, roughSpan, time } from "../format.js";
+import { BACKUP_TONES, Unknown, useCurrent } from "../load.js";
+import { State, Text } from "../parts.js";
+import { all, hostName } from "../store.js";
+import { type Column, Table } from "../table.js";
+import type { Vm, VmSummaries, VmSummary } from "../types.js";
+
+const addresses = (vm: Vm) => vm.interfaces.flatMap((one) => one.addresses);
+
+/** Returns a MAC address as Linux, Windows and switches write it. */
+function spellings(mac: string): string[] {
+  const digits = mac.replaceAll(":", "");
+  return [mac, mac.replaceAll(":", "-"), digits, digits.replace(/(.{4})(?=.)/g, "$1.")];
+}
+
+/** Returns the start of a VM's uptime. A VM on a host that does not answer has none. */
+const upSince = (vm: Vm) => (vm.state === "unknown" || vm.state === "pending" ? undefined : vm.started_ms);
+
+const Since = ({ at }: { at: number }) => <time title={time(at)}>{roughSpan(now.value - at)}</time>;
+
+/** Shows the age of the last backup. A backup that is not current also shows why. */
+const Backup = ({ of: { backup, last_backup_ms } }: { of: VmSummary }) => (
+  <State of={backup} tone={BACKUP_TONES[backup]}>
+    <span>{last_backup_ms ? <><Since at={last_backup_ms} />{backup === "current" ? " ago" : `, ${backup}`}</> : backup}</span>
+  </State>
+);
+
+function useColumns(): Column<Vm>[] {
+  const answer = useCurrent<VmSummaries>("/summary/vms");
+  const summaries = useMemo(() => new Map(answer?.vms.map((it) => [it.id, it])), [answer]);
+  const summary = (vm: Vm) => summaries.get(vm.id);
+  const load = (vm: Vm) => (upSince(vm) ? summary(vm)?.load : undefined);
+  const use = (vm: Vm, used: string | null | undefined, size: string | number) =>
+    vm.host == null ? <small>{size}</small> : <>{used ?? <Unknown />} <small>of {size}</small></>;
+  return [
+    {
+      title: "VM", by: (vm) => vm.name, show: (vm) => <a href={`/vms/${vm.name}`} title={vm.note || vm.name}>{vm.name}</a>, short: true,
+      keywords: (vm) => [vm.note, vm.image ?? "", vm.windows ? "windows" : "", ...vm.interfaces.flatMap((one) => [one.network, ...spellings(one.mac)])],
+    },
+    { title: "State", by: (vm) => vm.state, show: (vm) => <State of={vm.state}>{vm.migration_target ? `migrating to ${hostName(vm.migration_target)}` : undefined}</State>, pick: true, short: true },
+    { title: "Host", by: (vm) => hostName(vm.host), show: (vm) => vm.host && <a href={`/hosts/${vm.host}`}>{hostName(vm.host)}</a>, short: true },
+    { title: "CPU", by: (vm) => load(vm)?.cpu_percent ?? -1, show: (vm) => use(vm, load(vm) && `${load(vm)!.cpu_percent} %`, vm.cpus), right: true, wide: true },
+    { title: "Memory", by: (vm) => load(vm)?.memory_used ?? -1, show: (vm) => use(vm, load(vm) && bytes(load(vm)!.memory_used), bytes(vm.memory)), right: true, wide: true },
+    { title: "Uptime", by: (vm) => -(upSince(vm) ?? Number.MAX_SAFE_INTEGER), show: (vm) => upSince(vm) && <Since at={upSince(vm)!} />, right: true, wide: true },
+    {
+      title: "Addresses", by: (vm) => addresses(vm).join(" "), wide: true, rare: true, short: true,
+      show: (vm) => <span title={addresses(vm).join("\n")}>{addresses(vm)[0]}{addresses(vm).length > 1 && <small> +{addresses(vm).length - 1}</small>}</span>,
+    },
+    {
+      title: "Tags", by: (vm) => vm.tags.join(" "), keywords: (vm) => vm.tags.map((tag) => `tag:${tag}`), wide: true, rare: true, short: true,
+      show: (vm) => <span title={vm.tags.join(", ")}>{vm.tags.map((tag) => <a key={tag} class="tag" href={`/vms?q=tag:${encodeURIComponent(tag)}`}>{tag}</a>)}</span>,
+    },
+    {
+      title: "Backup", by: (vm) => summary(vm)?.last_backup_ms ?? 0, keywords: (vm) => [`backup:${summary(vm)?.backup ?? "unknown"}`], wide: true,
+      show: (vm) => (summary(vm) ? <Backup of={summary(vm)!} /> : <Unknown />),
+    },
+    { title: "Reason", by: (vm) => vm.reason ?? "", show: (vm) => <span title={vm.reason ?? ""}><Text of={vm.reason ?? ""} /></span>, wide: true, rare: true, short: true },
+  ];
+}
+
+const menu = (vm: Vm) => <ActionMenu of="vm" it={vm} name={vm.name} />;
+
+export const Machines = () => (
+  <Table title="VMs" rows={all("vm")} id={(vm) => vm.name} sort="vm" columns={useColumns()} tools={<Creations of="vm" />}
+    selected={(vms) => <SelectedVms them={vms} />} act={menu} empty="No VMs yet." />
+);
+
+export const HostedVms = ({ host }: { host: number }) => (
+  <Table rows={all("vm").filter((vm) => vm.host === host)} id={(vm) => vm.name} empty="No VMs run on this host." sort="vm"
+    columns={useColumns().filter((column) => column.title !== "Host")} act={menu} />
+);

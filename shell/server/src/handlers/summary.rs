@@ -1,0 +1,115 @@
+//! API handlers for the current load, the state of backups and recent restarts. They work without a majority.
+
+use crate::context::Context;
+use crate::routes::Routes;
+use holdfast_api::ApiError;
+use holdfast_api::summary::{
+    HostSummary, Load, Protection, ProtectionCount, Restarts, SUMMARY, Summary, TotalLoad, VM_SUMMARIES,
+    VmSummaries, VmSummary,
+};
+use holdfast_cluster::{ClusterMap, Moment, UnixSeconds, Vm};
+use holdfast_control::observe::load;
+use holdfast_control::{unix_seconds, view};
+use holdfast_health as health;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+pub(super) fn routes(routes: Routes) -> Routes {
+    routes.on(&SUMMARY, |ask| ask.host.summary()).on(&VM_SUMMARIES, |ask| ask.host.vm_summaries())
+}
+
+impl Context {
+    async fn summary(self) -> Result<Summary, ApiError> {
+        let (map, now) = (view::observed_map(&self.shared), unix_seconds());
+        let mut answers = load::ask(&self.shared, &map, map.hosts.keys().copied().collect()).await;
+        let hosts = Vec::from_iter(map.hosts.keys().map(|id| HostSummary {
+            host: id.0,
+            cpus: map.capabilities(*id).map_or(0, |has| has.cpus.into()),
+            memory: map.capabilities(*id).map_or(0, |has| u64::from(has.memory_mib) << 20),
+            live: answers.remove(id).map(|answer| answer.host),
+        }));
+        let mut backups = BTreeMap::new();
+        for vm in map.real_vms() {
+            *backups.entry(protection(&map, vm, map.moment(now))).or_insert(0) += 1;
+        }
+        Ok(Summary {
+            total: total(&hosts),
+            hosts,
+            ha: super::ha::status(&map, &self.shared.control.metrics().voters),
+            backups: backups.into_iter().map(|(state, vms)| ProtectionCount { state, vms }).collect(),
+            restarts: restarts(&map, now),
+        })
+    }
+
+    async fn vm_summaries(self) -> Result<VmSummaries, ApiError> {
+        let map = view::observed_map(&self.shared);
+        let hosts = map.real_vms().filter_map(|vm| Some(vm.run?.host)).collect();
+        let answers = load::ask(&self.shared, &map, hosts).await;
+        let now = map.moment(unix_seconds());
+        let vms = map.real_vms().map(|vm| VmSummary {
+            id: vm.id.0,
+            load: vm.run.and_then(|run| answers.get(&run.host)?.processes.get(&run.process.0).copied()),
+            backup: protection(&map, vm, now),
+            last_backup_ms: health::last_backup(&map, vm).map(|at| at.as_millis()),
+        });
+        Ok(VmSummaries { at_ms: now.date.as_millis(), vms: vms.collect() })
+    }
+}
+
+fn total(hosts: &[HostSummary]) -> Option<TotalLoad> {
+    let measured = || hosts.iter().filter_map(|host| Some((host, host.live.as_ref()?.load?)));
+    let cpus = measured().map(|(host, _)| host.cpus).sum();
+    let busy: u64 = measured().map(|(host, load)| host.cpus * load.cpu_percent).sum();
+    let memory_used = measured().map(|(_, load)| load.memory_used).sum();
+    Some(TotalLoad {
+        hosts: measured().count(),
+        cpus,
+        memory: measured().map(|(host, _)| host.memory).sum(),
+        load: Load { cpu_percent: busy.checked_div(cpus)?, memory_used },
+    })
+}
+
+fn protection(map: &ClusterMap, vm: &Vm, now: Moment) -> Protection {
+    match health::protection(map, vm, now) {
+        health::Protection::Current => Protection::Current,
+        health::Protection::Failed => Protection::Failed,
+        health::Protection::Overdue => Protection::Overdue,
+        health::Protection::Awaited => Protection::Awaited,
+        health::Protection::Unscheduled => Protection::Unscheduled,
+        health::Protection::Excepted => Protection::Excepted,
+    }
+}
+
+fn restarts(map: &ClusterMap, now: UnixSeconds) -> Vec<Restarts> {
+    let mut groups = BTreeMap::new();
+    for (vm, restart) in map.real_vms().filter_map(|vm| Some((vm, health::recent_restart(vm, now)?))) {
+        let group = groups.entry((restart.from, restart.has_host_failed)).or_insert_with(|| Restarts {
+            host_name: map.host_name(restart.from),
+            host_failed: restart.has_host_failed,
+            ..Restarts::default()
+        });
+        group.at_ms = group.at_ms.max(restart.at.as_millis());
+        group.vms.push(vm.name.clone());
+    }
+    let mut groups = Vec::from_iter(groups.into_values());
+    groups.sort_by_key(|group| Reverse(group.at_ms));
+    groups
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_api::summary::LiveHost;
+
+    #[test]
+    fn the_total_weighs_hosts_by_their_cpus_and_never_counts_a_silent_host_as_idle() {
+        let host = |cpus, percent: Option<u64>| {
+            let load = percent.map(|cpu_percent| Load { cpu_percent, memory_used: 3 });
+            HostSummary { host: 1, cpus, memory: 10, live: Some(LiveHost { load, ..LiveHost::default() }) }
+        };
+        let load = Load { cpu_percent: 80, memory_used: 6 };
+        let hosts = [host(12, Some(100)), host(4, Some(20)), host(64, None)];
+        assert_eq!(total(&hosts), Some(TotalLoad { hosts: 2, cpus: 16, memory: 20, load }));
+        assert_eq!(total(&hosts[2..]), None);
+    }
+}
