@@ -185,7 +185,7 @@ async fn a_host_joins_with_a_token_once() {
     assert!(
         error
             .to_string()
-            .contains("already used by beta; create a new token with `holdfast join-token create`"),
+            .contains("already used by alpha; create a new token with `holdfast join-token create`"),
         "{error}"
     );
 }
