@@ -40,7 +40,7 @@ pub struct Options {
     pub host: Option<String>,
     /// A folder with an operator's own rules.
     pub rules: Option<PathBuf>,
-    /// The hosts whose logs were asked for and did not come.
+    /// The hosts that were asked for their logs, and did not send them.
     pub silent_hosts: Vec<String>,
     /// Resource limits for reading the bundles.
     pub limits: Limits,

@@ -115,7 +115,8 @@ impl Annotator {
         }
     }
 
-    /// Returns the words of a message that stand for a table entry, and that entry. A text counts before a number.
+    /// Returns the words of a message that stand for a table entry, and that entry. Prefers an error's text to its
+    /// number.
     pub fn reason<'m>(&self, message: &'m str) -> Option<(&'m str, &Reason)> {
         let Tables { errno, signal, exit_code, sense_key } = &self.tables;
         let lower = message.to_ascii_lowercase();

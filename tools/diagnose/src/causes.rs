@@ -244,7 +244,7 @@ pub fn path_to_worst<'c>(cause: &'c Cause, facts: &[Fact]) -> Vec<(usize, Option
     worst.into_iter().flatten().rev().collect()
 }
 
-/// Returns the facts that are in `seeds`, that lead to one of those, or that follow from one of these.
+/// Returns the facts in `seeds`, their direct and indirect causes, and the effects of all these facts.
 pub fn connected(edges: &[Edge], seeds: impl Iterator<Item = usize>) -> BTreeSet<usize> {
     let (down, up) = neighbours(edges);
     reachable_from(reachable_from(seeds, &up).into_iter(), &down)
@@ -447,10 +447,10 @@ fn order(mut found: Vec<(Cause, BTreeSet<usize>)>) -> Vec<Cause> {
             let up = above.roots.iter().any(|r| below_seen.contains(r) && !below.roots.contains(r));
             let shares =
                 below.roots.iter().all(|r| above.roots.contains(r)) && above.roots.len() > below.roots.len();
-            above.score > MIN_SCORE
-                // A cause that explains no damage may only outrank another cause that explains none.
-                && (!above.explains.is_empty() || below.explains.is_empty())
-                && (down && !up || shares && above.score >= below.score)
+            let precedes = down && !up || shares && above.score >= below.score;
+            // A cause that explains no damage may only outrank another cause that explains none.
+            let may_outrank = !above.explains.is_empty() || below.explains.is_empty();
+            above.score > MIN_SCORE && may_outrank && precedes
         });
         if let Some(a) = over {
             found[b].0.consequence_of = Some(found[a].0.id.clone());

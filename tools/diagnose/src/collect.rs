@@ -212,7 +212,8 @@ enum Content {
 }
 
 fn list_sources(Sources { root, data, guard }: Sources<'_>, done: &mut Collected) -> Vec<Item> {
-    // The links that lead to a collected tree are the administrator's. Those inside it may be anybody's.
+    // Follow only the links that lead to a collected tree, which the administrator has made. Anybody may have made the
+    // links inside the tree.
     let mut tree = |path: PathBuf, name: &str| {
         list(
             &fs::canonicalize(&path)
@@ -246,7 +247,7 @@ fn list(path: &Path, name: &str, depth: usize, done: &mut Collected) -> Vec<Item
         let (meta, own_name) = (fs::symlink_metadata(path)?, file_name(name));
         let modified = u64::try_from(meta.mtime()).unwrap_or(0);
         let item = |content| Ok(vec![Item { name: name.to_owned(), bytes: meta.len(), modified, content }]);
-        // A job must not be able to hide behind its name.
+        // A cron job must not escape collection by having a name that is excluded.
         Ok(if !is_job(name) && EXCLUDED_NAMES.iter().any(|part| own_name.contains(part)) {
             Err("may hold secrets".into())
         } else if meta.is_dir() && depth >= MAX_DEPTH {

@@ -41,7 +41,7 @@ pub enum Log {
 }
 
 impl Log {
-    /// Returns the description of the log, in which `{host}` is still open, and the way to get it.
+    /// Returns the description of the log, with `{host}` not yet replaced, and the way to get the log.
     pub fn request(self) -> (Localised, Localised) {
         let file = match self {
             Log::Switch => {

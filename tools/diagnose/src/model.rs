@@ -281,11 +281,11 @@ pub struct Quote {
     /// Importance among the report's `lines`, starting at 1 for the most important. 0 in the other lists.
     pub rank: usize,
     pub host: String,
-    /// Other hosts that logged the same.
+    /// Other hosts that logged the same message.
     pub also_on: Vec<String>,
     /// Local time of the event, with UTC offset. `None` if the file has no clock.
     pub at: Option<String>,
-    /// The same in microseconds since 1970 UTC.
+    /// The time of the event in microseconds since 1970 UTC.
     pub micros: Option<i64>,
     /// The line's own time, if it reports an earlier event, as `idle for 90 secs` does.
     pub logged_at: Option<String>,

@@ -133,11 +133,11 @@ fn is_name(before: &[u8], found: &[u8], after: &[u8]) -> bool {
     let is_letter = |b: Option<&u8>| b.is_some_and(u8::is_ascii_alphabetic);
     let last = before.last();
     let humped = found[0].is_ascii_uppercase() && last.is_some_and(u8::is_ascii_lowercase);
-    is_letter(last) && found[0].is_ascii_alphabetic() && !humped
-        || after.first().is_some_and(u8::is_ascii_digit)
-        || last == Some(&b'-') && after.first() == Some(&b'-')
-        || after.first() == Some(&b'.') && is_letter(after.get(1))
-        || after.starts_with(b"_log")
+    let ends_longer_word = is_letter(last) && found[0].is_ascii_alphabetic() && !humped;
+    let has_version = after.first().is_some_and(u8::is_ascii_digit);
+    let is_between_hyphens = last == Some(&b'-') && after.first() == Some(&b'-');
+    let is_file_name = after.first() == Some(&b'.') && is_letter(after.get(1)) || after.starts_with(b"_log");
+    ends_longer_word || has_version || is_between_hyphens || is_file_name
 }
 
 /// Returns true if the keyword is a key without a value, as in `"error": null` or `error=""`.

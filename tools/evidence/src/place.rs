@@ -82,7 +82,7 @@ const HOST_TREE_MARKS: [&str; 14] = [
     "boot/",
     "lib/",
     "usr/",
-    // A Holdfast node's event log: events/00000000000000000001.jsonl.
+    // A Holdfast host's event log: events/00000000000000000001.jsonl.
     "events/00000000",
 ];
 

@@ -181,7 +181,8 @@ pub fn iso(text: &[u8]) -> Option<(Stamp, usize)> {
         && found.0 % 900 == 0
         && text.get(end + 1 + n).is_none_or(|next| b" \t\"]".contains(next))
     {
-        // After a space, only whole quarters of an hour count, because a message can begin with a signed number.
+        // After a space, accept only an offset in whole quarters of an hour, because a message can begin with a signed
+        // number.
         offset = Some(found);
         end += 1 + n;
     } else if text.get(end) == Some(&b'[') {

@@ -25,7 +25,8 @@ use std::sync::Mutex;
 const REHASH_SECONDS: u64 = 7 * 24 * 3600;
 /// Size above which a packaged file counts as changed without being hashed.
 const MAX_HASHED_BYTES: u64 = 2 << 30;
-/// Maximum number of suspects below each top-level folder. Root's files are counted apart, so that a user's flood hides none.
+/// Maximum number of suspects below each top-level folder. Root's files are counted separately, so that a user cannot
+/// hide them behind a flood of files.
 const MAX_SUSPECTS: usize = 500;
 const BATCH_FILES: usize = 2000;
 const MAX_LISTED: usize = 10;
@@ -363,7 +364,7 @@ fn foreign_packages(root: &Root, database: &Database) -> Vec<String> {
             }
         });
     }
-    // The main list is missing if most packages are.
+    // If most packages are in no list, apt's main list is missing.
     let foreign = names.iter().take(if names.len() * 2 < all { MAX_LISTED } else { 0 });
     foreign.map(|name| crate::path::escape(name)).collect()
 }

@@ -12,7 +12,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 pub struct Job<T> {
     result: Receiver<T>,
     steps: Arc<AtomicU64>,
-    /// The last count that was seen, and since when.
+    /// The last count of steps that was seen, and the time when it was first seen.
     seen: (u64, Instant),
 }
 
@@ -20,7 +20,7 @@ pub struct Job<T> {
 pub struct Worker(Sender<Box<dyn FnOnce() + Send>>);
 
 impl Worker {
-    /// The thread ends when the worker is dropped and its job is done.
+    /// Starts a thread, which ends when the worker is dropped and its job is done.
     pub fn new() -> io::Result<Worker> {
         let (send, jobs) = channel::<Box<dyn FnOnce() + Send>>();
         std::thread::Builder::new().spawn(move || jobs.into_iter().for_each(|job| job()))?;
@@ -33,7 +33,7 @@ impl Worker {
     ) -> Job<T> {
         let ((send, result), steps) = (channel(), Arc::<AtomicU64>::default());
         let counter = steps.clone();
-        // If the thread has failed, the job says so.
+        // Ignore the error. If the thread has failed, the job's result reports that.
         _ = self.0.send(Box::new(move || _ = send.send(work(counter))));
         Job { result, steps, seen: (0, Instant::now()) }
     }

@@ -83,7 +83,7 @@ impl Published {
         self.lock().is_idle = is_idle;
     }
 
-    /// Returns the last word of the daemon. It stays valid while the daemon restarts.
+    /// Returns the approvals that the daemon last sent. They stay valid while the daemon restarts.
     pub fn shared_approvals(&self) -> SharedApprovals {
         self.lock().shared.as_ref().map(|(_, shared)| shared.clone()).unwrap_or_default()
     }
@@ -93,7 +93,7 @@ impl Published {
         self.lock().confirmed = Some(Instant::now());
     }
 
-    /// Serves on a thread of its own until the process ends. The umask admits only the guard's user.
+    /// Answers requests on a thread of its own until the process ends. The umask admits only the guard's user.
     pub fn serve(&self, path: &Path) -> io::Result<()> {
         path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
         if path.metadata().is_ok_and(|about| about.file_type().is_socket())
@@ -105,7 +105,7 @@ impl Published {
         std::thread::Builder::new().spawn(move || {
             for stream in listener.incoming() {
                 let Ok(stream) = stream.inspect_err(|_| std::thread::sleep(TIMEOUT)) else { continue };
-                // The daemon asks again.
+                // Ignore a failed connection, because the daemon repeats its request.
                 _ = published.answer(stream);
             }
         })?;
@@ -148,7 +148,7 @@ impl Published {
 /// Returns the answer of the guard that watches with this state folder, if there is one.
 pub fn ask<T: DeserializeOwned + Send + 'static>(state: &State, request: GuardRequest) -> Option<T> {
     let path = state.watching().ok()?.filter(|_| state.is_watched())?.socket;
-    // Even the connection waits if a stopped guard's queue is full.
+    // Use a timeout for the connection too, because it blocks if a stopped guard's queue is full.
     let ask = move |_| {
         let mut stream = UnixStream::connect(path).ok()?;
         writeln!(stream, "{}", serde_json::to_string(&request).ok()?).ok()?;

@@ -42,7 +42,7 @@ struct Baseline {
     root: String,
     /// The state folder's own path. If it differs, the folder was mounted or copied from elsewhere.
     folder: String,
-    /// A value that every new history gets anew, so that the witnesses notice one. Missing in older formats.
+    /// A value that differs for each new history, so that the witnesses notice a replacement. Missing in older formats.
     identity: Option<Fingerprint>,
 }
 
@@ -242,7 +242,8 @@ impl State {
         hashes(before).difference(&hashes(history)).try_for_each(|hash| remove(&folder.join(hash)))
     }
 
-    /// Stores a file of the baseline. [`State::set_root`] flushes them all at once, because a host has about 1,000.
+    /// Stores a file of the baseline. [`State::set_root`] flushes all these files at once, because a host has about
+    /// 1,000.
     pub fn set_first_history(
         &self,
         path: &HostPath,

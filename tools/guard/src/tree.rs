@@ -25,7 +25,7 @@ use xattr::FileExt;
 
 /// Maximum size of a file whose content is kept.
 pub const MAX_CONTENT_BYTES: u64 = 1 << 20;
-/// Maximum size of a file of root's that is hashed when it is read. Other users could make any number of them.
+/// Maximum size of a file of root's that is hashed when it is read. Other users could create any number of large files.
 const MAX_HASHED_BYTES: u64 = 256 << 20;
 /// Maximum number of large files whose hashes are remembered.
 const MAX_REMEMBERED: usize = 2000;
@@ -63,7 +63,7 @@ type Hashes = Arc<Mutex<BTreeMap<String, FileState>>>;
 pub struct Tree {
     folder: Arc<File>,
     hashes: Hashes,
-    /// The thread for the next short call. One that hangs is left behind.
+    /// The thread for the next short call. A thread that hangs is abandoned.
     worker: Cell<Option<Worker>>,
     /// Tests for the end of the calls that have timed out. A path is not tried again while its call hangs.
     hanging: RefCell<BTreeMap<HostPath, Box<dyn FnMut() -> bool>>>,

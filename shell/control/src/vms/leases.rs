@@ -21,18 +21,23 @@ const MAP_DELAY: Duration = Duration::from_millis(10);
 /// Time for which a new process may be stopped before it counts as frozen. It waits for its first lease.
 const FIRST_LEASE_WITHIN: Duration = Duration::from_secs(3);
 
-/// The time before a planned stop was proposed, and a channel that closes when the watchdog has the longer leases.
-type Stop = (Time, oneshot::Sender<()>);
+/// A request to extend the leases for a planned stop.
+struct StopRequest {
+    /// The time before the stop was proposed.
+    asked_at: Time,
+    /// A channel that closes when the watchdog has the longer leases.
+    done: oneshot::Sender<()>,
+}
 
 /// The handle of the thread. Dropping it ends the renewals.
-pub struct LeaseThread(mpsc::Sender<Stop>);
+pub struct LeaseThread(mpsc::Sender<StopRequest>);
 
 impl LeaseThread {
     /// See [`Leases::extend_for_stop`].
     pub async fn extend_for_stop(&self, asked_at: Time) {
         let (done, wait) = oneshot::channel();
         // Without the thread, the leases only end sooner.
-        _ = self.0.send((asked_at, done)).await;
+        _ = self.0.send(StopRequest { asked_at, done }).await;
         _ = wait.await;
     }
 }
@@ -59,7 +64,7 @@ pub(super) fn contact(shared: &Shared) -> Contact {
     Contact { voter_sets: shared.control.voter_sets(), heard }
 }
 
-async fn renew(shared: Arc<Shared>, vms: Arc<LocalVms>, mut stops: mpsc::Receiver<Stop>) {
+async fn renew(shared: Arc<Shared>, vms: Arc<LocalVms>, mut stops: mpsc::Receiver<StopRequest>) {
     let (mut leases, mut watchdog) = (Leases::new(shared.host), Watchdog::new(shared.dir.vms(), shared.host));
     let (mut grants, mut stopping, mut maps) = (JoinSet::new(), None, shared.control.map());
     let (mut confirmations, mut freezes) =
@@ -94,7 +99,7 @@ async fn renew(shared: Arc<Shared>, vms: Arc<LocalVms>, mut stops: mpsc::Receive
             // A new process gets its lease while its QEMU starts.
             Ok(()) = maps.changed() => tokio::time::sleep(MAP_DELAY).await,
             stop = stops.recv() => {
-                let Some((asked_at, done)) = stop else { return };
+                let Some(StopRequest { asked_at, done }) = stop else { return };
                 // A daemon that has just started may have no leases yet.
                 if let Some(Ok((asked_at, Some(map)))) = grants.join_next().await {
                     leases.grant(asked_at, &map);

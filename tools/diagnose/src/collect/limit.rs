@@ -29,15 +29,15 @@ const AFTERMATH_SECONDS: i64 = 15 * 60;
 const MAX_TIME: Duration = Duration::from_secs(35);
 /// The fields of a journal entry that the analysis reads. The others would take most of the room.
 const JOURNAL_FIELDS: &str = "MESSAGE,SYSLOG_IDENTIFIER,_COMM,_PID,_HOSTNAME,_SOURCE_MONOTONIC_TIMESTAMP";
-/// The logs of the system. They get `MAIN_WEIGHT` times the room of another log, and so does all outside `var/log`.
+/// The logs of the system. They and all files outside `var/log` get `MAIN_WEIGHT` times the room of another log.
 const SYSTEM_LOGS: [&str; 5] = ["/syslog", "/messages", "/kern.log", "/auth.log", "/secure"];
 const MAIN_WEIGHT: u64 = 16;
-/// The bundle has one other log for each of these bytes, at most. The newest ones are kept.
+/// Number of bytes of the limit for which the bundle may hold one further log. The newest logs are kept.
 const BYTES_PER_LOG: u64 = 8 << 10;
 /// Number of bytes in which a timestamp is searched.
 const PROBE_BYTES: u64 = 8 << 10;
 
-/// The room that is left in a bundle, and the time that matters.
+/// The room that is left in a bundle, and the time of the incident.
 #[derive(Debug, Clone)]
 pub struct Limit {
     room: u64,
@@ -76,7 +76,7 @@ impl Limit {
         (surplus > 0).then(|| format!("{LOGS}: the {surplus} oldest files"))
     }
 
-    /// Gives the next item of the plan its share, unless the time is over.
+    /// Gives the next item of the plan its share of the room, unless the time for collecting is over.
     pub(super) fn begin(&mut self, item: &Item) -> Result<(), &'static str> {
         self.share = self.room * weight(item) / self.weights;
         self.weights -= weight(item);
@@ -97,7 +97,7 @@ impl Limit {
             let (_, last) = last_stamp_before(file, high)?;
             while high - low > PROBE_BYTES {
                 let middle = low.midpoint(high);
-                // A greater time belongs to the year before.
+                // A time after that of the last line belongs to the year before.
                 match (0..excess).contains(&((last - last_stamp_before(file, middle)?.1) / MICROS)) {
                     true => high = middle,
                     false => low = middle,

@@ -1,4 +1,4 @@
-//! Signs of a break-in that take more than one line: a guessed password, and a finding of the guard that stands.
+//! Signs of a break-in that take more than one line: a guessed password, and an open finding of the guard.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,8 @@ const MIN_GUESSES: u64 = 10;
 /// Maximum time from the last wrong password to the login.
 const GUESS_PERIOD: i64 = DAY_SECONDS * MICROS;
 
-/// Adds the guessed logins. Removes the findings that an operator has accepted, and the facts that only served here.
+/// Adds the guessed logins. Removes the findings that an operator has accepted, and the facts that only this step
+/// needs.
 pub fn review(facts: &mut Vec<Fact>) {
     // Any user can write such a line to syslog.
     facts.retain(|fact| {
@@ -51,26 +52,39 @@ pub fn drop_old_findings(facts: &mut Vec<Fact>, now: Option<i64>) {
     });
 }
 
+/// Returns true if a run of wrong passwords led up to a login. Without times, the order of the lines decides.
+fn came_shortly_before(failures: &Fact, login: &Fact) -> bool {
+    match (failures.start.zip(failures.end), login.start) {
+        (Some((first, last)), Some(at)) => first <= at && at - last <= GUESS_PERIOD,
+        _ => failures.evidence[0].line < login.evidence[0].line,
+    }
+}
+
+/// Returns the number of a run's wrong passwords that preceded a login. A run has only its first and last time, so
+/// its failures count as evenly spread.
+fn count_until(failures: &Fact, login: &Fact) -> u64 {
+    match (failures.start.zip(failures.end), login.start) {
+        (Some((first, last)), Some(at)) if at < last => {
+            (failures.count as f64 * (at - first) as f64 / (last - first) as f64) as u64
+        }
+        _ => failures.count,
+    }
+}
+
+/// Returns a fact for each first login from an address that had just sent many wrong passwords.
 fn guessed_logins(facts: &[Fact]) -> Vec<Fact> {
     let mut failures: BTreeMap<_, Vec<&Fact>> = BTreeMap::new();
     for fact in facts.iter().filter(|fact| fact.rule == "ssh.wrong-password") {
         failures.entry((&fact.host, fact.fields.get("addr"))).or_default().push(fact);
     }
-    let of = |login: &Fact| {
+    let as_guessed = |login: &Fact| {
         let (user, address) = (login.fields.get("user")?, login.fields.get("addr")?);
-        let came_before = |failure: &&&Fact| match (failure.start.zip(failure.end), login.start) {
-            (Some((first, last)), Some(at)) => first <= at && at - last <= GUESS_PERIOD,
-            _ => failure.evidence[0].line < login.evidence[0].line,
-        };
-        let before = Vec::from_iter(failures.get(&(&login.host, Some(address)))?.iter().filter(came_before));
-        // An episode has only its first and last time, so the failures count as evenly spread.
-        let until_login = |failure: &&&Fact| match (failure.start.zip(failure.end), login.start) {
-            (Some((first, last)), Some(at)) if at < last => {
-                (failure.count as f64 * (at - first) as f64 / (last - first) as f64) as u64
-            }
-            _ => failure.count,
-        };
-        let guesses = Some(before.iter().map(until_login).sum::<u64>()).filter(|n| *n >= MIN_GUESSES)?;
+        let from_address = failures.get(&(&login.host, Some(address)))?.iter().copied();
+        let before = Vec::from_iter(from_address.filter(|failures| came_shortly_before(failures, login)));
+        let guesses: u64 = before.iter().map(|failures| count_until(failures, login)).sum();
+        if guesses < MIN_GUESSES {
+            return None;
+        }
         let draft = Draft {
             rule: "ssh.guessed-login",
             host: &login.host,
@@ -91,5 +105,9 @@ fn guessed_logins(facts: &[Fact]) -> Vec<Fact> {
     let (mut logins, mut known) =
         (Vec::from_iter(facts.iter().filter(|fact| fact.rule == "ssh.password-login")), BTreeSet::new());
     logins.sort_by_key(|login| login.start);
-    logins.into_iter().filter(|login| known.insert((&login.host, &login.fields))).filter_map(of).collect()
+    logins
+        .into_iter()
+        .filter(|login| known.insert((&login.host, &login.fields)))
+        .filter_map(as_guessed)
+        .collect()
 }

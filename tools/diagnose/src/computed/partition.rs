@@ -9,7 +9,8 @@ use crate::facts::Fact;
 use crate::rules::{FactRole, Severity};
 use crate::words::Localised;
 
-/// Maximum time between the two declarations. With more, the hosts may have failed in turn.
+/// Maximum time between two hosts' declarations that the other is dead. With a longer gap, they may have failed in
+/// turn.
 const MUTUAL_WITHIN: i64 = 2 * MICROS;
 /// Pairs of hosts that lose each other within this time belong to one failure.
 const SAME_FAILURE: i64 = 60 * MICROS;

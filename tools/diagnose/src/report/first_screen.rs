@@ -95,7 +95,7 @@ fn head(report: &Report, lang: Lang) -> String {
         lang.pick("No logs came from: ", "未收到日志："),
         silent.map(|notice| notice.path.clone()),
     );
-    // The hosts of a cluster tend to lack the same.
+    // List each gap once, because the hosts of a cluster tend to lack the same things.
     let mut seen = std::collections::BTreeSet::new();
     let unread = report.notices.iter().filter(|it| it.is_unread() && !it.is_silent_host());
     let unread = unread.filter(|it| !it.path.ends_with("COLLECT.txt") || seen.insert(&it.detail));
@@ -192,7 +192,7 @@ fn foot(report: &Report, lang: Lang) -> String {
     out + &scope(report, lang)
 }
 
-/// Says what was read.
+/// Describes the input that the analysis has read.
 fn scope(report: &Report, lang: Lang) -> String {
     let summary = &report.summary;
     let hosts = listed(report.hosts.iter().map(|host| host.name.clone()), ", ");

@@ -15,7 +15,8 @@ const MIN_QUOTE_COLUMNS: usize = 20;
 /// Width of the time before a line, with its margins.
 const TIME_COLUMNS: usize = 12;
 
-/// The lines to show, by rank. A line that has a title may be cut to one row, and then has `false`.
+/// The lines to show, by rank, each with a flag that is false if the line is cut to one row. Only lines with a title
+/// are cut.
 type Shown = BTreeMap<usize, bool>;
 
 /// Returns the most important lines that fit into `room` rows.
@@ -48,7 +49,7 @@ pub fn all(report: &Report, lang: Lang) -> String {
 /// Returns the file's name and the line's number, such as `syslog:120`.
 pub fn citation(line: &Quote) -> String {
     match &line.evidence {
-        // The files of the event log have twenty digits.
+        // The names of the event log's files have twenty digits, which are too long to cite.
         proof if proof.file.contains("events/00") => {
             format!("events/*{}:{}", proof.file_name().trim_start_matches('0'), proof.line)
         }
@@ -137,7 +138,7 @@ fn section(line: &Quote) -> (Option<&str>, Option<&str>) {
     }
 }
 
-/// Returns true if a line is the rest of the one before it. Without timestamps, each line may be.
+/// Returns true if `next` is the rest of `line`. In a file without timestamps, any line may continue the one before.
 fn continues(line: &Quote, next: &Quote) -> bool {
     let is_next = line.evidence.file == next.evidence.file && line.evidence.line + 1 == next.evidence.line;
     is_next

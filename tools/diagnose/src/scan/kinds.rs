@@ -155,7 +155,7 @@ impl Kinds {
         self.by_key.insert(key, kind);
     }
 
-    /// Drops a quarter of the kinds. The oldest of the rare and harmless ones go first.
+    /// Drops a quarter of the kinds, beginning with the oldest of those that are rare and harmless.
     fn forget(&mut self) {
         let worth = |kind: &Kind| (kind.occasions > 1, kind.severity, kind.last.1);
         let mut order = Vec::from_iter(self.by_key.iter().map(|(key, kind)| (worth(kind), *key)));

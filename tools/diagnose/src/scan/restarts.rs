@@ -12,10 +12,10 @@ use holdfast_evidence::text::printable;
 use super::kinds::Parsed;
 use super::{Line, LogTime, MAX_TEXT, hash};
 
-/// Minimum number of lines and minimum lifetime of the old process. A command that runs and exits has less.
+/// Minimum number of lines and minimum lifetime of the old process. A short command stays below these limits.
 const OLD_LINES: u64 = 5;
 const OLD_LIFETIME: i64 = 10 * MICROS;
-/// Number of lines after which the new process counts.
+/// Number of lines after which the new process counts as a restart.
 const NEW_LINES: u64 = 3;
 /// Maximum time between the last line of the old process and the first of the new one.
 const MAX_PAUSE: i64 = 120 * MICROS;
@@ -92,11 +92,12 @@ impl Restarts {
             return;
         }
         let has_ended = |old: &&mut Process| {
-            old.lines >= OLD_LINES
-                && !old.is_replaced
-                && old.last.1 < first_number
-                && old.last.0.micros() - old.first.0.micros() >= OLD_LIFETIME
-                && (0..=MAX_PAUSE).contains(&(began.micros() - old.last.0.micros()))
+            let was_daemon =
+                || old.lines >= OLD_LINES && old.last.0.micros() - old.first.0.micros() >= OLD_LIFETIME;
+            let has_just_ended = || {
+                old.last.1 < first_number && (0..=MAX_PAUSE).contains(&(began.micros() - old.last.0.micros()))
+            };
+            !old.is_replaced && was_daemon() && has_just_ended()
         };
         let Some(old) = processes.iter_mut().rev().find(has_ended) else { return };
         old.is_replaced = true;

@@ -27,10 +27,11 @@ const SHUTDOWN_LINES: i64 = 10_000 * MICROS;
 const FLOOD_LINES: u64 = 100;
 /// Novelty of a burst of a usual complaint.
 const BURST_NOVELTY: f64 = 0.8;
-/// A complaint with more occasions is often near the asked time by chance, and counts less in proportion.
+/// Number of occasions above which a complaint loses weight in proportion, because it may be near the asked time by
+/// chance.
 const FEW_OCCASIONS: f64 = 8.0;
-/// A host with more files was gathered as a whole. Its logs without timestamps, such as those of installers, may be of
-/// any age, and count only with `UNDATED_SHARE`.
+/// Maximum number of files that a person picks by hand. A host with more files was gathered as a whole. Its logs
+/// without timestamps, such as those of installers, may be of any age, and count only with `UNDATED_SHARE`.
 const MAX_PICKED_FILES: usize = 12;
 const UNDATED_SHARE: f64 = 0.1;
 /// Maximum time from a program's last error to the line that says that it has stopped.
@@ -64,7 +65,7 @@ pub struct Candidate<'a> {
     pub message: &'a str,
     pub severity: Severity,
     pub source: Source<'a>,
-    /// 0 for a line that occurs throughout the log.
+    /// The line's novelty times its severity. It is 0 for a line that occurs throughout the log.
     pub weight: f64,
     /// True for a line of a short file without timestamps, which a person has put beside the logs.
     pub is_chosen: bool,
@@ -174,9 +175,8 @@ fn of_file<'a>(
         let (last_axis, last) = input.locate(file, &host, kind.last);
         let is_routine = novelty(last_axis) == 0.0;
         // A plain line tells nothing if it is routine, or if its file has no history and nobody chose it.
-        if kind.severity == Severity::Info
-            && (is_routine || report.span.is_none() && is_static(report) && !is_chosen)
-        {
+        let lacks_history = || report.span.is_none() && is_static(report);
+        if kind.severity == Severity::Info && (is_routine || !is_chosen && lacks_history()) {
             continue;
         }
         for (index, sample) in kind.samples.iter().enumerate() {
@@ -362,7 +362,7 @@ fn of_facts<'a>(
     out
 }
 
-/// Takes the weight from the lines of boots and shutdowns, which are rare and mean nothing.
+/// Removes the weight of the lines of boots and shutdowns, which are rare but show no fault.
 ///
 /// A line keeps its weight if the logs have another boot, and the line is not in that one. A program that stops during
 /// the boot keeps its last errors. A complaint at the asked time always keeps some weight.

@@ -57,7 +57,7 @@ impl Input<'_> {
     }
 }
 
-/// A moment reaches this far back from its time, and this far ahead.
+/// The periods before and after a moment's time that belong to the moment.
 pub const BEFORE: i64 = 15 * 60 * MICROS;
 pub const AFTER: i64 = 5 * 60 * MICROS;
 

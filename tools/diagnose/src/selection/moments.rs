@@ -33,7 +33,7 @@ pub struct Moment {
 pub struct Choice {
     /// The period of the chosen moment in UTC microseconds, if it has a clock.
     pub period: Option<(i64, i64)>,
-    /// The time that stands for it.
+    /// The time that the report gives for the chosen moment.
     pub at: Option<i64>,
     /// The parts that are quoted, the most important first. Each consists of moments that may belong together.
     pub parts: Vec<Vec<Moment>>,
@@ -42,8 +42,8 @@ pub struct Choice {
 }
 
 impl Moment {
-    /// The score is the weight of the heaviest kind, plus half that of the next, and so on. Many lines cannot outweigh
-    /// a bad one.
+    /// Creates a moment. Its score is the weight of the heaviest kind, plus half that of the next, and so on. Many
+    /// harmless lines therefore cannot outweigh a severe line.
     fn new(mut members: Vec<usize>, candidates: &[Candidate<'_>]) -> Moment {
         members.sort_by(|a, b| candidates[*b].weight.total_cmp(&candidates[*a].weight));
         let mut seen = BTreeSet::new();

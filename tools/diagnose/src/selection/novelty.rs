@@ -19,7 +19,7 @@ const HISTORY: i64 = 2 * DAY_SECONDS * MICROS;
 /// An occasion is a burst if it has this many times the lines of an average other one.
 const BURST_FACTOR: u64 = 30;
 
-/// The first and last position of something on an axis, and the number of its occasions.
+/// The first and last position of a kind, fact or log on an axis, and the number of its occasions.
 #[derive(Debug, Clone, Copy)]
 pub struct Extent {
     pub from: i64,
@@ -36,7 +36,7 @@ impl Extent {
         *self = Extent { from: self.from.min(other.from), to: self.to.max(other.to), occasions };
     }
 
-    /// Returns 1 for something that occurs once in logs of this extent, down to 0 for something routine.
+    /// Returns 1 for a kind or fact that occurs once in logs of this extent, down to 0 for one that is routine.
     fn novelty(self, logs: Extent) -> f64 {
         let (length, span) = ((self.to - self.from) as f64, (logs.to - logs.from) as f64);
         if length <= ((BEFORE + AFTER) as f64).min(span / 4.0).max(OCCASION_GAP as f64) {
@@ -106,7 +106,7 @@ impl Baseline {
         Baseline { kinds, periods: files.into_keys().map(period).collect() }
     }
 
-    /// Returns the novelty of something that occurs in a file, from 0 to 1.
+    /// Returns the novelty of a kind or fact that occurs in a file, from 0 to 1.
     pub fn novelty(&self, file: usize, axis: Axis, extent: Extent) -> f64 {
         self.periods.get(&(file, axis)).copied().map_or(1.0, |mut period| {
             period.join(extent);

@@ -24,7 +24,7 @@ const CRASH_TIME: i64 = 2 * MICROS;
 const REASON_WITHIN: i64 = 60 * MICROS;
 /// Maximum number of letters that the name of a unit adds to that of its program.
 const MAX_UNIT_ENDING: usize = 2;
-/// An operator gives the time to the minute.
+/// Precision of the asked time. An operator gives that time to the minute.
 const ASKED_PRECISION: i64 = 60 * MICROS;
 
 impl Selection<'_> {
@@ -42,6 +42,7 @@ impl Selection<'_> {
         aside
     }
 
+    /// Returns true if the headline may name this cause, because no unexplained line of the moment speaks against it.
     fn may_lead(&self, cause: &Cause, facts: &[Fact], edges: &[Edge]) -> bool {
         let story = connected(edges, cause.roots.iter().copied());
         let story = BTreeSet::from_iter(story.iter().chain(&cause.supports).map(|fact| &facts[*fact].id));
@@ -78,7 +79,8 @@ impl Selection<'_> {
         let heaviest =
             own.iter().filter_map(|it| Some(fact_weight(it.fact()?) * self.nearness(it))).fold(0.0, f64::max);
         let is_outweighed = open.iter().any(|it| it.weight * self.nearness(it) > heaviest);
-        // A single kind of line, or an ordinary act such as a reboot, is too little if something else has stopped.
+        // A single kind of line, or an ordinary act such as a reboot, is too weak a cause if another program has
+        // stopped.
         let is_act = roots().all(|root| root.severity == Severity::Info);
         let is_weak = is_lone || is_act;
         let has_stop =

@@ -56,7 +56,7 @@ impl Level {
             .or_else(|| Level::of_first_word(message))
     }
 
-    /// Reads the levels of pino and bunyan. Smaller numbers rise in some programs and fall in others.
+    /// Reads the numeric levels of pino and bunyan. Ignores smaller numbers, because programs disagree on their order.
     fn of_number(text: &[u8]) -> Option<Level> {
         match stamp::digits(text).0 {
             10 | 20 | 30 => Some(Level::Info),

@@ -18,14 +18,14 @@ const FINDING_SECONDS: u64 = 24 * 3600;
 const SEARCH_SECONDS: u64 = 60;
 const SENT_PACKETS_COLUMN: usize = 9;
 const MAX_FLOODS: usize = 10;
-/// Time for which the processes with such sockets are timed, and the ticks that a sender needs in it at least.
+/// Time for which the possible senders' CPU use is measured, and the minimum number of ticks that a sender uses.
 const TIMING: Duration = Duration::from_secs(2);
 const MIN_SENDER_TICKS: u64 = 10;
 
 /// The recent floods.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Floods {
-    /// Each with the time when it was last seen.
+    /// The findings about floods, each with the time when its flood was last seen.
     findings: Vec<(Condition, UnixSeconds)>,
     #[serde(skip)]
     meter: FloodMeter,

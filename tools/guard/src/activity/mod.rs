@@ -20,7 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// Maximum number of one user's findings, and of their programs that one survey hashes. A user can start any number.
+/// Maximum number of findings, and of hashed programs, for each user in one survey. A user can start any number of
+/// programs.
 const MAX_PER_USER: usize = 20;
 
 /// The knowledge about the host that a survey needs.
@@ -45,12 +46,12 @@ pub struct Suspect {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct SeenProgram {
-    /// The first of the surveys that have all seen it, in seconds since boot.
+    /// The time since which every survey has seen this finding, in seconds since boot.
     since: u64,
     hash: Option<(FileId, String)>,
 }
 
-/// The result of a survey, from which the next one starts. `check` starts from the watching guard's.
+/// The result of a survey, from which the next survey starts. `check` starts from the watching guard's result.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Activity {
     suspects: Vec<Suspect>,

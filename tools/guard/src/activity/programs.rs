@@ -27,7 +27,8 @@ const SHELL_CODE_OPTIONS: &[u8] = b"cis";
 /// The options whose value is the next word.
 const VALUE_OPTIONS: [&[u8]; 3] = [b"-W", b"-X", b"-o"];
 const OWN_PROGRAMS: [&str; 3] = ["holdfast", holdfast_grammar::PROGRAM, holdfast_grammar::guard::PROGRAM];
-/// Maximum number of a program's bytes that are hashed, for root and for other users, who can start any number.
+/// Maximum number of a program's bytes that are hashed. Users get a lower limit than root, because they can start any
+/// number of programs.
 const MAX_HASHED_BYTES: u64 = 256 << 20;
 const MAX_USER_HASHED_BYTES: u64 = 2 << 20;
 
@@ -97,7 +98,8 @@ impl<'a> Programs<'a> {
         }
     }
 
-    /// Returns `None` for a kernel thread, a container's process, and a process outside the tree.
+    /// Returns the program that a process runs, or `None` for a kernel thread, a container's process, and a process
+    /// outside the tree.
     pub fn of(&self, pid: u32) -> Option<Program> {
         let (folder, link) = proc::folder(pid)?;
         let has_root = || {
@@ -125,13 +127,15 @@ impl<'a> Programs<'a> {
         })
     }
 
-    /// Returns `None` if the program is explained. `is_known` tells the processes that were reported before.
+    /// Returns the origin of an unexplained program, or `None` if the program is explained. `is_known` returns true for
+    /// the processes that were reported before.
     pub fn origin(&self, program: &Program, is_known: impl Fn(ProcessId) -> bool) -> Option<Origin> {
         let present = self.root.metadata(&program.path).ok();
         let is_present = present.as_ref().is_some_and(|about| file_id(about) == program.file);
         let is_packaged = self.is_packaged(&program.path);
         // An upgrade leaves the old file running. Only root can have put that file there.
         let is_replaced = program.is_deleted && present.is_some() && program.is_roots;
+        let came_from_its_path = is_present || is_replaced;
         let is_older_than_upgrade = || {
             let is_vendors =
                 program.path.is_within_any(&["/usr"]) && !program.path.is_within_any(&["/usr/local"]);
@@ -141,18 +145,18 @@ impl<'a> Programs<'a> {
         // `guard expect` is the parent of an operator's command.
         let is_guard =
             |pid| proc::stat(pid).is_some_and(|stat| stat.name == holdfast_grammar::guard::PROGRAM);
-        // Any user can run Holdfast's program as the parent of their own.
+        // Only root's Holdfast counts, because any user can start a program of their own below Holdfast's.
         let is_daemon = |pid| self.is_holdfast(pid) && proc::user(pid) == Some(0) && !is_guard(pid);
         let is_started_by_holdfast = || proc::ancestry(program.pid).any(|it| is_daemon(it.id.pid));
         match () {
             () if program.path.as_str() == proc::UNNAMED => Some(Origin::Unnamed),
-            () if is_packaged && (is_present || is_replaced) && program.is_loader() => {
+            () if is_packaged && came_from_its_path && program.is_loader() => {
                 (!self.runs_explained_script(program)).then_some(Origin::Disguised)
             }
-            () if is_packaged && (is_present || is_replaced) => {
+            () if is_packaged && came_from_its_path => {
                 program.is_interpreter().then_some(Origin::Interpreter)
             }
-            () if (is_present || is_replaced) && self.request.followed.contains(&program.path) => None,
+            () if came_from_its_path && self.request.followed.contains(&program.path) => None,
             () if self.is_holdfast(program.pid) => None,
             () if program.is_deleted && program.path.as_str().starts_with("/memfd:") => Some(Origin::Memory),
             () if program.is_deleted && present.is_none() => {
@@ -218,7 +222,8 @@ impl<'a> Programs<'a> {
         path.is_absolute().then(|| self.root.resolve(&HostPath::of_raw(inside)))
     }
 
-    /// A process can rewrite its command line, so that of an ordinary user proves nothing.
+    /// Returns true if an interpreter runs an explained script. A process can rewrite its command line, so the command
+    /// line of an ordinary user proves nothing.
     pub fn runs_explained_script(&self, program: &Program) -> bool {
         let is_explained =
             |script: HostPath| self.is_packaged(&script) || self.request.followed.contains(&script);

@@ -108,7 +108,7 @@ fn entries(state: &State, folder: &HostPath, options: &Options<'_>) -> std::io::
         let history = state.history(&path)?;
         let mut before = None;
         for version in history.versions() {
-            // The first look at every file would bury the changes.
+            // Omit the baseline, because its entry for every file would bury the changes.
             if version.source != Source::Baseline || options.host_path().is_some() {
                 let has_diff = options.arguments.get_flag("diff") && Some(version.at) >= options.since();
                 let diff = if has_diff { diff(state, &path, before, version) } else { Vec::new() };

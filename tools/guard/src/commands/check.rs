@@ -58,7 +58,7 @@ pub fn require_files(host: &Host) -> Result<(), Error> {
     Err(Error::NothingChecked { root: host.root().into(), why: reasons.join("; ") })
 }
 
-/// Asks the watching guard what it cannot see. Its state folder may be too full to tell.
+/// Asks the watching guard which things it cannot check. Its state folder may be too full to store that list.
 fn limits(state: &State) -> Vec<String> {
     if !state.is_watched() {
         return vec!["the authors of new changes, and interfaces: no guard is watching".into()];

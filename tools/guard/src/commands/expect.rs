@@ -59,7 +59,7 @@ pub fn run(options: &Options<'_>, umask: Mode) -> Result<ExitCode, Error> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the author that this process is. Only the watching guard knows the parents that have exited.
+/// Returns this process with its parents and its login. Only the watching guard knows the parents that have exited.
 fn caller(state: &State) -> Result<Author, Error> {
     let deadline = Instant::now() + CONFIRM_TIMEOUT;
     while state.is_watched() && Instant::now() < deadline {
@@ -122,7 +122,7 @@ fn begin(options: &Options<'_>, state: &State) -> Result<Approval, Error> {
     Ok(approval)
 }
 
-/// Ends the chosen approvals of this host. One that has just ended is no error, so that a playbook can repeat this.
+/// Ends the chosen approvals of this host. Accepts an approval that has just ended, so that a playbook can run again.
 fn end(options: &Options<'_>, state: &State, is_chosen: impl Fn(&Approval) -> bool) -> Result<(), Error> {
     let last = UnixSeconds(now().0 + RECORDING_SECONDS);
     let ended = state.change_approvals(|all| {

@@ -69,13 +69,13 @@ impl Options<'_> {
             .map(|age| UnixSeconds(now().0.saturating_sub(age.as_secs())))
     }
 
-    /// Returns the state folder that the operator has chosen. The environment chooses none for a given root.
+    /// Returns the state folder that the operator has chosen. The environment variable is ignored if a root is given.
     fn chosen_state(&self) -> Option<PathBuf> {
         let by_environment = || std::env::var_os(STATE_VARIABLE).filter(|_| self.path("root").is_none());
         self.path("state").map(Path::to_owned).or_else(|| by_environment().map(PathBuf::from))
     }
 
-    /// Returns the state folder. Another tree than this host's has none by default.
+    /// Returns the state folder. Only this host's own tree has a default folder.
     fn state(&self) -> Option<State> {
         let is_this_host = self.path("root").is_none_or(|root| root == Path::new("/"));
         self.chosen_state().or_else(|| is_this_host.then(|| DEFAULT_STATE.into())).map(State::new)

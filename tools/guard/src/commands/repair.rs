@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 /// Time for which the repair waits for the system disk of a booting host. cron and the guard wait meanwhile.
 const BUSY_DISK_WAIT: Duration = Duration::from_secs(120);
-/// The folders that are no shares, so that their disk is probably only busy if it does not answer.
+/// The folders that are not on network shares. If one of them does not answer, its disk is probably only busy.
 const SYSTEM_DISK_FOLDERS: [&str; 3] = ["/etc", "/var/spool/cron", packages::FOLDER];
 
 #[derive(Serialize)]
@@ -55,7 +55,7 @@ pub fn run(options: &Options<'_>) -> Result<ExitCode, Error> {
     Ok(ExitCode::from(u8::from(!failures.is_empty())))
 }
 
-/// Examines all files, and begins anew if the system disk was too busy. Returns false if it stays so.
+/// Examines all files, and begins anew if the system disk was too busy. Returns false if the disk stays busy.
 fn examine_patiently(host: &mut Host) -> bool {
     let deadline = Instant::now() + BUSY_DISK_WAIT;
     loop {
@@ -131,7 +131,7 @@ fn repair(host: &mut Host, state: &State, path: &HostPath, file: &ExaminedFile) 
     Ok(Repaired { path: path.to_string(), restored: version.number, left_out })
 }
 
-/// Gives an empty file the version that raises the alarm.
+/// Records that the repair has left a file empty. That version raises the alarm.
 fn record_unrepaired(host: &mut Host, state: &State, path: &HostPath) -> Result<(), Error> {
     let (_lock, present) = (state.lock().map_err(|error| state.error(error))?, read(host, path)?);
     host.record(path, present.as_ref(), Source::Unrepaired, Writers::default());

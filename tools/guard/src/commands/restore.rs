@@ -154,7 +154,7 @@ pub fn replace(
             .map_err(failed)?;
         Kept::File(copy.to_string())
     };
-    // The flushes above took time.
+    // Check the file again, because it may have changed during the flushes above.
     read_unchanged(host)?;
     host.tree().replace(path, attributes, new).map_err(failed)?;
     let restored = read(host, path)?.filter(|file| file.content.as_deref() == Some(new));

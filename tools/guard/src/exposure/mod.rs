@@ -25,7 +25,7 @@ const REACHED_SECONDS: u64 = 7 * 24 * 3600;
 pub struct Memory {
     /// Whether a password is weak, by a hash of its salted hash.
     weak: BTreeMap<String, bool>,
-    /// The logins after a burst, with the number of failures. They stay when the logs are gone.
+    /// The logins that followed a burst of wrong passwords, with the number of failures. They outlast the logs.
     logins: Vec<(LoginAttempt, usize)>,
     /// The start of the last day on which a login from a public address failed.
     reached: Option<UnixSeconds>,

@@ -27,7 +27,7 @@ const KEYWORDS: [&str; 10] = [
 pub struct Config {
     /// The criteria of each `Match` block.
     blocks: Vec<String>,
-    /// The block, the keyword and the value.
+    /// The options, each with its `Match` block, its keyword and its value.
     options: Vec<(Option<usize>, String, String)>,
     files: usize,
     /// The first file that lets root log in with a password.
@@ -51,7 +51,7 @@ fn is_private(network: &str) -> bool {
 }
 
 impl Config {
-    /// Returns `None` if the host has no ssh server.
+    /// Reads sshd's configuration. Returns `None` if the host has no ssh server.
     pub fn read(root: &Root) -> Option<Config> {
         let (path, mut config) = (HostPath::new(CONFIG), Config::default());
         root.metadata(&path).ok()?;
@@ -134,7 +134,7 @@ impl Config {
                 || value("kbdinteractiveauthentication", "yes") == "yes" && value("usepam", "no") == "yes";
             let needs_key =
                 value("authenticationmethods", "any").split(' ').all(|list| list.contains("publickey"));
-            // These lists add up. Root's group has its name.
+            // Repeated lists of users or groups add up. Root's group is also named "root".
             let list = |keyword: &str| {
                 let all = self.options.iter().filter(|(block, name, _)| {
                     name == keyword

@@ -28,7 +28,7 @@ const PRIVILEGED_GROUP_IDS: [u32; 6] = [0, 6, 15, 27, 42, 50];
 /// The first ID of a person's account (Debian Policy 9.2.2).
 pub const FIRST_USER_ID: u32 = 1000;
 const NOBODY: u32 = 65534;
-/// Options of sudo that run other code, or let more through.
+/// Options of sudo that run other code, or weaken its checks.
 const SUDO_OPTIONS: [&str; 17] = [
     "!authenticate",
     "exempt_group",
@@ -82,7 +82,7 @@ impl Account {
     }
 
     fn parse(line: &Line) -> Option<Account> {
-        // The C library does without the last fields.
+        // The C library accepts a line whose last fields are missing.
         let mut fields = line.text.splitn(7, ':');
         let mut next = || fields.next().unwrap_or_default();
         let (name, password) = (escape(next().as_bytes()), next().to_owned());
@@ -98,9 +98,9 @@ impl Account {
 
     /// Returns true for an account of Debian's base system other than root, and for a service's account without a shell.
     pub fn is_never_for_logins(&self) -> bool {
-        (1..100).contains(&self.uid)
-            || self.uid == NOBODY
-            || self.uid != 0 && !self.is_person() && !self.has_shell()
+        let is_of_base_system = (1..100).contains(&self.uid) || self.uid == NOBODY;
+        let is_service = self.uid != 0 && !self.is_person();
+        is_of_base_system || is_service && !self.has_shell()
     }
 
     fn is_person(&self) -> bool {

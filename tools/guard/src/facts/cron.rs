@@ -27,7 +27,7 @@ pub fn effects(owner: Option<&str>, content: &[u8]) -> Vec<Effect> {
         if raw.is_empty() || raw[0] == b'#' || raw.contains(&0) {
             continue;
         } else if let Some(entry) = entry {
-            // A new schedule is no new effect.
+            // The schedule is not part of a job's identity, so a changed schedule causes no finding.
             let job = skip_words(raw, entry.schedule.split_whitespace().count());
             if owner.is_some() || !is_stock(job) {
                 let text = describe(entry, entry.user.as_deref().or(owner).unwrap_or_default());
@@ -67,8 +67,8 @@ fn skip_words(line: &[u8], count: usize) -> &[u8] {
     (0..count).fold(line, |rest, _| trim(&rest[rest.iter().position(is_blank).unwrap_or(rest.len())..]))
 }
 
-/// Returns true for the users and commands of the crontab that Debian and Ubuntu ship. The folders that they run are
-/// places.
+/// Returns true for the users and commands of the crontab that Debian and Ubuntu ship. The guard watches the folders
+/// that these commands run.
 fn is_stock(job: &[u8]) -> bool {
     let is_stock = |period| {
         let (run, unless) =

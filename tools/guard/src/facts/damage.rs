@@ -73,7 +73,8 @@ fn cut(host: Context<'_>, path: &HostPath, content: &[u8], history: &FileHistory
         .then(|| damage(path, FindingCode::FileInvalid, "the file is cut off in the middle of a line".into()))
 }
 
-/// Reports a file that others may use since some earlier version. The modes in an unpacked bundle tell nothing.
+/// Reports a file whose mode gives other users more rights than an earlier version did. The modes in an unpacked bundle
+/// are unreliable.
 fn loosened(
     host: Context<'_>,
     place: &Place,

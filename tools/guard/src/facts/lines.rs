@@ -90,16 +90,16 @@ pub fn matching(content: &[u8], is_effect: impl Fn(&str) -> bool) -> Vec<Effect>
     effects
 }
 
-/// fstab(5)
-pub fn fstab(line: &str) -> bool {
+/// Returns true if a line of fstab(5) covers a system folder with a bind mount or an overlay.
+pub fn mounts_over_system_folder(line: &str) -> bool {
     let [_, point, kind, options, ..] = Vec::from_iter(line.split_whitespace())[..] else { return false };
     let is_system =
         HostPath::new(point).is_within_any(&["/etc", "/usr", "/bin", "/sbin", "/lib", "/root/.ssh"]);
     is_system && (kind == "overlay" || options.contains("bind"))
 }
 
-/// anacrontab(5)
-pub fn anacron(line: &str) -> bool {
+/// Returns true if a line of anacrontab(5) adds a job, or changes which code the jobs run.
+pub fn changes_anacron_jobs(line: &str) -> bool {
     let is_stock = |period| {
         line.ends_with(&format!("run-parts --report /etc/cron.{period}"))
             && line.split_whitespace().count() == 6
@@ -110,7 +110,7 @@ pub fn anacron(line: &str) -> bool {
     }
 }
 
-/// logrotate(8)
+/// Returns the scripts, unusual compressors and includes in a configuration of logrotate(8).
 pub fn logrotate(source: &Source<'_>) -> Vec<Effect> {
     let (mut effects, mut in_script) = (Vec::new(), false);
     for line in lines_of(source.content) {
@@ -134,8 +134,8 @@ pub fn logrotate(source: &Source<'_>) -> Vec<Effect> {
     effects
 }
 
-/// tmpfiles.d(5)
-pub fn tmpfiles(line: &str) -> bool {
+/// Returns true if a line of tmpfiles.d(5) sets the set-user-ID bit, or changes a file outside the folders for data.
+pub fn changes_system_file(line: &str) -> bool {
     let words = Vec::from_iter(line.split_whitespace().map(|word| word.trim_matches(['"', '\''])));
     let [kind, path, rest @ ..] = &words[..] else { return false };
     let is_data =
@@ -150,7 +150,8 @@ pub fn tmpfiles(line: &str) -> bool {
             "/sys",
             "/srv",
         ]) && !has_any(path, &["..", "systemd", "udev", "dpkg", "uevent_helper", "modprobe", "/.", "*"]);
-    let is_setting = kind.starts_with('w') && path.starts_with("/proc/sys/") && !sysctl(&format!("{path}=|"));
+    let is_setting =
+        kind.starts_with('w') && path.starts_with("/proc/sys/") && !sets_kernel_helper(&format!("{path}=|"));
     let is_set_id = rest
         .first()
         .and_then(|mode| u32::from_str_radix(mode.trim_start_matches(['~', ':']), 8).ok())
@@ -162,14 +163,14 @@ pub fn tmpfiles(line: &str) -> bool {
         && path.starts_with("/dev/")
         && !path.contains("..")
         && matches!(rest, ["0600", "-", "-", "-", _]);
-    !is_roots_folder
-        && !is_roots_device
-        && !kind.starts_with(['x', 'X', 'r', 'R'])
-        && (is_set_id || !is_data && !is_setting)
+    let is_cleanup = kind.starts_with(['x', 'X', 'r', 'R']);
+    let is_harmless = is_roots_folder || is_roots_device || is_cleanup;
+    let is_system_file = !is_data && !is_setting;
+    !is_harmless && (is_set_id || is_system_file)
 }
 
-/// sysusers.d(5)
-pub fn sysusers(line: &str) -> bool {
+/// Returns true if a line of sysusers.d(5) gives an account root's ID or a privileged group.
+pub fn makes_privileged_account(line: &str) -> bool {
     match Vec::from_iter(line.split_whitespace())[..] {
         ["m", _, group, ..] => accounts::PRIVILEGED_GROUPS.contains(&group),
         ["u" | "u!" | "g", name, id, ..] => {
@@ -196,8 +197,8 @@ fn is_network_setting(command: &str) -> bool {
         }
 }
 
-/// interfaces(5)
-pub fn interfaces(line: &str) -> bool {
+/// Returns true if a line of interfaces(5) can run anything but the usual network tools.
+pub fn runs_interface_hook(line: &str) -> bool {
     let (key, rest) = line.split_once([' ', '\t']).unwrap_or_default();
     let is_tool = |words: &Vec<String>| {
         let (folder, name) =
@@ -220,8 +221,9 @@ pub fn interfaces(line: &str) -> bool {
     }
 }
 
-/// rsyslog.conf(5), hosts_options(5), aliases(5), crypttab(5), smartd.conf(5) and mdadm.conf(5)
-pub fn service_hook(line: &str) -> bool {
+/// Returns true if a line makes a service run a command. Sources: rsyslog.conf(5), hosts_options(5), aliases(5),
+/// crypttab(5), smartd.conf(5) and mdadm.conf(5).
+pub fn runs_service_hook(line: &str) -> bool {
     let words = Vec::from_iter(line.split([' ', '\t', ':', '"', ',']).filter(|word| !word.is_empty()));
     has_any(line, &["omprog", "improg", "mmexternal", "keyscript=", "-m exec", ":include:"])
         || words
@@ -230,7 +232,7 @@ pub fn service_hook(line: &str) -> bool {
         || words.iter().any(|word| word.starts_with('|') && !word.starts_with("|/dev/"))
 }
 
-/// udev(7)
+/// Returns the rules of udev(7) that run a program, or open a disk to users.
 pub fn udev(source: &Source<'_>) -> Vec<Effect> {
     let mut effects = matching(source.content, is_udev_effect);
     for Effect { identity, uses, .. } in &mut effects {
@@ -253,8 +255,8 @@ fn is_udev_effect(line: &str) -> bool {
             .any(|key| line.contains(key))
 }
 
-/// modprobe.d(5)
-pub fn modprobe(line: &str) -> bool {
+/// Returns true if a line of modprobe.d(5) runs a command other than `true` or `false`.
+pub fn runs_module_hook(line: &str) -> bool {
     match Vec::from_iter(line.split_whitespace())[..] {
         ["install", _, "/bin/true" | "/bin/false" | "/usr/bin/true" | "/usr/bin/false"] => false,
         [command, ..] => ["install", "remove"].contains(&command),
@@ -262,7 +264,7 @@ pub fn modprobe(line: &str) -> bool {
     }
 }
 
-/// modules-load.d(5)
+/// Returns the lines of modules-load.d(5) that load an unusual module which no package has shipped.
 pub fn modules(source: &Source<'_>) -> Vec<Effect> {
     matching(source.content, |line| {
         let name = line.split_whitespace().next().unwrap_or_default().replace('-', "_");
@@ -271,16 +273,16 @@ pub fn modules(source: &Source<'_>) -> Vec<Effect> {
     })
 }
 
-/// sysctl.d(5) and core(5)
-pub fn sysctl(line: &str) -> bool {
+/// Returns true if a line of sysctl.d(5) names a program for the kernel to run, as in core(5).
+pub fn sets_kernel_helper(line: &str) -> bool {
     let Some((key, value)) = line.split_once('=').filter(|_| !line.starts_with(';')) else { return false };
     let is_pattern = key.contains(['*', '?', '[']) && !key.trim_start_matches('-').starts_with("net");
-    (key.contains("core_pattern") || is_pattern) && value.contains('|')
-        || (is_pattern || has_any(key, &["modprobe", "hotplug", "poweroff_cmd", "binfmt_misc"]))
-            && value.contains(['/', '|'])
+    let may_set_core_pattern = is_pattern || key.contains("core_pattern");
+    let may_set_helper = is_pattern || has_any(key, &["modprobe", "hotplug", "poweroff_cmd", "binfmt_misc"]);
+    may_set_core_pattern && value.contains('|') || may_set_helper && value.contains(['/', '|'])
 }
 
-/// ld.so(8)
+/// Returns a critical effect for each line of libraries that ld.so(8) loads into every program.
 pub fn preload(source: &Source<'_>) -> Vec<Effect> {
     let effect = |line: Line| {
         let libraries = line.text.split([' ', '\t', ':']).filter(|word| word.starts_with('/'));
@@ -292,8 +294,8 @@ pub fn preload(source: &Source<'_>) -> Vec<Effect> {
     lines_of(source.content).map(effect).collect()
 }
 
-/// ldconfig(8)
-pub fn library_path(line: &str) -> bool {
+/// Returns true if a line adds an unusual folder to the search path of ldconfig(8).
+pub fn adds_library_folder(line: &str) -> bool {
     let is_system = HostPath::new(line).is_within_any(&[
         "/lib",
         "/lib32",
@@ -308,8 +310,8 @@ pub fn library_path(line: &str) -> bool {
     line != "include /etc/ld.so.conf.d/*.conf" && (!is_system && !is_local || line.contains("/."))
 }
 
-/// nsswitch.conf(5)
-pub fn nsswitch(line: &str) -> bool {
+/// Returns true if a line of nsswitch.conf(5) names an unusual source, which is a library.
+pub fn adds_name_service(line: &str) -> bool {
     let sources = line.split('#').next().and_then(|line| line.split_once(':')).unwrap_or_default().1;
     let mut words = sources
         .split('[')
@@ -317,8 +319,8 @@ pub fn nsswitch(line: &str) -> bool {
     words.any(|source| !NSS_SOURCES.contains(&source))
 }
 
-/// git-config(1) and vim(1)
-pub fn tool_hook(line: &str) -> bool {
+/// Returns true if a line makes git or vim run a command. Sources: git-config(1) and vim(1).
+pub fn runs_tool_hook(line: &str) -> bool {
     let is_plain_editor =
         |(key, value): (&str, &str)| !shell::is_code_variable(&key.trim().to_ascii_uppercase(), value.trim());
     let hooks = [
@@ -336,15 +338,15 @@ pub fn tool_hook(line: &str) -> bool {
         "= !",
         "= \"!",
     ];
-    !line.starts_with(['"', ';'])
-        && (line.starts_with('!')
-            || has_any(line, &hooks)
-            || line
-                .split_once('=')
-                .is_some_and(|pair| has_any(pair.0, &["pager", "editor"]) && !is_plain_editor(pair)))
+    let is_comment = line.starts_with(['"', ';']);
+    let sets_unusual_editor = line
+        .split_once('=')
+        .is_some_and(|pair| has_any(pair.0, &["pager", "editor"]) && !is_plain_editor(pair));
+    !is_comment && (line.starts_with('!') || has_any(line, &hooks) || sets_unusual_editor)
 }
 
-/// apt.conf(5). A list goes on over several lines, so every string in a file with a hook is an effect.
+/// Returns the lines of apt.conf(5) that run a hook, or allow unsigned packages. A list goes on over several lines, so
+/// every string in a file with a hook is an effect.
 pub fn apt(source: &Source<'_>) -> Vec<Effect> {
     let is_comment = |line: &Line| {
         line.text.starts_with("//") || line.text.starts_with('#') && !line.text.starts_with("#include")
@@ -382,8 +384,8 @@ pub fn apt(source: &Source<'_>) -> Vec<Effect> {
     effects.map(naming).collect()
 }
 
-/// sources.list(5)
-pub fn apt_source(line: &str) -> bool {
+/// Returns true if a line of sources.list(5) allows unsigned packages.
+pub fn trusts_unsigned_source(line: &str) -> bool {
     has_any(
         &line.replace([' ', '\t'], ""),
         &["trusted=yes", "trusted:yes", "allow-insecure=yes", "allow-insecure:yes"],

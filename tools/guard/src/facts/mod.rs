@@ -28,7 +28,7 @@ use std::collections::BTreeSet;
 const MAX_EFFECTS: usize = 500;
 /// Maximum number of paths that are looked up for the effects of one file.
 const MAX_LOOKUPS: usize = 300;
-/// The limits for the file of an ordinary user, who can make many.
+/// The lower limits for a file of an ordinary user, who can create many files.
 const MAX_USER_EFFECTS: usize = 120;
 const MAX_USER_LOOKUPS: usize = 20;
 const MAX_USER_BYTES: u64 = 128 << 10;
@@ -72,7 +72,7 @@ pub struct Effect {
     line: Option<u64>,
     /// The part of the content that decides what happens.
     identity: String,
-    /// A description without secrets, if the place's own is not enough.
+    /// A description without secrets, if the description in the table of places is not enough.
     text: Option<String>,
     /// The code and the level, if they are not the place's code and a warning.
     code: Option<FindingCode>,
@@ -184,7 +184,7 @@ pub fn of(
     if is_program || file.state.size == 0 {
         return facts;
     } else if let Some(place) = reader {
-        // A syntax error beside NUL bytes is no finding of its own.
+        // NUL bytes explain a syntax error in the same file, so that error gets no finding of its own.
         facts.extend(
             read(source, place, file).into_iter().filter(|fact| !(has_nuls && fact.code.is_damage())),
         );
@@ -203,28 +203,28 @@ pub fn of(
 /// Returns true for a link that adds nothing to its target, which is judged at its own path.
 pub fn is_explained_link(host: Context<'_>, path: &HostPath, file: &HostFile) -> bool {
     let Some(target) = &file.target else { return false };
-    let (place, shipped) = (host.homes.place(path), host.database.shipped(path));
-    let is_packaged = matches!(host.database.shipped(target), Some(Shipped::File(_)));
-    let of_target = host.homes.place(target).filter(|place| place.is_read(target));
-    match place.filter(|place| place.is_configuration()) {
-        _ if matches!(shipped, Some(Shipped::File(_) | Shipped::Forged))
-            || units::opens_root_shell(target.as_str()) =>
-        {
-            false
-        }
-        None => false,
-        Some(place) if of_target.is_some_and(|other| std::ptr::eq(place, other)) => {
-            place.links_enable || is_packaged && shipped.is_some()
-        }
-        // A package may link one of its configuration files into a folder of hooks.
-        Some(_)
-            if shipped.is_some() && matches!(host.database.shipped(target), Some(Shipped::Conffile(_))) =>
-        {
-            host.database.md5(target) == file.state.md5
-        }
-        Some(_) if !is_packaged || shell::is_system_folder(target.split().0.as_str()) => false,
-        Some(place) => shipped.is_some() || place.links_enable || path.split().1 == target.split().1,
+    let Some(place) = host.homes.place(path).filter(|place| place.is_configuration()) else { return false };
+    let (shipped_link, shipped_target) = (host.database.shipped(path), host.database.shipped(target));
+    let replaces_packaged_file = matches!(shipped_link, Some(Shipped::File(_) | Shipped::Forged));
+    if replaces_packaged_file || units::opens_root_shell(target.as_str()) {
+        return false;
     }
+    let is_link_packaged = shipped_link.is_some();
+    let is_target_packaged = matches!(shipped_target, Some(Shipped::File(_)));
+    let is_target_in_same_place =
+        host.homes.place(target).is_some_and(|other| other.is_read(target) && std::ptr::eq(place, other));
+    if is_target_in_same_place {
+        return place.links_enable || is_link_packaged && is_target_packaged;
+    }
+    // A package may link one of its configuration files into a folder of hooks. That file must be unchanged.
+    if is_link_packaged && matches!(shipped_target, Some(Shipped::Conffile(_))) {
+        return host.database.md5(target) == file.state.md5;
+    }
+    // A link to a program such as a shell would run that program as a hook.
+    let is_target_system_program = shell::is_system_folder(target.split().0.as_str());
+    let has_name_of_target = path.split().1 == target.split().1;
+    let is_usual_link = is_link_packaged || place.links_enable || has_name_of_target;
+    is_target_packaged && !is_target_system_program && is_usual_link
 }
 
 fn read(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Fact> {
@@ -306,7 +306,7 @@ fn effects(source: Source<'_>, place: &Place, file: &HostFile) -> Vec<Effect> {
         Grammar::Parsed(parse) => Some(parse(&source)),
     };
     let limit = if file.state.uid == 0 { MAX_EFFECTS } else { MAX_USER_EFFECTS };
-    // Length must not be a way to hide a critical effect.
+    // An intruder must not be able to hide a critical effect by making the file long.
     let too_long = || {
         whole_file(source, file).saying("the file is too long to list its effects".into()).at(Level::Critical)
     };
@@ -321,10 +321,11 @@ fn whole_file(source: Source<'_>, file: &HostFile) -> Effect {
         .ok()
         .filter(|text| !file.state.is_large && !text.contains(['\0', '\r']));
     let is_code = |(at, line): &(usize, &str)| {
+        let names_interpreter = *at == 0 && line.starts_with("#!");
         // Python reads its encoding from a comment.
-        *at == 0 && line.starts_with("#!")
-            || *at < 2 && line.contains("coding")
-            || !line.trim_ascii().is_empty() && !line.trim_ascii().starts_with('#')
+        let names_encoding = *at < 2 && line.contains("coding");
+        let is_statement = !line.trim_ascii().is_empty() && !line.trim_ascii().starts_with('#');
+        names_interpreter || names_encoding || is_statement
     };
     let code =
         script.map(|text| Vec::from_iter(text.split('\n').enumerate().filter(is_code).map(|(_, line)| line)));
@@ -352,7 +353,7 @@ fn lookups(file: &HostFile) -> usize {
     if file.state.uid == 0 { MAX_LOOKUPS } else { MAX_USER_LOOKUPS }
 }
 
-/// Makes a fact of an effect. It looks up at most `lookups` paths, and subtracts them.
+/// Turns an effect into a fact. Looks up at most `lookups` paths, and subtracts their number from `lookups`.
 fn fact(source: Source<'_>, code: FindingCode, effect: Effect, lookups: &mut usize) -> Fact {
     let Effect { line, identity, text, level, uses, is_stock, .. } = effect;
     let expand = |used: Use| match &used {

@@ -81,8 +81,8 @@ pub fn effects(source: &Source<'_>) -> Vec<Effect> {
             Some("permit") => name.starts_with("common-"),
             Some("unix") if step == "password" => true,
             Some(module) => {
-                is_required && RESTRICTING_MODULES.contains(&module) && !words.contains(&"trust")
-                    || step == "session" && RESTRICTING_MODULES.contains(&module)
+                let can_only_refuse = is_required && !words.contains(&"trust");
+                RESTRICTING_MODULES.contains(&module) && (can_only_refuse || step == "session")
             }
         };
         if !is_harmless {

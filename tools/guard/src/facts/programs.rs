@@ -101,9 +101,10 @@ const SOURCED_FOLDERS: [&str; 4] = [
 pub fn is_loose(mode: u32, uid: u32, gid: u32, owner: u32) -> bool {
     // Packages give services their own folders, and their own set-user-ID programs.
     let may_be_service = uid < FIRST_USER_ID && (mode & libc::S_IFMT == libc::S_IFDIR || mode & 0o4000 != 0);
-    mode & 0o002 != 0
-        || uid != owner && !may_be_service
-        || mode & 0o020 != 0 && owner == 0 && gid >= FIRST_USER_ID
+    let is_writable_by_all = mode & 0o002 != 0;
+    let is_owned_by_user = uid != owner && !may_be_service;
+    let is_writable_by_user_group = mode & 0o020 != 0 && owner == 0 && gid >= FIRST_USER_ID;
+    is_writable_by_all || is_owned_by_user || is_writable_by_user_group
 }
 
 /// Returns true for a path at which only packages install code.
@@ -146,11 +147,12 @@ pub fn needs_look(database: &Database, path: &HostPath, is_executable: bool, is_
 /// Returns true if a symbolic link may have a fact. `target` resolves it.
 pub fn link_needs_look(database: &Database, path: &HostPath, target: impl FnOnce() -> HostPath) -> bool {
     let is_read = || Place::of(path).is_some_and(|place| place.is_configuration());
+    let is_place_for_code = || is_territory(path) && !is_document(path) || is_hook(database, path);
+    let replaces_packaged_file = || matches!(database.shipped(path), Some(Shipped::File(_)));
+    let has_unpackaged_target = || database.shipped(&target()).is_none();
     !database.packages.is_empty()
-        && (is_territory(path) && !is_document(path) || is_hook(database, path))
-        && (is_read()
-            || matches!(database.shipped(path), Some(Shipped::File(_)))
-            || database.shipped(&target()).is_none())
+        && is_place_for_code()
+        && (is_read() || replaces_packaged_file() || has_unpackaged_target())
 }
 
 fn is_document(path: &HostPath) -> bool {

@@ -83,7 +83,7 @@ pub fn effects(source: &Source<'_>) -> Vec<Effect> {
             _ if opens_root_shell(value) && key != "Documentation" => {
                 saying("a root shell without a password")
             }
-            // A new schedule is no new effect.
+            // The schedule is not part of a trigger's identity, so a changed schedule causes no finding.
             _ if is_trigger => {
                 saying("another unit when this one fires").map(|effect| match key.starts_with("On") {
                     true => Effect { identity: "timer".into(), ..effect },

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 /// Time for which the guard waits for the package manager. Neither a lock nor endless changes must blind it for good.
 const MAX_INSTALL_TIME: Duration = Duration::from_secs(3600);
-/// Time for which the guard waits for a reading before it goes on.
+/// Time for which the guard waits for the database to be read, before it continues with other work.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// The progress of keeping the database current.
@@ -26,14 +26,14 @@ pub(super) struct Refresh {
     locked_since: Option<Instant>,
     /// The time since which one reading has followed another.
     reading_since: Option<Instant>,
-    /// The running reading. It yields `None` if dpkg came between. No other begins while it hangs.
+    /// The job that reads the database. It yields `None` if dpkg ran meanwhile. No second job starts while it hangs.
     job: Option<Job<io::Result<Option<Reading>>>>,
     has_stalled: bool,
 }
 
 struct Reading {
     database: Database,
-    /// The ledger before and after, if it must be stored.
+    /// The old and the new ledger, if the new one must be stored.
     ledgers: Option<(Ledger, Ledger)>,
 }
 
@@ -67,7 +67,8 @@ impl Host {
         }
     }
 
-    /// Does the same, but leaves the result of a long reading to a later call. Returns true if the database is new.
+    /// Reads a changed package database again, but leaves the result of a long reading to a later call. Returns true if
+    /// the database is new.
     pub fn poll_packages(&mut self) -> bool {
         let is_new = self.take_reading(Duration::ZERO);
         match (self.stamp_to_read(), &self.refresh.job) {

@@ -82,7 +82,7 @@ pub struct Host {
     has_unsaved_baseline: bool,
     /// True while the first histories are written, which are flushed together.
     has_unflushed_files: bool,
-    /// The reason why something could not be looked at, by its name.
+    /// The things that the guard could not check, by name, each with the reason.
     not_checked: BTreeMap<String, io::Error>,
 }
 
@@ -212,7 +212,7 @@ impl Host {
         let has_reader = |path: &HostPath| self.homes.reader(path).is_some();
         let with_effects = self.files.iter().filter(|(_, file)| !file.facts.is_empty());
         let mut waiting = Vec::from_iter(with_effects.map(|(path, _)| path.clone()).filter(has_reader));
-        // The system's own places come first, if users have filled theirs.
+        // Follow the system's own places first, because users can fill their places up to the limit.
         waiting.sort_by_key(|path| self.files.get(path).and_then(|file| Some(file.file.as_ref()?.uid == 0)));
         let mut followed = BTreeMap::new();
         while let Some(by) = waiting.pop() {
@@ -367,7 +367,7 @@ impl Host {
             self.unsaved_bytes += content.map_or(0, |file| file.state.size as usize);
         }
         if self.unsaved_bytes >= MAX_UNSAVED_BYTES {
-            // The caller's own attempt reports an error.
+            // Ignore the error here. The caller saves again, and reports the error then.
             _ = self.save(|| true);
         }
         has_changed
@@ -431,7 +431,7 @@ impl Host {
             state.set_links(&self.links)?;
             self.has_unsaved_links = false;
         }
-        // A folder may have been flooded, so the single files come first.
+        // Store the single files first, because a flood of files in one folder must not delay them.
         let mut paths = Vec::from_iter(self.unsaved.keys().cloned());
         paths.sort_by_cached_key(|path| !is_required(path));
         for path in paths {

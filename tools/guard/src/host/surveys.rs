@@ -29,7 +29,7 @@ impl Host {
             .collect();
     }
 
-    /// Starts a look at every file. `prepare` runs first on its thread.
+    /// Starts the inventory of all files on another thread, which calls `prepare` first.
     pub fn start_inventory(&self, threads: usize, prepare: fn()) -> io::Result<Job<Inventory>> {
         let (real_root, database, last) =
             (self.root.clone(), self.database.clone(), self.inventory.memory.clone());

@@ -123,7 +123,7 @@ fn from_journal<T>(
     }
 }
 
-/// Parses an entry of the journal. A message that is no text is none of sshd's own.
+/// Parses an entry of the journal. Skips a binary message, because sshd writes only text.
 fn parse_entry(line: &[u8]) -> Option<Message> {
     let entry: serde_json::Value = serde_json::from_slice(line).ok()?;
     let seconds = |field: &str| Some(entry[field].as_str()?.parse::<u64>().ok()? / MICROS as u64);
@@ -184,7 +184,8 @@ impl Message {
         ])
     }
 
-    /// Reads the words from the start, because the name of a certificate at the end may be any text.
+    /// Parses the message of an accepted login. Reads from the start, because a certificate's name at the end may be
+    /// any text.
     fn login(&self) -> Option<Login> {
         let ["Accepted", method, "for", account, "from", client, "port", _, ref rest @ ..] =
             Vec::from_iter(self.text.split(' '))[..]

@@ -34,7 +34,7 @@ pub struct Seal {
     version: String,
     /// True if the package is configured.
     is_installed: bool,
-    /// The parts that no earlier reading has recorded, and those that this reading leaves so.
+    /// The parts of the package that no earlier reading has recorded, and those that this reading leaves unrecorded.
     unread_before: BTreeSet<String>,
     unread: BTreeSet<String>,
     /// True if this version is not recorded yet, so that every entry is taken as it is.

@@ -25,7 +25,7 @@ pub const STATUS: &str = "/var/lib/dpkg/status";
 const DIVERSIONS: &str = "/var/lib/dpkg/diversions";
 const LOCKS: [&str; 2] = ["/var/lib/dpkg/lock", "/var/lib/dpkg/lock-frontend"];
 const SCRIPTS: [&str; 5] = ["preinst", "postinst", "prerm", "postrm", "config"];
-/// The status of a host with 5,000 packages has about 5 MB.
+/// Maximum size of a file of the database. The status file of a host with 5,000 packages has about 5 MB.
 const MAX_FILE_BYTES: u64 = 32 << 20;
 const MAX_ENTRIES: usize = 2_000_000;
 const MAX_NOT_CHECKED: usize = 5;
@@ -85,7 +85,7 @@ pub fn is_at_work(root: &Root, has_begun: bool) -> bool {
             || root.list(&HostPath::new(FOLDER).join(b"updates")).is_ok_and(|files| !files.is_empty()))
 }
 
-/// Looks at the locks, and never takes them.
+/// Returns true if dpkg or apt holds a lock. Never takes a lock itself.
 fn is_locked(root: &Root) -> bool {
     LOCKS.iter().filter_map(|lock| root.open_regular(&HostPath::new(lock)).ok()).any(|lock| {
         fcntl_getlk(lock, &Flock::from(FlockType::WriteLock)).is_ok_and(|holder| holder.is_some())

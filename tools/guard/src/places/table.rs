@@ -64,7 +64,7 @@ pub static PLACES: &[Place] = &[
     runs("/etc/crontab /etc/cron.d/*", SystemCrontab, "cron runs jobs from this file").single_lines().names(RunParts),
     runs("/var/spool/cron/crontabs/*", UserCrontab, "cron runs jobs from this file").single_lines(),
     runs("/etc/cron.{hourly,daily,weekly,monthly,yearly}/*", Program, "cron runs this program as root").names(RunParts),
-    runs("/etc/anacrontab", Lines(lines::anacron), "anacron runs a command as root"),
+    runs("/etc/anacrontab", Lines(lines::changes_anacron_jobs), "anacron runs a command as root"),
     runs("/var/spool/cron/atjobs/*", Content, "atd will run this job").names(NoBackups),
     runs("/etc/logrotate.conf /etc/logrotate.d/*", Parsed(lines::logrotate), "logrotate runs a command as root"),
 
@@ -79,8 +79,8 @@ pub static PLACES: &[Place] = &[
     runs("/{etc,run,usr/lib,usr/local/lib}/systemd/{system,user}-{,environment-}generators/*
           /{etc,usr/lib}/systemd/system-{sleep,shutdown}/*",
         Program, "systemd runs this program by itself").names(NoBackups),
-    runs("/{etc,run,usr/lib,usr/local/lib}/tmpfiles.d/*.conf", Lines(lines::tmpfiles), "systemd writes a file or changes its rights at boot"),
-    grants("/{etc,usr/lib,usr/local/lib}/sysusers.d/*.conf", Lines(lines::sysusers), "systemd makes a privileged account at boot"),
+    runs("/{etc,run,usr/lib,usr/local/lib}/tmpfiles.d/*.conf", Lines(lines::changes_system_file), "systemd writes a file or changes its rights at boot"),
+    grants("/{etc,usr/lib,usr/local/lib}/sysusers.d/*.conf", Lines(lines::makes_privileged_account), "systemd makes a privileged account at boot"),
     runs("/usr/{,local/}share/dbus-1/{system-,}services/*.service /etc/xdg/autostart/*.desktop ~/.config/autostart/*.desktop",
         Parsed(units::effects), "D-Bus or a desktop session runs"),
     runs("/etc/{inittab,inetd.conf}", Lines(|_| true), "init or inetd runs a command"),
@@ -96,24 +96,24 @@ pub static PLACES: &[Place] = &[
         Program, "this program runs as root when a network or a VM changes").names(NoBackups),
     runs("/etc/dhcp/dhclient-{enter,exit}-hooks /etc/dhcp/dhclient-{enter,exit}-hooks.d/*",
         Content, "the DHCP client runs this script as root").names(RunParts),
-    runs("/etc/network/interfaces /etc/network/interfaces.d/*", Lines(lines::interfaces), "ifupdown runs a command as root").names(NoBackups),
+    runs("/etc/network/interfaces /etc/network/interfaces.d/*", Lines(lines::runs_interface_hook), "ifupdown runs a command as root").names(NoBackups),
     runs("/etc/rsyslog.conf /etc/rsyslog.d/*.conf /etc/hosts.{allow,deny} /etc/aliases ~/.forward
           /etc/{crypttab,smartd.conf} /etc/mdadm/mdadm.conf",
-        Lines(lines::service_hook), "a service runs a command"),
+        Lines(lines::runs_service_hook), "a service runs a command"),
 
     // Devices and the kernel
     runs("/{etc,run,usr/lib,usr/local/lib}/udev/rules.d/*.rules", Parsed(lines::udev), "udev runs a command as root, or opens a disk to users"),
-    runs("/{etc,run,usr/lib,usr/local/lib}/modprobe.d/*.conf", Lines(lines::modprobe), "modprobe runs a command as root"),
+    runs("/{etc,run,usr/lib,usr/local/lib}/modprobe.d/*.conf", Lines(lines::runs_module_hook), "modprobe runs a command as root"),
     runs("/etc/modules /etc/initramfs-tools/modules /{etc,usr/lib,usr/local/lib}/modules-load.d/*.conf",
         Parsed(lines::modules), "the kernel loads a module that no package has shipped").single_lines().with_links(),
-    runs("/etc/sysctl.conf /{etc,usr/lib,usr/local/lib}/sysctl.d/*.conf", Lines(lines::sysctl), "the kernel runs a program as root").single_lines().with_links(),
+    runs("/etc/sysctl.conf /{etc,usr/lib,usr/local/lib}/sysctl.d/*.conf", Lines(lines::sets_kernel_helper), "the kernel runs a program as root").single_lines().with_links(),
     runs("/{etc,usr/lib,usr/local/lib}/binfmt.d/*.conf /etc/request-key.conf /etc/request-key.d/*.conf",
         Lines(|_| true), "the kernel runs a helper program"),
 
     // The loader and the environment
     runs("/etc/ld.so.preload", Parsed(lines::preload), "every program loads a library").single_lines(),
-    runs("/etc/ld.so.conf /etc/ld.so.conf.d/*.conf", Lines(lines::library_path), "programs load libraries from an unusual folder"),
-    runs("/etc/nsswitch.conf", Lines(lines::nsswitch), "programs look up accounts or names with an unusual library"),
+    runs("/etc/ld.so.conf /etc/ld.so.conf.d/*.conf", Lines(lines::adds_library_folder), "programs load libraries from an unusual folder"),
+    runs("/etc/nsswitch.conf", Lines(lines::adds_name_service), "programs look up accounts or names with an unusual library"),
     runs("/etc/environment /{etc,usr/lib}/environment.d/*.conf ~/.config/environment.d/*.conf
           /etc/security/pam_env.conf ~/.pam_environment ~/.ssh/environment",
         Lines(shell::environment), "a variable changes which code runs").with_links(),
@@ -134,7 +134,7 @@ pub static PLACES: &[Place] = &[
     runs("/etc/update-motd.d/*", Program, "every login runs this program as root").names(NoBackups),
     runs("/etc/ssh/ssh_config /etc/ssh/ssh_config.d/*.conf ~/.ssh/config",
         Keywords(&["proxycommand", "localcommand", "knownhostscommand", "provider", "exec", "xauthlocation"]), "ssh runs a command"),
-    runs("/etc/gitconfig ~/.gitconfig ~/.config/git/config /etc/vim/vimrc{,.local} ~/.vimrc ~/.vim/plugin/*.vim", Lines(lines::tool_hook), "git or vim runs a command"),
+    runs("/etc/gitconfig ~/.gitconfig ~/.config/git/config /etc/vim/vimrc{,.local} ~/.vimrc ~/.vim/plugin/*.vim", Lines(lines::runs_tool_hook), "git or vim runs a command"),
 
     // Logins and rights
     grants("/etc/passwd", Parsed(accounts::passwd), "an account has unusual rights"),
@@ -154,7 +154,7 @@ pub static PLACES: &[Place] = &[
 
     // The package manager
     runs("/etc/apt/apt.conf /etc/apt/apt.conf.d/*", Parsed(lines::apt), "apt runs a command, or installs unsigned packages").names(Apt),
-    runs("/etc/apt/sources.list /etc/apt/sources.list.d/*.{list,sources}", Lines(lines::apt_source), "apt installs unsigned packages"),
+    runs("/etc/apt/sources.list /etc/apt/sources.list.d/*.{list,sources}", Lines(lines::trusts_unsigned_source), "apt installs unsigned packages"),
     runs("/etc/apt/trusted.gpg /etc/apt/trusted.gpg.d/*.{gpg,asc}", Content, "apt trusts this key for every source"),
     runs("/etc/dpkg/dpkg.cfg /etc/dpkg/dpkg.cfg.d/* ~/.dpkg.cfg", Keywords(&["invoke", "status-logger"]), "dpkg runs a command as root"),
 
@@ -163,7 +163,7 @@ pub static PLACES: &[Place] = &[
           /usr/lib/*-linux-gnu/{*,security/*} /usr/lib/{systemd,openssh,apt/methods}/* /usr/libexec/* /etc/alternatives/*", Binary, ""),
 
     // Storage and network
-    runs("/etc/fstab", Lines(lines::fstab), "a mount covers the system's files"),
+    runs("/etc/fstab", Lines(lines::mounts_over_system_folder), "a mount covers the system's files"),
     runs("/etc/{hostname,hosts,multipath.conf} /etc/lvm/lvm.conf /etc/iscsi/initiatorname.iscsi
           /etc/netplan/* /etc/systemd/network/*", Text, "").names(NoBackups),
     grants("/etc/iscsi/iscsid.conf", Text, ""),

@@ -157,7 +157,7 @@ impl Entry {
         sys::readlinkat(&self.folder, &self.name, Vec::new()).ok()
     }
 
-    /// Returns `None` if nothing has this name.
+    /// Returns the identity of the file with this name, or `None` if there is none.
     fn identity(&self, root: &Root) -> io::Result<Option<Identity>> {
         let Some(entry) = existing(self.open_with(OFlags::PATH))? else { return Ok(None) };
         let about = entry.metadata()?;
@@ -173,7 +173,8 @@ impl Entry {
         Ok(Some(Identity { content, mode: about.mode(), owner: (about.uid(), about.gid()), xattrs }))
     }
 
-    /// Atomically becomes a file with the content that `fill` writes, and with the attributes of `model`.
+    /// Atomically replaces this entry with a file that has the content that `fill` writes, and the attributes of
+    /// `model`.
     fn write(
         &self,
         model: &File,
@@ -209,7 +210,7 @@ impl Entry {
 
     fn rename_to(&self, to: &Entry, flags: RenameFlags) -> Result<(), Errno> {
         match sys::renameat_with(&self.folder, &self.name, &to.folder, &to.name, flags) {
-            // NFS knows no flags.
+            // NFS does not support the flags of renameat2(2).
             Err(Errno::INVAL) => sys::renameat(&self.folder, &self.name, &to.folder, &to.name),
             renamed => renamed,
         }

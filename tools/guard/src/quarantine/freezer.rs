@@ -40,7 +40,7 @@ pub struct Freezer {
 pub struct Thawed {
     /// Number of processes that run again. A fatal signal or a reboot has ended the others.
     pub processes: usize,
-    /// Number of those whose control group was gone. No unit and no limit applies to them now.
+    /// Number of thawed processes whose former control group was gone. No unit and no limit applies to them now.
     pub without_group: usize,
 }
 
@@ -56,7 +56,7 @@ fn is_running(id: ProcessId) -> bool {
     proc::stat(id.pid).is_some_and(|stat| stat.id == id)
 }
 
-/// Moves a process with all its threads. One that has exited needs no move.
+/// Moves a process with all its threads into a control group. Succeeds if the process has exited.
 fn enter(group: &Path, pid: u32) -> io::Result<()> {
     match fs::write(group.join("cgroup.procs"), pid.to_string()) {
         Err(error) if error.raw_os_error() == Some(libc::ESRCH) => Ok(()),

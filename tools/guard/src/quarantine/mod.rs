@@ -76,7 +76,8 @@ impl Quarantine {
         &self.folder
     }
 
-    /// Looks at the files and the processes, because the record holds only the plan.
+    /// Returns what the quarantine holds now. Examines the files and the processes, because the record has only the
+    /// plan.
     pub fn contents(&self, host: &Host) -> Contents<'_> {
         let mut contents = Contents::default();
         for (at, step) in self.record.files.iter().enumerate() {
@@ -133,7 +134,7 @@ impl Quarantine {
         Freezer::new(&self.record.id, self.number)
     }
 
-    /// Repeats until a search finds no further process, because the processes may fork meanwhile.
+    /// Freezes the plan's processes. Repeats until a search finds no further process, because they may fork meanwhile.
     fn freeze(&mut self, host: &Host, plan: &Plan) -> io::Result<()> {
         /// Maximum number of searches. A frozen process has no more children, so few are needed.
         const MAX_SEARCHES: usize = 100;
@@ -181,7 +182,7 @@ impl Quarantine {
             [] => Thawed::default(),
             frozen => self.freezer().and_then(|freezer| freezer.thaw(frozen)).map_err(failed)?,
         };
-        // Only copies are left.
+        // The quarantine's folder now holds only copies, so it can be deleted.
         fs::remove_dir_all(&self.folder).map_err(failed)?;
         let files = due.into_iter().map(|(step, _)| step.clone()).collect();
         Ok((Record { files, ..self.record }, thawed))

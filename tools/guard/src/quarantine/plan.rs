@@ -42,7 +42,7 @@ pub struct Plan {
     targets: Targets,
 }
 
-/// A plan in the making.
+/// A builder that collects the steps of a plan.
 struct Planner<'a> {
     host: &'a Host,
     findings: &'a [Finding],
@@ -115,7 +115,7 @@ impl Planner<'_> {
         entries.filter_map(|entry| self.host.tree().owner(&entry)).find(|uid| *uid != 0).unwrap_or(0)
     }
 
-    /// Fails unless a file may leave its place on the word of `controller`.
+    /// Fails unless the quarantine may move a file whose path the user `controller` has chosen.
     fn check_move(&self, path: &HostPath, controller: u32) -> io::Result<()> {
         let uses_it = |fact: &&Fact| fact.programs.iter().any(|program| program == path.as_str());
         let users = self.host.files().flat_map(|(_, file)| &file.facts).filter(uses_it);
@@ -218,8 +218,8 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Chooses how lines leave a file whose other lines may depend on them. Returns `None` to move the whole file. An
-    /// edit must give an earlier version, because nobody knows what any other rest means.
+    /// Chooses how to remove lines from a file whose other lines may depend on them. Returns `None` to move the whole
+    /// file. An edit must result in an earlier version, because the meaning of any other remainder is unknown.
     fn edit_of_dependent_lines(
         &self,
         file: &ExaminedFile,

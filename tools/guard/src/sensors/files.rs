@@ -27,7 +27,7 @@ pub enum Role {
     File,
     /// A folder that holds watched files.
     Folder,
-    /// A folder on the way to one that holds watched files.
+    /// A folder above a folder that holds watched files.
     Ancestor,
 }
 
@@ -61,7 +61,8 @@ pub struct RawEvent {
 
 pub fn open_group() -> io::Result<Fanotify> {
     let names = InitFlags::from_bits_retain(libc::FAN_REPORT_DFID_NAME | libc::FAN_REPORT_FID);
-    // Unlimited marks need the same right as the IDs of other processes, so this fails instead of naming nobody.
+    // Unlimited marks need the same right as seeing the writers' process IDs. Without that right, this call fails,
+    // which is better than events without authors.
     let flags = InitFlags::FAN_CLOEXEC | InitFlags::FAN_NONBLOCK | InitFlags::FAN_UNLIMITED_MARKS;
     Ok(Fanotify::init(flags | names, EventFFlags::O_RDONLY)?)
 }

@@ -40,7 +40,7 @@ impl LinkSensor {
             SocketFlags::CLOEXEC | SocketFlags::NONBLOCK,
             None,
         )?;
-        // Without root's rights, the default size must do.
+        // Without root's rights, the socket keeps its default buffer size.
         _ = sockopt::set_socket_recv_buffer_size_force(&socket, QUEUE_BYTES);
         bind(&socket, &SocketAddrNetlink::new(0, libc::RTMGRP_LINK as u32))?;
         Ok(LinkSensor(socket))

@@ -37,7 +37,7 @@ pub enum PerfRecord {
 /// The rings of all processors.
 pub struct ProcessSensor {
     rings: Vec<Sampler>,
-    /// Becomes readable when a ring fills up.
+    /// A descriptor that becomes readable when a ring fills up.
     filling: OwnedFd,
     network: u64,
     /// Records that were read too early: another ring may still get older ones.
@@ -74,7 +74,7 @@ impl ProcessSensor {
 
     fn add(&mut self, mut builder: Builder<'_>, bytes: usize, filter: Option<&CStr>) -> io::Result<()> {
         builder.any_pid().include_kernel().include_hv().clockid(Clock::MONOTONIC).wakeup_watermark(bytes / 4);
-        // With these, every record ends with its time.
+        // These options make every record end with its time.
         builder.sample(SampleFlag::TID | SampleFlag::TIME).sample_id_all(true);
         let mut open = |processor| {
             let mut ring = builder.one_cpu(processor).build()?.sampled(bytes)?;

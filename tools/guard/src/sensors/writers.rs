@@ -23,7 +23,7 @@ const GENERATION_ENTRIES: usize = 5000;
 /// Maximum number of one name's writers. An unknown author stands for the others.
 const MAX_WRITERS: usize = 32;
 
-/// Something that has writers.
+/// A file or a group of files whose writers are remembered.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Key {
     /// The handle of a folder, and a name in it.

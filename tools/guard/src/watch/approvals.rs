@@ -18,8 +18,8 @@ const WRITERS_LIMIT: &str = "the authors of new scripts (fanotify)";
 pub struct Approvals {
     own: Vec<Approval>,
     shared: SharedApprovals,
-    /// An operator's undo must last. So a finding is accepted once for each version that brings it, and only by the
-    /// guard that has recorded this version.
+    /// The findings that approvals have accepted. An operator's undo must last, so a finding is accepted once for each
+    /// version that brings it, and only by the guard that has recorded this version.
     used: BTreeSet<(Fingerprint, u32)>,
     started: UnixSeconds,
 }

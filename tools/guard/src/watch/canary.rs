@@ -1,4 +1,4 @@
-//! Tests that the sensors still report, because a dead one looks like a quiet host.
+//! Tests that the sensors still report, because a dead sensor looks like a quiet host.
 
 use crate::path::HostPath;
 use crate::sensors::files::{FileSensor, Role};

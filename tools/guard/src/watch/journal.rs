@@ -28,7 +28,8 @@ impl JournalWriter {
         JournalWriter { folder: folder.into(), journal, policy, waiting: Vec::new(), is_published: false }
     }
 
-    /// Adds the first line of this run, before those that wait. A guard that cannot store its history has no `history`.
+    /// Adds the first record of this run, before the waiting records. `history` is `None` if the guard cannot store
+    /// one.
     pub fn note_start(&mut self, history: Option<Fingerprint>, text: &str) {
         let kind = history.map_or(RecordKind::Guard, RecordKind::Start);
         self.waiting.insert(0, Record::new(kind, host::now(), "/", text));

@@ -48,11 +48,11 @@ use surveys::Surveys;
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between scans of all places, which find what no event has reported.
 const SCAN_INTERVAL: Duration = Duration::from_secs(3600);
-/// The same interval for what events do not cover, and between attempts to write a history that has failed.
+/// Interval between scans for the changes that events do not cover, and between attempts to write a failed history.
 const SHORT_SCAN_INTERVAL: Duration = Duration::from_secs(3);
 /// Time that a scan may take for each file. A host with many files is scanned less often.
 const SCAN_TIME_PER_FILE: Duration = Duration::from_millis(40);
-/// The same for the symbolic links, which are polled all the time. A look at one costs about a millisecond.
+/// Time that polling may take for each symbolic link. Checking a link costs about a millisecond.
 const POLL_TIME_PER_LINK: Duration = Duration::from_millis(250);
 /// Time after its last write to the database for which the descendants of a dpkg count as the package manager.
 const INSTALLER_TIME: Duration = Duration::from_secs(60);
@@ -85,7 +85,7 @@ struct Watch {
     published: Published,
     /// The findings that the log has reported as open.
     logged: BTreeSet<(Fingerprint, Level)>,
-    /// The reason why the guard cannot see something, by its name.
+    /// The things that the guard cannot observe, by name, each with the reason.
     limits: BTreeMap<&'static str, String>,
     losses: Losses,
     canary: Canary,
@@ -101,7 +101,7 @@ struct Watch {
     earliest_scan: Time,
     next_scan: Time,
     next_save: Time,
-    /// The mark that the state folder does not have yet.
+    /// The mark of this watching guard, until the state folder has stored it.
     unsaved_mark: Option<Watching>,
     /// True if something has changed since the findings were published.
     is_stale: bool,
@@ -111,7 +111,7 @@ struct Watch {
 
 /// Watches the host that `open` returns, until SIGTERM or SIGINT arrives.
 pub fn run(open: impl FnOnce() -> Result<(Host, State), Error>, socket: &Path) -> Result<(), Error> {
-    // This comes before the first thread, which would otherwise take the signal and end the process.
+    // Block the signals before any thread starts. A thread would otherwise take the signal and end the process.
     let stop = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT]);
     let stop =
         stop.thread_block().and_then(|()| SignalFd::new(&stop)).map_err(|errno| Error::Wait(errno.into()))?;
@@ -333,7 +333,8 @@ impl Watch {
 
     fn touched(&mut self, now: Time, path: &HostPath, write: Write, pid: u32) {
         if path.is_within_any(&[packages::FOLDER]) && write != Write::Closed {
-            // Only root can write there. Anybody can run dpkg on a tree of their own.
+            // Only root can write the package database. The name dpkg proves nothing, because anybody can run dpkg on a
+            // tree of their own.
             self.installers.extend(
                 self.table.author(pid).installer().filter(|dpkg| *dpkg == pid).map(|dpkg| (dpkg, now)),
             );
@@ -455,7 +456,7 @@ impl Watch {
     fn refresh_packages(&mut self) {
         let was_installing = self.host.is_installing();
         if self.host.poll_packages() || was_installing && !self.host.is_installing() {
-            // The scan judges the files by the new checksums, and those that had to wait.
+            // The scan judges all files by the new checksums, including the files that had to wait for dpkg.
             self.scan_soon();
             self.surveys.inventory_soon(clock());
             self.is_stale = true;
@@ -542,8 +543,9 @@ impl Watch {
         due.sort_by_cached_key(|path| (!self.pending.has_writer(path.as_str()), !is_required(path)));
         // Under the lock, no restore can come between reading a file and storing it.
         let is_approving = !self.approvals.windows().is_empty();
-        let may_write =
-            !due.is_empty() || !self.is_saved() && now >= self.next_save || is_approving && self.is_stale;
+        let is_save_due = !self.is_saved() && now >= self.next_save;
+        let may_accept = is_approving && self.is_stale;
+        let may_write = !due.is_empty() || is_save_due || may_accept;
         let lock = may_write.then(|| self.state.lock());
         let until = clock() + limit;
         for path in due.into_iter().take_while(|_| clock() < until) {
@@ -566,7 +568,7 @@ impl Watch {
         }
     }
 
-    /// Also notices that another program has changed the journal, so it runs even if nothing waits.
+    /// Stores the waiting records. Runs even if none waits, to notice when another program has changed the journal.
     fn flush_journal(&mut self, now: Time) {
         self.next_flush = now + TICK_INTERVAL;
         let flushed = self.journal.flush(&self.published);

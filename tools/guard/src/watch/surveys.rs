@@ -1,5 +1,5 @@
-//! Runs the inventory and the surveys of the exposure and the activity in the background. Only the last has
-//! the usual priority, because the process to find may be taking all processors.
+//! Runs the inventory and the surveys of the exposure and the activity in the background. Only the survey of the
+//! activity has normal priority, because the process that it looks for may be using all processors.
 
 use crate::activity::Activity;
 use crate::exposure::Exposure;
