@@ -20,7 +20,7 @@ use indicatif::ProgressStyle;
 
 use crate::collect::{Limit, Sources};
 use crate::model::{Report, Verdict};
-use crate::report::{Lang, chinese, html, pack, pdf, terminal};
+use crate::report::{Lang, chinese, html, pack, terminal};
 use crate::window::TimeArg;
 use crate::{Options, analyse, collect, conclusion};
 
@@ -238,7 +238,7 @@ fn output(matches: &ArgMatches, report: &Report, lang: Lang) -> Result<(), Strin
     if let Some(path) = matches.get_one::<PathBuf>("output") {
         let bytes = match path.extension().and_then(|e| e.to_str()) {
             Some("html" | "htm") => html::render(report, lang).map_err(|e| e.to_string())?.into_bytes(),
-            Some("pdf") => pdf::render(report, lang),
+            Some("pdf") => return Err("there is no PDF report; write an .html file and print it".into()),
             Some("json") => json()?.into_bytes(),
             _ => terminal::render(report, lang, true).into_bytes(),
         };

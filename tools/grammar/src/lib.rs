@@ -133,7 +133,7 @@ pub fn diagnose_command() -> Command {
                 .long("output")
                 .value_name("FILE")
                 .value_parser(value_parser!(PathBuf))
-                .help("Write the report to FILE (.html, .pdf, .json or text)"),
+                .help("Write the report to FILE (.html, .json or text)"),
         )
         .args(CONNECT_OPTIONS.map(|(id, long)| Arg::new(id).long(long).hide(true)))
         .subcommand(with_aliases(rules_command()))

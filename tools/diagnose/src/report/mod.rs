@@ -1,4 +1,4 @@
-//! Human-readable report formats: terminal, HTML, PDF and the evidence pack.
+//! Human-readable report formats: terminal, HTML and the evidence pack.
 //!
 //! All are rendered only from [`crate::model::Report`], so they cannot disagree with `--json`.
 
@@ -7,7 +7,6 @@ pub mod first_screen;
 pub mod html;
 mod lines;
 pub mod pack;
-pub mod pdf;
 pub mod terminal;
 mod wrap;
 

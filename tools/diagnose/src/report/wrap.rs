@@ -5,7 +5,7 @@
 pub const COLUMNS: usize = 120;
 
 /// Returns the width of a character in columns.
-pub fn width(c: char) -> usize {
+fn width(c: char) -> usize {
     // East Asian scripts begin here.
     if c < '\u{2e80}' { 1 } else { 2 }
 }

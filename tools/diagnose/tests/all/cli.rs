@@ -127,9 +127,8 @@ fn json_has_the_fields_that_were_promised() {
 #[test]
 fn every_output_format_is_reproducible() {
     let bundle = Bundle::story("split-brain");
-    for (name, starts) in
-        [("r.html", "<!doctype html>"), ("r.pdf", "%PDF-1.4"), ("r.json", "{"), ("r.txt", "kvm")]
-    {
+    assert!(err(&bundle.run(&["b", "-o", "r.pdf"])).contains("write an .html file"));
+    for (name, starts) in [("r.html", "<!doctype html>"), ("r.json", "{"), ("r.txt", "kvm")] {
         let again = format!("again-{name}");
         for file in [name, &again] {
             let output = bundle.run(&["b", "-o", file]);

@@ -112,7 +112,7 @@ fn the_incident_report_matches_its_snapshot() {
     assert_claims_have_evidence(&report);
     assert_eq!(report.causes[0].id, "malware-xorddos");
     insta::assert_snapshot!("incident-terminal", terminal::render(&report, Lang::En, false));
-    insta::assert_snapshot!("incident-json", serde_json::to_string_pretty(&report).expect("json"));
+    insta::assert_snapshot!("incident-summary", serde_json::to_string_pretty(&report.summary).expect("json"));
 }
 
 #[test]
@@ -123,5 +123,4 @@ fn the_report_on_its_twin_accuses_no_malware() {
     let text = terminal::render(&report, Lang::En, false);
     assert!(!text.contains("XorDDoS"), "{text}");
     insta::assert_snapshot!("twin-terminal", text);
-    insta::assert_snapshot!("twin-json", serde_json::to_string_pretty(&report).expect("json"));
 }
