@@ -105,19 +105,21 @@ pub const IMAGES: Endpoint<(), ListQuery, Empty, List<Image>> =
     Endpoint::get("/v1/images", "List images, sorted by name");
 pub const IMAGE: Endpoint<String, Empty, Empty, Image> = Endpoint::get("/v1/images/{image}", "Show an image");
 pub const CHANGE_IMAGE: Endpoint<String, Empty, ChangeImage, Image> =
-    Endpoint::patch("/v1/images/{image}", Role::Admin, "Overrule the detected kind of an image");
+    Endpoint::patch("/v1/images/{image}", Role::Admin, "Overrule the detected kind of an image").harmless();
 pub const BEGIN_UPLOAD: Endpoint<(), Empty, BeginUpload, Upload> =
-    Endpoint::post("/v1/uploads", Role::Admin, "Begin the upload of an image");
+    Endpoint::post("/v1/uploads", Role::Admin, "Begin the upload of an image").harmless();
 pub const UPLOAD: Endpoint<String, Empty, Empty, Upload> =
     Endpoint::get("/v1/uploads/{upload}", "Show how far an upload has come, or why it has failed")
         .require_role(Role::Admin);
 pub const WRITE_UPLOAD: Endpoint<String, UploadOffset, Empty, Upload> =
-    Endpoint::put("/v1/uploads/{upload}", Role::Admin, "Send the file of an upload, or a part of it");
+    Endpoint::put("/v1/uploads/{upload}", Role::Admin, "Send the file of an upload, or a part of it")
+        .harmless();
 pub const FINISH_UPLOAD: Endpoint<String, Empty, Empty, Task> =
     Endpoint::post("/v1/uploads/{upload}/finish", Role::Admin, "Create the image from a complete upload")
-        .starts_task();
+        .starts_task()
+        .harmless();
 pub const CANCEL_UPLOAD: Endpoint<String, Empty, Empty, Empty> =
-    Endpoint::delete("/v1/uploads/{upload}", Role::Admin, "Discard an unfinished upload");
+    Endpoint::delete("/v1/uploads/{upload}", Role::Admin, "Discard an unfinished upload").harmless();
 pub const ADD_IMAGE: Endpoint<(), Empty, AddImage, Task> =
     Endpoint::post("/v1/images", Role::Admin, "Create an image from a file or URL").starts_task().harmless();
 pub const DELETE_IMAGE: Endpoint<String, Empty, Empty, Deleted> = Endpoint::delete(

@@ -153,8 +153,7 @@ fn a_join_with_a_wrong_token_writes_nothing_to_the_control_plane() {
 
 #[test]
 fn a_generated_python_client_creates_lists_and_deletes_a_vm() {
-    let tools =
-        std::path::PathBuf::from(holdfast_tests::binary()).with_file_name("../openapi-python-client/bin");
+    let tools = holdfast_tests::process::target_dir().join("openapi-python-client/bin");
     assert!(tools.exists(), "{} is missing; `./x test --all` installs it", tools.display());
     let cluster = Cluster::start(1);
     let (tools, tests) = (tools.display(), env!("CARGO_MANIFEST_DIR"));

@@ -223,7 +223,7 @@ fn the_console_keeps_its_rules() {
     let began = Instant::now();
     cluster.kill(leader);
     let name = format!("host-{leader}");
-    browser.wait_text(&["needs attention now", &name, "check its host"]);
+    browser.wait_text(&["needs attention now", &name, "bring the host back"]);
     record_measurement(
         "rule 1, until the page says which host died, and what to do",
         began.elapsed(),

@@ -41,7 +41,7 @@ fn only_a_host_with_the_hardware_that_a_guest_sees_can_take_it() {
     facts(&mut map, 3, |host| host.memory_mib = 400);
     assert_eq!(
         HostIndex::new(&map).migration_target(&map.vms[&VmId(1)]).unwrap_err(),
-        "n2: it would add the CPU flags avx to a guest with `--cpu host`; n3: it has 200 MiB of memory free, but the VM needs 532"
+        "n2: it would add the CPU flags avx to a guest with the CPU model `host`; n3: it has 200 MiB of memory free, but the VM needs 532"
     );
 }
 
