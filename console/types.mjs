@@ -1,7 +1,8 @@
 // Generates src/types.d.ts from docs/openapi.json, so that the compiler checks our use of the API.
+// It also generates src/rules.ts, with the server's defaults and the dangers of its routes.
 import { readFile, writeFile } from "node:fs/promises";
 
-const { components } = JSON.parse(await readFile("../docs/openapi.json", "utf8"));
+const { components, paths, "x-defaults": defaults, "x-vm-settings": settings } = JSON.parse(await readFile("../docs/openapi.json", "utf8"));
 
 function type(schema) {
   if (schema.$ref) return schema.$ref.split("/").at(-1);
@@ -34,3 +35,15 @@ const types = Object.entries(components.schemas).map(([name, schema]) => {
   return `${about}export type ${name} = ${type(schema)};\n`;
 });
 await writeFile("src/types.d.ts", `// Made by types.mjs of docs/openapi.json.\n\n${types.join("\n")}`);
+
+const routes = Object.entries(paths).flatMap(([path, operations]) =>
+  Object.entries(operations).filter(([, operation]) => operation["x-dangers"]?.length)
+    .map(([method, operation]) => `  "${method.toUpperCase()} ${path.replace("/v1", "")}": ${JSON.stringify(operation["x-dangers"])},\n`));
+await writeFile("src/rules.ts", `// Made by types.mjs of docs/openapi.json.
+import type { Danger } from "./danger.js";
+import type { VmSettings } from "./types.js";
+
+export const DEFAULTS = ${JSON.stringify(defaults)};
+export const NEW_SETTINGS: VmSettings = ${JSON.stringify(settings)};
+export const DANGERS: Record<string, Danger[]> = {\n${routes.join("")}};
+`);

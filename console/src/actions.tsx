@@ -94,7 +94,7 @@ const listed = (names: string[]) => names.slice(0, NAMED).join(", ") + (names.le
 
 /** Builds a dialog that applies an action to each object in turn. A failure is reported and does not stop the rest. */
 const bulkDialog = <T,>(action: Action<T>, them: T[], name: (it: T) => string): Question => ({
-  title: `${action.label}: ${them.length}?`, about: listed(them.map(name)), verb: action.label, isDangerous: action.isDangerous,
+  title: `${action.label}: ${them.length}?`, about: listed(them.map(name)), verb: action.label,
   act: async (_, isOpen) => {
     const wrong: string[] = [];
     for (const [at, it] of them.entries()) {

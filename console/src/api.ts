@@ -1,7 +1,9 @@
 // Client for the API of the host that served this page.
 import { signal } from "@preact/signals";
+import { riskOf } from "./danger.js";
 
 export type Method = "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
+export type ApiRequest = [method: Method, path: string, body?: object];
 
 /** An error response from the API. */
 export class Refused extends Error {
@@ -28,7 +30,21 @@ function compareClocks(date: string | null) {
 /** Counts the changes made from this page. Each one reloads the data that the watch stream does not contain. */
 export const changed = signal(0);
 
-export async function callApi<T>(method: Method, path: string, body?: object): Promise<T> {
+/** The dangerous request that waits for the user's answer. The dialog sends it. */
+export const unconfirmed = signal<{ request: ApiRequest; done: (answer: never) => void; cancel: () => void } | undefined>(undefined);
+
+/** The failure of a request that the user has not confirmed. */
+export const CANCELLED = new Refused(0, "you did not confirm, so nothing was changed");
+
+/** Sends a request. If the server has recorded a danger for it, a dialog asks the user first. */
+export function callApi<T>(...request: ApiRequest): Promise<T> {
+  const { warnings, mayLose } = riskOf(request);
+  if (!warnings.length && !mayLose) return sendConfirmed(...request);
+  return new Promise((done, fail) => (unconfirmed.value = { request, done, cancel: () => fail(CANCELLED) }));
+}
+
+/** Sends a request without a question. Only the dialog may use this, after it has shown the risk. */
+export async function sendConfirmed<T>(method: Method, path: string, body?: object): Promise<T> {
   let response: Response;
   try {
     response = await fetch(`/v1${path}`, { method, cache: "no-store", ...(body && { body: JSON.stringify(body) }) });
@@ -39,7 +55,7 @@ export async function callApi<T>(method: Method, path: string, body?: object): P
   compareClocks(response.headers.get("date"));
   const answer = await response.json().catch(() => ({}));
   if (!response.ok) {
-    if (answer.kind === "unfinished") return callApi(method, path, body);
+    if (answer.kind === "unfinished") return sendConfirmed(method, path, body);
     throw new Refused(response.status, answer.detail ?? response.statusText, answer.hint, answer.field);
   }
   if (method !== "GET" && !path.includes(DRY_RUN)) changed.value++;
@@ -49,7 +65,8 @@ export async function callApi<T>(method: Method, path: string, body?: object): P
 const DRY_RUN = "dry_run=true";
 
 /** Sends a request as a dry run. */
-export const dryRun = <T,>(method: Method, path: string, body?: object) => callApi<T>(method, `${path}?${DRY_RUN}`, body);
+export const dryRun = <T,>(method: Method, path: string, body?: object) =>
+  sendConfirmed<T>(method, `${path}${path.includes("?") ? "&" : "?"}${DRY_RUN}`, body);
 
 /** Fetches all pages of a list. */
 export async function allPages<T>(path: string): Promise<T[]> {

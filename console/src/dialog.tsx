@@ -2,7 +2,8 @@
 import { signal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { Refused } from "./api.js";
+import { type ApiRequest, CANCELLED, Refused, dryRun, sendConfirmed, unconfirmed } from "./api.js";
+import { type Risk, riskOf } from "./danger.js";
 import { parseBytes } from "./format.js";
 import { Icon } from "./icons.js";
 import { Text } from "./parts.js";
@@ -15,6 +16,8 @@ export interface Field {
   kind?: "text" | "number" | "size" | "check" | "choice" | "several" | "lines" | "secret" | "file";
   options?: (string | [value: string, label: string])[];
   value?: string | number | boolean | string[];
+  /** The server's default, from `DEFAULTS`. The form shows it, and sends nothing unless the user enters a value. */
+  fallback?: string;
   hint?: ComponentChildren;
   required?: boolean;
   /** True for an advanced field, which is hidden at first. */
@@ -29,20 +32,19 @@ export interface Question {
   fields?: Field[];
   /** Further fields, which are filled anew whenever the user changes the choice named `on`. That choice needs a `value`. */
   dependent?: { on: string; fields: (chosen: string) => Field[] };
-  /** Text that the user must type to confirm an irreversible action. */
-  typed?: string;
-  /** The checkbox that makes the action irreversible. If set, `typed` is required only while it is ticked. */
-  typedIf?: string;
   verb: string;
   /** The text of the button that closes the dialog. Defaults to "Cancel". */
   dismiss?: string;
-  isDangerous?: boolean;
-  /** Returns what the action would delete or leave out. The action runs only after the user has seen that. */
-  losses?: (values: Values) => Promise<string[]>;
   /** Returns a preview of the action, from a dry run. */
   plan?: (values: Values) => Promise<ComponentChildren>;
-  /** Performs the action and returns a notification text. Long actions stop when the dialog closes. */
-  act: (values: Values, isOpen: () => boolean) => Promise<ComponentChildren | void>;
+  /** Builds the request that the form sends. The form shows its dangers, and demands the name if it cannot be undone. */
+  request?: (values: Values) => ApiRequest;
+  /** The name to type, if the path of `request` has none that the user knows. */
+  name?: string;
+  /** Returns a notification text for the answer to `request`. */
+  done?: (answer: never, values: Values) => ComponentChildren | void;
+  /** Replaces `request`: performs the action and returns a notification text. Long actions stop when the dialog closes. */
+  act?: (values: Values, isOpen: () => boolean) => Promise<ComponentChildren | void>;
 }
 
 const question = signal<Question | undefined>(undefined);
@@ -70,24 +72,44 @@ function read(form: HTMLFormElement, fields: Field[]): Values {
 }
 
 export function Dialog() {
-  const asked = question.value;
-  return asked ? <DialogForm key={asked.title} {...asked} /> : null;
+  const [asked, waiting] = [question.value, unconfirmed.value];
+  return (
+    <>
+      {asked && <DialogForm key={asked.title} {...asked} close={() => question.value?.title === asked.title && (question.value = undefined)} />}
+      {waiting && (
+        <DialogForm key={waiting} title="Do you want to continue?" verb="Continue" request={() => waiting.request} done={waiting.done}
+          close={() => (waiting.cancel(), unconfirmed.value === waiting && (unconfirmed.value = undefined))} />
+      )}
+    </>
+  );
 }
 
-function DialogForm({ title, about, fields: fixed = [], dependent, typed: wanted, typedIf, verb, dismiss = "Cancel", isDangerous, losses, plan, act }: Question) {
+function DialogForm({ title, about, fields: fixed = [], dependent, verb, dismiss = "Cancel", plan, request, name, done, close, act }: Question & { close: () => void }) {
   const box = useRef<HTMLDialogElement>(null);
   const form = useRef<HTMLFormElement>(null);
   const [wrong, setWrong] = useState<Refused>();
   const [planned, setPlanned] = useState<ComponentChildren>();
   const [isBusy, setBusy] = useState(false);
   const [typedNow, setTyped] = useState("");
-  const [isTicked, setTicked] = useState(false);
-  const [lost, setLost] = useState<string[]>([]);
+  const [risk, setRisk] = useState<Risk>();
+  const assessments = useRef(0);
   const [chosen, setChosen] = useState(String(fixed.find(({ name }) => name === dependent?.on)?.value));
   const fields = [...fixed, ...(dependent?.fields(chosen) ?? [])];
-  const typed = typedIf && !isTicked ? undefined : wanted;
+  const { warnings = [], typed } = risk ?? {};
 
+  const withLosses = async (sent: ApiRequest) => riskOf(sent, riskOf(sent).mayLose ? (await dryRun<{ losses: string[] }>(...sent)).losses : [], name);
+  const assess = async () => {
+    const turn = ++assessments.current;
+    const sent = request!(read(form.current!, fields));
+    const known = riskOf(sent, [], name);
+    setRisk(known);
+    // Counting losses may be slow, so an otherwise harmless form does it only when it is submitted.
+    const found = known.warnings.length ? await withLosses(sent) : known;
+    if (turn === assessments.current) setRisk(found);
+  };
   const look = async () => {
+    // The form may be incomplete. Submitting it assesses the risk again, and shows any error.
+    if (request) assess().catch(() => {});
     if (!plan || !form.current) return;
     try {
       setPlanned(await plan(read(form.current, fields)));
@@ -98,19 +120,21 @@ function DialogForm({ title, about, fields: fixed = [], dependent, typed: wanted
     }
   };
   const change = () => {
-    setTicked(!!typedIf && new FormData(form.current!).has(typedIf));
     if (dependent) setChosen(String(new FormData(form.current!).get(dependent.on)));
-    if (fields.length) setLost([]);
     void look();
   };
   useEffect(() => {
     box.current?.showModal();
     void look();
-    if (!fields.length) losses?.({}).then(setLost, setWrong);
   }, []);
   useEffect(() => {
-    if (lost.length) form.current?.querySelector("footer")?.scrollIntoView({ block: "nearest" });
-  }, [lost]);
+    if (warnings.length) form.current?.querySelector("footer")?.scrollIntoView({ block: "nearest" });
+  }, [warnings.length]);
+  useEffect(() => {
+    const place = form.current?.querySelector("#wrong")?.closest(".field");
+    place?.closest("details")?.setAttribute("open", "");
+    if (!plan) place?.querySelector<HTMLElement>("[name]")?.focus();
+  }, [wrong]);
 
   const submit = async (event: Event) => {
     event.preventDefault();
@@ -118,42 +142,45 @@ function DialogForm({ title, about, fields: fixed = [], dependent, typed: wanted
     try {
       const isOpen = () => question.value?.title === title;
       const values = read(form.current!, fields);
-      if (losses) {
-        const found = await losses(values);
+      const sent = request?.(values);
+      if (sent) {
+        assessments.current++;
+        const found = await withLosses(sent);
         // The user may have closed the dialog while the server counted.
         if (!box.current?.open) return;
-        if (found.some((loss) => !lost.includes(loss))) {
-          setLost(found);
+        if (found.warnings.some((warning) => !warnings.includes(warning)) || (found.typed && found.typed !== typedNow)) {
+          setRisk(found);
           setWrong(undefined);
           setBusy(false);
           return;
         }
       }
-      const said = await act(values, isOpen);
-      // The action may have opened another dialog, which must stay open.
-      if (isOpen()) question.value = undefined;
+      const said = sent ? await sendConfirmed<never>(...sent).then((answer) => done?.(answer, values)) : await act?.(values, isOpen);
+      // This leaves another dialog open, if the action has opened one.
+      close();
       if (said) note(said);
     } catch (error) {
-      const refused = error as Refused;
-      setWrong(refused);
+      setWrong(error as Refused);
       setBusy(false);
-      if (refused.field) form.current?.querySelector<HTMLElement>(`[name="${refused.field}"]`)?.focus();
     }
   };
-  const fieldOf = (refused: Refused) => fields.find(({ name }) => refused.field.split(/[.[]/)[0] === name)?.name;
+  const named = (name: string) => fields.find((field) => field.name === name);
+  // A form is flat, so the innermost known part of a path such as `cloud_init.user` is the field.
+  const fieldOf = ({ field = "" }: Refused) => field.split(/[.[]/).findLast(named);
+  const worded = (text: string) => text.replace(/`(\w+)`/g, (all, name) => (named(name) ? `“${named(name)!.label}”` : all));
   const said = wrong && (
     <p class="wrong" id="wrong" role="alert">
       <Icon of="critical" />
-      <span><Text of={wrong.message} />{wrong.hint && <> – <Text of={wrong.hint} /></>}</span>
+      <span><Text of={worded(wrong.message)} />{wrong.hint && <> – <Text of={worded(wrong.hint)} /></>}</span>
     </p>
   );
   const input = (field: Field) => (
     <Input key={fixed.includes(field) ? field.name : `${field.name} ${chosen}`} field={field} wrong={wrong && fieldOf(wrong) === field.name ? said : undefined} />
   );
   return (
-    <dialog ref={box} aria-labelledby="question" onClose={() => (question.value = undefined)}>
+    <dialog ref={box} aria-label={title} onClose={close}>
       <form ref={form} onSubmit={submit} onChange={change} autocomplete="off">
-        <h2 id="question">{title}</h2>
+        <h2>{title}</h2>
         {about && <p>{about}</p>}
         <div class="fields">{fields.filter((field) => !field.isRare).map(input)}</div>
         {fields.some((field) => field.isRare) && (
@@ -163,18 +190,18 @@ function DialogForm({ title, about, fields: fixed = [], dependent, typed: wanted
           </details>
         )}
         {planned && <div class="plan">{planned}</div>}
-        {lost.length > 0 && <div class="plan" role="alert"><ul>{lost.map((loss) => <li key={loss}>{loss}</li>)}</ul></div>}
+        {warnings.length > 0 && <div class="plan" role="alert">{warnings.map((warning) => <p key={warning}><Icon of="warning" /> <Text of={warning} /></p>)}</div>}
         {typed && (
           <div class="field">
             <label for="typed">Type <b>{typed}</b> to confirm</label>
-            <input id="typed" value={typedNow} onInput={(event) => setTyped(event.currentTarget.value)} autofocus />
+            <input id="typed" value={typedNow} onInput={(event) => setTyped(event.currentTarget.value)} onChange={(event) => event.stopPropagation()} autofocus />
           </div>
         )}
         {wrong && !fieldOf(wrong) && said}
         <footer>
           <button type="button" onClick={() => box.current?.close()}>{dismiss}</button>
-          <button class={isDangerous || lost.length ? "danger" : "main"} disabled={isBusy || (!!typed && typedNow !== typed)}>
-            {isBusy ? "…" : lost.length && !isDangerous ? `${verb} anyway` : verb}
+          <button class={warnings.length ? "danger" : "main"} disabled={isBusy || (!!typed && typedNow !== typed)}>
+            {isBusy ? "…" : verb}
           </button>
         </footer>
       </form>
@@ -183,8 +210,10 @@ function DialogForm({ title, about, fields: fixed = [], dependent, typed: wanted
 }
 
 function Input({ field, wrong }: { field: Field; wrong?: ComponentChildren }) {
-  const { name, label, kind = "text", options = [], value, hint, required } = field;
+  const { name, label, kind = "text", options = [], value, fallback, required } = field;
   const choices = options.map((option) => (typeof option === "string" ? ([option, option] as const) : option));
+  const hint = fallback ? <>{field.hint}{field.hint ? "; " : ""}defaults to {fallback}</> : field.hint;
+  if (fallback && kind === "choice") choices.unshift(["", "default"]);
   const id = `field-${name}`;
   const common = { id, name, required, "aria-invalid": !!wrong, "aria-describedby": wrong ? "wrong" : undefined };
   if (kind === "check") {
@@ -255,6 +284,7 @@ const drop = (id: number) => (notes.value = notes.value.filter((one) => one.id !
 
 /** Shows an API error as a notification. */
 export function showError(error: unknown) {
+  if (error === CANCELLED) return;
   const { message, hint } = error as Refused;
   note(<><Text of={message} />{hint && <> – <Text of={hint} /></>}</>, true);
 }

@@ -11,8 +11,9 @@ export function bytes(count: number): string {
   return `${count.toFixed(digits)} ${UNITS[unit]}`;
 }
 
-/** Parses `40G`, `512 MiB` or `4096` into bytes, as the command line does. */
+/** Parses `40G`, `512 MiB` or `4096B` into bytes. As on the command line, only 0 needs no unit. */
 export function parseBytes(text: string): number | undefined {
+  if (Number(text)) return undefined;
   const [, number, unit = ""] = /^([\d.]+)\s*([KMGTP]?)(?:i?B)?$/i.exec(text.trim()) ?? [];
   const count = Number(number) * 1024 ** " KMGTP".indexOf(unit.toUpperCase() || " ");
   return Number.isFinite(count) ? Math.round(count) : undefined;
@@ -21,7 +22,7 @@ export function parseBytes(text: string): number | undefined {
 /** Formats a byte count without rounding, for an editable field. */
 export function exactBytes(count: number): string {
   const unit = [4, 3, 2, 1].find((unit) => count % 1024 ** unit === 0) ?? 0;
-  return `${count / 1024 ** unit}${["", "K", "M", "G", "T"][unit]}`;
+  return `${count / 1024 ** unit}${["B", "K", "M", "G", "T"][unit]}`;
 }
 
 /** The host's current time, updated while the tab is visible. */

@@ -1,7 +1,7 @@
 // The actions and the descriptions of backup policies.
 import type { Action } from "./actions.js";
-import { Refused, allPages, callApi, dryRun, pathSegment } from "./api.js";
-import { type Field, type Question, type Values, openDialog, showError } from "./dialog.js";
+import { Refused, allPages, pathSegment } from "./api.js";
+import { type Field, openDialog, showError } from "./dialog.js";
 import { span } from "./format.js";
 import { rehearsalFields } from "./rehearsals.js";
 import { readSchedule, scheduleFields, scheduleText } from "./schedule.js";
@@ -9,20 +9,13 @@ import type { BackupChange, BackupPolicy, BackupStatus, BackupTarget } from "./t
 
 const policyPath = (name: string) => `/backup-policies/${pathSegment(name)}`;
 
-/** Returns the parts of a dialog that send `request`, after its dry run has said what it deletes or leaves out. */
-export const backupChange = <T extends { losses: string[] } = BackupChange>(
-  request: (values: Values) => Parameters<typeof callApi>, done: (answer: T) => string | undefined,
-): Pick<Question, "losses" | "act"> => ({
-  losses: async (values) => (await dryRun<T>(...request(values))).losses,
-  act: async (values) => done(await callApi<T>(...request(values))),
-});
-
 export const savedText = ({ policy }: BackupChange) => `Backup policy ${policy?.name} is saved`;
 
 export const removePolicy = (name: string) =>
   openDialog({
-    title: `Remove backup policy ${name}?`, about: "Its backups stay until you delete them.", verb: "Remove", isDangerous: true,
-    ...backupChange(() => ["DELETE", policyPath(name)], () => `Backup policy ${name} is removed`),
+    title: `Remove backup policy ${name}?`, about: "Its backups stay until you delete them.", verb: "Remove",
+    request: () => ["DELETE", policyPath(name)],
+    done: () => `Backup policy ${name} is removed`,
   });
 
 export const verifiedText = ({ verified_age_seconds: age }: BackupStatus) => (typeof age === "number" ? `${span(age * 1000)} old` : "none");
@@ -54,13 +47,14 @@ async function edit(old?: BackupPolicy) {
       ...scheduleFields(old?.schedule), ...rehearsalFields(old?.rehearse),
     ],
     verb: "Save",
-    ...backupChange(({ name = old?.name, target, all, except, vms, volumes, exclude_disks, rehearse, wait_seconds, ...schedule }) => [
+    request: ({ name = old?.name, target, all, except, vms, volumes, exclude_disks, rehearse, wait_seconds, ...schedule }) => [
       old ? "PUT" : "POST", old ? policyPath(old.name) : "/backup-policies",
       {
         name, target, all, except: names(except), vms: names(vms), volumes: names(volumes), exclude_disks: names(exclude_disks), schedule: readSchedule(schedule),
         rehearse: rehearse ? { every_seconds: Number(rehearse), wait_seconds } : null,
       },
-    ], savedText),
+    ],
+    done: savedText,
   });
 }
 

@@ -4,7 +4,8 @@ import { Refused, allPages, callApi, pathSegment } from "./api.js";
 import { type Field, openDialog, showError } from "./dialog.js";
 import { count, time } from "./format.js";
 import { go } from "./place.js";
-import { backupChange, removePolicy, savedText } from "./policies.js";
+import { removePolicy, savedText } from "./policies.js";
+import { DEFAULTS } from "./rules.js";
 import { readSchedule, scheduleFields } from "./schedule.js";
 import { one } from "./store.js";
 import type { BackupPassword, BackupStatus, BackupTarget, ChangedBackupTarget, ChangedCopies, Deleted, Holder, NewBackupTarget, Snapshot, SnapshotList, SubjectType } from "./types.js";
@@ -68,20 +69,19 @@ function rollBack(of: Named, snapshot: Snapshot) {
   openDialog({
     title: `Roll ${of.name} back to ${snapshot.name}?`,
     about: `The ${noun(of.type)} returns to its data from ${time(snapshot.created_ms)}. The current data is kept as a new snapshot.${snapshot.doubtful ? " This snapshot may be inconsistent after a salvage or recovery." : ""}`,
-    fields: [field, ...leaveOut([...snapshot.detached, ...snapshot.missing])], verb: "Roll back", isDangerous: true,
-    act: async (values) => {
-      await callApi("POST", `${pathOf(of)}/snapshots/${pathSegment(snapshot.name)}/rollback`, values);
-      return `Rolling ${of.name} back to ${snapshot.name}`;
-    },
+    fields: [field, ...leaveOut([...snapshot.detached, ...snapshot.missing])], verb: "Roll back",
+    request: (values) => ["POST", `${pathOf(of)}/snapshots/${pathSegment(snapshot.name)}/rollback`, values],
+    done: () => `Rolling ${of.name} back to ${snapshot.name}`,
   });
 }
 
 const deleteSnapshot = (of: Named, { name, clones, kind }: Snapshot) =>
   openDialog({
     title: `Delete snapshot ${name} of ${of.name}?`,
-    about: `This cannot be undone.${clones.length ? " Its clones stay, and keep its space in use." : ""}${kind === "backup" ? " The next backup then reads all data again." : ""}`,
-    typed: name, verb: "Delete", isDangerous: true,
-    act: async () => freedNote(`Snapshot ${name} is deleted`, await callApi<Deleted>("DELETE", `${pathOf(of)}/snapshots/${pathSegment(name)}`)),
+    about: `${clones.length ? " Its clones stay, and keep its space in use." : ""}${kind === "backup" ? " The next backup then reads all data again." : ""}`,
+    verb: "Delete",
+    request: () => ["DELETE", `${pathOf(of)}/snapshots/${pathSegment(name)}`],
+    done: (deleted: Deleted) => freedNote(`Snapshot ${name} is deleted`, deleted),
   });
 
 export const snapshotActions = (of: Named): Action<Snapshot>[] => [
@@ -124,7 +124,8 @@ async function scheduleBackups(of: Named) {
     title: `Schedule backups of ${of.name}`, about: `The schedule is a policy for this ${noun(of.type)} and one target. A scheduled backup is deleted when no rule keeps it.`,
     fields: [target], verb: "Save",
     dependent: { on: "target", fields: (chosen) => scheduleFields(statuses.find((status) => status.target === chosen)?.schedule) },
-    ...backupChange(({ target, ...values }) => ["PUT", backupSchedulePath(of, target), readSchedule(values)], savedText),
+    request: ({ target, ...values }) => ["PUT", backupSchedulePath(of, target), readSchedule(values)],
+    done: savedText,
   });
 }
 
@@ -132,8 +133,8 @@ export const unscheduleSnapshots: Action<Named> = {
   label: "Remove schedule…", role: "admin", isDangerous: true,
   run: (of) =>
     openDialog({
-      title: `End the scheduled snapshots of ${of.name}?`, about: "Existing snapshots stay.", verb: "Remove schedule", isDangerous: true,
-      act: async () => void (await callApi("DELETE", `${pathOf(of)}/snapshot-schedule`)),
+      title: `End the scheduled snapshots of ${of.name}?`, verb: "Remove schedule",
+      request: () => ["DELETE", `${pathOf(of)}/snapshot-schedule`],
     }),
 };
 
@@ -146,14 +147,12 @@ const setCopies = (of: Named, current?: number) =>
     title: `Change the copies of ${of.name}`,
     about: `Each copy is on another host. The ${noun(of.type)} stays in use while new copies are built. The origins of a clone get as many copies as the clone.`,
     fields: [
-      { name: "copies", label: "Copies", kind: "choice", value: String(current ?? 3), options: [["1", "1 – lost with its disk"], "2", "3", "4", "5"] },
+      { name: "copies", label: "Copies", kind: "choice", value: String(current), options: [["1", "1 – lost with its disk"], "2", "3", "4", "5"] },
       { name: "lower", label: "Even if that means fewer copies than now", kind: "check" },
     ],
     verb: "Change",
-    act: async ({ copies, lower }) => {
-      const { volumes } = await callApi<ChangedCopies>("PUT", `${pathOf(of)}/copies`, { copies: Number(copies), lower });
-      return volumes.length ? `Changing the copies of ${volumes.join(", ")}` : "The number of copies is unchanged";
-    },
+    request: ({ copies, lower }) => ["PUT", `${pathOf(of)}/copies`, { copies: Number(copies), lower }],
+    done: ({ volumes }: ChangedCopies) => (volumes.length ? `Changing the copies of ${volumes.join(", ")}` : "The number of copies is unchanged"),
   });
 
 /** Returns the actions that protect the data of a volume or a VM. */
@@ -192,11 +191,9 @@ export const changeTarget: Action<BackupTarget> = {
         { name: "password", label: "Password of the repository", kind: "secret", isRare: true }, ...targetOptions(target),
       ],
       verb: "Save",
-      ...backupChange<ChangedBackupTarget>(
-        ({ location, password, append_only, bytes_per_second = 0, check_bytes = 0, ...credentials }) =>
-          ["PATCH", targetPath(target.name), { location, password, append_only, bytes_per_second, check_bytes, credentials }],
-        (changed) => unlessHostsFailed(`Backup target ${target.name} is saved`, changed.failed_hosts),
-      ),
+      request: ({ location, password, append_only, bytes_per_second = 0, check_bytes = 0, ...credentials }) =>
+        ["PATCH", targetPath(target.name), { location, password, append_only, bytes_per_second, check_bytes, credentials }],
+      done: (changed: ChangedBackupTarget) => unlessHostsFailed(`Backup target ${target.name} is saved`, changed.failed_hosts),
     }),
 };
 
@@ -206,17 +203,15 @@ const showPassword = (name: string, password: string, warning = "") =>
     title: `Store the password of backup target ${name}`,
     about: (
       <>
-        <b>Keep the password outside this cluster.</b> Nothing can be restored without it. An alarm stays until you confirm this, and the password is never shown afterwards.
+        <b>Keep the password outside this cluster.</b> Nothing can be restored without it. An alarm stays until you confirm this.
         <code class="secret">{password}</code>
         <a href={`data:text/plain,${encodeURIComponent(`${password}\n`)}`} download={`holdfast-${name}-password.txt`}>Download it as a file</a>. {warning}
       </>
     ),
     fields: [{ name: "stored", label: "The password is stored outside this cluster", kind: "check", required: true }],
     verb: "Confirm", dismiss: "Later",
-    act: async () => {
-      await callApi("POST", `${targetPath(name)}/confirm-password`);
-      return `The password of backup target ${name} counts as stored`;
-    },
+    request: () => ["POST", `${targetPath(name)}/confirm-password`],
+    done: () => `The password of backup target ${name} counts as stored`,
   });
 
 export const storePassword: Action<BackupTarget> = {
@@ -235,7 +230,7 @@ const addTarget = (label: string, about: string, hint: string, credentials: Fiel
         { name: "location", label: "Location", required: true, hint }, ...credentials,
         { name: "password", label: "Password of the repository", kind: "secret", hint: "leave empty to create a repository with a random password" },
         { name: "create", label: "Create a repository with this password", kind: "check", hint: "otherwise the repository must exist" },
-        ...targetOptions(), { name: "chunk_bytes", label: "Chunk size", kind: "size", isRare: true, hint: "64K to 4M for a new repository; 1M if empty" },
+        ...targetOptions(), { name: "chunk_bytes", label: "Chunk size", kind: "size", isRare: true, hint: "64K to 4M for a new repository", fallback: DEFAULTS.chunk_size },
       ],
       verb: "Add",
       act: async ({ name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, ...credentials }) => {

@@ -5,6 +5,7 @@ import { callApi, pathSegment } from "./api.js";
 import { type Field, openDialog } from "./dialog.js";
 import { span, time } from "./format.js";
 import { State, Text } from "./parts.js";
+import { DEFAULTS } from "./rules.js";
 import { interval } from "./schedule.js";
 import type { BackupStatus, Rehearsal, RehearsalPlan, RehearsalScreen } from "./types.js";
 
@@ -20,7 +21,7 @@ export function rehearsalFields(plan?: RehearsalPlan | null): Field[] {
       name: "rehearse", label: "Rehearse", kind: "choice", value: String(plan?.every_seconds ?? ""), hint: "boots each VM from its backup",
       options: [["", "never"], ...intervals.map((seconds): [string, string] => [String(seconds), interval(seconds)])],
     },
-    { name: "wait_seconds", label: "Seconds to boot", kind: "number", value: plan?.wait_seconds ?? undefined, hint: "defaults to 300" },
+    { name: "wait_seconds", label: "Seconds to boot", kind: "number", value: plan?.wait_seconds ?? undefined, fallback: DEFAULTS.boot_time },
   ];
 }
 

@@ -5,7 +5,6 @@ import { Refused, callApi } from "./api.js";
 import { type Field, type Values, openDialog } from "./dialog.js";
 import { bytes, time } from "./format.js";
 import { State, Text } from "./parts.js";
-import { backupChange } from "./policies.js";
 import { targetPath } from "./protection.js";
 import type { Adoption, BackupTarget, SitePlan, SiteStep } from "./types.js";
 
@@ -85,8 +84,9 @@ export const siteActions: Action<BackupTarget>[] = [
       openDialog({
         title: `Adopt the backups in ${name}?`, about: "This cluster gets the old site's policies. Backups start at once, and the old ones expire.",
         fields: [clusterField, { name: "force", label: "Even if VMs here came from older backups, or a policy's name is taken", kind: "check", isRare: true }],
-        verb: "Adopt", isDangerous: true,
-        ...backupChange<Adoption>((values) => ["POST", `${targetPath(name)}/adopt`, values], ({ cluster }) => `The backups of cluster ${cluster} are adopted`),
+        verb: "Adopt",
+        request: (values) => ["POST", `${targetPath(name)}/adopt`, values],
+        done: ({ cluster }: Adoption) => `The backups of cluster ${cluster} are adopted`,
       }),
   },
 ];

@@ -1,9 +1,10 @@
 // The actions on alarms and their notification targets.
 import type { Action, Creation } from "../actions.js";
-import { callApi, pathSegment } from "../api.js";
+import { callApi } from "../api.js";
 import { type Field, openDialog } from "../dialog.js";
 import { Text } from "../parts.js";
 import { go } from "../place.js";
+import { DEFAULTS } from "../rules.js";
 import type { Alarm } from "../store.js";
 import { withNumbers } from "./shared.js";
 
@@ -18,7 +19,7 @@ export const alarmActions: Action<Alarm>[] = [
       openDialog({
         title: "Mute this alarm", about: <Text of={alarm.summary} />,
         fields: [
-          { name: "seconds", label: "Duration", kind: "choice", value: "14400", options: [["3600", "1 hour"], ["14400", "4 hours"], ["86400", "1 day"], ["604800", "7 days"]] },
+          { name: "seconds", label: "Duration", kind: "choice", fallback: DEFAULTS.mute_time, options: [["3600", "1 hour"], ["14400", "4 hours"], ["86400", "1 day"], ["604800", "7 days"]] },
           { name: "reason", label: "Reason", required: true },
         ],
         verb: "Mute",
@@ -36,7 +37,7 @@ const target = (kind: string, label: string, fields: Field[]): Creation => ({
       title: label.replace("…", ""),
       fields: [
         { name: "name", label: "Name", required: true, hint: "letters, digits and hyphens" }, ...fields,
-        { name: "min_severity", label: "Minimum severity", kind: "choice", options: ["warning", "critical"] },
+        { name: "min_severity", label: "Minimum severity", kind: "choice", fallback: DEFAULTS.min_severity, options: ["warning", "critical"] },
       ],
       verb: "Add",
       act: async ({ name, min_severity, ...via }) => void (await callApi("POST", "/alarm-targets", { name, via: { [kind]: via }, min_severity })),

@@ -2,6 +2,7 @@
 import type { Action, Creation } from "../actions.js";
 import { callApi } from "../api.js";
 import { openDialog } from "../dialog.js";
+import { DEFAULTS } from "../rules.js";
 import { all } from "../store.js";
 import type { HaStatus, NewApiToken, Task } from "../types.js";
 import { withNumbers } from "./shared.js";
@@ -18,7 +19,7 @@ export const clusterCreations: Creation[] = [
         title: "New API token",
         fields: [
           { name: "name", label: "Name", required: true, hint: "shown as the actor in events" },
-          { name: "role", label: "Role", kind: "choice", options: [["viewer", "viewer: read only"], ["operator", "operator: also start and stop VMs"], ["admin", "admin: everything"]] },
+          { name: "role", label: "Role", kind: "choice", fallback: DEFAULTS.role, options: [["viewer", "viewer: read only"], ["operator", "operator: also start and stop VMs"], ["admin", "admin: everything"]] },
           { name: "days", label: "Days until expiry", kind: "number", hint: "leave empty for no expiry" },
         ],
         verb: "Create",
@@ -32,9 +33,9 @@ export const clusterCreations: Creation[] = [
     type: "token", label: "Require CHAP for iSCSI…", role: "admin",
     run: () =>
       openDialog({
-        title: "Require CHAP for iSCSI", about: "New logins need this user name and secret. Existing sessions stay connected.",
+        title: "Require CHAP for iSCSI", about: "Existing sessions stay connected.",
         fields: [{ name: "user", label: "User name", required: true }, { name: "secret", label: "Secret", kind: "secret", required: true, hint: "12 to 255 characters" }],
-        verb: "Save", act: async (values) => void (await callApi("PUT", "/chap", values)),
+        verb: "Save", request: (values) => ["PUT", "/chap", values],
       }),
   },
   {
@@ -45,7 +46,7 @@ export const clusterCreations: Creation[] = [
         about: "The test measures disks and links, migrates a temporary VM through all hosts, and sends a test notification. It takes a few minutes, and changes no existing VM.",
         fields: [
           { name: "image", label: "Image", kind: "choice", options: all("image").filter((image) => !image.task).map((image) => image.name), required: true },
-          { name: "memory", label: "Memory", kind: "size", value: "1G" }, { name: "uefi", label: "Boot with UEFI", kind: "check", isRare: true },
+          { name: "memory", label: "Memory", kind: "size", fallback: DEFAULTS.memory }, { name: "uefi", label: "Boot with UEFI", kind: "check", isRare: true },
         ],
         act: (values) => callApi("POST", "/cluster-test", values).then(() => "the results appear on the page Hosts"),
       }),

@@ -12,8 +12,9 @@ export const imageActions: Action<Image>[] = [
     label: "Delete…", role: "admin", isDangerous: true,
     run: (image) =>
       openDialog({
-        title: `Delete the image ${image.name}?`, about: "VMs created from it are not affected.", verb: "Delete", isDangerous: true,
-        act: async () => freedNote(`Image ${image.name} is deleted`, await callApi<Deleted>("DELETE", `/images/${pathSegment(image.name)}`)),
+        title: `Delete the image ${image.name}?`, verb: "Delete",
+        request: () => ["DELETE", `/images/${pathSegment(image.name)}`],
+        done: (deleted: Deleted) => freedNote(`Image ${image.name} is deleted`, deleted),
       }),
   },
 ];

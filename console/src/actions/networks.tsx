@@ -9,8 +9,8 @@ export const networkActions: Action<Network>[] = [
     label: "Delete…", role: "admin", isDangerous: true, fits: (network) => network.vms.length === 0,
     run: (network) =>
       openDialog({
-        title: `Delete the network ${network.name}?`, about: "Bridges that Holdfast created for it are also deleted.", verb: "Delete", isDangerous: true,
-        act: async () => void (await callApi("DELETE", `/networks/${pathSegment(network.name)}`)),
+        title: `Delete the network ${network.name}?`, verb: "Delete",
+        request: () => ["DELETE", `/networks/${pathSegment(network.name)}`],
       }),
   },
 ];

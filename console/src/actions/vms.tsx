@@ -87,33 +87,31 @@ export const vmActions: Action<Vm>[] = [
     label: "Reset…", role: "operator", isDangerous: true, fits: (vm) => vm.state === "running" || vm.state === "paused",
     run: (vm) =>
       openDialog({
-        title: `Reset ${vm.name}?`, about: "The VM restarts immediately, as with the reset button. Unsaved data in the guest is lost.",
-        verb: "Reset", isDangerous: true, act: async () => void (await callApi("POST", `${vmPath(vm)}/reset`)),
+        title: `Reset ${vm.name}?`,
+        verb: "Reset", request: () => ["POST", `${vmPath(vm)}/reset`],
       }),
   },
   {
     label: "Stop…", role: "operator", isDangerous: true, fits: (vm) => !isOff(vm),
     run: (vm) =>
       openDialog({
-        title: `Stop ${vm.name}?`, about: "The VM stops immediately, as if its power were cut. Unsaved data in the guest is lost.",
-        verb: "Stop", isDangerous: true, act: async () => void (await callApi("POST", `${vmPath(vm)}/stop`)),
+        title: `Stop ${vm.name}?`,
+        verb: "Stop", request: () => ["POST", `${vmPath(vm)}/stop`],
       }),
   },
   {
     label: "Delete…", role: "admin", isDangerous: true,
     run: (vm) => {
-      const isIdle = isOff(vm) || vm.state === "pending";
-      // The bin takes only a VM that has data of its own.
-      const hasData = vm.state !== "creating" && vm.disks.some((disk) => !disk.outlives_vm);
-      const force: Field = { name: "force", label: "Even if initiators use its disks or a host does not answer", kind: "check" };
-      const outlook = `${isIdle ? "" : "The VM stops immediately, as if its power were cut. "}${hasData ? binNotice("VM") : "This cannot be undone."}`;
+      const force: Field = {
+        name: "force", kind: "check",
+        label: isOff(vm) ? "Even if initiators use its disks or a host does not answer" : "Stop the running VM as if its power were cut",
+      };
       openDialog({
         title: `Delete ${vm.name}?`,
-        about: `${outlook}${listDisks(vm, "Volumes to delete", false)}${listDisks(vm, "Volumes kept", true)}`,
-        fields: [...(isIdle ? [force] : []), ...(hasData ? [PERMANENTLY] : [])],
-        typed: vm.name, typedIf: hasData ? "now" : undefined, verb: "Delete", isDangerous: true,
-        act: async ({ force = true, now }) => {
-          const deleted = await callApi<Deleted>("DELETE", `${vmPath(vm)}?force=${force}${now ? "&now=true" : ""}`);
+        about: `${vm.state === "creating" ? "The unfinished VM is discarded." : binNotice("VM")}${listDisks(vm, "Volumes to delete", false)}${listDisks(vm, "Volumes kept", true)}`,
+        fields: [force, PERMANENTLY], verb: "Delete",
+        request: ({ force, now }) => ["DELETE", `${vmPath(vm)}?force=${force}&now=${now}`],
+        done: (deleted: Deleted) => {
           leavePage(vmPath(vm), "/vms");
           return deletedNote(vm.name, deleted);
         },

@@ -42,10 +42,10 @@ export const volumeActions: Action<Volume>[] = [
     run: (volume) =>
       openDialog({
         title: `Choose a copy of ${volume.name}`,
-        about: "Where the copies differ, the chosen host's copy stays. The others are discarded and rebuilt from it. Check the volume first: that lists the blocks, and repairs the copy that stays.",
+        about: "Check the volume first: that lists the blocks, and repairs the copy that stays.",
         fields: [{ name: "keep", label: "Keep the copy on", kind: "choice", options: hostChoices() }],
-        typed: volume.name, verb: "Discard the others", isDangerous: true,
-        act: async (values) => void (await callApi("POST", `${volumePath(volume)}/resolve`, values)),
+        verb: "Discard the others",
+        request: (values) => ["POST", `${volumePath(volume)}/resolve`, values],
       }),
   },
   {
@@ -53,10 +53,10 @@ export const volumeActions: Action<Volume>[] = [
     run: (volume) =>
       openDialog({
         title: `Salvage ${volume.name}?`,
-        about: "The volume continues with its remaining copies. Acknowledged writes may be lost permanently. If possible, bring back a disk that has them instead.",
+        about: "The volume continues with its remaining copies. If possible, bring back a disk with the latest writes instead.",
         plan: async () => void (await dryRun("POST", `${volumePath(volume)}/salvage`)),
-        typed: volume.name, verb: "Salvage", isDangerous: true,
-        act: async () => void (await callApi("POST", `${volumePath(volume)}/salvage`)),
+        verb: "Salvage",
+        request: () => ["POST", `${volumePath(volume)}/salvage`],
       }),
   },
   {
@@ -65,9 +65,9 @@ export const volumeActions: Action<Volume>[] = [
       openDialog({
         title: `Delete ${volume.name}?`, about: binNotice("volume"),
         fields: [{ name: "force", label: "Even if initiators are connected or a host does not answer", kind: "check" }, PERMANENTLY],
-        typed: volume.name, typedIf: "now", verb: "Delete", isDangerous: true,
-        act: async ({ force, now }) => {
-          const deleted = await callApi<Deleted>("DELETE", `${volumePath(volume)}?force=${force}${now ? "&now=true" : ""}`);
+        verb: "Delete",
+        request: ({ force, now }) => ["DELETE", `${volumePath(volume)}?force=${force}&now=${now}`],
+        done: (deleted: Deleted) => {
           leavePage(volumePath(volume), "/volumes");
           return deletedNote(volume.name, deleted);
         },

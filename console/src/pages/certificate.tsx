@@ -26,8 +26,8 @@ const install = (current?: string) =>
 
 const remove = (name: string) =>
   openDialog({
-    title: `Remove the certificate for ${name}?`, about: "Browsers will warn, and scripts that verify it will fail.", verb: "Remove", isDangerous: true,
-    act: async () => void (await callApi("DELETE", "/certificate")),
+    title: `Remove the certificate for ${name}?`, verb: "Remove",
+    request: () => ["DELETE", "/certificate"],
   });
 
 export function Certificate() {

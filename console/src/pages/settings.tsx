@@ -80,8 +80,8 @@ function Tokens() {
   const tokens = useAnswer<{ items: ApiToken[] }>("/api-tokens");
   const remove = ({ name }: ApiToken) =>
     openDialog({
-      title: `Delete token ${name}?`, about: "Requests with this token will be refused.", verb: "Delete", isDangerous: true,
-      act: async () => void (await callApi("DELETE", `/api-tokens/${encodeURIComponent(name)}`)),
+      title: `Delete token ${name}?`, verb: "Delete",
+      request: () => ["DELETE", `/api-tokens/${encodeURIComponent(name)}`],
     });
   return (
     <Table title="API tokens" rows={tokens.is?.items ?? []} id={(token) => token.name} sort="token" tools={<Creations of="token" />}

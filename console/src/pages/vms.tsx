@@ -45,7 +45,7 @@ const Remove = ({ vm, what, path }: { vm: Vm; what: string; path: string }) =>
       onClick={() =>
         openDialog({
           title: `Detach ${what} from ${vm.name}?`, about: "The device is detached when the guest releases it. Volumes and their data are kept.",
-          verb: "Detach", isDangerous: true, act: async () => void (await callApi("DELETE", `/vms/${encodeURIComponent(vm.name)}/${path}`)),
+          verb: "Detach", request: () => ["DELETE", `/vms/${encodeURIComponent(vm.name)}/${path}`],
         })
       }>
       <Icon of="close" />

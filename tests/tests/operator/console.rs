@@ -407,7 +407,7 @@ fn the_console_loses_neither_a_backup_password_nor_a_retention() {
         "document.querySelector('#typed').focus(), document.querySelector('[for=typed] b').innerText",
     );
     browser.write(name.as_str().expect("the dialog asks for a name"));
-    click(&mut browser, "dialog[open]", "Save anyway");
+    click(&mut browser, "dialog[open]", "Save");
     browser.wait_text(&["keeping 3 latest", "keeping 6 monthly"]);
     assert_same_origin(&browser, &cluster, 1);
 }
