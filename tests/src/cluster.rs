@@ -38,7 +38,7 @@ pub struct Options {
     /// Environment variables for the daemons.
     pub environment: Vec<(String, String)>,
     /// True if each host gets its own network namespace. The test must then run inside `namespaces::isolated`.
-    pub hosts: bool,
+    pub namespaces: bool,
     /// True if each daemon gets a fake clock, set with [`Cluster::set_clock`]. Other programs use the real
     /// clock.
     pub clocks: bool,
@@ -51,17 +51,17 @@ pub struct Options {
 
 impl Options {
     /// Returns options for `hosts` hosts with 1 GiB disks and a 1 GiB volume.
-    pub fn new(members: usize) -> Self {
+    pub fn new(hosts: usize) -> Self {
         let text = |s: &str| s.to_owned();
         Options {
-            hosts: members,
+            hosts,
             disk: text("1G"),
             volume: text("1G"),
             copies: None,
             disk_dirs: Vec::new(),
             program: binary().to_owned(),
             environment: Vec::new(),
-            hosts: false,
+            namespaces: false,
             clocks: false,
             management: false,
             shards: std::env::var("HOLDFAST_TEST_SHARDS")
@@ -96,8 +96,8 @@ pub struct Cluster {
     program: PathBuf,
     environment: Vec<(String, String)>,
     net: String,
-    /// The network namespaces of the hosts, if `Options::hosts` is set.
-    hosts: Option<Namespaces>,
+    /// The network namespaces of the hosts, if `Options::namespaces` is set.
+    namespaces: Option<Namespaces>,
     clocks: bool,
     management: bool,
     shards: Vec<u8>,
@@ -125,7 +125,7 @@ impl Cluster {
             program: options.program.clone(),
             environment: options.environment.clone(),
             net,
-            hosts: options.hosts.then(Namespaces::default),
+            namespaces: options.namespaces.then(Namespaces::default),
             clocks: options.clocks,
             management: options.management,
             shards: options.shards.clone(),
@@ -175,8 +175,8 @@ impl Cluster {
         let n = self.hosts.len() + 1;
         let dir = self.folder.as_ref().expect("taken in drop only").path().join(format!("host{n}"));
         let disk = disk_dir.unwrap_or(&dir).join(format!("disk{n}.img"));
-        let (address, reached_at) = match &mut self.hosts {
-            Some(hosts) => (namespaces::loopback(hosts.add()), namespaces::address(n)),
+        let (address, reached_at) = match &mut self.namespaces {
+            Some(namespaces) => (namespaces::loopback(namespaces.add()), namespaces::address(n)),
             None => (format!("{}.{n}", self.net), format!("{}.{n}", self.net)),
         };
         let spec = format!("{}:{size}", disk.display());
@@ -226,14 +226,14 @@ impl Cluster {
         &self.hosts[n - 1]
     }
 
-    /// Returns the simulated hosts. Panics unless `Options::hosts` was set.
+    /// Returns the simulated hosts. Panics unless `Options::namespaces` was set.
     pub fn namespaces(&self) -> &Namespaces {
-        self.hosts.as_ref().expect("the options asked for hosts")
+        self.namespaces.as_ref().expect("the options asked for namespaces")
     }
 
-    /// Adds a namespace without a daemon, and returns its number. Panics unless `Options::hosts` was set.
+    /// Adds a namespace without a daemon, and returns its number. Panics unless `Options::namespaces` was set.
     pub(crate) fn add_namespace(&mut self) -> usize {
-        self.hosts.as_mut().expect("the options asked for hosts").add()
+        self.namespaces.as_mut().expect("the options asked for namespaces").add()
     }
 
     /// Returns the address at which initiators reach a host.
@@ -294,7 +294,7 @@ impl Cluster {
 
     /// Starts a host's daemon without waiting for it to respond.
     pub fn spawn(&mut self, n: usize) {
-        let host = self.hosts.as_ref().map(|_| n);
+        let host = self.namespaces.as_ref().map(|_| n);
         let mut environment = self.environment.clone();
         if self.clocks {
             environment.extend(preload::clock(&self.clock(n)));
@@ -385,7 +385,7 @@ impl Cluster {
         let program = binary().to_string_lossy();
         let host = namespaces::name(n);
         let of_host = ["ip", "netns", "exec", &host, &program];
-        let line = if self.hosts.is_some() { &of_host[..] } else { &of_host[4..] };
+        let line = if self.namespaces.is_some() { &of_host[..] } else { &of_host[4..] };
         command::run(line[0], &[&line[1..], arguments, &["--dir", &dir]].concat())
     }
 

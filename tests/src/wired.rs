@@ -29,7 +29,7 @@ pub fn drop_from(port: &str, frames: &str) {
 
 /// Starts three hosts with only the storage network.
 pub fn three_hosts() -> Cluster {
-    Cluster::with(Options { hosts: true, ..Options::new(3) })
+    Cluster::with(Options { namespaces: true, ..Options::new(3) })
 }
 
 impl Cluster {

@@ -65,22 +65,22 @@ struct History {
 #[derive(Debug)]
 pub struct Agent {
     host: HostId,
-    host: HostFeatures,
+    features: HostFeatures,
     isolation: Isolation,
     histories: BTreeMap<ProcessId, History>,
 }
 
 impl Agent {
-    pub fn new(host_id: HostId, host: HostFeatures) -> Self {
-        Self { host: host_id, host, isolation: Isolation::default(), histories: BTreeMap::new() }
+    pub fn new(host: HostId, features: HostFeatures) -> Self {
+        Self { host, features, isolation: Isolation::default(), histories: BTreeMap::new() }
     }
 
-    pub fn host(&self) -> HostFeatures {
-        self.host
+    pub fn features(&self) -> HostFeatures {
+        self.features
     }
 
-    pub fn set_host(&mut self, host: HostFeatures) {
-        self.host = host;
+    pub fn set_features(&mut self, features: HostFeatures) {
+        self.features = features;
     }
 
     /// Returns the steps to begin now. `contact` has the heartbeats that are younger than
@@ -124,7 +124,7 @@ impl Agent {
                 if runs_undisturbed(&case) {
                     actions
                         .extend((history.needs_clock && !process.launch.windows).then_some(Action::SetClock));
-                    let wanted = launch(map, &self.host, vm, id);
+                    let wanted = launch(map, &self.features, vm, id);
                     actions.extend(device_actions(map, vm, (&process.launch, &wanted), &history.sizes));
                 }
             }

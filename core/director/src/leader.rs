@@ -42,7 +42,7 @@ pub struct Leader {
     outages: OutageTracker,
     balancer: Balancer,
     failing: FailingDisks,
-    hosts: VmScheduler,
+    vms: VmScheduler,
     snapshots: SnapshotKeeper,
     uptime: UptimeCounter,
     rehearser: Rehearser,
@@ -69,7 +69,7 @@ impl Leader {
         self.outages.observe_map(now, map);
         self.balancer.observe_map(now, map);
         self.failing.observe_map(now, map);
-        self.hosts.observe_map(now, map);
+        self.vms.observe_map(now, map);
         self.uptime.observe_map(now, map);
     }
 
@@ -83,7 +83,7 @@ impl Leader {
         seen: &BTreeMap<HostId, HostObservation>,
     ) -> Decision {
         let mut decision = self.hosts.judge(now, clock, map, seen);
-        self.hosts.observe_hosts(seen);
+        self.vms.observe_hosts(seen);
         let mut next = Cow::Borrowed(map);
         for command in &decision.commands {
             // The commands were derived from this map, so they cannot fail.
@@ -107,11 +107,11 @@ impl Leader {
         if decision.commands.is_empty() {
             self.plan_optional_moves(now, &next, &mut decision);
         }
-        decision.commands.extend(self.hosts.lost_tasks(now, clock, &next));
-        decision.commands.extend(self.hosts.ended_with_their_host(now, clock, &next));
-        decision.commands.extend(self.hosts.lost_migrations(now, clock, &next));
-        decision.commands.extend(self.hosts.migrations(clock, &next));
-        decision.starts = self.hosts.plan(now, clock, &next);
+        decision.commands.extend(self.vms.lost_tasks(now, clock, &next));
+        decision.commands.extend(self.vms.ended_with_their_host(now, clock, &next));
+        decision.commands.extend(self.vms.lost_migrations(now, clock, &next));
+        decision.commands.extend(self.vms.migrations(clock, &next));
+        decision.starts = self.vms.plan(now, clock, &next);
         decision.commands.extend(self.rehearser.plan(now, clock, &next, &decision.starts));
         decision.commands.extend(decision.starts.iter().map(|start| start.command.clone()));
         self.snapshots.plan(now, &next, &mut decision);

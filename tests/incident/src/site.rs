@@ -32,7 +32,7 @@ impl Site {
         let mut options = Options {
             program: format!("{SCRIPTS}/boot.sh").into(),
             environment: vec![("HOSTS_FOLDER".into(), folder)],
-            hosts: true,
+            namespaces: true,
             disk: "4G".into(),
             ..Options::new(count)
         };

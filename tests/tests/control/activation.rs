@@ -57,7 +57,7 @@ fn a_daemon_takes_the_sockets_that_systemd_listens_on() {
 #[test]
 fn a_public_activated_socket_serves_only_configured_clients() {
     isolated(|| {
-        let mut cluster = Cluster::with(Options { hosts: true, ..Options::new(2) });
+        let mut cluster = Cluster::with(Options { namespaces: true, ..Options::new(2) });
         cluster.kill(1);
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &namespaces::name(1), "systemd-socket-activate"]);
@@ -71,7 +71,7 @@ fn a_public_activated_socket_serves_only_configured_clients() {
 #[test]
 fn listen_addresses_are_served_beside_the_sockets_of_the_packaged_unit() {
     isolated(|| {
-        let mut cluster = Cluster::with(Options { hosts: true, ..Options::new(2) });
+        let mut cluster = Cluster::with(Options { namespaces: true, ..Options::new(2) });
         let (secret, login) = (cluster.folder().join("secret"), "user%0123456789abcdef@");
         std::fs::write(&secret, "0123456789abcdef").expect("the folder can be written");
         cluster.cli(1, &["chap", "set", "--user", "user", "--secret-file", &secret.to_string_lossy()]);

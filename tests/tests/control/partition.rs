@@ -23,7 +23,7 @@ const SMOOTH_WRITES: u64 = 1_000;
 const LOCAL_REPLY_GOAL: Duration = Duration::from_secs(1);
 
 fn start() -> Cluster {
-    Cluster::with(Options { hosts: true, ..Options::new(3) })
+    Cluster::with(Options { namespaces: true, ..Options::new(3) })
 }
 
 /// Starts an NBD writer on every host and an iSCSI writer on each of `over_iscsi`. The writers use disjoint
@@ -314,7 +314,7 @@ fn a_leader_that_receives_no_heartbeats_hands_over_leadership_and_declares_nobod
 }
 
 fn start_five() -> Cluster {
-    Cluster::with(Options { hosts: true, ..Options::new(5) })
+    Cluster::with(Options { namespaces: true, ..Options::new(5) })
 }
 
 /// A firewall on one host drops the connections that one other host opens. The opposite direction works.

@@ -100,7 +100,7 @@ fn token_file(cluster: &Cluster) -> String {
 fn the_console_has_its_own_network_and_storage_does_not_need_it() {
     isolated(|| {
         // The hosts join while only the storage network connects them.
-        let mut cluster = Cluster::with(Options { hosts: true, management: true, ..Options::new(3) });
+        let mut cluster = Cluster::with(Options { namespaces: true, management: true, ..Options::new(3) });
         for host in 1..=3 {
             remove_address(&cluster, host);
         }
@@ -154,7 +154,7 @@ fn the_console_has_its_own_network_and_storage_does_not_need_it() {
 #[test]
 fn a_missing_management_address_is_an_alarm_until_it_appears() {
     isolated(|| {
-        let mut cluster = Cluster::with(Options { hosts: true, management: true, ..Options::new(1) });
+        let mut cluster = Cluster::with(Options { namespaces: true, management: true, ..Options::new(1) });
         remove_address(&cluster, 1);
         cluster.kill(1);
         cluster.start_host(1);
@@ -185,7 +185,7 @@ fn the_status_names_a_mistyped_address_for_clients_and_a_taken_port_for_pings() 
 #[test]
 fn a_daemon_waits_for_its_address_and_meanwhile_talks_to_nobody() {
     isolated(|| {
-        let mut cluster = Cluster::with(Options { hosts: true, ..Options::new(3) });
+        let mut cluster = Cluster::with(Options { namespaces: true, ..Options::new(3) });
         let [address, other] = [3, 33].map(|host| format!("{}/24", namespaces::address(host)));
         let incarnation = |cluster: &Cluster| {
             cluster.json(1, &["host", "show", "3"])["incarnation"].as_u64().expect("a number")

@@ -63,7 +63,7 @@ fn the_host_that_lost_its_power_is_named_and_the_cause_once_it_is_back() {
 #[test]
 fn a_partition_is_distinguished_from_a_power_loss() {
     isolated(|| {
-        let cluster = Cluster::with(Options { hosts: true, ..Options::new(3) });
+        let cluster = Cluster::with(Options { namespaces: true, ..Options::new(3) });
         cluster.add_image();
         cluster.run_vm("web", &[]);
         let home = cluster.wait_vm_runs("web", None);

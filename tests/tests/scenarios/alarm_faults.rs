@@ -198,7 +198,7 @@ fn a_certificate_that_cannot_be_renewed_raises_an_alarm() {
 
 /// Starts a cluster in separate network namespaces, with the webhook on the first host.
 fn on_hosts() -> (Cluster, Listener) {
-    let cluster = Cluster::with(Options { hosts: true, ..Options::new(3) });
+    let cluster = Cluster::with(Options { namespaces: true, ..Options::new(3) });
     let listener = Listener::start(&cluster, &format!("{}%{}", namespaces::address(1), namespaces::name(1)));
     (cluster, listener)
 }

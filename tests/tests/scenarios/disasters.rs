@@ -133,7 +133,7 @@ fn others(host: usize) -> Vec<usize> {
 fn disasters() {
     isolated(|| {
         let powered = FaultyDisks::new();
-        let options = Options { hosts: *HOSTS.end(), hosts: true, ..powered.options() };
+        let options = Options { hosts: *HOSTS.end(), namespaces: true, ..powered.options() };
         let mut stage = Fixture { cluster: Cluster::with(options), powered: &powered, rows: Vec::new() };
         stage.cluster.add_image();
         for vm in [&[WATCHED], &OTHERS[..]].concat() {

@@ -39,7 +39,7 @@ fn flap(cluster: &Cluster, port: &str, times: usize) {
 
 /// Starts one host with the spare devices `eth1` and `eth2`.
 fn host_for_bond(options: Options) -> Cluster {
-    let cluster = Cluster::with(Options { hosts: true, ..options });
+    let cluster = Cluster::with(Options { namespaces: true, ..options });
     ["eth1", "eth2"].iter().for_each(|device| cluster.namespaces().plug(&[1], device));
     cluster
 }
@@ -310,7 +310,7 @@ fn a_healthy_network_stays_silent() {
 #[ignore = "takes minutes: ./x test networks"]
 fn a_duplicate_ipv6_address_is_named() {
     isolated(|| {
-        let mut cluster = Cluster::with(Options { hosts: true, ..Options::new(1) });
+        let mut cluster = Cluster::with(Options { namespaces: true, ..Options::new(1) });
         on_host(1, "ip address add fd00::1/64 dev net nodad");
         cluster.kill(1);
         on_host(

@@ -93,7 +93,7 @@ fn written(guest: &mut Guest) -> u64 {
 #[test]
 fn hosts_that_share_a_file_system_survive_a_storage_network_outage() {
     isolated(|| {
-        let cluster = Cluster::with(Options { hosts: true, ..Options::new(3) });
+        let cluster = Cluster::with(Options { namespaces: true, ..Options::new(3) });
         let folder = cluster.folder().to_path_buf();
         let mut guests = [1, 2].map(|host| (host, Guest::start(host, &folder)));
         for (host, guest) in &mut guests {

@@ -134,7 +134,7 @@ fn a_frozen_gateways_write_does_not_land_after_its_initiator_reconnected_under_a
 #[test]
 fn an_aborted_write_does_not_land_after_the_abort_is_confirmed() {
     isolated(|| {
-        let cluster = Cluster::with(Options { hosts: true, ..Options::new(3) });
+        let cluster = Cluster::with(Options { namespaces: true, ..Options::new(3) });
         let mut first = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
         first.write(0, &content(0, 1)).expect("a write before");
         let owner = cluster.owner(0);

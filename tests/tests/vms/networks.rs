@@ -11,7 +11,7 @@ use serde_json::Value;
 use std::process::Command;
 
 fn cluster_of_hosts(members: usize) -> Cluster {
-    let cluster = Cluster::with(Options { hosts: true, ..Options::new(members) });
+    let cluster = Cluster::with(Options { namespaces: true, ..Options::new(members) });
     cluster.add_image();
     cluster
 }

@@ -52,7 +52,7 @@ fn a_daemon_in_a_crash_loop_loses_its_vm_and_an_alarm_says_why() {
 #[test]
 fn a_guest_is_frozen_without_its_daemon_and_continues_unless_it_has_a_successor() {
     isolated(|| {
-        let mut cluster = Cluster::with(Options { hosts: true, ..Options::new(3) });
+        let mut cluster = Cluster::with(Options { namespaces: true, ..Options::new(3) });
         let (home, other) = boot(&cluster);
         let (process, watchdog) =
             (cluster.vm_pids(home), format!("[w]atchdog {}/", cluster.dir(home).display()));

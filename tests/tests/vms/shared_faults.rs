@@ -76,7 +76,7 @@ fn stop_daemon(cluster: &mut Cluster, host: usize) {
 #[test]
 fn a_guest_outlasts_a_switch_whose_port_returns_late_and_is_shown_as_frozen_meanwhile() {
     isolated(|| {
-        let cluster = Cluster::with(Options { hosts: true, ..Options::new(3) });
+        let cluster = Cluster::with(Options { namespaces: true, ..Options::new(3) });
         let guest @ Guest { home, others: [second, third], .. } = Guest::boot(&cluster, "");
         let began = Instant::now();
         cluster.namespaces().cut(home, &guest.others, Cut::All);

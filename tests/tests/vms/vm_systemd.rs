@@ -36,7 +36,7 @@ const HANG_SHARES: &str = "mknod /dev/fuse c 10 229
 #[test]
 fn a_guest_cannot_reach_the_hosts_and_leaves_in_order_when_its_host_shuts_down() {
     isolated(|| {
-        let mut cluster = Cluster::with(Options { hosts: true, ..Options::new(2) });
+        let mut cluster = Cluster::with(Options { namespaces: true, ..Options::new(2) });
         let mut host = SystemdHost::join(&mut cluster);
         check_disk_needs_a_writable_folder(&host);
         // From here on, no unit may wait for these shares.

@@ -74,53 +74,47 @@ pub enum HostCommand {
 impl HostCommand {
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         match self {
-            Self::Add(host_id) => hosts::add(map, host_id),
-            Self::Join { hash, now, host: host_id } => tokens::spend(map, hash, now, host_id),
-            Self::Started { host: host_id, boot_nonce, address } => {
+            Self::Add(host) => hosts::add(map, host),
+            Self::Join { hash, now, host } => tokens::spend(map, hash, now, host),
+            Self::Started { host, boot_nonce, address } => {
                 leases::shortening(map, .., ClusterMap::allows_endless_lease, |map| {
-                    hosts::started(map, host_id, boot_nonce, address)
+                    hosts::started(map, host, boot_nonce, address)
                 })
             }
-            Self::GatewayRenewed { host: host_id, incarnation } => {
-                hosts::gateway_renewed(map, host_id, incarnation)
+            Self::GatewayRenewed { host, incarnation } => hosts::gateway_renewed(map, host, incarnation),
+            Self::Down { host, incarnation } => hosts::down(map, host, incarnation),
+            Self::Up { host, incarnation } => hosts::up(map, host, incarnation),
+            Self::Stopping { host, incarnation } => hosts::stopping(map, host, incarnation),
+            Self::SetService { host, incarnation, service } => {
+                hosts::set_service(map, host, incarnation, service)
             }
-            Self::Down { host: host_id, incarnation } => hosts::down(map, host_id, incarnation),
-            Self::Up { host: host_id, incarnation } => hosts::up(map, host_id, incarnation),
-            Self::Stopping { host: host_id, incarnation } => hosts::stopping(map, host_id, incarnation),
-            Self::SetService { host: host_id, incarnation, service } => {
-                hosts::set_service(map, host_id, incarnation, service)
+            Self::SetCapabilities { host, facts } => {
+                set(&mut hosts::find(map, host)?.capabilities, Some(facts))
             }
-            Self::SetCapabilities { host: host_id, facts } => {
-                set(&mut hosts::find(map, host_id)?.capabilities, Some(facts))
+            Self::Rename { host, name } => hosts::rename(map, host, name),
+            Self::SetFailureDomain { host, name } => hosts::set_failure_domain(map, host, name),
+            Self::SetMaintenance { host, on, now } => hosts::maintain(map, host, on, now),
+            Self::ReportGuard { host, summary } => set(&mut hosts::find(map, host)?.guard, Some(summary)),
+            Self::ReportWitness { host, report } => set(&mut hosts::find(map, host)?.witness, report),
+            Self::Lost { host, accept_loss } => {
+                leases::shortening(map, .., leases::may_run_on, |map| lost::host(map, host, accept_loss))
             }
-            Self::Rename { host: host_id, name } => hosts::rename(map, host_id, name),
-            Self::SetFailureDomain { host: host_id, name } => hosts::set_failure_domain(map, host_id, name),
-            Self::SetMaintenance { host: host_id, on, now } => hosts::maintain(map, host_id, on, now),
-            Self::ReportGuard { host: host_id, summary } => {
-                set(&mut hosts::find(map, host_id)?.guard, Some(summary))
-            }
-            Self::ReportWitness { host: host_id, report } => {
-                set(&mut hosts::find(map, host_id)?.witness, report)
-            }
-            Self::Lost { host: host_id, accept_loss } => {
-                leases::shortening(map, .., leases::may_run_on, |map| lost::host(map, host_id, accept_loss))
-            }
-            Self::Expel { host: host_id, accept_loss, now } => {
+            Self::Expel { host, accept_loss, now } => {
                 leases::shortening(map, .., leases::may_run_on, |map| {
-                    hosts::expel::expel(map, host_id, accept_loss, now)
+                    hosts::expel::expel(map, host, accept_loss, now)
                 })
             }
-            Self::ConfirmLeases { host: host_id, map_version } => leases::confirm(map, host_id, map_version),
-            Self::ConfirmOff { host: host_id } => leases::confirm_off(map, host_id),
-            Self::EndQuarantine { host: host_id } => {
-                let resets = map.capabilities(host_id).map(|host| host.resets.clone()).unwrap_or_default();
-                set(&mut hosts::find(map, host_id)?.forgiven_resets, resets)
+            Self::ConfirmLeases { host, map_version } => leases::confirm(map, host, map_version),
+            Self::ConfirmOff { host } => leases::confirm_off(map, host),
+            Self::EndQuarantine { host } => {
+                let resets = map.capabilities(host).map(|it| it.resets.clone()).unwrap_or_default();
+                set(&mut hosts::find(map, host)?.forgiven_resets, resets)
             }
             Self::UpdateCpuBaselines => {
                 let common = map.common_cpus();
                 set(&mut map.cpu_baselines, common)
             }
-            Self::Remove { host: host_id } => hosts::remove(map, host_id),
+            Self::Remove { host } => hosts::remove(map, host),
         }
     }
 }

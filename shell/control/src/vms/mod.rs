@@ -337,8 +337,8 @@ async fn watch_host(driver: Arc<Driver>) {
         tokio::time::sleep(HOST_INTERVAL).await;
         let before = driver.processes.host();
         let host = blocking(move || before.refreshed()).await;
-        driver.agent().set_host(features(&host));
-        driver.processes.set_host(host);
+        driver.agent().set_features(features(&host));
+        driver.processes.set_features(host);
     }
 }
 

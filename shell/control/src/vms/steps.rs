@@ -45,9 +45,9 @@ pub(super) async fn execute(
         (Action::ShutDown, Some(process)) => within(LIMIT, process.shutdown()).await,
         (Action::Pause, Some(process)) => {
             if !step.is_repeat {
-                shared.events.record(
-                    VmEvent::Paused.of(super::view::current_name(&shared.map(), &process.launch())),
-                );
+                shared
+                    .events
+                    .record(VmEvent::Paused.of(super::view::current_name(&shared.map(), &process.launch())));
             }
             within(QUICK_LIMIT, process.pause()).await
         }
@@ -91,7 +91,7 @@ async fn start(
         return report(shared, vms, &Step { action, ..step.clone() }).await;
     }
     tracing::info!(vm = vm.name, process = step.process.0, "starting a VM");
-    let host = driver.agent().host();
+    let host = driver.agent().features();
     let started = driver.processes.start(launch(map, &host, vm, step.process)).await;
     outcome_of(started.inspect(|process| watch_process(vms, process)))
 }

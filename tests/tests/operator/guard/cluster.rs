@@ -79,7 +79,7 @@ fn the_page_of_a_host_shows_its_findings() {
 #[test]
 fn a_damaged_crontab_is_repaired_at_boot_before_cron_reads_it_and_storage_never_waits() {
     isolated(|| {
-        let mut cluster = Cluster::with(Options { hosts: true, ..Options::new(1) });
+        let mut cluster = Cluster::with(Options { namespaces: true, ..Options::new(1) });
         let host = SystemdHost::join(&mut cluster);
         let shell = |host: &SystemdHost, script: &str| host.succeed(&["sh", "-ec", script]);
         until("the storage's unit has started the guard", LIMIT, || {
