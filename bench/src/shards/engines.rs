@@ -17,11 +17,12 @@ use holdfast_engine::{
 };
 use holdfast_store::DiskIdentity;
 use holdfast_types::{ClusterId, ConnectionId, DiskId, HostId, KeyHash, SegmentCommandResult, Time};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 const HOST: HostId = HostId(1);
@@ -273,7 +274,7 @@ impl Shard {
                 self.replies += client.receive(&bytes, load.row)?;
             }
             Output::Propose { number, command } => {
-                let mut control = load.control.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut control = load.control.lock();
                 control.commit(Command::Segment(command))?;
                 control.dispatch(Input::Proposed { number, result: SegmentCommandResult::Done });
             }

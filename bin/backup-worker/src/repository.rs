@@ -2,10 +2,11 @@
 
 use holdfast_backup::{DiskReader, Error, NewBackup, NewDisk, Reading, Repository, Target};
 use holdfast_worker::{Ended, Nbd, Operation, Source, SourceDisk, report_progress, volume_error};
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Longest pause after a read.
@@ -22,7 +23,7 @@ impl PacedReader {
     }
 
     fn lock(&self) -> MutexGuard<'_, Nbd> {
-        self.0.lock().unwrap_or_else(|e| e.into_inner())
+        self.0.lock()
     }
 }
 

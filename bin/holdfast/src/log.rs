@@ -5,10 +5,10 @@
 
 use crate::failure::Failure;
 use clap::ValueEnum;
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::fmt::Debug;
 use std::io::{self, IsTerminal};
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use tracing::field::Field;
 use tracing::{Event, Level, Subscriber};
@@ -38,7 +38,7 @@ struct RepeatLimit(Mutex<HashMap<String, (Instant, u32)>>);
 
 impl RepeatLimit {
     fn admits(&self, now: Instant, line: String) -> bool {
-        let mut lines = self.0.lock().unwrap_or_else(|e| e.into_inner());
+        let mut lines = self.0.lock();
         lines.retain(|_, (first, _)| now - *first < REPEAT_WINDOW);
         if lines.len() >= MAX_COUNTED_LINES && !lines.contains_key(&line) {
             return true;

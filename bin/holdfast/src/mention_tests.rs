@@ -127,7 +127,7 @@ fn the_servers_messages_name_fields_instead_of_flags() {
     assert_eq!(sentences_with_flags(sample), ["add --force", "use `--now`"]);
 
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let places = "core/alarm core/backup core/cluster core/director core/health core/network core/procedures \
+    let places = "core/alarm core/backup core/cluster core/director core/health core/procedures \
         core/settings core/vm shell/backup shell/bridges shell/control shell/server shell/worker";
     let mut wrong = Vec::new();
     for place in places.split(' ') {

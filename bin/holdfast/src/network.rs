@@ -8,7 +8,7 @@ use crate::host_names::HostNames;
 use crate::{output, value};
 use clap::{Args, Subcommand};
 use holdfast_api::networks::{self, ADD_NETWORK, AddNetwork, DELETE_NETWORK, NETWORK, NETWORKS};
-use holdfast_network::VlanSet;
+use holdfast_settings::VlanSet;
 
 /// Manage networks for virtual machines
 #[derive(Subcommand)]

@@ -283,4 +283,4 @@ pub enum NameFault {
 
 const _: () = assert!(crate::MAX_NAME_CHARS == 63, "the messages above name this number");
 const _: () =
-    assert!(crate::MAX_DEVICE_BYTES == 15 && *holdfast_network::VLAN_IDS.end() == 4094, "these, too");
+    assert!(crate::MAX_DEVICE_BYTES == 15 && *holdfast_settings::VLAN_IDS.end() == 4094, "these, too");

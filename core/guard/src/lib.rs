@@ -38,7 +38,7 @@ pub use floods::{Flood, FloodMeter, SentCounters};
 pub use history::{Change, FileHistory, FileState, Source, Version};
 pub use journal::{Entry, GuardRequest, JournalPolicy, PAGE_ENTRIES, Record, RecordKind};
 pub use lineage::{ProcessEvent, ProcessTable, RunningProcess};
-pub use links::{LinkAuthors, LinkChange, LinkLog, RaisedLink};
+pub use links::{LinkAuthors, LinkChange, LinkLog};
 pub use logins::{BURST_SECONDS, LoginAttempt, logins_after_failures};
 pub use losses::Losses;
 pub use processes::{Listener, ObservedProcess, Origin};

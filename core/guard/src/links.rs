@@ -7,7 +7,7 @@ use crate::Author;
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use holdfast_types::{Duration, Time, UnixSeconds};
+use holdfast_types::{Duration, RaisedLink, Time, UnixSeconds};
 use serde::{Deserialize, Serialize};
 
 /// Time for which further samples of a notification's author are taken to belong to that notification.
@@ -97,17 +97,6 @@ impl LinkChange {
     pub fn verb(&self) -> &'static str {
         if self.is_up { "raised" } else { "lowered" }
     }
-}
-
-/// An interface that was raised, and has not been lowered since.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RaisedLink {
-    pub link: String,
-    pub at: UnixSeconds,
-    /// The author's lineage as text.
-    pub author: String,
-    /// True if the author is a scheduled job.
-    pub is_by_job: bool,
 }
 
 /// The recent changes of interfaces, the least recent first.

@@ -6,8 +6,7 @@ use crate::{DeviceFault, Scope};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_alarm::Code;
-use holdfast_guard_core::RaisedLink;
-use holdfast_types::{Duration, Time, UnixSeconds};
+use holdfast_types::{Duration, RaisedLink, Time, UnixSeconds};
 
 /// Number of changes of the carrier within [`FLAP_WINDOW`] at which a link flaps. Replugging a cable twice is fewer.
 const FLAP_CHANGES: usize = 5;

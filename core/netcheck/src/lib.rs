@@ -5,7 +5,7 @@
 //! each host's [`HostReport`], and decides which host is at fault.
 //!
 //! Silence alone is never a fault, because a dead or overloaded host is silent too. This crate owns no socket (see
-//! shell/probes), and leaves partial packet loss to the heartbeats (see holdfast-health).
+//! shell/bridges/src/probes), and leaves partial packet loss to the heartbeats (see holdfast-health).
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

@@ -2,8 +2,7 @@ use crate::*;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec, vec::Vec};
 use holdfast_alarm::{Code, Problem};
-use holdfast_guard_core::RaisedLink;
-use holdfast_types::{Duration, HostId, Time, UnixSeconds};
+use holdfast_types::{Duration, HostId, RaisedLink, Time, UnixSeconds};
 
 const NONE: [&str; 0] = [];
 

@@ -1,10 +1,23 @@
-//! The settings of a VM. The cluster map, the API and backups all use these types (docs/decisions/0078).
+//! The settings of a VM and of its network ports. The cluster map, the API, the hosts and backups all use these
+//! types (docs/decisions/0078).
 //!
 //! The map stores fields by position, and backups store them by name. A new field therefore goes at the end, has a
 //! default that encodes as zeros, and needs `#[serde(default)]`.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;
+
+mod port;
+mod rate;
+mod vlans;
+
+pub use port::{Allowance, CREATED_BRIDGE_PREFIX, Port, PortSettings, mac_text};
+pub use rate::{Rate, RateError};
+pub use vlans::{VLAN_IDS, VlanSet, VlanSetError, Vlans};
+
+/// Name of QEMU's user-mode network, which shares the host's address and always exists. An interface selects
+/// it with an empty network name.
+pub const USER_NETWORK: &str = "user";
 
 mod image_kind;
 

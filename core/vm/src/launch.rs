@@ -2,8 +2,8 @@
 //! daemon can identify the process. The next build must read them too, so a new field needs `#[serde(default)]`.
 
 use alloc::{format, string::String, vec::Vec};
-use holdfast_network::{Port, PortSettings, Vlans};
 use holdfast_settings::{CDROM_DRIVES, DiskBus, InterfaceModel};
+use holdfast_settings::{Port, PortSettings, Vlans};
 use serde::{Deserialize, Serialize};
 
 /// The parameters for one start of a VM.

@@ -38,7 +38,7 @@ pub use command_line::{
 pub use devices::DeviceChange;
 pub use event::Event;
 pub use foreign::ForeignFile;
-pub use holdfast_network::mac_text;
+pub use holdfast_settings::mac_text;
 pub use holdfast_settings::{DiskBus, InterfaceModel};
 pub use launch::{
     Boot, Firmware, Launch, LaunchDisk, LaunchInterface, LaunchNetwork, Medium, tap_name, uuid_text,

@@ -23,5 +23,5 @@ pub fn backup_target() -> String {
 }
 
 pub fn network() -> String {
-    holdfast_network::USER_NETWORK.into()
+    holdfast_settings::USER_NETWORK.into()
 }

@@ -5,7 +5,7 @@ use crate::bin::Deleted;
 use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::vms::{CreateInterface, DiskBus, InterfaceModel, Vm, VmSettingsPatch};
-use holdfast_network::Allowance;
+use holdfast_settings::Allowance;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

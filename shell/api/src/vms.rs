@@ -5,7 +5,7 @@ use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role};
 use crate::list::{List, ListQuery};
 use crate::tasks::Task;
-use holdfast_network::{Allowance, Rate};
+use holdfast_settings::{Allowance, Rate};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -3,13 +3,14 @@
 //! A file's name is its hash, so a copy is never out of date, and a torn one is noticed. Jobs therefore share the
 //! folder without a lock. The copies are encrypted like the originals. Only the server's listing says which files exist.
 
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -103,11 +104,10 @@ impl Copies {
     /// Returns a range of a pack of folders. It downloads the whole pack, because the job needs the other folders too.
     pub(crate) fn range(&self, server: &dyn Files, id: &Id, offset: u32, length: u32) -> Option<Bytes> {
         let kind = FileType::Pack;
-        let is_copied =
-            *self.packs.lock().unwrap_or_else(PoisonError::into_inner).entry(*id).or_insert_with(|| {
-                self.file(kind, id).is_some()
-                    || server.read(kind, id, None).is_ok_and(|pack| self.cache.put(kind, id, &pack))
-            });
+        let is_copied = *self.packs.lock().entry(*id).or_insert_with(|| {
+            self.file(kind, id).is_some()
+                || server.read(kind, id, None).is_ok_and(|pack| self.cache.put(kind, id, &pack))
+        });
         let file = File::open(self.cache.0.join(file_name(kind, id))).ok().filter(|_| is_copied)?;
         let mut data = vec![0; length as usize];
         file.read_exact_at(&mut data, offset.into()).ok().map(|()| data.into())

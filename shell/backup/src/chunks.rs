@@ -3,8 +3,8 @@
 //! The index is only a hint, because every chunk is authenticated and compared with its hash. All copies are tried,
 //! also those that pruning has marked. The headers of packs replace a damaged or lost index file. Nothing is written.
 
+use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{PoisonError, RwLock};
 
 use aes256ctr_poly1305aes::Aes256CtrPoly1305Aes;
 use aes256ctr_poly1305aes::aead::Aead;
@@ -226,7 +226,7 @@ impl<'a> Chunks<'a> {
     }
 
     fn copies(&self, id: &Id) -> Vec<(Id, Place)> {
-        self.index.read().unwrap_or_else(PoisonError::into_inner).copies(id)
+        self.index.read().copies(id)
     }
 
     /// Tries each copy with a request of its own, since a bad sector fails the whole of a joined request.
@@ -240,9 +240,7 @@ impl<'a> Chunks<'a> {
             if let Some(data) = self.decode(id, place, &stored) {
                 return Ok(Some(data));
             }
-            if self.index.read().unwrap_or_else(PoisonError::into_inner).offered.contains(&pack)
-                && !self.repository.bad_packs.contains(&pack)
-            {
+            if self.index.read().offered.contains(&pack) && !self.repository.bad_packs.contains(&pack) {
                 self.repository.bad_packs.insert(pack);
                 self.note(format!("the file {} is wrong", file_name(FileType::Pack, &pack)));
             }
@@ -255,7 +253,7 @@ impl<'a> Chunks<'a> {
 
     /// Adds the packs that the index lacks. Each failed pack causes one search, as pruning may have replaced it.
     fn search(&self, failed: Option<Id>) -> Result<()> {
-        let mut index = self.index.write().unwrap_or_else(PoisonError::into_inner);
+        let mut index = self.index.write();
         if index.searched_for.contains(&failed) {
             return Ok(());
         }

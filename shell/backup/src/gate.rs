@@ -2,8 +2,9 @@
 //!
 //! A job that has lost its lock cannot publish or delete anything, whichever code asks for it.
 
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -63,7 +64,7 @@ impl Gate {
 
     /// Returns the lock of the running job.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Option<Lock>> {
-        self.lock.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lock.lock()
     }
 
     pub(crate) fn check_may_delete(&self) -> Result<()> {
@@ -79,7 +80,7 @@ impl Gate {
     fn pace(&self, began: Instant, bytes: usize) {
         let Some(rate) = self.options.bytes_per_second else { return };
         let end = {
-            let mut busy_until = self.busy_until.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut busy_until = self.busy_until.lock();
             *busy_until = began.max(*busy_until) + Duration::from_secs_f64(bytes as f64 / rate as f64);
             *busy_until
         };

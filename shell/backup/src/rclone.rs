@@ -3,11 +3,12 @@
 //! The child process speaks restic's REST protocol over HTTP/2 on its standard input and output. It opens no
 //! port, and exits when this process dies. Credentials reach it only through its environment.
 
+use parking_lot::Mutex;
 use std::io::{self, BufRead, BufReader};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -140,7 +141,7 @@ impl Rclone {
         let (latest, cleaner) = (log.clone(), remote.clone());
         std::thread::Builder::new().name("rclone-log".into()).spawn(move || {
             cleaner.each_complaint(BufReader::new(stderr), |complaint| {
-                *latest.lock().unwrap_or_else(PoisonError::into_inner) = complaint;
+                *latest.lock() = complaint;
             });
         })?;
 
@@ -173,7 +174,7 @@ impl Rclone {
             std::thread::sleep(pause);
         };
         std::thread::sleep(LOG_DELAY);
-        let log = self.log.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let log = self.log.lock().clone();
         // The server's log has only a dump of pointers for a failed list.
         let log = if log.contains("list failed") {
             self.remote.run(&["lsf"], &["/keys"]).err().unwrap_or(log)

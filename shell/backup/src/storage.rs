@@ -3,7 +3,8 @@
 //! Rustic's worker threads often replace a storage error with "channel closed". The adapter therefore keeps
 //! the first error, and [`Storage::explain`] prefers it.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_backup_core::{Error, ErrorKind, Result};
@@ -43,15 +44,15 @@ impl Storage {
     }
 
     pub(crate) fn set_copies(&self, copies: Option<Arc<Copies>>) {
-        *self.copies.lock().unwrap_or_else(PoisonError::into_inner) = copies;
+        *self.copies.lock() = copies;
     }
 
     fn copies(&self) -> Option<Arc<Copies>> {
-        self.copies.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.copies.lock().clone()
     }
 
     pub(crate) fn take_failure(&self) -> Option<Error> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.failure.lock().take()
     }
 
     /// Converts an error of rustic. If the storage did not fail, the content is at fault.
@@ -117,7 +118,7 @@ impl Storage {
     fn record<T>(&self, result: Result<T>) -> RusticResult<T> {
         result.map_err(|error| {
             let converted = RusticError::new(rustic_core::ErrorKind::Backend, error.message.clone());
-            self.failure.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert(error);
+            self.failure.lock().get_or_insert(error);
             converted
         })
     }

@@ -6,7 +6,7 @@ use crate::filter::{Drops, Filters, Tables};
 use crate::ports::{self, Relay};
 use crate::survey::{Survey, Unusable};
 use crate::{links, ovs, uplinks};
-use holdfast_network::{Port, Vlans};
+use holdfast_settings::{Port, Vlans};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;

@@ -5,13 +5,15 @@
 //! - Ports and filters are in the kernel, so they outlive the daemon.
 //! - [`Bridges::reconcile`] repairs what another program has removed.
 //! - A hanging Open vSwitch changes no working port, and never delays the removal of a tap for long.
-#![forbid(unsafe_code)]
+//!
+//! [`probes`] tests the networks through the same bridges.
 
 mod bridges;
 mod filter;
 pub mod links;
 pub mod ovs;
 mod ports;
+pub mod probes;
 pub mod program;
 mod survey;
 mod uplinks;

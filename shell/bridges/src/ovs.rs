@@ -2,7 +2,7 @@
 //! short time limit, because these programs wait for ever if a daemon hangs.
 
 use crate::program::run_within;
-use holdfast_network::{Port, Vlans, mac_text};
+use holdfast_settings::{Port, Vlans, mac_text};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io;

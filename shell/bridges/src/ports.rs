@@ -4,7 +4,7 @@ use crate::filter::{self, Filters};
 use crate::links::{self, Link, hide_host, run};
 use crate::survey::{Survey, Switch};
 use crate::{ovs, program, vlan_aware};
-use holdfast_network::{Port, mac_text};
+use holdfast_settings::{Port, mac_text};
 use std::io;
 
 /// A veth pair between a tap and a user-space datapath. That datapath reads its ports through packet sockets, which

@@ -3,7 +3,7 @@
 use crate::links::Link;
 use crate::ovs::{self, Database};
 use crate::vlan_aware::Memberships;
-use holdfast_network::{CREATED_BRIDGE_PREFIX, Vlans};
+use holdfast_settings::{CREATED_BRIDGE_PREFIX, Vlans};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
@@ -48,7 +48,7 @@ impl Survey {
         let is_for_guests = |link: &Link| {
             link.kind() == "tun"
                 || link.kind() == "veth" && link.master.is_some()
-                || link.name.starts_with(holdfast_network::CREATED_BRIDGE_PREFIX)
+                || link.name.starts_with(holdfast_settings::CREATED_BRIDGE_PREFIX)
         };
         links.iter().filter(|link| !is_for_guests(link)).filter_map(Link::mac).collect()
     }

@@ -6,7 +6,7 @@
 use crate::HostNetwork;
 use crate::filter::{self, Filters};
 use crate::links::{self, Link, hide_host, run};
-use holdfast_network::{CREATED_BRIDGE_PREFIX, Vlans};
+use holdfast_settings::{CREATED_BRIDGE_PREFIX, Vlans};
 use std::io;
 
 /// A step in setting up a bridge. Steps run in this order, and those already done are omitted.

@@ -10,9 +10,10 @@ use crate::recover::GroupGeneration;
 use crate::store::Writer;
 use crate::wire::Fault;
 use holdfast_types::HostId;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// This host's membership status, as reported by its peers.
@@ -66,8 +67,7 @@ impl Group {
     }
 
     fn known(&self) -> Option<GroupGeneration> {
-        // Ignore poisoning, because no code panics while holding this lock.
-        *self.0.generation.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.generation.lock()
     }
 
     /// Returns true if this host accepts messages from the group `theirs`. A host without a group adopts the
@@ -78,7 +78,7 @@ impl Group {
             if self.known().is_none() {
                 let bytes = codec::encode(&theirs.0).map_err(io::Error::other)?;
                 self.0.writer.put_generation(bytes).await?;
-                *self.0.generation.lock().unwrap_or_else(PoisonError::into_inner) = Some(theirs);
+                *self.0.generation.lock() = Some(theirs);
             }
         }
         Ok(self.known() == Some(theirs))
@@ -91,13 +91,13 @@ impl Group {
 
     /// Returns this daemon incarnation's nonce if the host has lost its Raft state.
     pub(crate) fn lost_state_nonce(&self) -> Option<u64> {
-        *self.0.lost_state_nonce.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lost_state_nonce.lock()
     }
 
     /// Records that this host was readmitted. From now on, its database holds all its votes and
     /// acknowledgements.
     pub(crate) fn mark_readmitted(&self) {
-        *self.0.lost_state_nonce.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.0.lost_state_nonce.lock() = None;
     }
 
     /// Subscribes to the set of peers that lost their Raft state.

@@ -2,8 +2,9 @@
 
 use crate::store::{SLOW_WRITE, WriteMonitor};
 use holdfast_types::HostId;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Number of flushes for which a request to a peer may wait: one in progress, a vote, and its own entries.
@@ -23,30 +24,27 @@ impl Pace {
         Self { own, peers: Arc::default() }
     }
 
-    fn peers(&self) -> MutexGuard<'_, BTreeMap<HostId, Duration>> {
-        self.peers.lock().unwrap_or_else(|e| e.into_inner())
-    }
-
     /// Records a peer's flush time. `None` means that the peer has not measured it yet, or is dead.
     pub(crate) fn note(&self, host: HostId, flush: Option<Duration>) {
         match flush {
-            Some(flush) => self.peers().insert(host, flush),
-            None => self.peers().remove(&host),
+            Some(flush) => self.peers.lock().insert(host, flush),
+            None => self.peers.lock().remove(&host),
         };
     }
 
     pub(crate) fn has_proved_fast(&self, host: HostId) -> bool {
-        self.peers().get(&host).is_some_and(|flush| *flush < SLOW_WRITE)
+        self.peers.lock().get(&host).is_some_and(|flush| *flush < SLOW_WRITE)
     }
 
     /// Returns the time that disks may add to a request to this peer. An unknown disk is taken to be like this host's.
     pub(crate) fn request_delay(&self, host: HostId) -> Duration {
-        FLUSHES_PER_REQUEST * self.own.flush_time().max(self.peers().get(&host).copied().unwrap_or_default())
+        FLUSHES_PER_REQUEST
+            * self.own.flush_time().max(self.peers.lock().get(&host).copied().unwrap_or_default())
     }
 
     /// Returns the time that disks may add to a proposal. Slow disks of a minority of the peers add nothing.
     pub(crate) fn proposal_delay(&self) -> Duration {
-        let mut peers = Vec::from_iter(self.peers().values().copied());
+        let mut peers = Vec::from_iter(self.peers.lock().values().copied());
         peers.sort_unstable();
         let median = peers.get(peers.len().saturating_sub(1) / 2).copied().unwrap_or_default();
         FLUSHES_PER_PROPOSAL * self.own.flush_time().max(self.own.last_flush_time()).max(median)

@@ -7,8 +7,8 @@ use crate::wire::{Request, Response};
 use futures::stream::{FuturesUnordered, StreamExt};
 use holdfast_director::{Candidacy, is_majority};
 use holdfast_types::{HostId, Time};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -34,12 +34,12 @@ pub(crate) fn core(duration: Duration) -> holdfast_types::Duration {
 impl Control {
     pub(crate) fn start_pre_votes(&self) {
         let task = tokio::spawn(self.clone().hold_pre_votes());
-        *self.pre_votes.task.lock().unwrap_or_else(|e| e.into_inner()) = Some(task);
+        *self.pre_votes.task.lock() = Some(task);
     }
 
     /// Ends the task, and waits until it has released its handle to the database.
     pub(crate) async fn stop_pre_votes(&self) {
-        let task = self.pre_votes.task.lock().unwrap_or_else(|e| e.into_inner()).take();
+        let task = self.pre_votes.task.lock().take();
         if let Some(task) = task {
             task.abort();
             // The result only says that the task was aborted.
@@ -49,7 +49,7 @@ impl Control {
 
     /// Reads or changes the candidacy, and passes its verdict on to openraft.
     pub(crate) fn with_candidacy<T>(&self, change: impl FnOnce(&mut Candidacy, Time) -> T) -> T {
-        let mut candidacy = self.pre_votes.candidacy.lock().unwrap_or_else(|e| e.into_inner());
+        let mut candidacy = self.pre_votes.candidacy.lock();
         let now = Time(self.pre_votes.started.elapsed().as_nanos() as u64);
         if let Some((flush, is_new)) = self.writing.take_vote() {
             candidacy.voted(now, core(flush), is_new);

@@ -15,8 +15,9 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_cluster::ClusterMap;
 use holdfast_types::HostId;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep};
@@ -49,18 +50,18 @@ pub(crate) struct Following {
 
 impl Following {
     pub(crate) fn note_leader(&self, term: u64, host: HostId, voter_sets: &[BTreeSet<HostId>]) {
-        let mut leader = self.leader.lock().unwrap_or_else(|e| e.into_inner());
+        let mut leader = self.leader.lock();
         if leader.as_ref().is_none_or(|known| known.term <= term) {
             *leader = Some(HeardLeader { term, host, voter_sets: voter_sets.to_vec() });
         }
     }
 
     fn leader(&self) -> Option<HeardLeader> {
-        self.leader.lock().unwrap_or_else(|e| e.into_inner()).clone()
+        self.leader.lock().clone()
     }
 
     fn offers(&self) -> MutexGuard<'_, BTreeMap<u64, (Bytes, Instant)>> {
-        let mut offers = self.offers.lock().unwrap_or_else(|e| e.into_inner());
+        let mut offers = self.offers.lock();
         offers.retain(|_, (_, read_at)| read_at.elapsed() < OFFER_TIMEOUT);
         offers
     }

@@ -60,7 +60,7 @@ pub(crate) struct StateMachine {
     writer: Writer,
     state: State,
     map_sender: watch::Sender<Arc<ClusterMap>>,
-    snapshot: Arc<std::sync::Mutex<Option<StoredSnapshot>>>,
+    snapshot: Arc<parking_lot::Mutex<Option<StoredSnapshot>>>,
 }
 
 impl StateMachine {
@@ -71,7 +71,7 @@ impl StateMachine {
     ) -> Result<(Self, watch::Sender<Arc<ClusterMap>>), codec::CodecError> {
         let state = State::from_snapshot(snapshot.as_ref())?;
         let (shown, _) = watch::channel(Arc::clone(&state.map));
-        let snapshot = Arc::new(std::sync::Mutex::new(snapshot));
+        let snapshot = Arc::new(parking_lot::Mutex::new(snapshot));
         Ok((Self { writer, state, map_sender: shown.clone(), snapshot }, shown))
     }
 }
@@ -131,7 +131,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, StorageError> {
-        Ok(lock(&self.snapshot).clone().map(to_raft_snapshot))
+        Ok(self.snapshot.lock().clone().map(to_raft_snapshot))
     }
 }
 
@@ -140,7 +140,7 @@ pub(crate) struct Builder {
     map: Arc<ClusterMap>,
     meta: SnapshotMeta,
     writer: Writer,
-    current: Arc<std::sync::Mutex<Option<StoredSnapshot>>>,
+    current: Arc<parking_lot::Mutex<Option<StoredSnapshot>>>,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
@@ -159,7 +159,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 /// same transaction.
 async fn store(
     writer: &Writer,
-    current: &std::sync::Mutex<Option<StoredSnapshot>>,
+    current: &parking_lot::Mutex<Option<StoredSnapshot>>,
     snapshot: StoredSnapshot,
     replaces_log: bool,
 ) -> Result<(), StorageError> {
@@ -171,16 +171,11 @@ async fn store(
     stored.map_err(|e| StorageIOError::write_snapshot(signature, &e))?;
     // A newer snapshot may have arrived while this one was being built. Keep the newer one, as the writer
     // does on disk.
-    let mut current = lock(current);
+    let mut current = current.lock();
     if current.as_ref().is_none_or(|have| have.meta.last_log_id <= last) {
         *current = Some(snapshot);
     }
     Ok(())
-}
-
-fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    // Ignore poisoning, because no code panics while holding this lock.
-    mutex.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
 }
 
 fn to_raft_snapshot(snapshot: StoredSnapshot) -> Snapshot<TypeConfig> {

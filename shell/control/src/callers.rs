@@ -5,9 +5,10 @@ use holdfast_api::token::{AdminToken, Secret, from_hex, to_hex};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ConsoleSession, Logouts, UnixSeconds};
 use holdfast_net::pin::{hmac_sha256, same_secret};
+use parking_lot::{RwLock, RwLockWriteGuard};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, RwLock, RwLockWriteGuard};
+use std::sync::Arc;
 use std::time::SystemTime;
 use tokio::sync::watch;
 
@@ -222,9 +223,7 @@ impl AcceptedTokens {
         Ok(Caller { who: token.name.clone(), role: token.role, token: Some(token.id()), ..Caller::default() })
     }
     fn write(&self) -> RwLockWriteGuard<'_, TokenState> {
-        // Ignore poisoning, because no code panics while holding this lock and the state is always
-        // consistent.
-        self.0.write().unwrap_or_else(|e| e.into_inner())
+        self.0.write()
     }
 }
 

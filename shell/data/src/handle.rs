@@ -9,10 +9,11 @@ use holdfast_engine::{DiskOpen, Engine, Input};
 use holdfast_types::{
     ConnectionId, DiskId, HostId, ProcessId, ProcessIncarnation, SessionId, Time, VolumeId,
 };
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::os::unix::net::UnixListener;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -53,15 +54,11 @@ impl DataHandle {
         self.0.latest_map.subscribe()
     }
 
-    fn dispatcher(&self) -> MutexGuard<'_, Dispatcher> {
-        self.0.dispatcher.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sends an input of the control plane to the engines that it concerns. A map applies to all requests that
     /// initiators send after this call.
     pub fn input(&self, input: Input) {
         // The lock is held while posting, so that all shards get their inputs in one order.
-        let mut dispatcher = self.dispatcher();
+        let mut dispatcher = self.0.dispatcher.lock();
         let is_map = matches!(input, Input::Map(_));
         let inputs = dispatcher.dispatch(input);
         // All shards can see the map before the first acts on it.
@@ -75,7 +72,7 @@ impl DataHandle {
 
     /// See [`Dispatcher::begins_renewal`].
     pub fn begins_renewal(&self, ended: ProcessIncarnation) -> bool {
-        self.dispatcher().begins_renewal(ended)
+        self.0.dispatcher.lock().begins_renewal(ended)
     }
 
     /// Replaces the set of peers.
@@ -175,14 +172,14 @@ impl DataHandle {
 
     /// Attaches a disk to its shard.
     pub fn attach(&self, disk: DiskId, file: OpenDisk, open: DiskOpen) {
-        let shard = self.dispatcher().assign_disk(disk);
+        let shard = self.0.dispatcher.lock().assign_disk(disk);
         tracing::info!(%disk, shard = shard.0, "disk attached");
         self.0.mailboxes.post(shard, Mail::Attach { disk, file, open });
     }
 
     /// Closes a disk and waits until it can be opened again.
     pub async fn detach(&self, disk: DiskId) {
-        let Some(shard) = self.dispatcher().layout().of_disk(disk) else { return };
+        let Some(shard) = self.0.dispatcher.lock().layout().of_disk(disk) else { return };
         let (answer, wait) = oneshot::channel();
         self.0.mailboxes.post(shard, Mail::Detach { disk, answer });
         let _ = wait.await;

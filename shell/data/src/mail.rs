@@ -10,10 +10,11 @@ use holdfast_engine::route::sessions::SessionTransfer;
 use holdfast_engine::shards::{ShardId, ShardMessage};
 use holdfast_engine::{DiskOpen, Engine, Input};
 use holdfast_types::{ConnectionId, DiskId, HostId, ProcessId};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use tokio::sync::{mpsc, oneshot};
 
 /// Bytes of messages from which a shard's queue counts as full.
@@ -151,7 +152,7 @@ impl Mailboxes {
 
     /// Lets [`Self::probe`] close a socket if `reader` hangs.
     pub(crate) fn watch_socket(&self, reader: ShardId, socket: &Arc<TcpStream>) {
-        let mut sockets = self.0[reader.index()].sockets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sockets = self.0[reader.index()].sockets.lock();
         sockets.retain(|socket| socket.strong_count() > 0);
         sockets.push(Arc::downgrade(socket));
     }
@@ -171,7 +172,7 @@ impl Mailboxes {
         }
         // The peers dial again, and reach a shard that works.
         for hung in self.0.iter().filter(|mailbox| answered > 0 && mailbox.hangs()) {
-            let Ok(mut sockets) = hung.sockets.try_lock() else { continue };
+            let Some(mut sockets) = hung.sockets.try_lock() else { continue };
             for socket in sockets.drain(..).filter_map(|socket| socket.upgrade()) {
                 let _ = socket.shutdown(Shutdown::Both);
             }

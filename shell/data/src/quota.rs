@@ -2,8 +2,9 @@
 
 use holdfast_engine::ClientKind;
 use holdfast_types::ConnectionId;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Maximum number of connections of one VM process, so that a compromised QEMU cannot use up the host's. QEMU needs
 /// one for each disk and CD-ROM, and a second while a disk grows.
@@ -41,7 +42,7 @@ impl Quota {
             ClientKind::Initiator => self.max_connections / 2,
             ClientKind::Trusted => self.max_connections,
         };
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.counts.lock();
         let own = counts.open.get(&client).copied().unwrap_or(0);
         if own >= share || counts.open.values().sum::<usize>() >= self.max_connections {
             return None;
@@ -60,7 +61,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let mut counts = self.quota.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.quota.counts.lock();
         if let Some(own @ 2..) = counts.open.remove(&self.client) {
             counts.open.insert(self.client, own - 1);
         }

@@ -2,10 +2,11 @@
 //! allocation, so a buffer is always a valid byte slice.
 
 use holdfast_types::BLOCK_BYTES;
+use parking_lot::Mutex;
 use std::{
     alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error},
     ptr::NonNull,
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 /// The alignment of every buffer, sufficient for any disk.
@@ -40,7 +41,7 @@ impl BufferPool {
         let memory = match class_of(len) {
             None => Memory::new(len),
             Some((class, size)) => {
-                let mut free = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut free = self.0.lock();
                 match free.classes[class].pop() {
                     Some(memory) => {
                         free.bytes -= size;
@@ -58,7 +59,7 @@ impl BufferPool {
         if let Some((class, class_size)) = class_of(size)
             && class_size == size
         {
-            let mut free = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut free = self.0.lock();
             if free.bytes + size <= FREE_BYTES_MAX {
                 free.bytes += size;
                 free.classes[class].push(memory);
@@ -162,6 +163,6 @@ mod tests {
         let many: Vec<Buffer> = (0..64).map(|_| pool.take(1 << 20)).collect();
         drop(many);
         drop(pool.take(8 << 20));
-        assert!(pool.0.lock().unwrap().bytes <= FREE_BYTES_MAX);
+        assert!(pool.0.lock().bytes <= FREE_BYTES_MAX);
     }
 }

@@ -5,11 +5,12 @@ use crate::{
     event::Event,
     job::{Call, Job, Outcome},
 };
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::{
     collections::VecDeque,
     io,
     os::fd::{AsFd, BorrowedFd},
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -38,7 +39,7 @@ struct Shared {
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
@@ -116,10 +117,9 @@ impl Drop for Threads {
         self.shared.wake.notify_all();
         // Wait for the threads to exit, but only up to `DROP_WAIT`. Abandoning a hung thread is safe, because
         // it owns its job and a reference to the shared state.
-        let waited = self.shared.wake.wait_timeout_while(state, DROP_WAIT, |state| state.threads > 0);
+        self.shared.wake.wait_while_for(&mut state, |state| state.threads > 0, DROP_WAIT);
         // Drop the finished jobs now, so that their disks are released. Otherwise, an exiting thread could
         // keep them alive a little longer through the shared state.
-        let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         state.done.clear();
     }
 }
@@ -132,7 +132,7 @@ fn run(shared: &Shared) {
         }
         let Some(mut job) = state.queue.pop_front() else {
             state.idle += 1;
-            state = shared.wake.wait(state).unwrap_or_else(PoisonError::into_inner);
+            shared.wake.wait(&mut state);
             state.idle -= 1;
             continue;
         };

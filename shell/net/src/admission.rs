@@ -5,9 +5,9 @@
 
 use crate::roster::{Membership, Roster};
 use holdfast_types::{HostId, KeyHash};
+use parking_lot::Mutex;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 /// A half of a stream. Separate tasks may wait for the two halves.
@@ -34,7 +34,7 @@ impl Admission {
     pub(crate) fn review(&self, roster: &Roster) {
         if matches!(roster.membership(self.host, self.key), Membership::Removed | Membership::OtherKey) {
             self.is_revoked.store(true, Ordering::SeqCst);
-            let waiting = std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
+            let waiting = std::mem::take(&mut *self.waiting.lock());
             waiting.into_iter().flatten().for_each(Waker::wake);
         }
     }
@@ -49,7 +49,7 @@ impl Admission {
         self.check()?;
         let polled = io(cx);
         if polled.is_pending() {
-            let waiting = &mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner)[half as usize];
+            let waiting = &mut self.waiting.lock()[half as usize];
             waiting.get_or_insert_with(|| cx.waker().clone()).clone_from(cx.waker());
             // A revocation since the first check has not seen this waker.
             self.check()?;

@@ -7,12 +7,13 @@
 use crate::ca::dns_names;
 use crate::{name, x509};
 use holdfast_types::UnixSeconds;
+use parking_lot::RwLock;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SigningKey};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, DnsName, PrivateKeyDer, ServerName};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 use thiserror::Error;
 
@@ -150,20 +151,19 @@ impl ApiCertificates {
     /// Serves a [`Validated`] certificate, even if it has expired since.
     pub fn install(&self, name: &str, chain: &[Vec<u8>], key: &[u8]) -> Result<(), CertificateError> {
         let certified = CertifiedKey::new(chain.iter().cloned().map(Into::into).collect(), signer(key)?);
-        *self.installed.write().unwrap_or_else(PoisonError::into_inner) =
-            Some((name.into(), Arc::new(certified)));
+        *self.installed.write() = Some((name.into(), Arc::new(certified)));
         Ok(())
     }
 
     /// Serves the host's certificate to all clients.
     pub fn remove(&self) {
-        *self.installed.write().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.installed.write() = None;
     }
 }
 
 impl ResolvesServerCert for ApiCertificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        match &*self.installed.read().unwrap_or_else(PoisonError::into_inner) {
+        match &*self.installed.read() {
             // rustls has converted the client's name to lower case.
             Some((name, key)) if hello.server_name() == Some(name) => Some(key.clone()),
             _ => self.host.resolve(hello),

@@ -12,6 +12,7 @@ use crate::roster::{Members, key_of};
 use crate::{CaPin, name, replacement, x509};
 use holdfast_atomic as atomic;
 use holdfast_types::{ClusterId, HostId, KeyHash};
+use parking_lot::{Mutex, RwLock};
 use rustls::client::ResolvesClientCert;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::{CryptoProvider, ring};
@@ -21,7 +22,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig, SignatureScheme};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use thiserror::Error;
 
@@ -165,7 +166,7 @@ impl Identity {
     }
 
     fn change_files(&self, change: impl FnOnce(&Path) -> Result<(), PkiError>) -> Result<(), IdentityError> {
-        let _writing = self.0.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.0.writing.lock();
         let folder = &self.0.folder;
         replacement::finish(folder)?;
         change(folder)?;
@@ -238,11 +239,10 @@ impl CurrentKey {
         self.get().cert[1].clone()
     }
     fn get(&self) -> Arc<CertifiedKey> {
-        // Poisoning is harmless: the value is always consistent.
-        self.0.read().unwrap_or_else(|e| e.into_inner()).clone()
+        self.0.read().clone()
     }
     fn replace(&self, key: CertifiedKey) {
-        *self.0.write().unwrap_or_else(|e| e.into_inner()) = Arc::new(key);
+        *self.0.write() = Arc::new(key);
     }
     fn due(&self, now: SystemTime) -> bool {
         self.get()

@@ -6,8 +6,9 @@
 
 use crate::Purpose;
 use holdfast_types::{HostId, PeerPath};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
@@ -44,7 +45,7 @@ pub(crate) struct Detour {
 
 impl Drop for Detour {
     fn drop(&mut self) {
-        let mut detours = self.paths.0.detours.lock().unwrap_or_else(|e| e.into_inner());
+        let mut detours = self.paths.0.detours.lock();
         if let Some(count) = detours.get_mut(&self.to) {
             *count -= 1;
         }
@@ -94,11 +95,7 @@ impl Paths {
             known.retain(|host, _| hosts.contains(host));
             known.len() != before
         });
-        self.0
-            .last_detour_attempt
-            .lock()
-            .unwrap_or_else(|e| e.into_inner())
-            .retain(|(host, _), _| hosts.contains(host));
+        self.0.last_detour_attempt.lock().retain(|(host, _), _| hosts.contains(host));
     }
 
     /// Returns the path to a host, if heartbeats have found one.
@@ -116,7 +113,7 @@ impl Paths {
             return true;
         }
         let now = Instant::now();
-        let mut looked_for = self.0.last_detour_attempt.lock().unwrap_or_else(|e| e.into_inner());
+        let mut looked_for = self.0.last_detour_attempt.lock();
         let is_due = looked_for.get(&(to, purpose)).is_none_or(|at| now - *at >= DETOUR_RETRY_INTERVAL);
         if is_due {
             looked_for.insert((to, purpose), now);
@@ -129,14 +126,14 @@ impl Paths {
         let known = self.0.known.borrow();
         let broken =
             known.iter().filter(|(_, path)| **path == Some(PeerPath::Relayed)).map(|(host, _)| *host);
-        let detours = self.0.detours.lock().unwrap_or_else(|e| e.into_inner());
+        let detours = self.0.detours.lock();
         broken.chain(detours.keys().copied()).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
     /// Records that a connection to `to` fell back to a relay ([`Route::is_detour`]). Hold the guard for the
     /// lifetime of the connection.
     pub(crate) fn detour(&self, to: HostId) -> Detour {
-        *self.0.detours.lock().unwrap_or_else(|e| e.into_inner()).entry(to).or_default() += 1;
+        *self.0.detours.lock().entry(to).or_default() += 1;
         Detour { paths: self.clone(), to }
     }
 

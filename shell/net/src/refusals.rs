@@ -1,9 +1,10 @@
 //! Counts refused connections by reason. All listeners of a host share one table. The task that reports
 //! refusals to the operator waits for changes to it.
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use thiserror::Error;
 use tokio::sync::Notify;
 
@@ -156,7 +157,7 @@ impl Refusals {
     /// Records a refused connection.
     pub fn count(&self, refusal: RefusalReason, from: SocketAddr) {
         tracing::debug!(%from, %refusal, "connection refused");
-        let mut refused = self.0.refused.lock().unwrap_or_else(|e| e.into_inner());
+        let mut refused = self.0.refused.lock();
         let entry = refused.entry(refusal).or_insert(RefusalStats { count: 0, last: from });
         (entry.count, entry.last) = (entry.count + 1, from);
         self.0.more.notify_one();
@@ -164,7 +165,7 @@ impl Refusals {
 
     /// Returns the statistics since the daemon started.
     pub fn snapshot(&self) -> BTreeMap<RefusalReason, RefusalStats> {
-        self.0.refused.lock().unwrap_or_else(|e| e.into_inner()).clone()
+        self.0.refused.lock().clone()
     }
 
     /// Waits until a connection has been refused since the last call. Supports only one waiter. Cancel safe.

@@ -8,10 +8,11 @@
 
 use crate::admission::Admission;
 use holdfast_types::{HostId, KeyHash};
+use parking_lot::Mutex;
 use rustls_pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -126,7 +127,7 @@ impl Default for Members {
 impl Members {
     /// Replaces the current roster, and ends the connections to the peers that it rejects.
     pub fn set(&self, roster: Roster) {
-        let admitted = self.0.admitted.lock().unwrap_or_else(PoisonError::into_inner);
+        let admitted = self.0.admitted.lock();
         admitted.iter().filter_map(Weak::upgrade).for_each(|admission| admission.review(&roster));
         self.0.roster.send_replace(Some(Arc::new(roster)));
     }
@@ -134,7 +135,7 @@ impl Members {
     /// Registers a connection to a verified peer.
     pub(crate) fn admit(&self, host: HostId, key: KeyHash) -> Arc<Admission> {
         let admission = Arc::new(Admission::new(host, key));
-        let mut admitted = self.0.admitted.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut admitted = self.0.admitted.lock();
         admitted.retain(|other| other.strong_count() > 0);
         admitted.push(Arc::downgrade(&admission));
         // The roster may have changed during the handshake.

@@ -5,9 +5,10 @@
 
 use crate::process_dir::ProcessDir;
 use holdfast_vm::{CONSOLE, CONSOLE_LOG};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex, split};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
@@ -71,7 +72,7 @@ impl Hub {
                 () = broadcast_output(read, &to) => {}
                 () = forward_input(write, typed) => {}
             }
-            lock(&to).clients = None;
+            to.lock().clients = None;
         });
         Self { output, input }
     }
@@ -80,7 +81,7 @@ impl Hub {
     fn console(&self) -> Option<Console> {
         let (near, far) = duplex(PIPE_BYTES);
         let (recent, output) = {
-            let output = lock(&self.output);
+            let output = self.output.lock();
             let recent: Vec<u8> = output.recent.iter().copied().collect();
             (recent, output.clients.as_ref()?.subscribe())
         };
@@ -93,7 +94,7 @@ impl Hub {
 async fn broadcast_output(mut from: OwnedReadHalf, to: &Mutex<Output>) {
     let mut bytes = vec![0; 4096];
     while let Ok(n @ 1..) = from.read(&mut bytes).await {
-        let mut output = lock(to);
+        let mut output = to.lock();
         output.recent.extend(&bytes[..n]);
         let old = output.recent.len().saturating_sub(RECENT_BYTES);
         output.recent.drain(..old);
@@ -142,11 +143,6 @@ async fn serve(
         () = shown => {}
         () = typed => {}
     }
-}
-
-fn lock(output: &Mutex<Output>) -> std::sync::MutexGuard<'_, Output> {
-    // Poisoning is harmless: no lock holder leaves the value inconsistent.
-    output.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

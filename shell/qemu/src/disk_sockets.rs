@@ -5,10 +5,10 @@
 
 use crate::process_dir::{ProcessDir, process_ids};
 use holdfast_vm::DISKS;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::os::unix::net::UnixListener;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{fmt, io};
 use tokio::sync::oneshot;
 
@@ -45,28 +45,23 @@ impl DiskSockets {
 
     /// Opens the socket of a process, unless it is open.
     pub(crate) fn open(&self, process: u64, folder: &ProcessDir) -> io::Result<()> {
-        if self.lock().contains_key(&process) {
+        if self.open.lock().contains_key(&process) {
             return Ok(());
         }
         // Do not hold the lock here, because the directory's disk may hang.
         let (listener, (keep, closed)) = (folder.listen(DISKS)?, oneshot::channel());
-        self.lock().insert(process, keep);
+        self.open.lock().insert(process, keep);
         (self.serve)(process, listener, closed);
         Ok(())
     }
 
     pub(crate) fn close(&self, process: u64) {
-        self.lock().remove(&process);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, oneshot::Sender<()>>> {
-        // Poisoning is harmless: no lock holder leaves the map inconsistent.
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock().remove(&process);
     }
 }
 
 impl fmt::Debug for DiskSockets {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.lock().keys()).finish()
+        f.debug_set().entries(self.open.lock().keys()).finish()
     }
 }

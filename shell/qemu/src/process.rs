@@ -11,9 +11,10 @@ use crate::supervisor::Supervisor;
 use crate::system::SystemProcess;
 use crate::variables::VariableSaver;
 use holdfast_vm::{CONSOLE_LOG, DeviceChange, Event, ExitReason, Launch, Lifecycle, SCREEN};
+use parking_lot::RwLock;
 use serde_json::{Value, json};
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use tokio::net::UnixStream;
 use tokio::sync::{Mutex, Notify, broadcast, mpsc, oneshot, watch};
 
@@ -94,7 +95,7 @@ impl Process {
 
     /// Returns the launch parameters, including later hot-plug changes.
     pub fn launch(&self) -> Arc<Launch> {
-        self.launch.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.launch.read().clone()
     }
 
     /// Records a device change and persists it for the next daemon incarnation.
@@ -103,13 +104,13 @@ impl Process {
         change.apply(&mut launch);
         let folder = Arc::clone(&self.folder);
         let launch = blocking(move || folder.save_launch(&launch).map(|()| launch)).await?;
-        *self.launch.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(launch);
+        *self.launch.write() = Arc::new(launch);
         Ok(())
     }
 
     /// Records that a change of an interface has begun. If it fails halfway, even a return to the old settings is work.
     pub(crate) fn mark_pending(&self, slot: u8) {
-        let mut launch = self.launch.write().unwrap_or_else(PoisonError::into_inner);
+        let mut launch = self.launch.write();
         Arc::make_mut(&mut launch).interfaces.iter_mut().for_each(|i| i.is_pending |= i.slot == slot);
     }
 

@@ -9,12 +9,13 @@ use crate::process_dir::{ProcessDir, blocking, process_ids, read_last_error};
 use crate::{DiskSockets, Hypervisor, spawn, system::SystemProcess, taps, unit, variables};
 use holdfast_bridges::Bridges;
 use holdfast_vm::{AddressFilter, ExitReason, Launch, LaunchInterface, Lifecycle, uuid_text};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use thiserror::Error;
 use tokio::time::{Duration, timeout};
 
@@ -86,7 +87,7 @@ impl Processes {
 
     /// Sets the address filter and the name servers for new processes. Before the first call, they can reach no address.
     pub fn set_filter(&self, filter: AddressFilter, resolv_conf: String) {
-        let mut filters = self.filters();
+        let mut filters = self.filters.lock();
         (filters.wanted, filters.resolv_conf) = (Arc::new(filter), resolv_conf);
     }
 
@@ -95,31 +96,31 @@ impl Processes {
         if !self.host().guards_loopback {
             return;
         }
-        let resolv_conf = self.filters().resolv_conf.clone();
+        let resolv_conf = self.filters.lock().resolv_conf.clone();
         if let Err(error) = blocking(move || unit::prepare_root(&resolv_conf)).await {
             tracing::warn!(%error, "cannot update the name servers of VMs");
         }
-        let wanted = Arc::clone(&self.filters().wanted);
+        let wanted = Arc::clone(&self.filters.lock().wanted);
         for process in self.all() {
             let launch = process.launch();
             let has_ended = process.state().borrow().exit_reason().is_some();
-            if has_ended || self.filters().applied.get(&launch.process) == Some(&wanted) {
+            if has_ended || self.filters.lock().applied.get(&launch.process) == Some(&wanted) {
                 continue;
             }
             match unit::set_filter(&launch, &wanted).await {
-                Ok(()) => _ = self.filters().applied.insert(launch.process, Arc::clone(&wanted)),
+                Ok(()) => _ = self.filters.lock().applied.insert(launch.process, Arc::clone(&wanted)),
                 Err(error) => tracing::warn!(vm = launch.name, %error, "cannot update a VM's address filter"),
             }
         }
-        self.filters().applied.retain(|process, _| self.get(*process).is_some());
+        self.filters.lock().applied.retain(|process, _| self.get(*process).is_some());
     }
 
     pub fn host(&self) -> Arc<Hypervisor> {
-        self.host.lock().unwrap_or_else(|e| e.into_inner()).clone()
+        self.host.lock().clone()
     }
 
     pub fn set_host(&self, host: Hypervisor) {
-        *self.host.lock().unwrap_or_else(|e| e.into_inner()) = host.into();
+        *self.host.lock() = host.into();
     }
 
     pub(crate) fn bridges(&self) -> &Bridges {
@@ -152,7 +153,7 @@ impl Processes {
             io::ErrorKind::AlreadyExists => StartError::DuplicateId(number),
             _ => StartError::Io(e),
         })?;
-        let filter = Arc::clone(&self.filters().wanted);
+        let filter = Arc::clone(&self.filters.lock().wanted);
         let system = match self.begin(&launch, &folder, &filter).await {
             Ok(system) => system,
             Err(e) => {
@@ -168,7 +169,7 @@ impl Processes {
         let process = Process::supervised(launch, Arc::clone(&folder), system);
         self.lock().insert(number, Arc::clone(&process));
         if self.host().guards_loopback {
-            self.filters().applied.entry(number).or_insert(filter);
+            self.filters.lock().applied.entry(number).or_insert(filter);
         }
         if let Ok(Lifecycle::Ended(ending)) = timeout(STARTUP_WAIT, process.settled()).await {
             let how = read_last_error(&folder).await.unwrap_or_else(|| ending.to_string());
@@ -189,7 +190,7 @@ impl Processes {
         self.connect_taps(&launch.interfaces).await.map_err(StartError::Network)?;
         match self.host().systemd {
             true => {
-                let resolv_conf = self.filters().resolv_conf.clone();
+                let resolv_conf = self.filters.lock().resolv_conf.clone();
                 unit::start(launch, folder, filter, resolv_conf).await
             }
             false => {
@@ -286,13 +287,8 @@ impl Processes {
         self.dir.join(process.to_string())
     }
 
-    fn filters(&self) -> MutexGuard<'_, Filters> {
-        self.filters.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Process>>> {
-        // Poisoning is harmless: no lock holder leaves the map inconsistent.
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.lock()
     }
 }
 

@@ -13,11 +13,12 @@ use holdfast_control::callers::Caller;
 use hyper::body::Incoming;
 use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
+use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 
@@ -82,12 +83,12 @@ impl LastCaller {
     pub(crate) fn set(&self, caller: &Caller, lifetime: Option<Lifetime>) {
         let holder =
             if caller.role == Role::Admin { Holder::Admin } else { Holder::Account(caller.account()) };
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((holder, lifetime));
+        *self.0.lock() = Some((holder, lifetime));
     }
 
     /// Returns `None` also after a revocation, so that a stolen token cannot keep its connections.
     fn holder(&self) -> Option<Holder> {
-        let last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let last = self.0.lock();
         let (holder, lifetime) = last.as_ref()?;
         lifetime.as_ref().is_none_or(Lifetime::is_valid).then(|| holder.clone())
     }

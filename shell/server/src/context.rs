@@ -16,7 +16,8 @@ use holdfast_control::callers::Caller;
 use holdfast_control::rejection::{api_error, rejected, unexpected_result};
 use holdfast_control::services::Services;
 use holdfast_control::vms::uploads::Uploads;
-use std::sync::{Arc, Mutex};
+use parking_lot::Mutex;
+use std::sync::Arc;
 
 /// Maximum number of attempts for a request with `If-Match`. An attempt fails if anything in the cluster map
 /// changes between the revision check and the proposal.
@@ -65,7 +66,7 @@ impl Context {
 
     /// Returns the latest cluster map. In a dry run, the map includes the simulated changes.
     pub(crate) async fn newest_map(&self) -> Arc<ClusterMap> {
-        let tried = self.request.dry_run_map.lock().unwrap_or_else(|e| e.into_inner()).clone();
+        let tried = self.request.dry_run_map.lock().clone();
         match tried {
             Some(tried) => tried,
             None => self.services.newest_map().await,
@@ -105,7 +106,7 @@ impl Context {
     pub(crate) async fn simulate(&self, command: Command) -> Result<CommandResult, ApiError> {
         let mut map = ClusterMap::clone(&*self.newest_map().await);
         let result = apply(&mut map, command).map_err(rejected)?;
-        *self.request.dry_run_map.lock().unwrap_or_else(|e| e.into_inner()) = Some(Arc::new(map));
+        *self.request.dry_run_map.lock() = Some(Arc::new(map));
         Ok(result)
     }
 

@@ -14,6 +14,7 @@ use holdfast_engine::route::disks::DiskPhase;
 use holdfast_engine::status::EngineStatus;
 use holdfast_net::{Paths, RefusalReason, Refusals};
 use holdfast_replication::{CopyRole, OwnerStatus};
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -22,7 +23,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Unit;
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Timeout for fetching the engine's status. After the timeout, the metrics page shows the previous status.
@@ -38,7 +39,7 @@ pub fn make(services: &Arc<Services>) -> Metrics {
         let (data, fresh) = (data.clone(), fresh.clone());
         Box::pin(async move {
             if let Ok(Some(status)) = tokio::time::timeout(STATUS_TIMEOUT, data.status()).await {
-                *fresh.lock().unwrap_or_else(|e| e.into_inner()) = Some(status);
+                *fresh.lock() = Some(status);
             }
         })
     });
@@ -203,7 +204,7 @@ impl Collector for HostMetrics {
             None,
             self.services.control.queued_requests() as u64,
         )?;
-        let last = self.last.lock().unwrap_or_else(|e| e.into_inner());
+        let last = self.last.lock();
         let Some(status) = last.as_ref() else { return Ok(()) };
         let e = &mut encoder;
         gauge(e, "sessions", "Connected initiators", None, status.sessions.len() as u64)?;

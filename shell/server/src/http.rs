@@ -25,12 +25,13 @@ use holdfast_api::error::CONTENT_TYPE as PROBLEM;
 use holdfast_api::{ApiError, ErrorKind, joining};
 use holdfast_control::callers::{AcceptedTokens, Caller};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use std::io;
 use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
@@ -164,7 +165,7 @@ async fn discard_unread_body(request: Request, next: Next) -> Response {
     let body = Arc::new(Mutex::new(body.into_data_stream().fuse()));
     let chunks = || {
         let body = Arc::clone(&body);
-        stream::poll_fn(move |cx| body.lock().unwrap_or_else(PoisonError::into_inner).poll_next_unpin(cx))
+        stream::poll_fn(move |cx| body.lock().poll_next_unpin(cx))
     };
     let response = next.run(Request::from_parts(head, Body::from_stream(chunks()))).await;
     let (mut unread, mut discarded) = (chunks(), 0);

@@ -2,6 +2,7 @@
 //! names its unit. Host components register their own metrics; this module adds the generic process metrics.
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::counter::ConstCounter;
@@ -9,7 +10,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 use std::fmt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 /// The content type of the metrics page.
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -37,14 +38,14 @@ impl Metrics {
 
     /// Calls `with` on the locked registry, so that the caller can register metrics.
     pub fn register<T>(&self, with: impl FnOnce(&mut Registry) -> T) -> T {
-        with(&mut self.registry.lock().unwrap_or_else(|e| e.into_inner()))
+        with(&mut self.registry.lock())
     }
 
     /// Refreshes the metrics and renders the page.
     pub async fn page(&self) -> Result<String, fmt::Error> {
         (self.refresh)().await;
         let mut text = String::new();
-        let registry = self.registry.lock().unwrap_or_else(|e| e.into_inner());
+        let registry = self.registry.lock();
         prometheus_client::encoding::text::encode(&mut text, &registry)?;
         Ok(text)
     }

@@ -8,9 +8,10 @@ use bytes::Bytes;
 use holdfast_api::endpoint::Role;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_control::callers::Caller;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -53,7 +54,7 @@ impl Quotas {
         if caller.role == Role::Admin {
             return Ticket::default();
         }
-        let mut accounts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut accounts = self.0.lock();
         accounts.retain(|_, account| Arc::strong_count(account) > 1 || Arc::strong_count(&account.turns) > 1);
         let new = || Arc::new(Account { turns: Arc::new(Semaphore::new(TURNS as usize)) });
         Ticket(Some(accounts.entry(caller.account()).or_insert_with(new).clone()))

@@ -2,9 +2,9 @@
 
 use crate::{Nbd, VolumeRollback, report_progress};
 use holdfast_types::{BLOCK_BYTES, EXTENT_BYTES, SEGMENT_BYTES};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Number of extents that are compared and written at once.
@@ -28,11 +28,11 @@ pub(super) fn measure(volumes: &[VolumeRollback]) -> io::Result<Vec<BTreeMap<u32
     for_each_extent(volumes, |position, _, extent| {
         if let bytes @ 1.. = extent.needed_bytes() {
             let index = (extent.offset / SEGMENT_BYTES) as u32;
-            *sums.lock().unwrap_or_else(|e| e.into_inner())[position].entry(index).or_default() += bytes;
+            *sums.lock()[position].entry(index).or_default() += bytes;
         }
         Ok(())
     })?;
-    Ok(sums.into_inner().unwrap_or_else(|e| e.into_inner()))
+    Ok(sums.into_inner())
 }
 
 /// Writes those blocks of `wanted` that differ from the volume.
@@ -51,7 +51,7 @@ fn for_each_extent(
     let done = AtomicU64::new(0);
     for (position, volume) in volumes.iter().enumerate().filter(|(_, volume)| !volume.changed.is_empty()) {
         let offsets = Mutex::new(volume.changed.iter().flat_map(|range| range.clone().step_by(EXTENT_BYTES)));
-        let next = || offsets.lock().unwrap_or_else(|e| e.into_inner()).next();
+        let next = || offsets.lock().next();
         let work = || {
             let mut copier = Copier::connect(volume)?;
             while let Some(offset) = next() {

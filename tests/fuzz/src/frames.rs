@@ -282,7 +282,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let task = || NewTask { host: HostId(1), run: ProcessIncarnation(1), ..NewTask::default() }.into();
     let process = MAP.vms[&vm].run.map_or(ProcessId::NOBODY, |run| run.process);
     let image = NewImage { name: "c".into(), disk: disk("c").into(), task: task(), ..NewImage::default() };
-    let (uplink, vlans) = (Some("eth0".into()), holdfast_network::Vlans::Access(7));
+    let (uplink, vlans) = (Some("eth0".into()), holdfast_settings::Vlans::Access(7));
     let epoch = segment.granted.epoch;
     let tail = LogPosition::new(epoch, Lsn(1));
     let commands = [

@@ -63,7 +63,7 @@ impl PowerFs {
             return Err(Errno::EIO);
         }
         let drive = state.files.get(&ino.0).ok_or(Errno::ENOENT)?;
-        Ok(call(&mut lock(drive))?)
+        Ok(call(&mut drive.lock())?)
     }
 
     fn attributes(&self, state: &State, ino: u64) -> Answer<FileAttr> {
@@ -72,7 +72,7 @@ impl PowerFs {
             let meta = std::fs::metadata(&self.shared.backing)?;
             return Ok(attributes(ROOT, FileType::Directory, 4096, &meta));
         }
-        let drive = lock(state.files.get(&ino).ok_or(Errno::ENOENT)?);
+        let drive = state.files.get(&ino).ok_or(Errno::ENOENT)?.lock();
         let meta = drive.backing().metadata()?;
         Ok(attributes(ino, FileType::RegularFile, drive.size(), &meta))
     }
@@ -116,7 +116,7 @@ impl PowerFs {
         let state = self.shared.state();
         powered(&state)?;
         if let Some(drive) = state.files.get(&ino.0) {
-            let mut drive = lock(drive);
+            let mut drive = drive.lock();
             if let Some(mode) = mode {
                 drive.backing().set_permissions(Permissions::from_mode(mode & 0o777))?;
             }
@@ -285,7 +285,7 @@ impl Filesystem for PowerFs {
         // This flag covers O_DSYNC and O_SYNC on the file as well as RWF_DSYNC and RWF_SYNC on the write.
         let durable = flags.0 & OFlags::DSYNC.bits() as i32 != 0;
         if durable {
-            lock(&self.shared.counters).durable_writes += 1;
+            self.shared.counters.lock().durable_writes += 1;
         }
         match self.on_open(ino, fh, |drive| drive.write(offset, data, durable)) {
             Ok(()) => reply.written(data.len() as u32),
@@ -307,7 +307,7 @@ impl Filesystem for PowerFs {
     }
 
     fn fsync(&self, _req: &Request, ino: IHostNo, fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
-        lock(&self.shared.counters).flushes += 1;
+        self.shared.counters.lock().flushes += 1;
         finish(self.on_open(ino, fh, Drive::flush), reply);
     }
 

@@ -5,6 +5,7 @@ use crate::{
     fs::PowerFs,
 };
 use fuser::{BackgroundSession, Config, MountOption};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use rustix::mount::{UnmountFlags, unmount};
 use std::{
     collections::BTreeMap,
@@ -14,7 +15,7 @@ use std::{
     os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -102,7 +103,7 @@ impl State {
             if let Some(drive) = self.files.get(inode) {
                 // Derive the seed from the name, so that each file gets its own outcome regardless of file
                 // order.
-                let report = lock(drive).cut(seed ^ hash(name))?;
+                let report = drive.lock().cut(seed ^ hash(name))?;
                 total.kept += report.kept;
                 total.dropped += report.dropped;
                 total.torn += report.torn;
@@ -114,16 +115,12 @@ impl State {
     }
 }
 
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Shared {
     pub(crate) fn state(&self) -> RwLockReadGuard<'_, State> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
+        self.state.read()
     }
     pub(crate) fn state_mut(&self) -> RwLockWriteGuard<'_, State> {
-        self.state.write().unwrap_or_else(PoisonError::into_inner)
+        self.state.write()
     }
 
     /// Sleeps for the latency set by [`PowerCut::slow_down`], to simulate a slow disk. Concurrent calls sleep
@@ -140,15 +137,15 @@ impl Shared {
     }
 
     pub(crate) fn flush_all(&self) -> io::Result<()> {
-        self.state().files.values().try_for_each(|drive| lock(drive).flush())
+        self.state().files.values().try_for_each(|drive| drive.lock().flush())
     }
 
     pub(crate) fn status(&self) -> Status {
         let state = self.state();
-        let counters = lock(&self.counters);
+        let counters = self.counters.lock();
         Status {
             powered: state.powered,
-            cached_bytes: state.files.values().map(|drive| lock(drive).cached_bytes()).sum(),
+            cached_bytes: state.files.values().map(|drive| drive.lock().cached_bytes()).sum(),
             durable_writes: counters.durable_writes,
             flushes: counters.flushes,
         }
@@ -224,7 +221,7 @@ impl PowerCut {
     pub fn lose_sector(&self, file: &OsStr, offset: u64) -> bool {
         let state = self.shared.state();
         let drive = state.names.get(file).and_then(|inode| state.files.get(inode));
-        drive.inspect(|drive| lock(drive).lose(offset)).is_some()
+        drive.inspect(|drive| drive.lock().lose(offset)).is_some()
     }
 
     /// Flushes all files, as in a clean shutdown.
@@ -244,7 +241,7 @@ impl PowerCut {
 impl HangGuard<'_> {
     /// Returns the number of unflushed writes that a power cut could lose.
     pub fn unflushed(&self) -> usize {
-        self.switch.files.values().map(|drive| lock(drive).unflushed()).sum()
+        self.switch.files.values().map(|drive| drive.lock().unflushed()).sum()
     }
 
     /// Cuts the power like [`PowerCut::cut`], without letting any blocked flush run first.

@@ -16,7 +16,7 @@ const SKIPPED_FOLDERS: &[&str] = &[".git", "target", ".holdfast", "node_modules"
 
 /// Dependency layers from the bottom up. A package may depend only on packages in lower layers.
 const LAYERS: &[&[&str]] = &[
-    &["holdfast-types", "holdfast-checksum", "holdfast-network", "holdfast-settings", "holdfast-backup-core"],
+    &["holdfast-types", "holdfast-checksum", "holdfast-settings", "holdfast-backup-core"],
     &[
         "holdfast-alarm",
         "holdfast-liveness",
@@ -35,7 +35,6 @@ const LAYERS: &[&[&str]] = &[
     &[
         "holdfast-disk",
         "holdfast-journal",
-        "holdfast-probes",
         "holdfast-net",
         "holdfast-evidence",
         "holdfast-grammar",
@@ -149,8 +148,8 @@ const HOST_RESETS: &[&str] = &[
 const UNSAFE_ALLOWED: &[&str] = &[
     "shell/disk/",
     "shell/net/src/tcp_info.rs",
-    "shell/probes/src/clock.rs",
-    "shell/probes/src/sys.rs",
+    "shell/bridges/src/probes/clock.rs",
+    "shell/bridges/src/probes/sys.rs",
     "tools/guard/src/sensors/sys.rs",
     "tests/src/libiscsi.rs",
     "tests/src/tap.rs",

@@ -2,7 +2,7 @@
 //! at the far end of a tap.
 
 use holdfast_bridges::{BridgeStatus, Bridges, HostNetwork};
-use holdfast_network::{Allowance, Port, PortSettings, Vlans};
+use holdfast_settings::{Allowance, Port, PortSettings, Vlans};
 use holdfast_tests::guest::in_debian_kernel;
 use holdfast_tests::namespaces::isolated;
 use holdfast_tests::ovs::OpenVswitch;

@@ -3,9 +3,9 @@
 //! The result is deterministic. An input that cannot be opened is an error. Lesser problems become notices in
 //! the report.
 
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::Mutex;
 
 use holdfast_evidence::civil::MICROS;
 use holdfast_evidence::read::{Limits, Notice, NoticeKind, Progress, SourceError, read_all};
@@ -76,9 +76,9 @@ pub fn analyse(bundles: &[PathBuf], options: &Options, progress: &Progress) -> R
     let mut notices = read_all(bundles, &options.limits, progress, &|source| {
         let report =
             scan(rules, source, options.limits.threads, options.at.or(options.since).and_then(TimeArg::date));
-        collected.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).push(report);
+        collected.lock().push(report);
     })?;
-    let mut files = collected.into_inner().unwrap_or_else(|poisoned| poisoned.into_inner());
+    let mut files = collected.into_inner();
     files.sort_by(|a, b| a.path.cmp(&b.path));
     drop_duplicate_files(&mut files, &mut notices);
     for file in &files {

@@ -11,6 +11,7 @@ use crate::places::Homes;
 use crate::tree::{Root, existing};
 use holdfast_guard_core::{Condition, Fact, FindingCode, Fingerprint, Level};
 use holdfast_types::UnixSeconds;
+use parking_lot::Mutex;
 use rustix::fs::{AtFlags, Dir, FileType, OFlags, statat};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -20,7 +21,6 @@ use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 
 const REHASH_SECONDS: u64 = 7 * 24 * 3600;
 /// Size above which a packaged file counts as changed without being hashed.
@@ -125,9 +125,10 @@ pub fn take(root: &Root, real_root: &Path, database: &Database, last: &Memory, t
         let batches = files.chunks(BATCH_FILES).enumerate();
         Vec::from_iter(batches.map(|(at, files)| (format!("{} {at}", package.name), files.to_vec())))
     }));
+    let next_batch = || batches.lock().next();
     let verify_rest = || {
         let mut part = Inventory::default();
-        while let Some((name, files)) = batches.lock().map_or(None, |mut batches| batches.next()) {
+        while let Some((name, files)) = next_batch() {
             part.verify(root, database, files, known.get(&name), name);
         }
         part

@@ -5,8 +5,10 @@ use crate::activity::Activity;
 use crate::job::Job;
 use crate::state::State;
 use holdfast_alarm::{Approval, GuardSummary};
-use holdfast_guard_core::{Author, GuardRequest, RaisedLink, SharedApprovals};
+use holdfast_guard_core::{Author, GuardRequest, SharedApprovals};
 use holdfast_journal::Journal;
+use holdfast_types::RaisedLink;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -14,7 +16,7 @@ use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -54,43 +56,39 @@ struct Answers {
 pub struct Published(Arc<Mutex<Answers>>);
 
 impl Published {
-    fn lock(&self) -> MutexGuard<'_, Answers> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn set(&self, summary: GuardSummary, activity: Activity) {
-        let mut answers = self.lock();
+        let mut answers = self.0.lock();
         (answers.summary, answers.activity) = (summary.bounded(), activity);
     }
 
     pub fn set_raised_links(&self, links: Vec<RaisedLink>) {
-        self.lock().raised_links = links;
+        self.0.lock().raised_links = links;
     }
 
     pub fn set_journal(&self, journal: Option<Journal>) {
-        self.lock().journal = journal;
+        self.0.lock().journal = journal;
     }
 
     /// Looks up the authors that commands have asked for.
     pub fn answer_authors(&self, mut author: impl FnMut(u32) -> Author) {
-        let asked = Vec::from_iter(self.lock().authors.keys().copied().take(MAX_ASKED_AUTHORS));
+        let asked = Vec::from_iter(self.0.lock().authors.keys().copied().take(MAX_ASKED_AUTHORS));
         let running = asked.into_iter().filter(|pid| crate::proc::stat(*pid).is_some());
         let authors = running.map(|pid| (pid, Some(author(pid)))).collect();
-        self.lock().authors = authors;
+        self.0.lock().authors = authors;
     }
 
     pub fn set_idle(&self, is_idle: bool) {
-        self.lock().is_idle = is_idle;
+        self.0.lock().is_idle = is_idle;
     }
 
     /// Returns the approvals that the daemon last sent. They stay valid while the daemon restarts.
     pub fn shared_approvals(&self) -> SharedApprovals {
-        self.lock().shared.as_ref().map(|(_, shared)| shared.clone()).unwrap_or_default()
+        self.0.lock().shared.as_ref().map(|(_, shared)| shared.clone()).unwrap_or_default()
     }
 
     /// Declares that the guard is at work.
     pub fn confirm(&self) {
-        self.lock().confirmed = Some(Instant::now());
+        self.0.lock().confirmed = Some(Instant::now());
     }
 
     /// Answers requests on a thread of its own until the process ends. The umask admits only the guard's user.
@@ -117,7 +115,7 @@ impl Published {
         stream.set_read_timeout(Some(TIMEOUT))?;
         stream.set_write_timeout(Some(TIMEOUT))?;
         BufReader::new((&stream).take(MAX_REQUEST_BYTES)).read_line(&mut line)?;
-        let mut answers = self.lock();
+        let mut answers = self.0.lock();
         let json = match (serde_json::from_str(&line)?, &answers.journal) {
             _ if answers.confirmed.is_none_or(|at| at.elapsed() >= STALE_AFTER) => return Ok(()),
             (GuardRequest::Summary, _) => serde_json::to_vec(&answers.summary)?,

@@ -7,6 +7,7 @@ use crate::job::{Job, Worker};
 use crate::path::{HostPath, escape, unescape};
 use holdfast_guard_core::FileState;
 use md5::Md5;
+use parking_lot::Mutex;
 use rustix::fs::{Dir, Mode, OFlags, ResolveFlags, fstatfs, openat2, readlinkat};
 use rustix::io::Errno;
 use sha2::Sha256;
@@ -18,8 +19,8 @@ use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use xattr::FileExt;
 
@@ -372,7 +373,7 @@ impl Root {
     pub fn read(&self, path: &HostPath) -> io::Result<HostFile> {
         let file = self.open_regular(path)?;
         let (about, link) = (file.metadata()?, self.link(path));
-        let hashes = || self.hashes.lock().unwrap_or_else(PoisonError::into_inner);
+        let hashes = || self.hashes.lock();
         let key = format!("{} {}", about.dev(), identity(&about));
         let known = hashes().get(&key).cloned();
         let (state, bytes) =

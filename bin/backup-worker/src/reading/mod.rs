@@ -10,10 +10,11 @@ use bytes::Bytes;
 use holdfast_backup::{Error, ErrorKind, Manifest, RandomAccess, Repository, Target};
 use holdfast_types::{BlockError, StatusRange};
 use holdfast_worker::{Protocol, Report, send, volume_error};
+use parking_lot::Mutex;
 use serde_json::Value;
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
-use std::sync::{Mutex, Once, PoisonError};
+use std::sync::Once;
 
 /// Returns only if the backup cannot be opened. Otherwise the process ends with its client.
 pub(super) fn run(target: &Target, backup: &str, protocol: Protocol) -> Result<Value, Error> {
@@ -65,19 +66,19 @@ impl Disks<'_> {
     }
 
     fn last_error(&self) -> Option<Error> {
-        self.last_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.last_error.lock().clone()
     }
 
     fn with_access<T>(
         &self,
         work: impl FnOnce(&mut RandomAccess<'_>) -> Result<T, Error>,
     ) -> Result<T, BlockError> {
-        work(&mut self.access.lock().unwrap_or_else(PoisonError::into_inner)).map_err(|error| {
+        work(&mut self.access.lock()).map_err(|error| {
             if error.kind == ErrorKind::Damaged {
                 // If the daemon is gone, the closed input ends this process.
                 self.damage_report.call_once(|| _ = send(&Report::Done(Err(error.clone()))));
             }
-            *self.last_error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+            *self.last_error.lock() = Some(error);
             BlockError::Unreadable
         })
     }

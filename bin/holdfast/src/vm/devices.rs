@@ -15,7 +15,7 @@ use holdfast_api::vm_devices::{
 use holdfast_api::vms::{CreateInterface, DiskBus, InterfaceModel, VM, Vm};
 use holdfast_api::volumes::{SET_VM_COPIES, SetCopies};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_network::{Allowance, Rate};
+use holdfast_settings::{Allowance, Rate};
 
 /// Arguments of `holdfast vm set`.
 #[derive(Args)]

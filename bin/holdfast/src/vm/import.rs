@@ -432,7 +432,7 @@ fn vlans(interface: Node<'_, '_>) -> Result<(Option<u16>, Option<String>), Strin
         return Err("a trunk cannot have a native VLAN here; choose a network with --network".into());
     }
     let ids: Vec<&str> = children(vlan, "tag").filter_map(|tag| tag.attribute("id")).collect();
-    let set = ids.join(",").parse::<holdfast_network::VlanSet>().map_err(|e| e.to_string())?;
+    let set = ids.join(",").parse::<holdfast_settings::VlanSet>().map_err(|e| e.to_string())?;
     let is_trunk = ids.len() > 1 || vlan.attribute("trunk") == Some("yes");
     Ok(if is_trunk { (None, Some(set.to_string())) } else { (set.iter().next(), None) })
 }

@@ -6,13 +6,14 @@
 
 use super::{command, run};
 use holdfast_api::vms::VmSettings;
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::PathBuf;
 use std::process::Child;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
@@ -41,7 +42,7 @@ impl Cluster {
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
                 let (request, body) = read_request(&stream);
-                let mut received = received.lock().unwrap();
+                let mut received = received.lock();
                 let earlier = received.iter().filter(|(other, _)| *other == request).count();
                 let found = responses.iter().filter(|(other, _)| *other == request).take(earlier + 1).last();
                 let (_, response) = found.unwrap_or_else(|| panic!("responses.txt lacks {request}"));
@@ -57,7 +58,7 @@ impl Cluster {
 
     /// Starts the host `alpha` of the cluster `lab`.
     pub fn real() -> Self {
-        let (mut cluster, turn) = (Self::new(), ADDRESS.lock().unwrap_or_else(PoisonError::into_inner));
+        let (mut cluster, turn) = (Self::new(), ADDRESS.lock());
         let init = format!("init --addr {} --name lab --host-name alpha", cluster.address().ip());
         assert!(run(&cluster.dir(), &init).status.success());
         cluster.daemon = Some((command(&cluster.dir(), "host run").spawn().unwrap(), turn));
@@ -81,12 +82,12 @@ impl Cluster {
     }
 
     pub fn requests(&self) -> Vec<String> {
-        self.received.lock().unwrap().iter().map(|(request, _)| request.clone()).collect()
+        self.received.lock().iter().map(|(request, _)| request.clone()).collect()
     }
 
     /// Returns a field of the body, for each time that the command has sent `request`.
     pub fn sent(&self, request: &str, field: &str) -> Vec<Value> {
-        let received = self.received.lock().unwrap();
+        let received = self.received.lock();
         received.iter().filter(|(other, _)| other == request).map(|(_, body)| body[field].clone()).collect()
     }
 }

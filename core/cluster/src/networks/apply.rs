@@ -4,7 +4,7 @@ use crate::apply::{Changed, Outcome, check_limit, check_name};
 use crate::networks::record::{bridge_name, is_device_name};
 use crate::{ClusterMap, CommandError, MAX_NETWORKS, Network, ObjectType, SingleResult, USER_NETWORK};
 use alloc::{format, string::String, string::ToString};
-use holdfast_network::{CREATED_BRIDGE_PREFIX, VLAN_IDS, Vlans};
+use holdfast_settings::{CREATED_BRIDGE_PREFIX, VLAN_IDS, Vlans};
 use holdfast_types::Growing;
 
 pub(crate) fn create(map: &mut ClusterMap, mut new: Growing<Network>) -> Outcome {

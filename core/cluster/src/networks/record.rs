@@ -2,12 +2,12 @@
 
 use crate::{HostCapabilities, UnixSeconds};
 use alloc::{format, string::String};
-use holdfast_network::{CREATED_BRIDGE_PREFIX, Vlans};
+use holdfast_settings::{CREATED_BRIDGE_PREFIX, Vlans};
 use serde::{Deserialize, Serialize};
 
 /// Maximum length of a network device name: the kernel's IFNAMSIZ without the terminating NUL.
 pub const MAX_DEVICE_BYTES: usize = 15;
-pub use holdfast_network::USER_NETWORK;
+pub use holdfast_settings::USER_NETWORK;
 
 /// A network that VMs can attach to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use crate::{
 };
 use alloc::collections::BTreeSet;
 use alloc::{string::String, vec::Vec};
-use holdfast_network::{Allowance, PortSettings, Rate};
+use holdfast_settings::{Allowance, PortSettings, Rate};
 use holdfast_types::{
     Attachment, DiskRole, Generation, Growing, HostId, ProcessId, SnapshotId, UnixSeconds, VmId, VolumeId,
 };

@@ -8,9 +8,9 @@ mod claims;
 pub(crate) mod view;
 mod walk;
 
+use parking_lot::{Mutex, MutexGuard};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use holdfast_backup_core::{Error, ErrorKind, Result};
@@ -50,7 +50,7 @@ impl BadPacks {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeSet<Id>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,7 +1,8 @@
 //! A repository whose index files are in memory. Rustic then works with a corrected index, and the target is unchanged.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use holdfast_backup_core::{ErrorKind, Result};
@@ -55,7 +56,7 @@ impl View {
     }
 
     fn index(&self) -> MutexGuard<'_, IndexFiles> {
-        self.index.lock().unwrap_or_else(PoisonError::into_inner)
+        self.index.lock()
     }
 }
 

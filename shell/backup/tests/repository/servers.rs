@@ -2,9 +2,9 @@
 
 use super::*;
 use holdfast_backup::Error;
+use parking_lot::Mutex;
 use std::io::{Read, Write};
 use std::net::Shutdown;
-use std::sync::Mutex;
 
 /// Relays connections to a local port, and returns its own. `inspect` sees the first line of each packet from a client,
 /// and may answer it with an HTTP status.
@@ -49,9 +49,9 @@ fn serve(folder: &TempDir) -> (Server, Target, Arc<Mutex<Traffic>>) {
     rclone.args(["serve", "restic", "-q", "--cache-objects=false", &format!("--addr=127.0.0.1:{port}")]);
     let (server, shared) = (Server::start(rclone.arg(folder.path()), port), traffic.clone());
     let port = relay(port, move |line| {
-        shared.lock().unwrap().requests += usize::from(line.ends_with(" HTTP/1.1"));
+        shared.lock().requests += usize::from(line.ends_with(" HTTP/1.1"));
         let path = line.strip_prefix("GET /")?.split(' ').next().filter(|path| !path.ends_with('/'))?;
-        let mut traffic = shared.lock().unwrap();
+        let mut traffic = shared.lock();
         traffic.downloads.push(path.into());
         traffic.refusal.filter(|(start, _)| path.starts_with(start)).map(|(_, status)| status)
     });
@@ -82,15 +82,15 @@ fn no_operation_takes_a_refused_download_for_damage() {
     for (name, needed, operation) in operations {
         for files in needed.split(' ') {
             // Rclone gives this answer whenever its own storage fails.
-            traffic.lock().unwrap().refusal = Some((files, "404 Not Found"));
+            traffic.lock().refusal = Some((files, "404 Not Found"));
             let error = operation().expect_err(&format!("{name} without {files}"));
             let names_file = error.message.starts_with(&format!("GET {files}"));
             assert!(error.kind == ErrorKind::Storage && names_file, "{name} without {files}: {error}");
         }
     }
-    traffic.lock().unwrap().refusal = Some(("index", "404 Not Found"));
+    traffic.lock().refusal = Some(("index", "404 Not Found"));
     assert_restores(&repository, &backup, 0, &image);
-    traffic.lock().unwrap().refusal = Some(("", "503 Slow Down"));
+    traffic.lock().refusal = Some(("", "503 Slow Down"));
     assert!(repository.list().unwrap_err().message.contains("503 Service Unavailable"));
     repository.measure().unwrap();
     assert_eq!((repository.bypassed_damage(), repository.bad_packs.ids().len()), (None, 0));
@@ -108,7 +108,7 @@ fn a_backup_downloads_no_history_and_the_cache_hides_no_damage() {
     let history = ["index", "snapshots"].map(|name| files_in(&folder.path().join(name))).concat();
     let old_packs = files_in(&folder.path().join("data"));
     let old_downloads = || {
-        let all = std::mem::take(&mut traffic.lock().unwrap().downloads);
+        let all = std::mem::take(&mut traffic.lock().downloads);
         all.iter().filter(|path| history.contains(&folder.path().join(path))).count()
     };
     let parent = back_up(&repository, request(4, &[&image]));
@@ -203,7 +203,7 @@ fn count_downloads(vms: u64, nights: std::ops::Range<u64>, slices: u64, keep_unu
     let (mut repository, mut all) = (Repository::open(&target).unwrap(), Vec::new());
     repository.settings.keep_unused = keep_unused;
     let count = |job: &str| {
-        let Traffic { requests, downloads, .. } = std::mem::take(&mut *traffic.lock().unwrap());
+        let Traffic { requests, downloads, .. } = std::mem::take(&mut *traffic.lock());
         println!("figure: {job}: {requests} requests, of which {} are downloads", downloads.len());
         downloads.len()
     };
@@ -247,7 +247,7 @@ fn a_listing_that_runs_out_of_time_continues_where_it_stopped() {
     let repository = Repository::open(&target).unwrap();
     assert_eq!(repository.list().unwrap_err().kind, ErrorKind::Unfinished);
     assert_eq!((0..10).find_map(|_| repository.list().ok()), Some(local.list().unwrap()));
-    assert_eq!(traffic.lock().unwrap().downloads.iter().filter(|it| it.starts_with("snapshots")).count(), 10);
+    assert_eq!(traffic.lock().downloads.iter().filter(|it| it.starts_with("snapshots")).count(), 10);
     // Without a cache, a repeat would start again for ever.
     fs::remove_dir_all(cache.path()).unwrap();
     assert_eq!(repository.list(), local.list());
@@ -279,7 +279,7 @@ fn one_withheld_file_stops_only_checks_and_pruning() {
     let (_server, mut target, traffic) = serve(&folder);
     target.cache = cache.path().to_str().map(String::from);
     let repository = Repository::open(&target).unwrap();
-    let refuse = |start| traffic.lock().unwrap().refusal = Some((start, "403 Forbidden"));
+    let refuse = |start| traffic.lock().refusal = Some((start, "403 Forbidden"));
     let files = ["index", "snapshots"].map(|kind| files_in(&folder.path().join(kind)).remove(0));
     // The second round has a copy of the parent's snapshot file, and the third has none.
     for file in [&files[0], &files[1], &files[1]] {
@@ -310,7 +310,7 @@ fn a_backup_stores_again_what_a_withheld_pack_of_its_parent_holds() {
     let repository = Repository::open(&target).unwrap();
     let refuse = |pack: &Path| {
         let name = format!("data/{}", pack.file_name().unwrap().display());
-        traffic.lock().unwrap().refusal = Some((name.leak(), "403 Forbidden"));
+        traffic.lock().refusal = Some((name.leak(), "403 Forbidden"));
     };
     // The smaller pack has the folders, and the other one has the manifest and the data.
     let mut packs = files_in(&folder.path().join("data"));

@@ -7,10 +7,11 @@ use crate::wire::MAX_COMMAND_BYTES;
 use holdfast_cluster::Format;
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader, StorageIOError};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::ops::RangeBounds;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 #[derive(Debug, Default)]
 struct Memory {
@@ -35,7 +36,7 @@ impl LogStore {
     }
 
     pub(crate) fn last_log_id(&self) -> Option<LogId> {
-        let memory = self.memory();
+        let memory = self.memory.lock();
         memory.log.last_key_value().map(|(_, e)| e.log_id).or(memory.purged)
     }
 
@@ -44,12 +45,6 @@ impl LogStore {
         // This fails only if the database is closed.
         _ = self.writer.flush().await;
     }
-
-    fn memory(&self) -> MutexGuard<'_, Memory> {
-        // Ignore poisoning. No code panics while holding this lock, and the in-memory log would stay valid
-        // even after a panic.
-        self.memory.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
-    }
 }
 
 impl RaftLogReader<TypeConfig> for LogStore {
@@ -57,14 +52,14 @@ impl RaftLogReader<TypeConfig> for LogStore {
         &mut self,
         range: RB,
     ) -> Result<Vec<Entry>, StorageError> {
-        Ok(self.memory().log.range(range).map(|(_, entry)| entry.clone()).collect())
+        Ok(self.memory.lock().log.range(range).map(|(_, entry)| entry.clone()).collect())
     }
 
     /// Returns the entries for one append, which must arrive within one heartbeat interval. They have at most
     /// the size of the largest command.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
         let (mut entries, mut bytes) = (Vec::new(), 0);
-        for (_, entry) in self.memory().log.range(start..end) {
+        for (_, entry) in self.memory.lock().log.range(start..end) {
             bytes += postcard::experimental::serialized_size(entry).unwrap_or_default();
             if bytes > MAX_COMMAND_BYTES && !entries.is_empty() {
                 break;
@@ -80,7 +75,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, StorageError> {
         let last_log_id = self.last_log_id();
-        Ok(LogState { last_purged_log_id: self.memory().purged, last_log_id })
+        Ok(LogState { last_purged_log_id: self.memory.lock().purged, last_log_id })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -90,16 +85,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
         let bytes = codec::encode(vote).map_err(|e| StorageIOError::write_vote(&e))?;
         self.writer.put_vote(bytes).await.map_err(|e| StorageIOError::write_vote(&e))?;
-        self.memory().vote = Some(*vote);
+        self.memory.lock().vote = Some(*vote);
         Ok(())
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        Ok(self.memory().vote)
+        Ok(self.memory.lock().vote)
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
-        self.memory().committed = committed;
+        self.memory.lock().committed = committed;
         let Some(committed) = committed else { return Ok(()) };
         let bytes = codec::encode(&committed).map_err(|e| StorageIOError::write(&e))?;
         self.writer.put_committed(bytes).map_err(|e| StorageIOError::write(&e))?;
@@ -108,7 +103,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
         let last = self.last_log_id();
-        Ok(self.memory().committed.min(last))
+        Ok(self.memory.lock().committed.min(last))
     }
 
     async fn append<I>(&mut self, entries: I, callback: LogFlushed<TypeConfig>) -> Result<(), StorageError>
@@ -117,7 +112,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: OptionalSend,
     {
         let mut rows = Vec::new();
-        let mut memory = self.memory();
+        let mut memory = self.memory.lock();
         for entry in entries {
             let log_id = entry.log_id;
             let format = match &entry.payload {
@@ -135,7 +130,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        self.memory().log.split_off(&log_id.index);
+        self.memory.lock().log.split_off(&log_id.index);
         self.writer.truncate(log_id.index).await.map_err(|e| StorageIOError::write_logs(&e))?;
         Ok(())
     }
@@ -143,7 +138,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
         let bytes = codec::encode(&log_id).map_err(|e| StorageIOError::write_logs(&e))?;
         {
-            let mut memory = self.memory();
+            let mut memory = self.memory.lock();
             memory.log = memory.log.split_off(&(log_id.index + 1));
             memory.purged = Some(log_id);
         }

@@ -1,7 +1,8 @@
 //! Measures the writes of the control plane's database, to tell a slow disk from one that hangs.
 
+use parking_lot::Mutex;
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -59,17 +60,12 @@ impl Progress {
 }
 
 impl WriteMonitor {
-    fn lock(&self) -> MutexGuard<'_, Progress> {
-        // Ignore poisoning, because no code panics while holding this lock.
-        self.progress.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
-    }
-
     pub(super) fn begins(&self) {
-        self.lock().since = Some(Instant::now());
+        self.progress.lock().since = Some(Instant::now());
     }
 
     pub(super) fn ends(&self, is_flushed: bool) {
-        let mut progress = self.lock();
+        let mut progress = self.progress.lock();
         let took = progress.since.take().map_or(Duration::ZERO, |since| since.elapsed());
         progress.failed = None;
         if is_flushed {
@@ -80,21 +76,21 @@ impl WriteMonitor {
 
     /// Returns true if at least half of the recent writes were slow.
     pub(crate) fn is_slow(&self) -> bool {
-        self.lock().flushes.iter().filter(|took| **took >= SLOW_WRITE).count() >= SLOW_WRITES
+        self.progress.lock().flushes.iter().filter(|took| **took >= SLOW_WRITE).count() >= SLOW_WRITES
     }
 
     /// Returns the time that a flush takes on this disk at present.
     pub(crate) fn flush_time(&self) -> Duration {
-        self.lock().flush_time()
+        self.progress.lock().flush_time()
     }
 
     pub(crate) fn last_flush_time(&self) -> Duration {
-        self.lock().flushes.front().copied().unwrap_or_default().min(MAX_FLUSH_TIME)
+        self.progress.lock().flushes.front().copied().unwrap_or_default().min(MAX_FLUSH_TIME)
     }
 
     /// Returns the flush time once enough writes have shown it.
     pub(crate) fn proved_flush_time(&self) -> Option<Duration> {
-        let progress = self.lock();
+        let progress = self.progress.lock();
         (progress.flushes.len() >= PROVING_WRITES).then(|| progress.flush_time())
     }
 
@@ -105,17 +101,17 @@ impl WriteMonitor {
     }
 
     pub(super) fn vote_begins(&self) {
-        let mut progress = self.lock();
+        let mut progress = self.progress.lock();
         (progress.is_storing_vote, progress.has_new_vote) = (true, true);
     }
 
     pub(super) fn vote_ends(&self) {
-        self.lock().is_storing_vote = false;
+        self.progress.lock().is_storing_vote = false;
     }
 
     /// If a vote is new or still being stored, returns its flush time so far, and whether it is new.
     pub(crate) fn take_vote(&self) -> Option<(Duration, bool)> {
-        let mut progress = self.lock();
+        let mut progress = self.progress.lock();
         let is_new = std::mem::take(&mut progress.has_new_vote);
         let flush = progress.flush_time().max(progress.pending_for()).min(MAX_FLUSH_TIME);
         (is_new || progress.is_storing_vote).then_some((flush, is_new))
@@ -123,7 +119,7 @@ impl WriteMonitor {
 
     /// Returns a description of the problem if the current write has failed or is late by `patience`.
     pub(crate) fn stall_reason(&self, patience: Duration) -> Option<String> {
-        let progress = self.lock();
+        let progress = self.progress.lock();
         let is_slow = progress.since.is_some() && progress.until_stall(patience).is_zero();
         let silent = || is_slow.then(|| "its disk does not answer".to_owned());
         progress.failed.clone().or_else(silent)
@@ -134,7 +130,7 @@ impl WriteMonitor {
     pub(crate) async fn until_stalled(&self, patience: Duration) {
         loop {
             let fails = self.fails.notified();
-            let left = self.lock().until_stall(patience);
+            let left = self.progress.lock().until_stall(patience);
             if self.stall_reason(patience).is_some() {
                 return;
             }
@@ -144,7 +140,7 @@ impl WriteMonitor {
 
     /// Records a write failure. Returns true if the error differs from the previous one.
     pub(super) fn failed(&self, error: &str) -> bool {
-        let before = self.lock().failed.replace(error.to_owned());
+        let before = self.progress.lock().failed.replace(error.to_owned());
         self.fails.notify_waiters();
         before.as_deref() != Some(error)
     }

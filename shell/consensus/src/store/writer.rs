@@ -18,14 +18,15 @@ use crate::{codec, recover::GroupGeneration};
 use holdfast_cluster::Format;
 use holdfast_types::HostId;
 use openraft::storage::LogFlushed;
+use parking_lot::Mutex;
 use redb::{Database, Durability, ReadableTable, Table, TableDefinition};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -187,7 +188,7 @@ impl Writer {
             _ => WriteOp::Put(SNAPSHOT, bytes),
         };
         let waiter = {
-            let mut newest = self.newest_snapshot();
+            let mut newest = self.snapshot.lock();
             if *newest > last {
                 return Ok(());
             }
@@ -196,11 +197,6 @@ impl Writer {
             waiter
         };
         waiter.await.map_err(|_| writer_gone())?
-    }
-
-    fn newest_snapshot(&self) -> MutexGuard<'_, Option<LogId>> {
-        // Ignore poisoning, because no code panics while holding this lock.
-        self.snapshot.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
     pub(crate) async fn put_generation(&self, bytes: Vec<u8>) -> io::Result<()> {
@@ -225,7 +221,7 @@ impl Writer {
     /// point would lose them in a crash, so they are kept until `put_snapshot` purges them. The call still
     /// waits for a flush, so that openraft's next append is ordered after the snapshot.
     pub(crate) async fn purge(&self, upto: LogId, purged: Vec<u8>) -> io::Result<()> {
-        let is_covered = *self.newest_snapshot() >= Some(upto);
+        let is_covered = *self.snapshot.lock() >= Some(upto);
         self.wait(if is_covered { WriteOp::Purge(upto.index, purged, None) } else { WriteOp::Flush }).await
     }
 

@@ -149,22 +149,22 @@ fn killing_all_hosts_loses_no_acknowledged_change() {
 fn a_host_killed_in_the_middle_of_proposals_starts_from_its_disk() {
     let mut cluster = Cluster::new(1, timings());
     let control = cluster.hosts[&HostId(1)].control.clone();
-    let answered = std::sync::Arc::new(std::sync::Mutex::new(Vec::new()));
+    let answered = std::sync::Arc::new(parking_lot::Mutex::new(Vec::new()));
     let (noted, runtime) = (answered.clone(), cluster.hosts[&HostId(1)].runtime.handle().clone());
     let stream = runtime.spawn(async move {
         for i in 0.. {
             if control.propose(pool(format!("p{i}"))).await.is_ok() {
-                noted.lock().expect("no panic").push(i);
+                noted.lock().push(i);
             }
             if i > 5_000 {
                 break;
             }
         }
     });
-    cluster.wait("some answers", |_| (answered.lock().expect("no panic").len() > 50).then_some(()));
+    cluster.wait("some answers", |_| (answered.lock().len() > 50).then_some(()));
     drop(stream);
     cluster.kill(1);
-    let answered = answered.lock().expect("no panic").clone();
+    let answered = answered.lock().clone();
     cluster.start(1);
     cluster.leader();
     cluster.propose(1, pool("after")).expect("it goes on");

@@ -12,10 +12,10 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::ConsoleCertificate;
 use holdfast_net::pin::hmac_sha256;
 use holdfast_types::HostId;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard};
 
 /// Maximum number of unused login links of one token on a host. A further link invalidates its oldest.
 const MAX_LINKS: usize = 64;
@@ -119,8 +119,7 @@ impl Links {
     }
 
     fn waiting(&self) -> MutexGuard<'_, VecDeque<PendingLink>> {
-        // Ignore poisoning, because no code panics while holding this lock.
-        self.0.lock().unwrap_or_else(|e| e.into_inner())
+        self.0.lock()
     }
 }
 

@@ -7,9 +7,10 @@
 use crate::Shared;
 use crate::disks::DiskService;
 use holdfast_types::HostId;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 
 /// A disk that a host is preparing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,13 +29,13 @@ pub struct AddedDisk(Mutex<Weak<PreparingDisk>>);
 impl AddedDisk {
     /// Lists `disk` as being prepared until it is dropped.
     pub fn announce(&self, disk: &Arc<PreparingDisk>) {
-        *self.0.lock().unwrap_or_else(|e| e.into_inner()) = Arc::downgrade(disk);
+        *self.0.lock() = Arc::downgrade(disk);
     }
 }
 
 /// Returns the disks that this host is preparing, for `disk add` or for its first start.
 pub(crate) async fn local_disks(shared: &Shared, service: &DiskService) -> Vec<PreparingDisk> {
-    let added = service.adding.0.lock().unwrap_or_else(|e| e.into_inner()).upgrade();
+    let added = service.adding.0.lock().upgrade();
     let map = shared.map();
     // A report must not wait for a disk that hangs, so a host looks only while it may be adding its first disks.
     let first = match map.disks_of(shared.host).next().is_none() || service.local.try_lock().is_err() {

@@ -15,8 +15,9 @@ use holdfast_engine::route::disks::DiskPhase;
 use holdfast_replication::ReplicationEvent;
 use holdfast_store::{StoreEvent, Usage};
 use holdfast_types::{DiskId, EXTENT_BYTES, ExtentIndex, SegmentId};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -40,7 +41,7 @@ impl DiskReports {
     }
 
     pub(crate) fn note_unreadable(&self, segment: SegmentId) {
-        self.unreadable.lock().unwrap_or_else(|e| e.into_inner()).insert(segment);
+        self.unreadable.lock().insert(segment);
     }
 }
 
@@ -78,7 +79,7 @@ pub async fn report(shared: Arc<Shared>, pending: Arc<DiskReports>) -> anyhow::R
                 Command::Disk(DiskCommand::Free { disk: *id, size: disk.size.max(usage.disk_bytes), free });
             try_propose(&shared, command).await;
         }
-        let found = std::mem::take(&mut *pending.unreadable.lock().unwrap_or_else(|e| e.into_inner()));
+        let found = std::mem::take(&mut *pending.unreadable.lock());
         for segment in found {
             report_unreadable(&shared, segment, true).await;
         }
@@ -124,7 +125,7 @@ pub fn note_damage(pending: &DiskReports, event: &EngineEvent) {
         }
         _ => return,
     };
-    let mut damage = pending.damage.lock().unwrap_or_else(|e| e.into_inner());
+    let mut damage = pending.damage.lock();
     let extents = damage.entry(disk).or_default();
     if extents.len() < FAILING_EXTENTS {
         extents.insert((segment.segment, extent));
@@ -133,7 +134,7 @@ pub fn note_damage(pending: &DiskReports, event: &EngineEvent) {
 
 /// Reports the remembered damage. A report that fails is dropped, because a failing disk will have more.
 async fn report_damage(shared: &Shared, pending: &DiskReports) {
-    let found = std::mem::take(&mut *pending.damage.lock().unwrap_or_else(|e| e.into_inner()));
+    let found = std::mem::take(&mut *pending.damage.lock());
     let (map, now) = (shared.map(), unix_seconds());
     for (disk, extents) in found {
         if map.wants_damage_reports(disk) {

@@ -9,9 +9,9 @@ use holdfast_procedures::disk::OpenNonces;
 use holdfast_store::DiskIdentity;
 use holdfast_store::format::superblock::{SUPERBLOCK_OFFSETS, Superblock, SuperblockError};
 use holdfast_types::BLOCK_BYTES;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::time::Duration;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
@@ -129,7 +129,7 @@ impl DiskSearch {
 
     /// Starts to read a device's superblocks, unless an earlier probe still does or its result was never taken.
     fn probe(&self, path: &Path) -> (Instant, Probe) {
-        let mut probes = self.0.lock().unwrap_or_else(|e| e.into_inner());
+        let mut probes = self.0.lock();
         probes.retain(|_, (_, probe)| probe.peek().is_none());
         let start = || {
             let path = path.to_owned();

@@ -24,9 +24,10 @@ use holdfast_net::RefusalReason;
 use holdfast_replication::ReplicationEvent;
 use holdfast_store::{OpenReport, StoreEvent};
 use holdfast_types::{DiskId, HostId, PeerPath, SegmentId};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -111,7 +112,7 @@ impl Events {
     }
 
     fn repeats(&self) -> MutexGuard<'_, Repeats> {
-        self.repeats.lock().unwrap_or_else(|e| e.into_inner())
+        self.repeats.lock()
     }
 
     /// Logs an event, or only counts it if it repeats a recent event.

@@ -9,8 +9,8 @@ use crate::events::Events;
 use holdfast_events::PathChange;
 use holdfast_net::{ConnectError, RefusalReason, RefusalStats, Refusals};
 use holdfast_types::HostId;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -113,7 +113,7 @@ impl ConnectFailureLog {
     /// the failure detector already reports unresponsive hosts.
     pub fn report(&self, to: HostId, error: &ConnectError) {
         let refused = matches!(error, ConnectError::NotThePeer { .. } | ConnectError::PeerRefuses { .. });
-        let mut told = self.limiter.lock().unwrap_or_else(|e| e.into_inner());
+        let mut told = self.limiter.lock();
         if refused && told.try_acquire(Instant::now(), to) {
             let advice = match error {
                 ConnectError::NotThePeer {

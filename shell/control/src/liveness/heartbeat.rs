@@ -13,9 +13,10 @@ use holdfast_net::{
     dial_relayed,
 };
 use holdfast_types::{HostId, Packets, PeerPath, ProcessIncarnation};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
@@ -67,7 +68,7 @@ impl Heartbeats {
     /// Returns the arrival time of each host's last heartbeat. Omits hosts that have sent none since the
     /// daemon started.
     pub fn last_received(&self) -> BTreeMap<HostId, Instant> {
-        self.last_received.lock().unwrap_or_else(|e| e.into_inner()).clone()
+        self.last_received.lock().clone()
     }
 
     /// Returns the reported status of this host and of all hosts with a recent heartbeat.
@@ -75,7 +76,7 @@ impl Heartbeats {
         let (heard, now, me) = (self.last_received(), Instant::now(), self.identity.host());
         let is_current =
             |host: &HostId| *host == me || heard.get(host).is_some_and(|at| now - *at < STATUS_TTL);
-        let said = self.statuses.lock().unwrap_or_else(|e| e.into_inner());
+        let said = self.statuses.lock();
         said.iter().filter(|(host, _)| is_current(host)).map(|(host, said)| (*host, said.clone())).collect()
     }
 
@@ -95,14 +96,14 @@ impl Heartbeats {
 
     /// Returns the packet totals of the heartbeat connections.
     pub fn packets(&self) -> PacketTotals {
-        self.packets.lock().unwrap_or_else(|e| e.into_inner()).clone()
+        self.packets.lock().clone()
     }
 
     /// Receives heartbeats on an incoming connection until it closes.
     pub async fn serve(self: Arc<Self>, from: HostId, path: PeerPath, stream: HostStream) {
         let mut reader = FrameReader::new(stream);
         while let Ok(Some(frame)) = reader.read().await {
-            self.last_received.lock().unwrap_or_else(|e| e.into_inner()).insert(from, Instant::now());
+            self.last_received.lock().insert(from, Instant::now());
             // If the queue is full, the director is so far behind that a dropped heartbeat does not matter.
             let _ = self.facts.try_send(HeartbeatEvent::Beat { from, path, beat: frame.payload });
         }
@@ -112,7 +113,7 @@ impl Heartbeats {
 impl HeartbeatNetwork for Heartbeats {
     fn send(&self, to: HostId, address: &str, path: PeerPath, beat: Bytes) {
         let Ok(address) = address.parse::<SocketAddr>() else { return };
-        let mut peers = self.peers.lock().unwrap_or_else(|e| e.into_inner());
+        let mut peers = self.peers.lock();
         let alive = peers.get(&(to, path)).is_some_and(|(a, beats)| *a == address && !beats.is_closed());
         if !alive {
             let (beats, receive) = mpsc::channel(SEND_QUEUE_LEN);
@@ -139,11 +140,8 @@ impl HeartbeatNetwork for Heartbeats {
     fn keep_paths(&self, hosts: &BTreeSet<HostId>) {
         let me = self.identity.host();
         self.identity.paths().retain(hosts);
-        self.packets.lock().unwrap_or_else(|e| e.into_inner()).retain(|host, _| hosts.contains(host));
-        self.statuses
-            .lock()
-            .unwrap_or_else(|e| e.into_inner())
-            .retain(|host, _| *host == me || hosts.contains(host));
+        self.packets.lock().retain(|host, _| hosts.contains(host));
+        self.statuses.lock().retain(|host, _| *host == me || hosts.contains(host));
     }
 
     fn use_path(&self, to: HostId, path: Option<PeerPath>) {
@@ -155,7 +153,7 @@ impl HeartbeatNetwork for Heartbeats {
     }
 
     fn record_status(&self, from: HostId, said: HeartbeatStatus) {
-        self.statuses.lock().unwrap_or_else(|e| e.into_inner()).insert(from, said);
+        self.statuses.lock().insert(from, said);
     }
 
     fn receive(&self) -> BoxFuture<'_, HeartbeatEvent> {
@@ -179,7 +177,7 @@ struct ConnectionReporter {
 
 impl ConnectionReporter {
     fn sent(&self, packets: Packets, is_acknowledged: bool) {
-        let mut totals = self.packets.lock().unwrap_or_else(|e| e.into_inner());
+        let mut totals = self.packets.lock();
         let (sent, lost) = totals.entry(self.to).or_default();
         *sent += u64::from(packets.sent);
         *lost += u64::from(packets.lost);

@@ -14,10 +14,11 @@ use holdfast_net::{
     connect, dial, outdated,
 };
 use holdfast_types::{HostId, ProcessIncarnation};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -122,7 +123,7 @@ impl RpcClient {
     }
 
     fn requests(&self, to: HostId, address: SocketAddr) -> mpsc::Sender<Request> {
-        let mut peers = self.0.peers.lock().unwrap_or_else(|e| e.into_inner());
+        let mut peers = self.0.peers.lock();
         match peers.get(&to) {
             Some(peer) if peer.address == address && !peer.requests.is_closed() => peer.requests.clone(),
             _ => {
@@ -168,7 +169,7 @@ async fn run_peer(
         while let Ok(Some(frame)) = reader.read().await {
             let Some(number) = frame.header.first_chunk::<8>() else { return };
             let number = u64::from_le_bytes(*number);
-            let answer = waiting.lock().unwrap_or_else(|e| e.into_inner()).remove(&number);
+            let answer = waiting.lock().remove(&number);
             if let Some(answer) = answer {
                 let _ = answer.send(Ok(frame.payload));
             }
@@ -181,7 +182,7 @@ async fn run_peer(
         while let Some(request) = next {
             number += 1;
             {
-                let mut waiting = waiting.lock().unwrap_or_else(|e| e.into_inner());
+                let mut waiting = waiting.lock();
                 // Drop the entries of callers that stopped waiting.
                 waiting.retain(|_, answer| !answer.is_closed());
                 waiting.insert(number, request.answer);

@@ -7,9 +7,10 @@ use holdfast_alarm::{Alarm, Code, ObjectType, Problem, Subject};
 use holdfast_cluster::ClusterMap;
 use holdfast_health::{self as health, ClientWatch, FirstSeen, HealthFacts, SegmentHealth};
 use holdfast_types::HostId;
+use parking_lot::{Mutex, MutexGuard};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Interval between two looks at this host's guests and clients.
@@ -33,7 +34,7 @@ impl Findings {
 }
 
 pub(crate) fn first_seen(findings: &Findings) -> MutexGuard<'_, FirstSeen> {
-    findings.problems_since.lock().unwrap_or_else(|e| e.into_inner())
+    findings.problems_since.lock()
 }
 
 /// Returns all current problems. `alone` is set if this host cannot confirm that `map` is current.

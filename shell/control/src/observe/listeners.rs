@@ -6,10 +6,10 @@
 use crate::config::Config;
 use holdfast_net::activation::bind_beside;
 use holdfast_net::listen::bind_advice;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::net::TcpListener;
 
@@ -30,7 +30,7 @@ impl Listeners {
     }
 
     fn errors(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, String>> {
-        self.errors.lock().unwrap_or_else(PoisonError::into_inner)
+        self.errors.lock()
     }
 
     /// Waits until the port is free, and listens on it.

@@ -9,14 +9,15 @@ use crate::vms::LocalVms;
 use crate::{Shared, unix_ms, unix_seconds, view};
 use holdfast_alarm::{Alarm, Code, Problem};
 use holdfast_api::network_check::{HostNetworks, NetworkCheck, NetworkState};
+use holdfast_bridges::probes::{HostProbes, ProbedNetwork, Situation};
 use holdfast_cluster::{ClusterMap, Host, HostState, Network};
 use holdfast_net::{Authority, pin};
 use holdfast_netcheck::{CellState, GuestNetwork, HostReport, Judge, Key, Order, Scope, Topology};
-use holdfast_network::Vlans;
-use holdfast_probes::{HostProbes, ProbedNetwork, Situation};
+use holdfast_settings::Vlans;
 use holdfast_types::HostId;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use tokio::time::{Duration, sleep, timeout};
 
 /// Interval between looks at this host's devices.
@@ -79,7 +80,7 @@ impl NetworkChecker {
     }
 
     fn judge(&self) -> MutexGuard<'_, Judge> {
-        self.judge.lock().unwrap_or_else(PoisonError::into_inner)
+        self.judge.lock()
     }
 }
 
@@ -134,7 +135,8 @@ async fn probe(shared: &Shared, vms: &LocalVms, findings: &Findings, listeners: 
         }
     };
     let ping = async {
-        let socket = listeners.bind_with(shared.config.host_address(), holdfast_probes::ping_socket).await;
+        let socket =
+            listeners.bind_with(shared.config.host_address(), holdfast_bridges::probes::ping_socket).await;
         probes.ping(socket, unix_ms(), peers).await;
     };
     tokio::join!(ping, look);

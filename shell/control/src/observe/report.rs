@@ -67,7 +67,7 @@ pub(crate) fn condition(shared: &Shared, listeners: &Listeners) -> Condition {
     let certificate_ends = ends.map_or(u64::MAX, |ends| ends.as_secs());
     let shards = shared.config.shards_for(shared.map().disks_of(shared.host).count());
     Condition {
-        lacks_time_server: !shared.is_demo() && !holdfast_probes::is_clock_synchronised(),
+        lacks_time_server: !shared.is_demo() && !holdfast_bridges::probes::is_clock_synchronised(),
         missing_shards: shards.saturating_sub(shared.engine.shards),
         listen_error: listeners.error(&shared.config),
         clock_ms: unix_ms(),

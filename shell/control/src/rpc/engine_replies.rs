@@ -1,9 +1,9 @@
 //! Passes the engine's answers to the tasks that wait for them.
 
 use crate::rpc::fences::Fences;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 pub(crate) static NEXT_REQUEST_ID: AtomicU64 = AtomicU64::new(1);
@@ -19,7 +19,7 @@ impl<T> Default for Replies<T> {
 
 impl<T> Replies<T> {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, oneshot::Sender<T>>> {
-        self.0.lock().unwrap_or_else(|e| e.into_inner())
+        self.0.lock()
     }
 
     /// Returns a new request ID, and the channel of its reply.

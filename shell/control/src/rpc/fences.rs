@@ -10,9 +10,9 @@ use crate::rpc::host_requests;
 use holdfast_data::DataHandle;
 use holdfast_engine::Input;
 use holdfast_types::{GatewayId, SegmentKey, SessionId};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -37,7 +37,7 @@ pub struct Fences(Mutex<BTreeMap<u64, PendingFence>>);
 
 impl Fences {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, PendingFence>> {
-        self.0.lock().unwrap_or_else(|e| e.into_inner())
+        self.0.lock()
     }
 
     /// Delivers the engine's result for a fence. `done` is false if this host no longer owns the segment.

@@ -10,7 +10,7 @@ use holdfast_cluster::{
     VmSpec,
 };
 use holdfast_director::new_vm::{self, FirstBoot};
-use holdfast_network::PortSettings;
+use holdfast_settings::PortSettings;
 use holdfast_types::{Attachment, DiskRole, SnapshotId};
 use holdfast_vm::{mac_text, uuid_text};
 use serde::{Deserialize, Serialize};

@@ -40,7 +40,7 @@ pub(crate) async fn freeze(vms: &LocalVms, process: ProcessId, time: Pace) -> Re
         thaw_with_retries(process).await;
     });
     // Cancel the timer of any earlier freeze, so that it cannot end this freeze early.
-    let mut timers = vms.thaws.lock().unwrap_or_else(|e| e.into_inner());
+    let mut timers = vms.thaws.lock();
     timers.retain(|_, timer| !timer.is_finished());
     if let Some(earlier) = timers.insert(number, timer.abort_handle()) {
         earlier.abort();
@@ -52,7 +52,7 @@ pub(crate) async fn freeze(vms: &LocalVms, process: ProcessId, time: Pace) -> Re
 pub(crate) async fn thaw(vms: &LocalVms, process: ProcessId) -> Result<u64, String> {
     let process = vms.process(process).ok_or("the VM has no process yet")?;
     let thawed = process.thaw().await.map_err(|e| e.to_string())?;
-    let timer = vms.thaws.lock().unwrap_or_else(|e| e.into_inner()).remove(&process.launch().process);
+    let timer = vms.thaws.lock().remove(&process.launch().process);
     timer.inspect(AbortHandle::abort);
     Ok(thawed)
 }
@@ -66,9 +66,7 @@ pub(crate) struct SnapshotFreeze {
 impl SnapshotFreeze {
     /// Tries to freeze a guest. Does nothing if it runs elsewhere, has no agent, or was frozen by `vm freeze`.
     pub async fn begin(vms: &LocalVms, process: Option<ProcessId>) -> Self {
-        let is_frozen = |id: &ProcessId| {
-            vms.thaws.lock().unwrap_or_else(|e| e.into_inner()).get(&id.0).is_some_and(|t| !t.is_finished())
-        };
+        let is_frozen = |id: &ProcessId| vms.thaws.lock().get(&id.0).is_some_and(|t| !t.is_finished());
         let Some(process) = process.filter(|id| !is_frozen(id)).and_then(|id| vms.process(id)) else {
             return Self { hold: None };
         };

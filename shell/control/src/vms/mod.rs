@@ -34,9 +34,10 @@ use holdfast_health::GuestState;
 use holdfast_qemu::{CpuSupport, DiskSockets, GuestInterface, Hypervisor, Process, Processes, UEFI_CODE};
 use holdfast_types::{ProcessId, Time};
 use holdfast_vm::{Launch, LaunchInterface, Lifecycle, Medium, PauseReason};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
@@ -82,7 +83,7 @@ struct Driver {
 
 impl Driver {
     fn agent(&self) -> MutexGuard<'_, Agent> {
-        self.agent.lock().unwrap_or_else(|e| e.into_inner())
+        self.agent.lock()
     }
 
     fn now(&self) -> Time {

@@ -4,7 +4,7 @@ use crate::unix_seconds;
 use holdfast_api::networks::AddNetwork;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Command, Network, NetworkCommand};
-use holdfast_network::{VlanSetError, Vlans};
+use holdfast_settings::{VlanSetError, Vlans};
 
 /// Validates a request for a new network and builds the control plane command.
 pub fn create_command(request: AddNetwork) -> Result<Command, ApiError> {

@@ -4,7 +4,7 @@ use crate::Shared;
 use crate::vms::LocalVms;
 use holdfast_bridges::HostNetwork;
 use holdfast_events::VmEvent;
-use holdfast_network::{Allowance, mac_text};
+use holdfast_settings::{Allowance, mac_text};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -11,8 +11,9 @@ use crate::callers::Caller;
 use crate::system::curl::without_secrets;
 use crate::system::path_job::HeldFile;
 use holdfast_api::ApiError;
+use parking_lot::{Mutex, MutexGuard};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Time for which an offer outlives its request. The proposal may succeed after the client has left.
@@ -51,7 +52,7 @@ impl Offers {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Offer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

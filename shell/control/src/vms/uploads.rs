@@ -9,12 +9,13 @@ use super::images::TEMPORARY;
 use holdfast_api::images::{AddImage, BeginUpload, Upload};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_consensus::blocking;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -50,7 +51,7 @@ impl Uploads {
         let idle_timeout_ms = IDLE_TIMEOUT.as_millis() as u64;
         let upload = Upload { id: id.clone(), size: request.size, received: 0, idle_timeout_ms };
         let file = blocking(move || PartialFile::create(path, request.image, upload)).await?;
-        let (upload, mut all) = (file.upload.clone(), lock(&self.0));
+        let (upload, mut all) = (file.upload.clone(), self.0.lock());
         if all.len() >= MAX_UPLOADS {
             let what = format!("this host already has {MAX_UPLOADS} unfinished uploads");
             return Err(refused(what).hint("wait until one has ended, or use another host"));
@@ -74,7 +75,7 @@ impl Uploads {
         let entry = self.find(id)?;
         entry.written.notify_one();
         blocking(move || {
-            let mut file = lock(&entry.file);
+            let mut file = entry.file.lock();
             let written = file.as_mut().map_err(|error| error.clone())?.write(offset, &data);
             written.inspect_err(|error| *file = Err(error.clone()))
         })
@@ -93,18 +94,18 @@ impl Uploads {
 
     /// Deletes the upload's file. A task that has opened the file can still read it.
     pub async fn remove(&self, id: &str) {
-        let Some(entry) = lock(&self.0).remove(id) else { return };
-        blocking(move || *lock(&entry.file) = Err(unknown())).await;
+        let Some(entry) = self.0.lock().remove(id) else { return };
+        blocking(move || *entry.file.lock() = Err(unknown())).await;
     }
 
     /// Waits for the file on another thread, because a writer keeps it locked during a flush.
     async fn read<T: Send + 'static>(&self, id: &str, get: fn(&PartialFile) -> T) -> Result<T, ApiError> {
         let entry = self.find(id)?;
-        blocking(move || lock(&entry.file).as_ref().map(get).map_err(ApiError::clone)).await
+        blocking(move || entry.file.lock().as_ref().map(get).map_err(ApiError::clone)).await
     }
 
     fn find(&self, id: &str) -> Result<Arc<Entry>, ApiError> {
-        lock(&self.0).get(id).cloned().ok_or_else(unknown)
+        self.0.lock().get(id).cloned().ok_or_else(unknown)
     }
 }
 
@@ -148,10 +149,6 @@ impl Drop for PartialFile {
             tracing::warn!(path = %self.path.display(), %error, "cannot remove the file of an upload");
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn refused(what: String) -> ApiError {

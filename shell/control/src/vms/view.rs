@@ -12,8 +12,8 @@ use holdfast_cluster::{
 };
 use holdfast_director::HostIndex;
 use holdfast_director::ha::needs_confirmation;
-use holdfast_network::{Rate, Vlans};
 use holdfast_qemu::GuestInterface;
+use holdfast_settings::{Rate, Vlans};
 use holdfast_types::{HostId, ProcessId};
 use holdfast_vm::{mac_text, uuid_text};
 use std::collections::BTreeMap;

@@ -21,7 +21,7 @@ use holdfast_control::vms::view;
 use holdfast_control::volumes::defaults::pool_and_copies;
 use holdfast_director::backup_losses::by_vm_change;
 use holdfast_events::{VmEvent, VolumeAction};
-use holdfast_network::{PortSettings, Rate, mac_text};
+use holdfast_settings::{PortSettings, Rate, mac_text};
 use holdfast_types::VmId;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};

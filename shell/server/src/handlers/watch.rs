@@ -18,9 +18,10 @@ use holdfast_control::{unix_seconds, view};
 use holdfast_director::HostIndex;
 use holdfast_health::SegmentHealth;
 use holdfast_types::HostId;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::iter;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -57,7 +58,7 @@ impl WatchState {
     /// Returns true if subscribers remain. Otherwise marks the snapshot task as stopped, so that the next
     /// subscriber restarts it.
     fn continue_polling(&self) -> bool {
-        let mut is_looked = self.is_polling.lock().unwrap_or_else(|e| e.into_inner());
+        let mut is_looked = self.is_polling.lock();
         *is_looked = self.snapshot.receiver_count() > 0;
         if !*is_looked {
             // Drop the snapshot, because it would be stale for the next subscriber.
@@ -145,7 +146,7 @@ impl Context {
     /// Streams a full snapshot and then every change, until the stream is dropped.
     async fn watch(self) -> Result<WatchEventStream, ApiError> {
         let watched = &self.server.watched;
-        let mut is_looked = watched.is_polling.lock().unwrap_or_else(|e| e.into_inner());
+        let mut is_looked = watched.is_polling.lock();
         let mut seen = watched.snapshot.subscribe();
         // Mark the existing snapshot as unseen, so that the new subscriber receives it without waiting
         // for a change.

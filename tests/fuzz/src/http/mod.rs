@@ -19,8 +19,9 @@ use bytes::Bytes;
 use holdfast_api::ApiError;
 use host::Host;
 use http_body_util::BodyExt;
+use parking_lot::Mutex;
 use std::path::PathBuf;
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::LazyLock;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
@@ -53,7 +54,7 @@ static HOST: LazyLock<Mutex<(Runtime, Host)>> = LazyLock::new(|| {
 
 /// Runs an input, and returns the number of requests that the real host accepted.
 pub fn run(input: &[u8]) -> usize {
-    let (runtime, host) = &mut *HOST.lock().unwrap_or_else(PoisonError::into_inner);
+    let (runtime, host) = &mut *HOST.lock();
     runtime.block_on(async {
         let mut accepted = 0;
         for (action, text) in steps(input).take(STEPS_MAX) {

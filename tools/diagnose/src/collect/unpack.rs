@@ -1,8 +1,8 @@
 //! Unpacks a compressed log or an archive, so that its secrets can be redacted.
 
+use parking_lot::Mutex;
 use std::io::{self, Write};
 use std::path::Path;
-use std::sync::Mutex;
 
 use holdfast_evidence::read::{Limits, NoticeKind, Progress, Source, read_all};
 
@@ -25,7 +25,7 @@ pub(super) fn unpack(path: &Path, mtime: u64, shown: &str, done: &mut Collected)
     let found =
         Mutex::new(Extracted { leaves: Vec::new(), left_out: Vec::new(), remaining: MAX_FILE as usize });
     let pack = |source: Source<'_>| {
-        let mut found = found.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut found = found.lock();
         let name = source.path.rsplit('/').next().unwrap_or_default();
         if source.link.is_some() {
             return;
@@ -57,7 +57,7 @@ pub(super) fn unpack(path: &Path, mtime: u64, shown: &str, done: &mut Collected)
     // Use one thread to preserve the order of the archive members.
     let limits = Limits { threads: 1, ..Limits::default() };
     let read = read_all(&[path.to_owned()], &limits, &Progress::default(), &pack);
-    let found = found.into_inner().unwrap_or_else(|poisoned| poisoned.into_inner());
+    let found = found.into_inner();
     done.left_out.extend(found.left_out);
     match read {
         Ok(notices) => {

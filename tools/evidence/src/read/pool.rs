@@ -4,12 +4,12 @@
 //! sort by path for deterministic results. The queue holds a bounded number of buffered archive members. If
 //! it is full, a worker processes the member itself.
 
+use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::{self, Cursor, Read};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Condvar, Mutex, MutexGuard};
 
 use super::{Limits, Notice, NoticeKind, Source, SourceError, archive, bundle_name};
 use crate::text::printable;
@@ -55,11 +55,6 @@ struct Shared<'a> {
     consume: &'a (dyn Fn(Source<'_>) + Sync),
 }
 
-/// Locks the mutex, ignoring poisoning. The data stays consistent if another worker panics.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
-}
-
 /// A reader thread's handle to the shared state.
 pub(super) struct Worker<'a> {
     shared: &'a Shared<'a>,
@@ -71,7 +66,7 @@ impl Worker<'_> {
     }
 
     pub(super) fn notice(&self, path: &str, kind: NoticeKind, detail: String) {
-        let mut notices = lock(&self.shared.notices);
+        let mut notices = self.shared.notices.lock();
         if notices.len() < MAX_NOTICES {
             notices.push(Notice { path: path.to_owned(), kind, detail });
         }
@@ -109,7 +104,7 @@ impl Worker<'_> {
     /// there is only one thread.
     pub(super) fn submit_member(&self, logical: String, mtime: Option<i64>, bytes: Vec<u8>, depth: u32) {
         let job = Job::Member { logical, mtime, bytes, depth };
-        let mut queue = lock(&self.shared.queue);
+        let mut queue = self.shared.queue.lock();
         if queue.members.len() < MAX_BUFFERED && self.limits().threads > 1 {
             queue.members.push_back(job);
             drop(queue);
@@ -220,14 +215,14 @@ pub fn read_all(
     progress.total.store(files.iter().map(|(len, _)| len).sum(), Ordering::Relaxed);
     // Start with the largest files, so that the workers finish at about the same time.
     files.sort_by_key(|(len, _)| std::cmp::Reverse(*len));
-    lock(&shared.queue).files = files.into_iter().map(|(_, job)| job).collect();
+    shared.queue.lock().files = files.into_iter().map(|(_, job)| job).collect();
     std::thread::scope(|scope| {
         for _ in 1..limits.threads {
             scope.spawn(|| work(&shared));
         }
         work(&shared);
     });
-    let mut notices = shared.notices.into_inner().unwrap_or_else(|poisoned| poisoned.into_inner());
+    let mut notices = shared.notices.into_inner();
     notices.sort();
     notices.dedup();
     Ok(notices)
@@ -242,7 +237,7 @@ fn memory_file_name(path: &Path) -> Option<String> {
 fn work(shared: &Shared<'_>) {
     let worker = Worker { shared };
     loop {
-        let mut queue = lock(&shared.queue);
+        let mut queue = shared.queue.lock();
         let job = loop {
             if let Some(job) = queue.members.pop_front().or_else(|| queue.files.pop_front()) {
                 queue.busy += 1;
@@ -252,11 +247,11 @@ fn work(shared: &Shared<'_>) {
                 shared.wake.notify_all();
                 return;
             }
-            queue = shared.wake.wait(queue).unwrap_or_else(|poisoned| poisoned.into_inner());
+            shared.wake.wait(&mut queue);
         };
         drop(queue);
         worker.run(job);
-        lock(&shared.queue).busy -= 1;
+        shared.queue.lock().busy -= 1;
         shared.wake.notify_all();
     }
 }

@@ -1,9 +1,9 @@
 //! Tests with nested, truncated and malicious bundles.
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::ops::ControlFlow;
-use std::sync::Mutex;
 
 use super::*;
 
@@ -18,13 +18,13 @@ fn read(path: &Path, limits: &Limits) -> (BTreeMap<String, Vec<u8>>, Vec<Notice>
         });
         if let Some(e) = end.error {
             let (kind, detail) = pool::classify(&e);
-            errors.lock().unwrap().push(Notice { path: source.path.to_string(), kind, detail });
+            errors.lock().push(Notice { path: source.path.to_string(), kind, detail });
         }
-        got.lock().unwrap().insert(source.path.to_string(), all);
+        got.lock().insert(source.path.to_string(), all);
     })
     .expect("the bundle opens");
-    notices.extend(errors.into_inner().unwrap());
-    (got.into_inner().unwrap(), notices)
+    notices.extend(errors.into_inner());
+    (got.into_inner(), notices)
 }
 
 fn gz(bytes: &[u8]) -> Vec<u8> {

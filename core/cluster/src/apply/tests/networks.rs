@@ -1,7 +1,7 @@
 //! Tests for the VM network commands.
 
 use super::*;
-use holdfast_network::{Allowance, Vlans};
+use holdfast_settings::{Allowance, Vlans};
 
 fn add(name: &str, bridge: &str, uplink: Option<(&str, Option<u16>)>) -> Command {
     let vlans = uplink.and_then(|(_, vlan)| vlan).map_or(Vlans::Untagged, Vlans::Access);

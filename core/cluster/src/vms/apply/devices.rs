@@ -16,8 +16,8 @@ use crate::{
 use crate::{ObjectType, VmResource};
 use alloc::format;
 use alloc::vec::Vec;
-use holdfast_network::mac_text;
 use holdfast_settings::CDROM_DRIVES;
+use holdfast_settings::mac_text;
 use holdfast_types::{Growing, ProcessId, VmId, VolumeId};
 
 pub(crate) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outcome {

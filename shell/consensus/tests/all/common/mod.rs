@@ -12,10 +12,11 @@ use holdfast_consensus::*;
 use holdfast_director::LeaderTimeouts;
 use holdfast_liveness::{DetectorConfig, PathConfig};
 use holdfast_types::*;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::mpsc;
@@ -39,8 +40,7 @@ pub struct Net {
 
 impl Net {
     fn open(&self, from: HostId, to: HostId) -> bool {
-        !self.cut.lock().unwrap().contains(&(from.min(to), from.max(to)))
-            && !self.deaf.lock().unwrap().contains(&to)
+        !self.cut.lock().contains(&(from.min(to), from.max(to))) && !self.deaf.lock().contains(&to)
     }
 }
 
@@ -67,7 +67,7 @@ impl Transport for Wire {
                 // A cut link drops requests silently.
                 std::future::pending::<()>().await;
             }
-            let line = net.lines.lock().unwrap().get(&to).map(|l| (l.control.clone(), l.handle.clone()));
+            let line = net.lines.lock().get(&to).map(|l| (l.control.clone(), l.handle.clone()));
             let Some((control, handle)) = line else {
                 return Err(TransportError { host: to, fault: fault("refused") });
             };
@@ -86,7 +86,7 @@ impl HeartbeatNetwork for Wire {
         if path == PeerPath::Relayed || !self.net.open(self.me, to) {
             return;
         }
-        let _ = match self.net.lines.lock().unwrap().get(&to) {
+        let _ = match self.net.lines.lock().get(&to) {
             Some(line) => line.beats.send(HeartbeatEvent::Beat { from: self.me, path, beat }),
             None => self.beats.send(HeartbeatEvent::Refused { host: to }),
         };
@@ -97,7 +97,7 @@ impl HeartbeatNetwork for Wire {
         Vec::new()
     }
     fn record_status(&self, from: HostId, _: HeartbeatStatus) {
-        self.believed.lock().unwrap().insert(from);
+        self.believed.lock().insert(from);
     }
     fn receive(&self) -> BoxFuture<'_, HeartbeatEvent> {
         async {
@@ -180,7 +180,7 @@ impl Cluster {
         let control = runtime.block_on(Control::start(config, wire.clone()));
         let control = control.unwrap_or_else(|e| panic!("host {n}: {e}"));
         let line = Line { control: control.clone(), handle: runtime.handle().clone(), beats };
-        self.net.lines.lock().unwrap().insert(host, line);
+        self.net.lines.lock().insert(host, line);
         self.hosts.insert(host, Host { control, runtime, wire });
     }
 
@@ -196,7 +196,7 @@ impl Cluster {
 
     /// Kills the host without notifying its peers, and waits until its database is closed.
     pub fn kill(&mut self, n: u16) {
-        self.net.lines.lock().unwrap().remove(&HostId(n));
+        self.net.lines.lock().remove(&HostId(n));
         let host = self.hosts.remove(&HostId(n)).unwrap();
         drop(host.control);
         drop(host.wire);
@@ -210,21 +210,21 @@ impl Cluster {
     /// Waits until host `n` accepts a new heartbeat from host `from`.
     pub fn wait_beat(&self, n: u16, from: u16) {
         let believed = &self.hosts[&HostId(n)].wire.believed;
-        believed.lock().unwrap().clear();
-        self.wait("a beat", |_| believed.lock().unwrap().contains(&HostId(from)).then_some(()));
+        believed.lock().clear();
+        self.wait("a beat", |_| believed.lock().contains(&HostId(from)).then_some(()));
     }
 
     pub fn cut(&self, a: u16, b: u16) {
-        self.net.cut.lock().unwrap().insert((HostId(a.min(b)), HostId(a.max(b))));
+        self.net.cut.lock().insert((HostId(a.min(b)), HostId(a.max(b))));
     }
 
     pub fn deafen(&self, n: u16) {
-        self.net.deaf.lock().unwrap().insert(HostId(n));
+        self.net.deaf.lock().insert(HostId(n));
     }
 
     pub fn heal(&self) {
-        self.net.deaf.lock().unwrap().clear();
-        self.net.cut.lock().unwrap().clear();
+        self.net.deaf.lock().clear();
+        self.net.cut.lock().clear();
     }
 
     pub fn propose(&self, n: u16, command: Command) -> Result<CommandResult, ProposeError> {

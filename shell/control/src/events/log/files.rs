@@ -2,11 +2,12 @@
 
 use super::EventLogError;
 use holdfast_api::events::{Event, EventLevel};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 /// File size at which the log is rotated.
 pub const MAX_FILE_BYTES: u64 = 1 << 20;
@@ -138,8 +139,7 @@ impl Files {
 
 impl LogReader {
     fn starts(&self) -> MutexGuard<'_, Vec<u64>> {
-        // Ignore poisoning, because no code panics while holding this lock.
-        self.starts.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
+        self.starts.lock()
     }
 
     /// Returns all valid events with a sequence number above `since`.

@@ -15,11 +15,12 @@ mod writer;
 
 use holdfast_api::events::Event;
 use holdfast_events::Entry;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::SystemTime;
 use thiserror::Error;
 use tokio::sync::watch;
@@ -179,8 +180,7 @@ impl EventLog {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        // Ignore poisoning: continuing to log matters more than any update that a panic interrupted.
-        self.0.inner.lock().unwrap_or_else(|e| e.into_inner())
+        self.0.inner.lock()
     }
 }
 

@@ -25,8 +25,9 @@ use holdfast_cluster::{ClusterMap, Command, HostFault};
 use holdfast_events::AlarmEvent;
 use holdfast_health::{HostFacts, SpaceHistory};
 use holdfast_types::{Growing, HostId, UnixSeconds};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -77,15 +78,15 @@ pub struct LocalAlarmState {
 
 impl LocalAlarmState {
     pub(crate) fn hosts(&self) -> Vec<HostFacts> {
-        self.hosts.lock().unwrap_or_else(|e| e.into_inner()).clone()
+        self.hosts.lock().clone()
     }
 
     pub(crate) fn space_history(&self) -> SpaceHistory {
-        self.space_history.lock().unwrap_or_else(|e| e.into_inner()).clone()
+        self.space_history.lock().clone()
     }
 
     pub(crate) fn delivery_errors(&self) -> BTreeMap<String, String> {
-        self.delivery_errors.lock().unwrap_or_else(|e| e.into_inner()).clone()
+        self.delivery_errors.lock().clone()
     }
 }
 
@@ -166,7 +167,7 @@ impl Notifier {
         if !std::mem::take(&mut self.has_failed) {
             self.registry_worked_at = Instant::now();
         }
-        findings.alarms.space_history.lock().unwrap_or_else(|e| e.into_inner()).sample(now, &map);
+        findings.alarms.space_history.lock().sample(now, &map);
         if !shared.control.is_leader() {
             self.debouncer = Debouncer::default();
             return;
@@ -269,7 +270,7 @@ impl Notifier {
                 self.undelivered.push(late);
             }
         }
-        let mut untold = self.findings.alarms.delivery_errors.lock().unwrap_or_else(|e| e.into_inner());
+        let mut untold = self.findings.alarms.delivery_errors.lock();
         untold.retain(|target, _| self.undelivered.iter().any(|late| late.target == *target));
     }
 
@@ -277,7 +278,7 @@ impl Notifier {
         let sent = send::send(&self.shared, &target.kind, message).await;
         if let Err(why) = &sent {
             tracing::warn!(target = target.name, why, "cannot deliver an alarm notification");
-            let mut untold = self.findings.alarms.delivery_errors.lock().unwrap_or_else(|e| e.into_inner());
+            let mut untold = self.findings.alarms.delivery_errors.lock();
             untold.insert(target.name.clone(), why.clone());
         }
         sent.is_ok()
@@ -293,7 +294,7 @@ impl Notifier {
         let asked = ask_hosts(&self.shared, &map).await;
         // Keep the last facts about a host that is up but late. Its alarms would otherwise end and begin again.
         let is_up = |host_id: &HostId| map.is_responsive(*host_id);
-        let mut hosts = self.findings.alarms.hosts.lock().unwrap_or_else(|e| e.into_inner());
+        let mut hosts = self.findings.alarms.hosts.lock();
         hosts.retain(|host| asked.silent.get(&host.host).is_some_and(is_up));
         hosts.extend(asked.answered.into_values());
     }

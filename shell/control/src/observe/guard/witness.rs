@@ -11,9 +11,10 @@ use holdfast_guard_core::{
 };
 use holdfast_journal::JournalCopy;
 use holdfast_types::HostId;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
@@ -43,7 +44,7 @@ pub struct Witnesses {
 
 impl Witnesses {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<HostId, Witnessed>> {
-        self.hosts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.hosts.lock()
     }
 
     pub(super) fn undelivered(&self) -> Vec<(HostId, Notice)> {

@@ -1,20 +1,20 @@
 //! All probes of one host.
 
-use crate::survey::Survey;
-use crate::sys::Wire;
-use crate::taps::{ProbedNetwork, Taps};
-use crate::{lock, pings};
+use super::pings;
+use super::survey::Survey;
+use super::sys::Wire;
+use super::taps::{ProbedNetwork, Taps};
+use crate::{Bridges, SwitchFault};
 use holdfast_alarm::Code;
-use holdfast_bridges::{Bridges, SwitchFault};
-use holdfast_guard_core::RaisedLink;
 use holdfast_netcheck::{
     AddressWatch, DeviceFault, DeviceWatch, HostReport, Key, Order, Pinger, Scope, probe_mac,
 };
-use holdfast_types::{HostId, Time, UnixSeconds};
+use holdfast_types::{HostId, RaisedLink, Time, UnixSeconds};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::net::UdpSocket;
 
 /// The knowledge of the daemon that a look at the devices needs.
@@ -114,7 +114,7 @@ impl HostProbes {
 
     /// Replaces the key that authenticates pings. The taps keep their addresses.
     pub fn set_ping_key(&self, key: Key) {
-        lock(&self.pinger).set_key(key);
+        self.pinger.lock().set_key(key);
     }
 
     /// Pings the other hosts for ever. `first_round` must differ at each start.
@@ -134,7 +134,7 @@ impl HostProbes {
         let Some(looks) = looks.as_mut() else { return };
         if self.address.ip().is_loopback() && networks.is_empty() {
             // A demo on one machine depends on no device.
-            return lock(&self.faults).clear();
+            return self.faults.lock().clear();
         }
         let refreshed = looks.survey.refresh().await;
         if !looks.note("list this host's devices", refreshed) {
@@ -144,7 +144,7 @@ impl HostProbes {
         looks.note("look for a duplicate of this host's address", asked);
         let storage =
             looks.survey.holder_of(self.address.ip()).map(|link| link.name.clone()).unwrap_or_default();
-        lock(&self.pinger).describe(storage.clone(), looks.address.rival());
+        self.pinger.lock().describe(storage.clone(), looks.address.rival());
 
         looks.devices.observe(now, clock, looks.survey.devices());
         let raised = if looks.devices.needs_authors() { authors.await } else { Vec::new() };
@@ -167,8 +167,8 @@ impl HostProbes {
                 faults.push(DeviceFault { code, device, scopes: [Scope::Guest(*id)].into(), text });
             }
         }
-        *lock(&self.faults) = faults;
-        *lock(&self.unplugged) = networks
+        *self.faults.lock() = faults;
+        *self.unplugged.lock() = networks
             .iter()
             .filter(|(_, it)| looks.devices.is_unplugged(&it.bridge))
             .map(|(id, _)| *id)
@@ -201,15 +201,15 @@ impl HostProbes {
 
     /// Ends the round with this key, and returns all observations.
     pub fn report(&self, key: Key, has_direct_path: impl Fn(HostId) -> bool) -> HostReport {
-        let mut report = lock(&self.pinger).report(has_direct_path);
-        (report.faults, report.taps) = (lock(&self.faults).clone(), self.taps.report(key));
-        report.unplugged = lock(&self.unplugged).clone();
+        let mut report = self.pinger.lock().report(has_direct_path);
+        (report.faults, report.taps) = (self.faults.lock().clone(), self.taps.report(key));
+        report.unplugged = self.unplugged.lock().clone();
         report
     }
 
     /// Returns the storage device of each host, as far as it is known.
     pub fn storage_devices(&self) -> BTreeMap<HostId, String> {
-        lock(&self.pinger).devices().collect()
+        self.pinger.lock().devices().collect()
     }
 
     /// Deletes the taps for good.

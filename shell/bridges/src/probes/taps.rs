@@ -1,14 +1,14 @@
 //! The probe taps. Each guest network has one on each host, which is filtered and connected like a guest's.
 
-use crate::lock;
-use crate::survey::Survey;
-use crate::sys::Wire;
-use holdfast_bridges::{Bridges, program};
+use super::survey::Survey;
+use super::sys::Wire;
+use crate::{Bridges, program};
 use holdfast_netcheck::{Key, Mac, Order, Prober, TapReport};
-use holdfast_network::{Port, PortSettings, Vlans};
+use holdfast_settings::{Port, PortSettings, Vlans};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::time::{Duration, sleep};
 
 pub(crate) const PREFIX: &str = "hfp-";
@@ -58,19 +58,19 @@ impl Taps {
         mac: Mac,
     ) -> io::Result<()> {
         let name = name_of(id);
-        let Some(link) = survey.link(&name).filter(|_| lock(&self.0).contains_key(&id)) else {
-            lock(&self.0).remove(&id);
+        let Some(link) = survey.link(&name).filter(|_| self.0.lock().contains_key(&id)) else {
+            self.0.lock().remove(&id);
             let ProbedNetwork { bridge, vlans } = network.clone();
             let port = Port { name, mac, bridge, vlans, settings: PortSettings::default() };
             bridges.connect(&port, None).await?;
             let wire = Arc::new(Wire::tap(&port.name)?);
-            lock(&self.0).insert(id, Tap { wire, mac, mtu: None, round: None });
+            self.0.lock().insert(id, Tap { wire, mac, mtu: None, round: None });
             return Ok(());
         };
         let mtu = survey.link(&network.bridge).unwrap_or(link).mtu;
         // A bridge follows its smallest port, and the tap must not hold it back when an operator raises the MTU.
         let needed = mtu.max(survey.uplink_mtu(&network.bridge).unwrap_or(0));
-        if let Some(tap) = lock(&self.0).get_mut(&id) {
+        if let Some(tap) = self.0.lock().get_mut(&id) {
             tap.mtu = u16::try_from(mtu).ok().filter(|_| link.has_settled() && link.mtu >= mtu);
         }
         for part in ["i", "o", ""].iter().filter_map(|end| survey.link(&format!("{name}{end}"))) {
@@ -88,12 +88,12 @@ impl Taps {
         survey: &Survey,
         is_needed: impl Fn(u64) -> bool,
     ) -> io::Result<()> {
-        let mut all = BTreeSet::from_iter(lock(&self.0).keys().copied());
+        let mut all = BTreeSet::from_iter(self.0.lock().keys().copied());
         all.extend(
             survey.links().filter_map(|link| u64::from_str_radix(link.name.strip_prefix(PREFIX)?, 16).ok()),
         );
         for id in all.into_iter().filter(|id| !is_needed(*id)) {
-            lock(&self.0).remove(&id);
+            self.0.lock().remove(&id);
             bridges.remove(&name_of(id)).await?;
         }
         Ok(())
@@ -107,7 +107,7 @@ impl Taps {
             tap.round = Some(Round { key, prober, sent: None });
             Some(*id)
         };
-        lock(&self.0).iter_mut().filter_map(listen).collect()
+        self.0.lock().iter_mut().filter_map(listen).collect()
     }
 
     pub async fn send(&self, key: Key, orders: BTreeMap<u64, Order>) {
@@ -134,12 +134,12 @@ impl Taps {
             let round = tap.round.take_if(|round| round.key == key)?;
             Some((*id, round.prober.report(&round.sent?, &tap.wire.drain().ok()?)))
         };
-        lock(&self.0).iter_mut().filter_map(report).collect()
+        self.0.lock().iter_mut().filter_map(report).collect()
     }
 
     /// Does nothing if another round has begun, as after a change of the leader.
     fn in_round<T>(&self, id: u64, key: Key, work: impl FnOnce(&Arc<Wire>, &mut Round) -> T) -> Option<T> {
-        let mut taps = lock(&self.0);
+        let mut taps = self.0.lock();
         let tap = taps.get_mut(&id)?;
         Some(work(&tap.wire, tap.round.as_mut().filter(|round| round.key == key)?))
     }

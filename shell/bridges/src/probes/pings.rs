@@ -1,13 +1,12 @@
 //! The UDP socket of the storage network's pings. It has the number of the host's control port.
 
-use crate::lock;
 use holdfast_netcheck::Pinger;
 use holdfast_types::HostId;
+use parking_lot::Mutex;
 use rustix::net::sockopt::{self, Ipv4PathMtuDiscovery, Ipv6PathMtuDiscovery};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Mutex;
 use tokio::net::UdpSocket;
 use tokio::time::{Duration, Instant, sleep, sleep_until, timeout_at};
 
@@ -17,7 +16,7 @@ const MAX_DATAGRAMS: usize = 4096;
 /// Number of pings that are sent without a pause. The socket's buffer holds as many jumbo frames.
 const BURST: usize = 8;
 
-/// Opens the socket for [`crate::HostProbes::ping`].
+/// Opens the socket for [`super::HostProbes::ping`].
 pub fn ping_socket(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = std::net::UdpSocket::bind(address)?;
     // Fragments would hide a small MTU.
@@ -48,7 +47,7 @@ pub(crate) async fn run(
         };
         let mtus =
             peers.iter().filter_map(|(host, to)| Some((*host, route_mtu(address, *to).ok()?))).collect();
-        let pings = lock(pinger).begin_round(round, &mtus);
+        let pings = pinger.lock().begin_round(round, &mtus);
         for burst in pings.chunks(BURST) {
             burst.iter().for_each(send);
             sleep(Duration::from_millis(1)).await;
@@ -56,7 +55,7 @@ pub(crate) async fn run(
         let (end, mut buffer) = (Instant::now() + ROUND, [0; 128]);
         for _ in 0..MAX_DATAGRAMS {
             let Ok(received) = timeout_at(end, socket.recv_from(&mut buffer)).await else { break };
-            received.ok().and_then(|(len, _)| lock(pinger).receive(&buffer[..len])).iter().for_each(send);
+            received.ok().and_then(|(len, _)| pinger.lock().receive(&buffer[..len])).iter().for_each(send);
         }
         sleep_until(end).await;
     }

@@ -14,9 +14,3 @@ pub use clock::is_clock_synchronised;
 pub use host::{HostProbes, Situation};
 pub use pings::ping_socket;
 pub use taps::ProbedNetwork;
-
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

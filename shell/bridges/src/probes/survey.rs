@@ -1,7 +1,7 @@
 //! Reads this host's devices from the kernel and from Open vSwitch, and finds out which one builds on which.
 
-use holdfast_bridges::links::{self, Link};
-use holdfast_bridges::ovs;
+use crate::links::{self, Link};
+use crate::ovs;
 use holdfast_netcheck::{Device, DeviceKind};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +11,7 @@ use std::net::IpAddr;
 /// The ports of the kernel's datapath and of the one in user space.
 const DATAPATHS: [&str; 2] = ["ovs-system", "ovs-netdev"];
 /// The beginnings of the names of Holdfast's taps and their relays.
-const TAP_PREFIXES: [&str; 2] = ["hft", crate::taps::PREFIX];
+const TAP_PREFIXES: [&str; 2] = ["hft", super::taps::PREFIX];
 
 fn may_be_uplink(link: &Link) -> bool {
     // Docker, Podman and LXC give their containers' ports such names.

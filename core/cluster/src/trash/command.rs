@@ -1,7 +1,7 @@
 //! The commands for the bin.
 
 use crate::apply::Outcome;
-use crate::{ClusterMap, Subject, bin};
+use crate::{ClusterMap, Subject, trash};
 use alloc::string::String;
 use holdfast_types::UnixSeconds;
 use serde::{Deserialize, Serialize};
@@ -24,9 +24,9 @@ impl BinCommand {
 
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         match self {
-            Self::Add { subject, now } => bin::add(map, subject, now),
-            Self::Restore { entry, name } => bin::restore(map, entry, &name),
-            Self::Delete { entry } => Ok(bin::delete(map, entry)),
+            Self::Add { subject, now } => trash::add(map, subject, now),
+            Self::Restore { entry, name } => trash::restore(map, entry, &name),
+            Self::Delete { entry } => Ok(trash::delete(map, entry)),
         }
     }
 }
