@@ -4,7 +4,7 @@
 //!
 //! The guest reaches the host's loopback at 10.0.2.2. The two guests share a private network, 10.78.0.0/24.
 
-use crate::hosts;
+use crate::namespaces;
 use crate::process::{ChildGuard, clusters_dir, target_dir, test_name};
 use crate::until;
 use crate::wait::assert_in_time;

@@ -2,8 +2,8 @@
 //! reconnection in libiscsi is disabled, so a lost connection is visible just as with NBD.
 
 use crate::cluster::VOLUME;
-use crate::hosts;
 use crate::libiscsi::{INITIATOR, Session};
+use crate::namespaces;
 use crate::nbd::Client;
 use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};

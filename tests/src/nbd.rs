@@ -1,7 +1,7 @@
 //! A small NBD client: one request at a time, simple replies only. It is based on the protocol specification,
 //! not on Holdfast's server, so each checks the other.
 
-use crate::hosts;
+use crate::namespaces;
 use crate::wait::TIMEOUT_MARK;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;

@@ -2,7 +2,7 @@
 
 use crate::process::{ChildGuard, Signal};
 use crate::wait::LIMIT;
-use crate::{hosts, run, succeed, until};
+use crate::{namespaces, run, succeed, until};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 

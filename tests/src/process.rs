@@ -1,6 +1,6 @@
 //! Starts, signals and waits for daemon processes, and reads their resource usage from `/proc`.
 
-use crate::hosts;
+use crate::namespaces;
 use crate::wait::{LIMIT, until, wait_for};
 use nix::sys::{ptrace, wait::waitpid};
 use nix::unistd::Pid;

@@ -9,7 +9,7 @@ use crate::cluster::Cluster;
 use crate::command::{run, succeed};
 use crate::process::{ChildGuard, binary};
 use crate::wait::{LIMIT, holds_within, until};
-use crate::{hosts, wait_for};
+use crate::{namespaces, wait_for};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::symlink;

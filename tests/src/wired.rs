@@ -3,7 +3,7 @@
 use crate::cluster::{Cluster, Options};
 use crate::ovs::OpenVswitch;
 use crate::wait::{LIMIT, wait_for};
-use crate::{hosts, record_measurement, succeed, until};
+use crate::{namespaces, record_measurement, succeed, until};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 

@@ -31,14 +31,19 @@ const NICENESS: i32 = 10;
 const TEST_BLOCKS: u64 = 32;
 
 /// Executes the job on the standard input, and reports its result. The working directory must be that of the VMs.
-pub fn run<J: DeserializeOwned>(execute: impl FnOnce(J) -> Result<Value, Error>) -> io::Result<()> {
+///
+/// A job for which a person waits at a prompt keeps the normal priority, because busy guests would starve it.
+pub fn run<J: DeserializeOwned>(
+    is_interactive: fn(&J) -> bool,
+    execute: impl FnOnce(J) -> Result<Value, Error>,
+) -> io::Result<()> {
     let mut line = String::new();
     io::stdin().read_line(&mut line)?;
     // Do not show the parser's message, because it may quote a secret.
     let job =
         serde_json::from_str(&line).map_err(|_| io::Error::other("only the daemon runs this command"))?;
     // Give up the daemon's privileges, as far as the host permits.
-    let _ = rustix::process::setpriority_process(None, NICENESS);
+    let _ = rustix::process::setpriority_process(None, if is_interactive(&job) { 0 } else { NICENESS });
     let _ = std::fs::write("/proc/self/oom_score_adj", "500");
     std::thread::spawn(|| {
         // Wait for the end without reading, because the input of `RepositoryJob::Serve` has a client's requests.

@@ -3,7 +3,7 @@
 //! The kernel removes all of that when the outer process ends, so not even SIGKILL leaves anything to clean up.
 
 use holdfast_tests::process::{binary, clusters_dir};
-use holdfast_tests::{hosts, output_of, succeed};
+use holdfast_tests::{namespaces, output_of, succeed};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};

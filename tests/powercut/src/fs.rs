@@ -6,7 +6,7 @@ use crate::{
 };
 use bytes::Bytes;
 use fuser::{
-    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, IHostNo, InitFlags,
+    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
     KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
     ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
 };
@@ -52,7 +52,7 @@ impl PowerFs {
     /// the last power cut.
     fn on_open<T>(
         &self,
-        ino: IHostNo,
+        ino: INodeNo,
         handle: FileHandle,
         call: impl FnOnce(&mut Drive) -> io::Result<T>,
     ) -> Answer<T> {
@@ -112,7 +112,7 @@ impl PowerFs {
         Ok(())
     }
 
-    fn change(&self, ino: IHostNo, mode: Option<u32>, size: Option<u64>) -> Answer<FileAttr> {
+    fn change(&self, ino: INodeNo, mode: Option<u32>, size: Option<u64>) -> Answer<FileAttr> {
         let state = self.shared.state();
         powered(&state)?;
         if let Some(drive) = state.files.get(&ino.0) {
@@ -127,7 +127,7 @@ impl PowerFs {
         self.attributes(&state, ino.0)
     }
 
-    fn reserve(&self, ino: IHostNo, handle: FileHandle, offset: u64, len: u64, mode: i32) -> Answer<()> {
+    fn reserve(&self, ino: INodeNo, handle: FileHandle, offset: u64, len: u64, mode: i32) -> Answer<()> {
         // Refuse every mode except plain allocation. Other modes, such as punching holes, change data and
         // would bypass the simulated write cache.
         let flags = FallocateFlags::from_bits(mode as u32).ok_or(Errno::EOPNOTSUPP)?;
@@ -147,7 +147,7 @@ impl PowerFs {
 fn attributes(ino: u64, kind: FileType, size: u64, meta: &std::fs::Metadata) -> FileAttr {
     let modified = meta.modified().unwrap_or(SystemTime::UNIX_EPOCH);
     FileAttr {
-        ino: IHostNo(ino),
+        ino: INodeNo(ino),
         size,
         blocks: meta.blocks(),
         atime: modified,
@@ -173,14 +173,14 @@ impl Filesystem for PowerFs {
         Ok(())
     }
 
-    fn lookup(&self, _req: &Request, _parent: IHostNo, name: &OsStr, reply: ReplyEntry) {
+    fn lookup(&self, _req: &Request, _parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         match self.find(name) {
             Ok(attr) => reply.entry(&NO_CACHE, &attr, Generation(0)),
             Err(e) => reply.error(e),
         }
     }
 
-    fn getattr(&self, _req: &Request, ino: IHostNo, _fh: Option<FileHandle>, reply: ReplyAttr) {
+    fn getattr(&self, _req: &Request, ino: INodeNo, _fh: Option<FileHandle>, reply: ReplyAttr) {
         match self.attributes(&self.shared.state(), ino.0) {
             Ok(attr) => reply.attr(&NO_CACHE, &attr),
             Err(e) => reply.error(e),
@@ -190,7 +190,7 @@ impl Filesystem for PowerFs {
     fn setattr(
         &self,
         _req: &Request,
-        ino: IHostNo,
+        ino: INodeNo,
         mode: Option<u32>,
         _uid: Option<u32>,
         _gid: Option<u32>,
@@ -214,7 +214,7 @@ impl Filesystem for PowerFs {
     fn create(
         &self,
         _req: &Request,
-        _parent: IHostNo,
+        _parent: INodeNo,
         name: &OsStr,
         mode: u32,
         umask: u32,
@@ -227,16 +227,16 @@ impl Filesystem for PowerFs {
         }
     }
 
-    fn unlink(&self, _req: &Request, _parent: IHostNo, name: &OsStr, reply: ReplyEmpty) {
+    fn unlink(&self, _req: &Request, _parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
         finish(self.remove(name), reply);
     }
 
     fn rename(
         &self,
         _req: &Request,
-        _parent: IHostNo,
+        _parent: INodeNo,
         name: &OsStr,
-        _newparent: IHostNo,
+        _newparent: INodeNo,
         newname: &OsStr,
         flags: RenameFlags,
         reply: ReplyEmpty,
@@ -245,7 +245,7 @@ impl Filesystem for PowerFs {
         finish(done, reply);
     }
 
-    fn open(&self, _req: &Request, _ino: IHostNo, _flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _req: &Request, _ino: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
         let state = self.shared.state();
         match powered(&state) {
             Ok(()) => reply.opened(FileHandle(state.life), OPEN_FLAGS),
@@ -256,7 +256,7 @@ impl Filesystem for PowerFs {
     fn read(
         &self,
         _req: &Request,
-        ino: IHostNo,
+        ino: INodeNo,
         fh: FileHandle,
         offset: u64,
         size: u32,
@@ -273,7 +273,7 @@ impl Filesystem for PowerFs {
     fn write(
         &self,
         _req: &Request,
-        ino: IHostNo,
+        ino: INodeNo,
         fh: FileHandle,
         offset: u64,
         data: &[u8],
@@ -296,7 +296,7 @@ impl Filesystem for PowerFs {
     fn flush(
         &self,
         _req: &Request,
-        _ino: IHostNo,
+        _ino: INodeNo,
         _fh: FileHandle,
         _lock_owner: LockOwner,
         reply: ReplyEmpty,
@@ -306,19 +306,19 @@ impl Filesystem for PowerFs {
         reply.error(Errno::ENOSYS);
     }
 
-    fn fsync(&self, _req: &Request, ino: IHostNo, fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
+    fn fsync(&self, _req: &Request, ino: INodeNo, fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
         self.shared.counters.lock().flushes += 1;
         finish(self.on_open(ino, fh, Drive::flush), reply);
     }
 
-    fn fsyncdir(&self, _req: &Request, _ino: IHostNo, _fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
+    fn fsyncdir(&self, _req: &Request, _ino: INodeNo, _fh: FileHandle, _datasync: bool, reply: ReplyEmpty) {
         finish(powered(&self.shared.state()), reply);
     }
 
     fn fallocate(
         &self,
         _req: &Request,
-        ino: IHostNo,
+        ino: INodeNo,
         fh: FileHandle,
         offset: u64,
         length: u64,
@@ -331,7 +331,7 @@ impl Filesystem for PowerFs {
     fn readdir(
         &self,
         _req: &Request,
-        _ino: IHostNo,
+        _ino: INodeNo,
         _fh: FileHandle,
         offset: u64,
         mut reply: ReplyDirectory,
@@ -344,14 +344,14 @@ impl Filesystem for PowerFs {
             [(ROOT, FileType::Directory, OsStr::new(".")), (ROOT, FileType::Directory, OsStr::new(".."))];
         let files = state.names.iter().map(|(name, ino)| (*ino, FileType::RegularFile, name.as_os_str()));
         for (at, (ino, kind, name)) in dots.into_iter().chain(files).enumerate().skip(offset as usize) {
-            if reply.add(IHostNo(ino), at as u64 + 1, kind, name) {
+            if reply.add(INodeNo(ino), at as u64 + 1, kind, name) {
                 break;
             }
         }
         reply.ok();
     }
 
-    fn statfs(&self, _req: &Request, _ino: IHostNo, reply: ReplyStatfs) {
+    fn statfs(&self, _req: &Request, _ino: INodeNo, reply: ReplyStatfs) {
         match statvfs(&self.shared.backing) {
             Ok(s) => reply.statfs(
                 s.f_blocks,
