@@ -9,7 +9,8 @@ import { HostPage, Hosts } from "./hosts.js";
 import { Overview } from "./overview.js";
 import { Settings } from "./settings.js";
 import { Tasks } from "./tasks.js";
-import { Machine, Machines } from "./vms.js";
+import { Machines } from "./vm-list.js";
+import { Machine } from "./vms.js";
 import { Volume, Volumes } from "./volumes.js";
 
 export function Page() {

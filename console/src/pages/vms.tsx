@@ -1,5 +1,5 @@
-// The list of VMs, and the detail page of a VM.
-import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
+// The detail page of a VM.
+import { Buttons } from "../actions.js";
 import { Refused, callApi } from "../api.js";
 import { Charts } from "../charts.js";
 import { openDialog } from "../dialog.js";
@@ -9,34 +9,9 @@ import { Icon } from "../icons.js";
 import { Age, Facts, NotFound, Section, State, Text } from "../parts.js";
 import { BackupSummary, Origin, Snapshots } from "../snapshots.js";
 import { all, readOnlyReason, may, hostName, one } from "../store.js";
-import { type Column, Table } from "../table.js";
+import { Table } from "../table.js";
 import type { Allowance, Vm, VmDisk, VmInterface } from "../types.js";
 import { busField, modelField, pendingText, settingFacts } from "../vm-settings.js";
-
-const diskSize = (vm: Vm) => vm.disks.reduce((sum, disk) => sum + disk.size, 0);
-const addresses = (vm: Vm) => vm.interfaces.flatMap((one) => one.addresses).join(" ");
-const networks = (vm: Vm) => vm.interfaces.map((one) => one.network).join(" ");
-
-export const hostColumn: Column<Vm> = { title: "Host", by: (vm) => hostName(vm.host), show: (vm) => vm.host && <a href={`/hosts/${vm.host}`}>{hostName(vm.host)}</a> };
-
-export const machineColumns: Column<Vm>[] = [
-  { title: "VM", by: (vm) => vm.name, show: (vm) => <a href={`/vms/${vm.name}`}>{vm.name}</a> },
-  { title: "State", by: (vm) => vm.state, show: (vm) => <State of={vm.state}>{vm.migration_target ? `migrating to ${hostName(vm.migration_target)}` : undefined}</State>, pick: true },
-  hostColumn,
-  { title: "CPUs", by: (vm) => vm.cpus, right: true, wide: true },
-  { title: "Memory", by: (vm) => vm.memory, show: (vm) => bytes(vm.memory), right: true, wide: true },
-  { title: "Disks", by: diskSize, show: (vm) => bytes(diskSize(vm)), right: true, wide: true },
-  { title: "Networks", by: networks, wide: true, rare: true },
-  { title: "Addresses", by: addresses, wide: true, rare: true },
-  { title: "Reason", by: (vm) => vm.reason ?? "", show: (vm) => <Text of={vm.reason ?? ""} />, wide: true, rare: true },
-];
-
-export const Machines = () => (
-  <Table title="VMs" rows={all("vm")} id={(vm) => vm.name} sort="vm" columns={machineColumns} tools={<Creations of="vm" />}
-    many={(vms) => <BulkActions of="vm" them={vms} name={(vm) => vm.name} />}
-    act={(vm) => <ActionMenu of="vm" it={vm} name={vm.name} />}
-    empty={all("image").length ? "No VMs yet." : <>No VMs yet. To create one, first <a href="/settings?tab=images">add an image</a>.</>} />
-);
 
 /** Button that detaches a disk or an interface once the guest releases it. */
 const Remove = ({ vm, what, path }: { vm: Vm; what: string; path: string }) =>
@@ -122,7 +97,7 @@ export function Machine({ name }: { name: string }) {
         ["Migrating to", vm.migration_target && hostName(vm.migration_target)],
         ...settingFacts(vm), ["Running CPU", vm.running_cpu && `${vm.running_cpu}${vm.emulated ? ", emulated without KVM" : ""}`], ["CD-ROM change", vm.changing_cdroms ? "not in effect yet" : undefined], ["At next start", next && pendingText(vm, next)], ["Image", vm.image],
         ["Clone of", origins.length > 0 && origins.map((origin) => <div key={origin}><Origin of={origin} /></div>)],
-        ["Created", <Age at={vm.created_ms} />],
+        ["Started", vm.started_ms && <Age at={vm.started_ms} />], ["Created", <Age at={vm.created_ms} />],
         ["Last stopped", ended && `${time(ended.at_ms)} on ${hostName(ended.host)}: ${ended.cause.replaceAll("-", " ")}${ended.reason && ended.reason !== ended.cause ? ` (${ended.reason})` : ""}`],
       ]} />
       <div class="beside">

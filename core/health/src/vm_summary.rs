@@ -91,9 +91,13 @@ mod tests {
         let at = |map: &ClusterMap, seconds| protection(map, &vm, map.moment(UnixSeconds(seconds)));
         assert_eq!(at(&map, 1), Protection::Unscheduled);
 
-        let mut policy =
-            BackupPolicy { target: "nas".into(), all_vms_except: Some([].into()), ..BackupPolicy::default() };
-        policy.schedule.every_seconds = 3600;
+        let schedule = holdfast_cluster::Schedule { every_seconds: 3600, ..Default::default() }.into();
+        let policy = BackupPolicy {
+            target: "nas".into(),
+            schedule,
+            all_vms_except: Some([].into()),
+            ..BackupPolicy::default()
+        };
         map.backup_policies.insert("hourly".into(), policy.into());
         assert_eq!(at(&map, 1), Protection::Awaited);
 
