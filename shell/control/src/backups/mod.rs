@@ -175,10 +175,24 @@ impl<'a> Repository<'a> {
         self.outcome(operation).await?.map_err(worker::api_error)
     }
 
+    /// Fails if the target belongs to a restored site that may still be alive, as in a drill.
+    fn check_adopted(&self) -> Result<(), ApiError> {
+        if self.shared.map().backup_targets.get(self.name).is_some_and(|target| target.awaits_adoption) {
+            let what =
+                format!("backup target {} still belongs to the site that was restored from it", self.name);
+            return Err(ApiError::new(ErrorKind::Refused, what)
+                .hint("use another target, or run `holdfast backup adopt` once that site is off for good"));
+        }
+        Ok(())
+    }
+
     /// Runs an operation, and records the damage that it meets.
     async fn outcome<T: DeserializeOwned>(&self, operation: Operation) -> Result<Result<T, Error>, ApiError> {
         // The target comes from the map, which any member can change.
         self.target.host_files().try_for_each(|path| self.shared.config.paths.check_ssh_file(path))?;
+        if matches!(operation, Operation::Forget { .. } | Operation::Prune { .. }) {
+            self.check_adopted()?;
+        }
         let is_check = matches!(operation, Operation::Check { .. });
         let backup = match &operation {
             Operation::Store(source) => source.parent.clone(),

@@ -120,12 +120,7 @@ fn describe(
 impl Repository<'_> {
     /// Backs up the subject's current state. An interrupted backup is finished first, from its last checkpoint.
     pub async fn store(&self, subject: Subject, is_scheduled: bool) -> Result<BackupReport, ApiError> {
-        if self.shared.map().backup_targets.get(self.name).is_some_and(|target| target.awaits_adoption) {
-            let what =
-                format!("backup target {} still belongs to the site that was restored from it", self.name);
-            return Err(ApiError::new(ErrorKind::Refused, what)
-                .hint("use another target, or run `holdfast backup adopt` once that site is off for good"));
-        }
+        self.check_adopted()?;
         // Take no snapshot while the target is unreachable.
         let existing = self.list().await?.readable;
         let map = self.shared.wait_for_newest_map().await;
