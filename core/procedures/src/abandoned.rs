@@ -4,21 +4,22 @@
 
 use crate::fencing::fence;
 use crate::session::EndFenced;
-use crate::{Answer, Context, Procedure};
-use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
+use crate::{Context, Procedure, Reply};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::{sync::Arc, vec::Vec};
 use core::convert::Infallible;
 use core::task::{Poll, ready};
 use holdfast_cluster::{ClusterMap, FenceTarget, SessionKey, abandoned_sessions};
-use holdfast_types::{Duration, HostId, SegmentKey, Time};
+use holdfast_types::{Duration, HostId, SegmentKey, SessionId, Time};
 
 /// The daemon's interval between scans. A session is ended only if two consecutive scans find it abandoned.
 pub const SCAN_INTERVAL: Duration = Duration::from_secs(30);
 /// Timeout for fencing a session in one segment. After a timeout, the next scan tries again.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Asks the engine for its open sessions. The answer is `Sessions`.
+/// Asks the engine for its open sessions. The result is `None` if the engine does not answer.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct ListSessions;
+pub struct ListSessions(pub Reply<Option<BTreeSet<SessionId>>>);
 
 /// Ends abandoned sessions for as long as the daemon runs.
 pub struct EndAbandonedSessions {
@@ -81,7 +82,7 @@ impl Procedure for EndAbandonedSessions {
                 // A stale map could lack segments to which a session has written.
                 State::ReadingMap => State::Listing(ready!(cx.newest_map())),
                 State::Listing(map) => {
-                    if let Answer::Sessions(open) = ready!(cx.act(ListSessions)) {
+                    if let Some(open) = ready!(cx.act(ListSessions)) {
                         let before =
                             core::mem::replace(&mut self.found, abandoned_sessions(map, self.host, &open));
                         self.due.extend(

@@ -4,7 +4,7 @@
 //! that was rolled back to an older state (replication.md H20). The data directory stores the last accepted
 //! nonce and the pending ones, so that a crash during an opening is not mistaken for a rollback.
 
-use crate::{Answer, Context, Procedure};
+use crate::{Context, Fallible, Procedure, Reply};
 use alloc::{string::String, vec::Vec};
 use core::task::{Poll, ready};
 use holdfast_cluster::{
@@ -68,11 +68,11 @@ impl OpenNonces {
 #[derive(Clone, Debug, PartialEq)]
 pub enum DiskAction {
     /// Stores the disk's nonces durably in the data directory.
-    SaveNonces(DiskId, OpenNonces),
+    SaveNonces(DiskId, OpenNonces, Reply<Fallible>),
     /// Closes the disk, and formats it.
-    Format(DiskIdentity),
+    Format(DiskIdentity, Reply<Fallible>),
     /// Tells the operator why the procedure waits.
-    Report(Obstacle),
+    Report(Obstacle, Reply),
 }
 
 /// A reason to try again later.
@@ -189,10 +189,10 @@ impl Procedure for AcceptDisk {
                 State::Saving(incarnation) => {
                     let reformatting = incarnation != self.identity.incarnation;
                     let nonces = OpenNonces { reformatting, ..OpenNonces::accepted(new_nonce) };
-                    match ready!(cx.act(DiskAction::SaveNonces(disk, nonces))) {
-                        Answer::Failed(why) => State::Reporting(Obstacle::NoncesNotSaved(why)),
-                        _ if !reformatting => break Ok(OpenOutcome::Accepted),
-                        _ => State::RefreshingMap(incarnation),
+                    match ready!(cx.act(|reply| DiskAction::SaveNonces(disk, nonces.clone(), reply))) {
+                        Err(why) => State::Reporting(Obstacle::NoncesNotSaved(why)),
+                        Ok(()) if !reformatting => break Ok(OpenOutcome::Accepted),
+                        Ok(()) => State::RefreshingMap(incarnation),
                     }
                 }
                 State::RefreshingMap(incarnation) => {
@@ -200,14 +200,14 @@ impl Procedure for AcceptDisk {
                     State::Formatting(incarnation)
                 }
                 State::Formatting(incarnation) => {
-                    match ready!(cx.act(DiskAction::Format(DiskIdentity { incarnation, ..self.identity }))) {
-                        Answer::Failed(why) => break Err(AcceptError::Format(why)),
-                        _ => break Ok(OpenOutcome::Regressed),
-                    }
+                    let identity = DiskIdentity { incarnation, ..self.identity };
+                    ready!(cx.act(|reply| DiskAction::Format(identity, reply)))
+                        .map_err(AcceptError::Format)?;
+                    break Ok(OpenOutcome::Regressed);
                 }
                 State::Reporting(ref obstacle) => {
                     if !self.has_reported {
-                        ready!(cx.act(DiskAction::Report(obstacle.clone())));
+                        ready!(cx.act(|reply| DiskAction::Report(obstacle.clone(), reply)));
                         self.has_reported = true;
                     }
                     State::Waiting(cx.now + OPEN_RETRY_DELAY)

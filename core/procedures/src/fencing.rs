@@ -46,7 +46,6 @@ pub(crate) fn fence<A: Clone + PartialEq>(
     let Some(info) = cx.map.segments.get(&segment.segment).filter(|info| info.key == segment) else {
         return Poll::Ready(());
     };
-    cx.ask_until(Order::Fence { owner: info.granted.owner, segment, target }, |answer| {
-        answer.is_yes().then_some(())
-    })
+    let owner = info.granted.owner;
+    cx.ask_until(|reply| Order::Fence { owner, segment, target, reply }, |is_done| is_done.then_some(()))
 }

@@ -19,5 +19,5 @@ pub mod session;
 pub mod snapshot;
 pub mod stop;
 
-pub use order::{Answer, Order, Output, Ticket};
+pub use order::{Answer, Fallible, Order, Output, Proposed, Reply, Ticket};
 pub use running::{Context, Procedure, Running};

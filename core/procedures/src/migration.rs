@@ -4,7 +4,7 @@
 //! it has received all memory.
 
 use crate::fencing::Fences;
-use crate::{Answer, Context, Procedure};
+use crate::{Context, Fallible, Procedure, Reply};
 use alloc::{string::String, vec::Vec};
 use core::task::{Poll, ready};
 use holdfast_agent::{MigrationState, OutgoingMigration};
@@ -23,26 +23,27 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum MigrationAction {
     /// Thaws the guest's file systems, because the timer that ends a freeze exists only on this host.
-    Thaw,
+    Thaw(Reply<Fallible>),
     /// Connects to the target process, waiting until it has started.
-    Connect,
+    Connect(Reply<Fallible>),
     /// Makes QEMU send the memory over that connection.
-    SendMemory,
-    /// Asks QEMU for its progress, and shows it in the task. The answer is `Transfer` or `Failed`.
-    QueryProgress,
+    SendMemory(Reply<Fallible>),
+    /// Asks QEMU for its progress, and shows it in the task.
+    QueryProgress(Reply<Fallible<MemoryTransfer>>),
     AllowDowntime {
         milliseconds: u64,
+        reply: Reply<Fallible>,
     },
     /// Waits for any event of QEMU.
-    AwaitEvent,
+    AwaitEvent(Reply<Fallible>),
     /// Waits until QEMU counts as unresponsive.
-    AwaitUnresponsive,
-    /// Makes QEMU send the rest of the memory. `Failed` means that nothing was sent.
-    SwitchOver,
-    /// Asks whether the guest must stay paused, because another host may restart its VM. The answer is `Is`.
-    IsHeldPaused,
+    AwaitUnresponsive(Reply),
+    /// Makes QEMU send the rest of the memory. An error means that nothing was sent.
+    SwitchOver(Reply<Fallible>),
+    /// Asks whether the guest must stay paused, because another host may restart its VM.
+    IsHeldPaused(Reply<bool>),
     /// Cancels the transfer, and resumes the guest.
-    Cancel,
+    Cancel(Reply<Fallible>),
 }
 
 /// The reason why a VM stays on its host.
@@ -148,7 +149,7 @@ impl Procedure for SendVm {
                 },
                 State::SwitchingOver { paused_at } => {
                     match ready!(command_qemu(cx, MigrationAction::SwitchOver)) {
-                        Ok(_) => State::AwaitingArrival { paused_at: *paused_at },
+                        Ok(()) => State::AwaitingArrival { paused_at: *paused_at },
                         Err(error) => State::Failed(error),
                     }
                 }
@@ -160,7 +161,7 @@ impl Procedure for SendVm {
                     MigrationState::Aborted => break Err(MigrationError::NotReceived),
                 },
                 // If this host is cut off or its QEMU hangs, the agent resumes the guest later.
-                State::Failed(error) => match ready!(cx.act(MigrationAction::IsHeldPaused)).is_yes() {
+                State::Failed(error) => match ready!(cx.act(MigrationAction::IsHeldPaused)) {
                     true => break Err(error.clone()),
                     false => State::Resuming(error.clone()),
                 },
@@ -205,8 +206,8 @@ impl Precopy {
         Poll::Ready(loop {
             self.step = match self.step {
                 CopyStep::Connecting => match ready!(cx.act(MigrationAction::Connect)) {
-                    Answer::Failed(why) => CopyStep::Rejected { why, until: cx.now + TARGET_ERROR_WAIT },
-                    _ => CopyStep::Starting,
+                    Err(why) => CopyStep::Rejected { why, until: cx.now + TARGET_ERROR_WAIT },
+                    Ok(()) => CopyStep::Starting,
                 },
                 CopyStep::Rejected { ref why, until } => {
                     ready!(cx.wait_until(until));
@@ -217,15 +218,13 @@ impl Precopy {
                     CopyStep::Querying
                 }
                 CopyStep::Querying => match ready!(command_qemu(cx, MigrationAction::QueryProgress))? {
-                    Answer::Transfer(MemoryTransfer::PreSwitchover) => break Ok(()),
-                    Answer::Transfer(MemoryTransfer::Failed(why)) => break Err(MigrationError::Qemu(why)),
-                    Answer::Transfer(MemoryTransfer::Copying { is_repeating, .. }) => {
-                        self.pace(cx.now, is_repeating)?
-                    }
+                    MemoryTransfer::PreSwitchover => break Ok(()),
+                    MemoryTransfer::Failed(why) => break Err(MigrationError::Qemu(why)),
+                    MemoryTransfer::Copying { is_repeating, .. } => self.pace(cx.now, is_repeating)?,
                     _ => break Err(MigrationError::NoPause),
                 },
                 CopyStep::AllowingDowntime { milliseconds } => {
-                    ready!(command_qemu(cx, MigrationAction::AllowDowntime { milliseconds }))?;
+                    ready!(command_qemu(cx, |reply| MigrationAction::AllowDowntime { milliseconds, reply }))?;
                     CopyStep::Waiting { until: cx.now + PROGRESS_INTERVAL }
                 }
                 CopyStep::Waiting { until } => {
@@ -283,12 +282,9 @@ impl Handover {
     }
 }
 
-fn command_qemu(
+fn command_qemu<T: 'static>(
     cx: &mut Context<'_, MigrationAction>,
-    action: MigrationAction,
-) -> Poll<Result<Answer, MigrationError>> {
-    cx.act(action).map(|answer| match answer {
-        Answer::Failed(why) => Err(MigrationError::Qemu(why)),
-        answer => Ok(answer),
-    })
+    action: impl Fn(Reply<Fallible<T>>) -> MigrationAction,
+) -> Poll<Result<T, MigrationError>> {
+    cx.act(action).map_err(MigrationError::Qemu)
 }

@@ -1,10 +1,12 @@
 //! The messages between a procedure and its driver.
+//!
+//! Every order contains a [`Reply`], which states the type of its result. Only a `Reply` can make an [`Answer`], so an
+//! answer of the wrong type does not compile.
 
-use alloc::{boxed::Box, collections::BTreeSet, string::String, sync::Arc, vec::Vec};
-use core::ops::Range;
-use holdfast_cluster::{ClusterMap, Command, CommandResult, FenceTarget, ProposeError, SpaceNeed};
-use holdfast_types::{HostId, SegmentKey, SessionId, SnapshotId};
-use holdfast_vm::MemoryTransfer;
+use alloc::{boxed::Box, format, string::String, sync::Arc};
+use core::{any::Any, fmt, marker::PhantomData};
+use holdfast_cluster::{ClusterMap, Command, CommandResult, FenceTarget, ProposeError};
+use holdfast_types::{HostId, SegmentKey};
 
 /// The number that connects an answer with its order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,53 +23,68 @@ pub enum Output<A> {
 /// A request to the driver. `A` is the type of the actions that only one procedure needs.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Order<A> {
-    /// Proposes a command. The answer is `Proposed`.
-    Propose(Box<Command>),
-    /// Updates the host's map with all committed commands. The answer is `Map`, or `Unknown` without a quorum.
+    Propose(Box<Command>, Reply<Proposed>),
+    /// Updates the host's map with all committed commands. The result is `None` without a quorum.
     ReadMap {
         /// True if the transfer of a large map may take any time.
         is_patient: bool,
+        reply: Reply<Option<Arc<ClusterMap>>>,
     },
-    /// Asks an owner to log a fence. The answer is `Is(true)` if the fence is committed.
-    Fence { owner: HostId, segment: SegmentKey, target: FenceTarget },
-    /// Performs an action. The answer is `Done` or `Failed`, unless the action names another one.
+    /// Asks an owner to log a fence. The result is true if the fence is known to be committed.
+    Fence {
+        owner: HostId,
+        segment: SegmentKey,
+        target: FenceTarget,
+        reply: Reply<bool>,
+    },
     Act(A),
 }
 
-/// The result of an [`Order`].
-#[derive(Clone, Debug)]
-pub enum Answer {
-    Done,
-    /// The text is for people. No procedure interprets it.
-    Failed(String),
-    /// Nobody replied, or the result is not known yet.
-    Unknown,
-    Is(bool),
-    Count(usize),
-    Proposed(Result<CommandResult, ProposeError>),
-    Map(Arc<ClusterMap>),
-    Sessions(BTreeSet<SessionId>),
-    Snapshots(Vec<SnapshotId>),
-    /// Ascending byte ranges of a volume.
-    Ranges(Vec<Range<u64>>),
-    Need(SpaceNeed),
-    Transfer(MemoryTransfer),
-}
+pub type Proposed = Result<CommandResult, ProposeError>;
+/// The result of an action that can fail. The text is for people, and no procedure interprets it.
+pub type Fallible<T = ()> = Result<T, String>;
 
-impl Answer {
-    pub(crate) fn is_yes(&self) -> bool {
-        matches!(self, Self::Is(true))
+/// The means to answer one order with a `T`.
+pub struct Reply<T = ()>(pub(crate) Ticket, pub(crate) PhantomData<fn(T)>);
+
+impl<T: Any + Send> Reply<T> {
+    pub fn with(self, result: T) -> Answer {
+        Answer(self.0, Box::new(result))
     }
 }
 
-impl From<Option<bool>> for Answer {
-    fn from(known: Option<bool>) -> Self {
-        known.map_or(Self::Unknown, Self::Is)
+impl Reply {
+    pub fn done(self) -> Answer {
+        self.with(())
     }
 }
 
-impl<E: core::fmt::Display> From<Result<(), E>> for Answer {
-    fn from(result: Result<(), E>) -> Self {
-        result.map_or_else(|error| Self::Failed(alloc::format!("{error:#}")), |()| Self::Done)
+impl<T: Any + Send> Reply<Fallible<T>> {
+    pub fn with_result(self, result: Result<T, impl fmt::Display>) -> Answer {
+        self.with(result.map_err(|error| format!("{error:#}")))
     }
 }
+
+impl<T> fmt::Debug for Reply<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.0, f)
+    }
+}
+
+impl<T> Copy for Reply<T> {}
+
+impl<T> Clone for Reply<T> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<T> PartialEq for Reply<T> {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0
+    }
+}
+
+/// The result of an [`Order`], on its way to the procedure that gave the order.
+#[derive(Debug)]
+pub struct Answer(pub(crate) Ticket, pub(crate) Box<dyn Any + Send>);

@@ -1,8 +1,9 @@
 //! The task of a rollback (docs/decisions/0058). It keeps the current state as a snapshot, claims the space, and
 //! then overwrites the blocks that differ from the wanted snapshot.
 
-use crate::{Answer, Context, Procedure};
+use crate::{Context, Procedure, Reply};
 use alloc::vec::Vec;
+use core::marker::PhantomData;
 use core::ops::Range;
 use core::task::{Poll, ready};
 use holdfast_cluster::{ClusterMap, Command, ProposeError, SpaceNeed, TaskCommand, TaskId};
@@ -17,34 +18,34 @@ pub struct Difference {
     pub changed: Vec<Range<u64>>,
 }
 
-/// The work that a rollback leaves to its driver.
+/// The work that a rollback leaves to its driver. `E` is the driver's error.
 #[derive(Clone, Debug, PartialEq)]
-pub enum RollbackAction {
-    /// Takes a snapshot of the task's subject. The answer is `Snapshots`.
-    KeepCurrentState,
-    /// Asks the copies which extents differ. The answer is `Ranges`.
-    ListChanges { wanted: SnapshotId, current: SnapshotId },
-    /// Counts the blocks that differ. The answer is `Need`.
-    Measure(Vec<Difference>),
+pub enum RollbackAction<E> {
+    /// Takes a snapshot of the task's subject.
+    KeepCurrentState(Reply<Result<Vec<SnapshotId>, E>>),
+    /// Asks the copies which extents differ. The result has ascending byte ranges.
+    ListChanges { wanted: SnapshotId, current: SnapshotId, reply: Reply<Result<Vec<Range<u64>>, E>> },
+    /// Counts the blocks that differ.
+    Measure(Vec<Difference>, Reply<Result<SpaceNeed, E>>),
     /// Overwrites the blocks that differ.
-    Overwrite(Vec<Difference>),
+    Overwrite(Vec<Difference>, Reply<Result<(), E>>),
 }
 
 /// The reason why a rollback did not finish.
 #[derive(Debug)]
-pub enum RollbackError {
-    /// An action has failed. The driver knows why.
-    Action,
+pub enum RollbackError<E> {
+    Action(E),
     /// The snapshot of the current state lacks one of the volumes.
     VolumeGone,
     Claim(ProposeError),
 }
 
 /// Executes a rollback that the map has recorded.
-pub struct RollBack {
+pub struct RollBack<E> {
     task: TaskId,
     volumes: Vec<Difference>,
     state: State,
+    error: PhantomData<E>,
 }
 
 enum State {
@@ -57,9 +58,9 @@ enum State {
     Overwriting,
 }
 
-impl RollBack {
+impl<E> RollBack<E> {
     pub fn new(task: TaskId) -> Self {
-        Self { task, volumes: Vec::new(), state: State::Keeping }
+        Self { task, volumes: Vec::new(), state: State::Keeping, error: PhantomData }
     }
 
     fn estimate(&self, map: &ClusterMap) -> State {
@@ -72,18 +73,17 @@ impl RollBack {
     }
 }
 
-impl Procedure for RollBack {
-    type Action = RollbackAction;
-    type Outcome = Result<(), RollbackError>;
+impl<E: Clone + PartialEq + 'static> Procedure for RollBack<E> {
+    type Action = RollbackAction<E>;
+    type Outcome = Result<(), RollbackError<E>>;
 
-    fn advance(&mut self, cx: &mut Context<'_, RollbackAction>) -> Poll<Self::Outcome> {
+    fn advance(&mut self, cx: &mut Context<'_, RollbackAction<E>>) -> Poll<Self::Outcome> {
         let task = self.task;
         Poll::Ready(loop {
             self.state = match &self.state {
-                State::Keeping => match ready!(cx.act(RollbackAction::KeepCurrentState)) {
-                    Answer::Snapshots(kept) => State::ReadingMap(kept),
-                    _ => break Err(RollbackError::Action),
-                },
+                State::Keeping => State::ReadingMap(
+                    ready!(cx.act(RollbackAction::KeepCurrentState)).map_err(RollbackError::Action)?,
+                ),
                 State::ReadingMap(kept) => {
                     let map = ready!(cx.newest_map());
                     for (&volume, rollback) in
@@ -99,25 +99,23 @@ impl Procedure for RollBack {
                 &State::Listing(index) if index == self.volumes.len() => self.estimate(cx.map),
                 &State::Listing(index) => {
                     let Difference { wanted, current, .. } = self.volumes[index];
-                    match ready!(cx.act(RollbackAction::ListChanges { wanted, current })) {
-                        Answer::Ranges(changed) => self.volumes[index].changed = changed,
-                        _ => break Err(RollbackError::Action),
-                    }
+                    let list = |reply| RollbackAction::ListChanges { wanted, current, reply };
+                    self.volumes[index].changed = ready!(cx.act(list)).map_err(RollbackError::Action)?;
                     State::Listing(index + 1)
                 }
-                State::Measuring => match ready!(cx.act(RollbackAction::Measure(self.volumes.clone()))) {
-                    Answer::Need(need) => State::Claiming(need),
-                    _ => break Err(RollbackError::Action),
-                },
+                State::Measuring => {
+                    let measure = |reply| RollbackAction::Measure(self.volumes.clone(), reply);
+                    State::Claiming(ready!(cx.act(measure)).map_err(RollbackError::Action)?)
+                }
                 State::Claiming(need) => {
                     ready!(cx.propose(Command::Task(TaskCommand::ClaimSpace { task, need: need.clone() })))
                         .map_err(RollbackError::Claim)?;
                     State::Overwriting
                 }
-                State::Overwriting => match ready!(cx.act(RollbackAction::Overwrite(self.volumes.clone()))) {
-                    Answer::Done => break Ok(()),
-                    _ => break Err(RollbackError::Action),
-                },
+                State::Overwriting => {
+                    let overwrite = |reply| RollbackAction::Overwrite(self.volumes.clone(), reply);
+                    break ready!(cx.act(overwrite)).map_err(RollbackError::Action);
+                }
             };
         })
     }

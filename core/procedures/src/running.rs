@@ -4,14 +4,18 @@
 //! and is cancelled when it is no longer named. A state therefore stores no tickets, and never sees the late answer
 //! to a cancelled order.
 
-use crate::{Answer, Order, Output, Ticket};
+use crate::{Answer, Order, Output, Proposed, Reply, Ticket};
 use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use core::task::{Poll, ready};
-use holdfast_cluster::{ClusterMap, Command, CommandResult, ProposeError};
+use core::{any::Any, marker::PhantomData};
+use holdfast_cluster::{ClusterMap, Command, ProposeError};
 use holdfast_types::{Duration, Time};
 
 /// Delay between the attempts of an order that must eventually succeed.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// The ticket with which orders are compared. No started order has it.
+const NO_TICKET: Ticket = Ticket(0);
 
 /// A state machine that ends with an outcome.
 pub trait Procedure {
@@ -39,12 +43,12 @@ struct Call<A> {
 enum CallState {
     DueAt(Time),
     Started(Ticket),
-    Answered(Answer),
+    Answered(Box<dyn Any + Send>),
 }
 
 impl<P: Procedure> Running<P> {
     pub fn new(procedure: P) -> Self {
-        Self { procedure, calls: Vec::new(), last_ticket: Ticket(0), timer: None }
+        Self { procedure, calls: Vec::new(), last_ticket: NO_TICKET, timer: None }
     }
 
     /// Advances the procedure. Call this at the start, for each answer, for each new map of the host, and at
@@ -53,10 +57,10 @@ impl<P: Procedure> Running<P> {
         &mut self,
         now: Time,
         map: &ClusterMap,
-        answer: Option<(Ticket, Answer)>,
+        answer: Option<Answer>,
         out: &mut Vec<Output<P::Action>>,
     ) -> Option<P::Outcome> {
-        if let Some((ticket, answer)) = answer
+        if let Some(Answer(ticket, answer)) = answer
             && let Some(call) = self
                 .calls
                 .iter_mut()
@@ -64,24 +68,25 @@ impl<P: Procedure> Running<P> {
         {
             call.state = CallState::Answered(answer);
         }
-        let mut cx = Context { now, map, calls: &mut self.calls, timer: Time::NEVER };
+        let mut cx = Context {
+            now,
+            map,
+            calls: &mut self.calls,
+            last_ticket: &mut self.last_ticket,
+            starts: Vec::new(),
+            timer: Time::NEVER,
+        };
         if let Poll::Ready(outcome) = self.procedure.advance(&mut cx) {
             return Some(outcome);
         }
-        let mut timer = cx.timer;
+        let Context { timer, starts, .. } = cx;
         self.calls.retain_mut(|call| {
-            match (&call.state, call.is_awaited) {
-                (CallState::Started(ticket), false) => out.push(Output::Cancel(*ticket)),
-                (CallState::DueAt(at), true) if now < *at => timer = timer.min(*at),
-                (CallState::DueAt(_), true) => {
-                    self.last_ticket.0 += 1;
-                    call.state = CallState::Started(self.last_ticket);
-                    out.push(Output::Start(self.last_ticket, call.order.clone()));
-                }
-                _ => {}
+            if let (CallState::Started(ticket), false) = (&call.state, call.is_awaited) {
+                out.push(Output::Cancel(*ticket));
             }
             core::mem::take(&mut call.is_awaited)
         });
+        out.extend(starts);
         self.timer = (timer != Time::NEVER).then_some(timer);
         None
     }
@@ -97,6 +102,8 @@ pub struct Context<'a, A> {
     /// The host's own map, which may be stale.
     pub(crate) map: &'a ClusterMap,
     calls: &'a mut Vec<Call<A>>,
+    last_ticket: &'a mut Ticket,
+    starts: Vec<Output<A>>,
     timer: Time,
 }
 
@@ -115,66 +122,71 @@ impl<A: Clone + PartialEq> Context<'_, A> {
     }
 
     /// Returns an order's answer, once. Starts the order unless an equal one is open.
-    pub(crate) fn ask(&mut self, order: Order<A>) -> Poll<Answer> {
+    fn ask<T: Any>(&mut self, make: impl Fn(Reply<T>) -> Order<A>) -> Poll<T> {
+        let order = make(Reply(NO_TICKET, PhantomData));
         let open = self.calls.iter().position(|call| call.order == order);
-        match open.map_or(CallState::DueAt(self.now), |index| self.calls.remove(index).state) {
-            CallState::Answered(answer) => Poll::Ready(answer),
-            state => {
-                self.calls.push(Call { order, state, is_awaited: true });
-                Poll::Pending
+        let state = match open.map_or(CallState::DueAt(self.now), |index| self.calls.remove(index).state) {
+            CallState::Answered(answer) => {
+                return Poll::Ready(*answer.downcast().expect("the order's own reply made the answer"));
             }
-        }
-    }
-
-    /// Repeats an order until `accept` takes its answer.
-    pub(crate) fn ask_until<T>(
-        &mut self,
-        order: Order<A>,
-        accept: impl FnOnce(Answer) -> Option<T>,
-    ) -> Poll<T> {
-        if let Some(accepted) = accept(ready!(self.ask(order.clone()))) {
-            return Poll::Ready(accepted);
-        }
-        self.calls.push(Call { order, state: CallState::DueAt(self.now + RETRY_DELAY), is_awaited: true });
+            CallState::DueAt(at) if self.has_passed(at) => {
+                self.last_ticket.0 += 1;
+                let ticket = *self.last_ticket;
+                self.starts.push(Output::Start(ticket, make(Reply(ticket, PhantomData))));
+                CallState::Started(ticket)
+            }
+            state => state,
+        };
+        self.calls.push(Call { order, state, is_awaited: true });
         Poll::Pending
     }
 
-    pub(crate) fn act(&mut self, action: A) -> Poll<Answer> {
-        self.ask(Order::Act(action))
+    /// Repeats an order until `accept` takes its answer.
+    pub(crate) fn ask_until<T: Any, U>(
+        &mut self,
+        make: impl Fn(Reply<T>) -> Order<A>,
+        accept: impl FnOnce(T) -> Option<U>,
+    ) -> Poll<U> {
+        if let Some(accepted) = accept(ready!(self.ask(&make))) {
+            return Poll::Ready(accepted);
+        }
+        let (order, at) = (make(Reply(NO_TICKET, PhantomData)), self.now + RETRY_DELAY);
+        self.calls.push(Call { order, state: CallState::DueAt(at), is_awaited: true });
+        self.timer = self.timer.min(at);
+        Poll::Pending
+    }
+
+    pub(crate) fn act<T: Any>(&mut self, action: impl Fn(Reply<T>) -> A) -> Poll<T> {
+        self.ask(|reply| Order::Act(action(reply)))
     }
 
     /// Waits for an action, but not beyond the deadline.
-    pub(crate) fn act_before(&mut self, deadline: Time, action: A) -> Poll<()> {
+    pub(crate) fn act_before<T: Any>(&mut self, deadline: Time, action: fn(Reply<T>) -> A) -> Poll<()> {
         if self.has_passed(deadline) { Poll::Ready(()) } else { self.act(action).map(drop) }
     }
 
-    pub(crate) fn propose_once(&mut self, command: Command) -> Poll<Result<CommandResult, ProposeError>> {
-        self.ask(Order::Propose(Box::new(command))).map(|answer| match answer {
-            Answer::Proposed(result) => result,
-            _ => Err(ProposeError::Unknown),
-        })
+    pub(crate) fn propose_once(&mut self, command: Command) -> Poll<Proposed> {
+        self.ask(|reply| Order::Propose(Box::new(command.clone()), reply))
     }
 
     /// Repeats a proposal until it is accepted or rejected. The command must tolerate being applied twice.
-    pub(crate) fn propose(&mut self, command: Command) -> Poll<Result<CommandResult, ProposeError>> {
-        self.ask_until(Order::Propose(Box::new(command)), |answer| match answer {
-            Answer::Proposed(Err(ProposeError::Unavailable | ProposeError::Unknown)) => None,
-            Answer::Proposed(result) => Some(result),
-            _ => None,
-        })
+    pub(crate) fn propose(&mut self, command: Command) -> Poll<Proposed> {
+        let is_decided =
+            |result: &Proposed| !matches!(result, Err(ProposeError::Unavailable | ProposeError::Unknown));
+        self.ask_until(
+            |reply| Order::Propose(Box::new(command.clone()), reply),
+            |it| is_decided(&it).then_some(it),
+        )
     }
 
     /// Returns a map with all committed commands, waiting for a quorum if necessary.
     pub(crate) fn newest_map(&mut self) -> Poll<Arc<ClusterMap>> {
-        self.ask_until(Order::ReadMap { is_patient: true }, |answer| match answer {
-            Answer::Map(map) => Some(map),
-            _ => None,
-        })
+        self.ask_until(|reply| Order::ReadMap { is_patient: true, reply }, |map| map)
     }
 
     /// Updates the host's map if there is a quorum.
     pub(crate) fn refresh_map(&mut self) -> Poll<()> {
-        self.ask(Order::ReadMap { is_patient: false }).map(drop)
+        self.ask(|reply| Order::ReadMap { is_patient: false, reply }).map(drop)
     }
 }
 
@@ -186,14 +198,14 @@ mod tests {
     struct TryTwice;
 
     impl Procedure for TryTwice {
-        type Action = ();
+        type Action = Reply<bool>;
         type Outcome = bool;
 
-        fn advance(&mut self, cx: &mut Context<'_, ()>) -> Poll<bool> {
+        fn advance(&mut self, cx: &mut Context<'_, Reply<bool>>) -> Poll<bool> {
             if cx.has_passed(Time(10)) {
                 ready!(cx.wait_until(Time(20)));
             }
-            cx.act(()).map(|answer| answer.is_yes())
+            cx.act(|reply| reply)
         }
     }
 
@@ -204,11 +216,16 @@ mod tests {
             assert_eq!(running.handle(Time(now), &map, None, &mut out), None);
             assert_eq!(running.next_timer(), timer.map(Time));
         }
-        let [Output::Start(first, _), Output::Cancel(cancelled), Output::Start(second, _)] = out[..] else {
+        let [
+            Output::Start(_, Order::Act(first)),
+            Output::Cancel(cancelled),
+            Output::Start(_, Order::Act(second)),
+        ] = out[..]
+        else {
             panic!("{out:?}")
         };
-        assert_eq!(first, cancelled);
-        assert_eq!(running.handle(Time(21), &map, Some((first, Answer::Is(false))), &mut out), None);
-        assert_eq!(running.handle(Time(22), &map, Some((second, Answer::Is(true))), &mut out), Some(true));
+        assert_eq!(first.0, cancelled);
+        assert_eq!(running.handle(Time(21), &map, Some(first.with(false)), &mut out), None);
+        assert_eq!(running.handle(Time(22), &map, Some(second.with(true)), &mut out), Some(true));
     }
 }

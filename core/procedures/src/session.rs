@@ -8,7 +8,7 @@
 
 use crate::fencing::Fences;
 use crate::running::RETRY_DELAY;
-use crate::{Answer, Context, Procedure};
+use crate::{Context, Procedure, Reply};
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::convert::Infallible;
 use core::task::{Poll, ready};
@@ -31,11 +31,11 @@ const LOGIN_DELAY: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum SessionAction {
     /// Lets the engine answer the login, although the session may not write yet.
-    AnswerLogin(ConnectionId),
-    /// Asks the engine whether the login was answered. The answer is `Is`, or `Unknown` for a closed session.
-    IsLoggedIn(ConnectionId),
-    /// Asks a session's host whether the initiator is alive. The answer is `Is` or `Unknown`.
-    IsInitiatorAlive(FenceTarget),
+    AnswerLogin(ConnectionId, Reply),
+    /// Asks the engine whether the login was answered. The result is `None` for a closed session.
+    IsLoggedIn(ConnectionId, Reply<Option<bool>>),
+    /// Asks a session's host whether the initiator is alive. The result is `None` if that is not known yet.
+    IsInitiatorAlive(FenceTarget, Reply<Option<bool>>),
 }
 
 /// Registers or renews a session. The outcome tells the engine that the session may write, or that its initiator
@@ -112,10 +112,8 @@ impl RegisterSession {
                     }
                 }
                 State::ComparingWithRival { rival, version } => {
-                    match ready!(cx.act(SessionAction::IsLoggedIn(self.connection))) {
-                        Answer::Is(is_answered)
-                            if rival.is_older_than_open_login(me.gateway, is_answered) =>
-                        {
+                    match ready!(cx.act(|reply| SessionAction::IsLoggedIn(self.connection, reply))) {
+                        Some(is_answered) if rival.is_older_than_open_login(me.gateway, is_answered) => {
                             State::Proposing { seen: *version }
                         }
                         _ => return Poll::Ready(false),
@@ -202,8 +200,9 @@ impl Procedure for RegisterSession {
 
     fn advance(&mut self, cx: &mut Context<'_, SessionAction>) -> Poll<Input> {
         let connection = self.connection;
-        self.answer_login_at
-            .take_if(|at| cx.has_passed(*at) && cx.act(SessionAction::AnswerLogin(connection)).is_ready());
+        self.answer_login_at.take_if(|at| {
+            cx.has_passed(*at) && cx.act(|reply| SessionAction::AnswerLogin(connection, reply)).is_ready()
+        });
         self.register(cx).map(|may_write| match may_write {
             true => Input::SessionRegistered { connection, registration: self.registration.clone() },
             false => Input::SessionMoved(connection),
@@ -222,7 +221,8 @@ impl Probe {
         while cx.map.is_responsive(self.session.gateway.host) {
             ready!(cx.wait_until(self.ask_at));
             if !cx.has_passed(self.ask_at + QUERY_TIMEOUT)
-                && let Answer::Is(is_alive) = ready!(cx.act(SessionAction::IsInitiatorAlive(self.session)))
+                && let Some(is_alive) =
+                    ready!(cx.act(|reply| SessionAction::IsInitiatorAlive(self.session, reply)))
             {
                 return Poll::Ready(is_alive);
             }

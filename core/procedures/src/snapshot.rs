@@ -5,7 +5,7 @@
 
 use crate::fencing::Fences;
 use crate::running::RETRY_DELAY;
-use crate::{Context, Procedure};
+use crate::{Context, Procedure, Reply};
 use alloc::vec::Vec;
 use core::convert::Infallible;
 use core::task::{Poll, ready};
@@ -26,11 +26,11 @@ const MAX_FENCE_TIME: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum SnapshotAction {
     /// Tries to freeze a guest's file systems, for a limited time.
-    Freeze(ProcessId),
+    Freeze(ProcessId, Reply),
     /// Gives the host's map to the engines, so that it applies to every request from now on.
-    UpdateEngine,
-    /// Ends the freeze, if any. The answer is `Is(true)` if the guest was frozen until now.
-    Thaw,
+    UpdateEngine(Reply),
+    /// Ends the freeze, if any. The result is true if the guest was frozen until now.
+    Thaw(Reply<bool>),
 }
 
 /// The reason why no snapshot was taken.
@@ -140,7 +140,7 @@ impl Procedure for TakeSnapshot {
                 }
                 State::Freezing(process) => {
                     if let Some(process) = *process {
-                        ready!(cx.act(SnapshotAction::Freeze(process)));
+                        ready!(cx.act(|reply| SnapshotAction::Freeze(process, reply)));
                     }
                     State::Beginning(UnixSeconds(
                         self.new.now.0 + cx.now.since(self.began).as_millis() / 1000,
@@ -166,7 +166,7 @@ impl Procedure for TakeSnapshot {
                     State::Thawing(Ok(()))
                 }
                 State::Thawing(begun) => {
-                    self.was_frozen = ready!(cx.act(SnapshotAction::Thaw)).is_yes();
+                    self.was_frozen = ready!(cx.act(SnapshotAction::Thaw));
                     let begun = begun.clone();
                     self.after_thaw(cx.now, cx.map, begun)?
                 }

@@ -9,7 +9,7 @@
 //!
 //! If a step times out, failure detection takes over. No data is lost in either case.
 
-use crate::{Answer, Context, Procedure};
+use crate::{Context, Procedure, Reply};
 use core::task::{Poll, ready};
 use holdfast_cluster::{ClusterMap, Command, HostCommand, HostState};
 use holdfast_types::{Duration, HostId, ProcessIncarnation, Time};
@@ -30,22 +30,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The work that a planned stop leaves to its driver.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum StopAction {
-    /// Asks the engine how many segments it owns. The answer is `Count`.
-    CountOwnedSegments,
+    /// Asks the engine how many segments it owns.
+    CountOwnedSegments(Reply<usize>),
     /// Asks the engine to begin handing over its segments.
-    HandOverSegments,
+    HandOverSegments(Reply),
     /// Waits until the VM agent has reported every VM whose process is gone. When the host shuts down, the agent
     /// holds these reports back until the host has announced its stop. Without a report, the leader assumes that
     /// the VM still runs and waits for the daemon to return.
-    AwaitExitReports,
+    AwaitExitReports(Reply),
     /// Extends the guests' leases for a stop that the control plane has recorded after `asked_at`.
-    ExtendLeases { asked_at: Time },
+    ExtendLeases { asked_at: Time, reply: Reply },
     /// Passes the Raft leadership to another voter, if this host has it.
-    HandOverLead,
+    HandOverLead(Reply),
     /// Writes all committed data back to the extents.
-    WriteBack,
+    WriteBack(Reply),
     /// Logs the stop, and shuts down consensus.
-    Close,
+    Close(Reply),
 }
 
 /// The way in which a planned stop has ended.
@@ -128,8 +128,8 @@ impl Procedure for PlannedStop {
                         || cx
                             .act_before(*since + EXIT_REPORT_TIMEOUT, StopAction::AwaitExitReports)
                             .is_ready();
-                    *has_leases =
-                        *has_leases || cx.act(StopAction::ExtendLeases { asked_at: self.began }).is_ready();
+                    let extend = |reply| StopAction::ExtendLeases { asked_at: self.began, reply };
+                    *has_leases = *has_leases || cx.act(extend).is_ready();
                     if segments.is_some() || !*has_reports || !*has_leases {
                         return Poll::Pending;
                     }
@@ -175,11 +175,9 @@ impl Handover {
                     match ready!(cx.act(StopAction::CountOwnedSegments)) {
                         // Ask again if the number has not fallen. A segment cannot be handed over while an
                         // activation or another grant is in flight.
-                        Answer::Count(owned @ 1..) if owned >= before => Self::Requesting { owned },
-                        Answer::Count(owned @ 1..) => {
-                            Self::Counting { at: cx.now + POLL_INTERVAL, before: owned }
-                        }
-                        _ => return Poll::Ready(()),
+                        owned @ 1.. if owned >= before => Self::Requesting { owned },
+                        owned @ 1.. => Self::Counting { at: cx.now + POLL_INTERVAL, before: owned },
+                        0 => return Poll::Ready(()),
                     }
                 }
                 Self::Requesting { owned } => {

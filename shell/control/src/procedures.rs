@@ -42,7 +42,7 @@ pub async fn drive<'a, P: Procedure>(
             biased;
             Some((ticket, result)) = open.next() => {
                 handles.remove(&ticket);
-                answer = result.ok().map(|answer| (ticket, answer));
+                answer = result.ok();
             }
             Some(()) = OptionFuture::from(timer) => {}
             Ok(()) = maps.changed() => {}
@@ -58,18 +58,18 @@ fn execute<'a, A>(
     act: impl Fn(A) -> BoxFuture<'a, Answer>,
 ) -> BoxFuture<'a, Answer> {
     match order {
-        Order::Propose(command) => {
-            Box::pin(async move { Answer::Proposed(shared.control.propose(*command).await) })
+        Order::Propose(command, reply) => {
+            Box::pin(async move { reply.with(shared.control.propose(*command).await) })
         }
-        Order::ReadMap { is_patient } => Box::pin(async move {
+        Order::ReadMap { is_patient, reply } => Box::pin(async move {
             let map = match is_patient {
                 true => shared.control.linearizable_map_within(Duration::MAX).await,
                 false => shared.control.linearizable_map().await,
             };
-            map.map_or(Answer::Unknown, Answer::Map)
+            reply.with(map)
         }),
-        Order::Fence { owner, segment, target } => {
-            Box::pin(async move { Answer::Is(fence(shared, owner, segment, target).await) })
+        Order::Fence { owner, segment, target, reply } => {
+            Box::pin(async move { reply.with(fence(shared, owner, segment, target).await) })
         }
         Order::Act(action) => act(action),
     }

@@ -34,24 +34,35 @@ pub async fn stop(services: &Arc<Services>, leases: &vms::leases::LeaseThread) {
 async fn act(services: &Services, leases: &vms::leases::LeaseThread, action: StopAction) -> Answer {
     let shared = &services.shared;
     match action {
-        StopAction::CountOwnedSegments => {
-            return Answer::Count(shared.data.status().await.map_or(0, |status| status.owned.len()));
+        StopAction::CountOwnedSegments(reply) => {
+            reply.with(shared.data.status().await.map_or(0, |status| status.owned.len()))
         }
-        StopAction::HandOverSegments => shared.data.input(Input::HandOver),
-        StopAction::AwaitExitReports => {
-            _ = shared.control.map().wait_for(|map| !has_unreported_exit(services, map)).await
+        StopAction::HandOverSegments(reply) => {
+            shared.data.input(Input::HandOver);
+            reply.done()
         }
-        StopAction::ExtendLeases { asked_at } => leases.extend_for_stop(asked_at).await,
-        StopAction::HandOverLead => {
+        StopAction::AwaitExitReports(reply) => {
+            _ = shared.control.map().wait_for(|map| !has_unreported_exit(services, map)).await;
+            reply.done()
+        }
+        StopAction::ExtendLeases { asked_at, reply } => {
+            leases.extend_for_stop(asked_at).await;
+            reply.done()
+        }
+        StopAction::HandOverLead(reply) => {
             shared.control.hand_over_lead(&BTreeSet::new()).await;
+            reply.done()
         }
-        StopAction::WriteBack => shared.data.checkpoint().await,
-        StopAction::Close => {
+        StopAction::WriteBack(reply) => {
+            shared.data.checkpoint().await;
+            reply.done()
+        }
+        StopAction::Close(reply) => {
             shared.events.stopped();
             shared.control.stop().await;
+            reply.done()
         }
     }
-    Answer::Done
 }
 
 fn has_unreported_exit(services: &Services, map: &ClusterMap) -> bool {

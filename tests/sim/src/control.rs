@@ -14,7 +14,7 @@ use holdfast_cluster::{
 use holdfast_director::{HostObservation, Leader};
 use holdfast_engine::Input;
 use holdfast_liveness::Liveness;
-use holdfast_procedures::Answer;
+use holdfast_procedures::Proposed;
 use holdfast_store::DiskIdentity;
 use holdfast_types::{DiskId, Duration, HostId, SegmentCommandResult, Time};
 use std::collections::BTreeMap;
@@ -51,7 +51,7 @@ pub enum OnReply {
     /// Format the disk with a new incarnation and this boot nonce.
     Wipe(DiskId, u64),
     /// Pass the result to a procedure, which decides about retries.
-    Procedure(Caller),
+    Procedure(Caller<Proposed>),
     /// Ignore the reply.
     Nothing,
 }
@@ -147,8 +147,8 @@ impl World {
                 let input = Input::Proposed { number: *number, result: SegmentCommandResult::Unknown };
                 return self.input(host, input);
             }
-            (CallReply::Unknown, OnReply::Procedure(caller)) => {
-                return self.deliver(*caller, Answer::Proposed(Err(ProposeError::Unknown)));
+            (CallReply::Unknown, OnReply::Procedure((id, reply))) => {
+                return self.deliver(*id, reply.with(Err(ProposeError::Unknown)));
             }
             (CallReply::Unknown, _) => {
                 self.queue.after(RETRY_DELAY, Event::Call(Call { is_retry: true, ..call }));
@@ -171,8 +171,8 @@ impl World {
                 let cluster = self.control.map.cluster;
                 self.format_for_operator(DiskIdentity { cluster, host, disk, incarnation, boot_nonce: nonce })
             }
-            (OnReply::Procedure(caller), result) => {
-                self.deliver(caller, Answer::Proposed(result.map_err(ProposeError::Rejected)))
+            (OnReply::Procedure((id, reply)), result) => {
+                self.deliver(id, reply.with(result.map_err(ProposeError::Rejected)))
             }
             (OnReply::Nothing, _) => Ok(()),
             (then, result) => Err(Failure::new(

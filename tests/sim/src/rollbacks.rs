@@ -19,8 +19,8 @@ use holdfast_cluster::{
     Command, CommandResult, NewTask, SnapshotCommand, SpaceNeed, Subject, TaskCommand, TaskId, UnixSeconds,
 };
 use holdfast_engine::{Input, SnapshotQuery};
-use holdfast_procedures::Answer;
 use holdfast_procedures::rollback::{RollBack, RollbackAction};
+use holdfast_procedures::snapshot::SnapshotError;
 use holdfast_types::{
     ConnectionId, Duration, EXTENT_BYTES, HostId, SEGMENT_BYTES, SegmentId, SnapshotAnswer, SnapshotId, Time,
     VolumeId,
@@ -67,14 +67,16 @@ struct Task {
     stage: Stage,
 }
 
+type Changes = Result<Vec<Range<u64>>, SnapshotError>;
+
 /// The action that is being performed for the procedure.
 #[derive(Debug)]
 enum Stage {
     Idle,
     /// The snapshot of the current state is being read, before its changes are listed.
-    Reading(Caller, SnapshotId),
+    Reading(Caller<Changes>, SnapshotId),
     Listing {
-        caller: Caller,
+        caller: Caller<Changes>,
         /// The index of each segment that has not answered, by the number of the query.
         unanswered: BTreeMap<u64, u32>,
         /// The listed extents, counted from the start of the volume.
@@ -85,7 +87,7 @@ enum Stage {
 
 #[derive(Debug)]
 struct Copying {
-    caller: Caller,
+    caller: Caller<Result<(), SnapshotError>>,
     session: Session,
     /// The cells that differ.
     cells: Vec<usize>,
@@ -184,21 +186,23 @@ impl World {
         self.control.map.rollbacks.get(&task.wanted.volume).is_some_and(|r| r.task == Some(task.id))
     }
 
-    fn act_for_rollback(&mut self, caller: Caller, action: RollbackAction) -> Acted {
+    fn act_for_rollback(&mut self, id: ProcedureId, action: RollbackAction<SnapshotError>) -> Acted {
         let Some(mut task) = self.rollbacks.task.take() else { return Ok(None) };
         match action {
-            RollbackAction::KeepCurrentState => self.take_snapshot(
-                caller.id.host,
+            RollbackAction::KeepCurrentState(reply) => self.take_snapshot(
+                id.host,
                 task.number,
                 Subject::Volume(task.wanted.volume),
-                Some(caller),
+                Some((id, reply)),
             ),
-            RollbackAction::ListChanges { current, .. } => task.stage = Stage::Reading(caller, current),
+            RollbackAction::ListChanges { current, reply, .. } => {
+                task.stage = Stage::Reading((id, reply), current)
+            }
             // The count is too low, so that rollbacks also meet disks that fill up while they write.
-            RollbackAction::Measure(_) => self.answer(caller, Answer::Need(SpaceNeed::default())),
-            RollbackAction::Overwrite(volumes) => {
+            RollbackAction::Measure(_, reply) => self.answer((id, reply), Ok(SpaceNeed::default())),
+            RollbackAction::Overwrite(volumes, reply) => {
                 let changed = Vec::from_iter(volumes.into_iter().flat_map(|volume| volume.changed));
-                task.stage = self.begin_copying(caller, &task, &changed)?;
+                task.stage = self.begin_copying((id, reply), &task, &changed)?;
             }
         }
         self.rollbacks.task = Some(task);
@@ -207,17 +211,17 @@ impl World {
 
     fn begin_copying(
         &mut self,
-        caller: Caller,
+        caller: Caller<Result<(), SnapshotError>>,
         task: &Task,
         changed: &[Range<u64>],
     ) -> Result<Stage, Failure> {
-        let (map, volume) = (self.local_map(caller.id.host), task.wanted.volume);
+        let (map, volume) = (self.local_map(caller.0.host), task.wanted.volume);
         let is_listed = |cell: usize| changed.iter().any(|range| range.contains(&self.layout.cell(cell).0));
         let differs = |cell: &usize| is_listed(*cell) && task.current[*cell] != task.values[*cell];
         let cells = (0..self.layout.len()).filter(differs).collect();
         let writer = map.writers.get(&volume).and_then(|writer| writer.process);
         let Some((name, writer)) = map.export_name(volume).zip(writer) else { return Ok(Stage::Idle) };
-        let session = self.open_session(caller.id.host, format!("{name}={}@task.{}", volume.0, writer.0))?;
+        let session = self.open_session(caller.0.host, format!("{name}={}@task.{}", volume.0, writer.0))?;
         Ok(Stage::Copying(Copying { caller, session, cells, writes: BTreeMap::new(), verified: 0 }))
     }
 
@@ -226,7 +230,7 @@ impl World {
         let (map, volume) = (self.local_map(task.procedure.host), task.wanted.volume);
         match &task.stage {
             &Stage::Reading(caller, id) => {
-                let Some(current) = self.ask_for_values(id, caller.id.host)? else { return Ok(Vec::new()) };
+                let Some(current) = self.ask_for_values(id, caller.0.host)? else { return Ok(Vec::new()) };
                 task.current = current;
                 let query = SnapshotQuery::Changed { since: task.wanted.number, until: id.number };
                 let (mut inputs, mut unanswered) = (vec![Input::Map(map)], BTreeMap::new());
@@ -241,10 +245,7 @@ impl World {
             }
             Stage::Listing { caller, unanswered, changed } if unanswered.is_empty() => {
                 let starts = changed.iter().map(|extent| extent * EXTENT_BYTES as u64);
-                self.answer(
-                    *caller,
-                    Answer::Ranges(starts.map(|start| start..start + EXTENT_BYTES as u64).collect()),
-                );
+                self.answer(*caller, Ok(starts.map(|start| start..start + EXTENT_BYTES as u64).collect()));
                 task.stage = Stage::Idle;
             }
             Stage::Idle | Stage::Listing { .. } | Stage::Copying(_) => {}
@@ -303,7 +304,7 @@ impl World {
         }
         self.send_in_session(&copying.session, send)?;
         if copying.verified == self.layout.len() {
-            self.answer(copying.caller, Answer::Done);
+            self.answer(copying.caller, Ok(()));
         }
         Ok(None)
     }

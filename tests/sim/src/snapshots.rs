@@ -16,8 +16,7 @@ use crate::world::{VOLUME, World};
 use holdfast_cluster::{Command, CommandResult, NewSnapshot, SnapshotCommand, Subject, UnixSeconds};
 use holdfast_director::protection::PENDING_LIMIT;
 use holdfast_engine::Input;
-use holdfast_procedures::Answer;
-use holdfast_procedures::snapshot::{SnapshotAction, TakeSnapshot, responsible_host};
+use holdfast_procedures::snapshot::{SnapshotAction, SnapshotError, TakeSnapshot, responsible_host};
 use holdfast_types::{
     ConnectionId, Duration, EXTENT_BYTES, HostId, SEGMENT_BYTES, SnapshotId, SnapshotKind, Time,
 };
@@ -173,7 +172,7 @@ impl World {
         host: HostId,
         number: u64,
         subject: Subject,
-        rollback: Option<Caller>,
+        rollback: Option<Caller<Result<Vec<SnapshotId>, SnapshotError>>>,
     ) {
         self.snapshots.next += 1;
         self.snapshots.first_cells.insert(subject, number as usize * self.layout.len());
@@ -189,25 +188,22 @@ impl World {
         let id = self.spawn(host, procedure, World::act_for_snapshot, move |world, taken| {
             world.note(|| format!("host {host}: snapshot of {subject:?} -> {taken:?}"));
             if let Some(caller) = rollback {
-                world.answer(
-                    caller,
-                    taken.map_or_else(|error| Answer::Failed(format!("{error:?}")), Answer::Snapshots),
-                );
+                world.answer(caller, taken);
             }
             Ok(())
         });
         self.snapshots.taking.push(id);
     }
 
-    fn act_for_snapshot(&mut self, caller: Caller, action: SnapshotAction) -> Acted {
-        let host = caller.id.host;
+    fn act_for_snapshot(&mut self, id: ProcedureId, action: SnapshotAction) -> Acted {
+        let host = id.host;
         match action {
             // The guest has no agent, and keeps writing. That is the harder case.
-            SnapshotAction::Freeze(_) => Ok(Some(Answer::Done)),
-            SnapshotAction::Thaw => Ok(Some(Answer::Is(false))),
-            SnapshotAction::UpdateEngine => {
+            SnapshotAction::Freeze(_, reply) => Ok(Some(reply.done())),
+            SnapshotAction::Thaw(reply) => Ok(Some(reply.with(false))),
+            SnapshotAction::UpdateEngine(reply) => {
                 self.input(host, Input::Map(self.local_map(host)))?;
-                Ok(Some(Answer::Done))
+                Ok(Some(reply.done()))
             }
         }
     }

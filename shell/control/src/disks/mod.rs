@@ -436,18 +436,18 @@ pub(crate) async fn disk_refused(
 
 async fn act(shared: &Arc<Shared>, service: &DiskService, disk: DiskId, action: DiskAction) -> Answer {
     match action {
-        DiskAction::SaveNonces(disk, nonces) => {
-            service.local.lock().await.save_nonces(shared, disk, nonces).await.into()
+        DiskAction::SaveNonces(disk, nonces, reply) => {
+            reply.with_result(service.local.lock().await.save_nonces(shared, disk, nonces).await)
         }
-        DiskAction::Format(identity) => reformat(shared, service, identity).await.into(),
-        DiskAction::Report(Obstacle::StillNeeded(error)) => {
+        DiskAction::Format(identity, reply) => reply.with_result(reformat(shared, service, identity).await),
+        DiskAction::Report(Obstacle::StillNeeded(error), reply) => {
             refuse_disk(shared, disk, &describe_open_failure(&error.into())).await;
-            Answer::Done
+            reply.done()
         }
         // Only warn, because the control plane has accepted the disk and it is in use.
-        DiskAction::Report(Obstacle::NoncesNotSaved(why)) => {
+        DiskAction::Report(Obstacle::NoncesNotSaved(why), reply) => {
             tracing::warn!(%disk, "cannot record yet that a disk was opened: {why}");
-            Answer::Done
+            reply.done()
         }
     }
 }

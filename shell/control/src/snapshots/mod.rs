@@ -87,15 +87,18 @@ async fn act(
     action: SnapshotAction,
 ) -> Answer {
     match action {
-        SnapshotAction::Freeze(process) => {
-            *freeze.lock().await = Some(SnapshotFreeze::begin(vms, Some(process)).await)
+        SnapshotAction::Freeze(process, reply) => {
+            *freeze.lock().await = Some(SnapshotFreeze::begin(vms, Some(process)).await);
+            reply.done()
         }
-        SnapshotAction::UpdateEngine => shared.data.input(Input::Map(shared.map())),
-        SnapshotAction::Thaw => {
-            return Answer::Is(freeze.lock().await.take().is_some_and(SnapshotFreeze::end));
+        SnapshotAction::UpdateEngine(reply) => {
+            shared.data.input(Input::Map(shared.map()));
+            reply.done()
+        }
+        SnapshotAction::Thaw(reply) => {
+            reply.with(freeze.lock().await.take().is_some_and(SnapshotFreeze::end))
         }
     }
-    Answer::Done
 }
 
 fn unavailable(map: &ClusterMap, subject: Subject) -> ApiError {

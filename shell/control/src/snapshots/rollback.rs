@@ -3,7 +3,7 @@
 use super::{queries, take, timed_name};
 use crate::Shared;
 use crate::procedures::drive;
-use crate::rejection::{api_error, rejected, unexpected_result};
+use crate::rejection::{api_error, rejected};
 use crate::tasks::worker::{self, deleted, snapshot_export, task_export};
 use holdfast_api::ApiError;
 use holdfast_cluster::{ClusterMap, Command, CommandError, SnapshotCommand, SpaceNeed, Subject, TaskId};
@@ -13,7 +13,7 @@ use holdfast_procedures::rollback::{Difference, RollBack, RollbackAction, Rollba
 use holdfast_types::{BLOCK_BYTES, SEGMENT_BYTES, SegmentId, SnapshotId, SnapshotKind};
 use holdfast_worker::{VolumeJob, VolumeRollback};
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 /// Fails if the rollback of a running VM may lack space, so that the VM is not stopped in vain.
 pub async fn check_before_stop(
@@ -76,13 +76,9 @@ fn part_of(parts: &[SnapshotId], other: SnapshotId) -> Result<SnapshotId, ApiErr
 
 /// Drives the task of a rollback.
 pub(crate) async fn execute(shared: &Arc<Shared>, subject: Subject, task: TaskId) -> Result<(), ApiError> {
-    let failure = &OnceLock::new();
-    let fail = move |error: ApiError| Answer::Failed(failure.get_or_init(|| error).to_string());
-    let ended = drive(shared, RollBack::new(task), |action| {
-        Box::pin(async move { act(shared, subject, task, action).await.unwrap_or_else(fail) })
-    });
+    let ended = drive(shared, RollBack::new(task), |action| Box::pin(act(shared, subject, task, action)));
     ended.await.map_err(|error| match error {
-        RollbackError::Action => failure.get().cloned().unwrap_or_else(unexpected_result),
+        RollbackError::Action(error) => error,
         RollbackError::VolumeGone => deleted(),
         RollbackError::Claim(error) => api_error(error),
     })
@@ -92,31 +88,33 @@ async fn act(
     shared: &Arc<Shared>,
     subject: Subject,
     task: TaskId,
-    action: RollbackAction,
-) -> Result<Answer, ApiError> {
+    action: RollbackAction<ApiError>,
+) -> Answer {
     let map = shared.map();
     match action {
-        RollbackAction::KeepCurrentState => {
+        RollbackAction::KeepCurrentState(reply) => {
             let name = timed_name(&map, subject, "before-rollback-");
-            take(shared, subject, name, SnapshotKind::Rollback).await.map(Answer::Snapshots)
+            reply.with(take(shared, subject, name, SnapshotKind::Rollback).await)
         }
-        RollbackAction::ListChanges { wanted, current } => {
-            queries::changed(shared, &map, wanted, current).await.map(Answer::Ranges)
+        RollbackAction::ListChanges { wanted, current, reply } => {
+            reply.with(queries::changed(shared, &map, wanted, current).await)
         }
-        RollbackAction::Measure(volumes) => {
-            let job = VolumeJob::MeasureRollback(exports(&map, task, &volumes)?);
-            let measured: Vec<BTreeMap<u32, u64>> = worker::run(shared, &job, Some(task)).await?;
-            let mut need = SpaceNeed::default();
-            for (volume, segments) in volumes.iter().map(|it| it.wanted.volume).zip(measured) {
-                segments.into_iter().for_each(|(index, bytes)| need.add(SegmentId { volume, index }, bytes));
-            }
-            Ok(Answer::Need(need))
-        }
-        RollbackAction::Overwrite(volumes) => {
-            let job = VolumeJob::Rollback(exports(&map, task, &volumes)?);
-            worker::run(shared, &job, Some(task)).await.map(|()| Answer::Done)
-        }
+        RollbackAction::Measure(volumes, reply) => reply.with(measure(shared, task, &volumes).await),
+        RollbackAction::Overwrite(volumes, reply) => reply.with(match exports(&map, task, &volumes) {
+            Ok(exports) => worker::run(shared, &VolumeJob::Rollback(exports), Some(task)).await,
+            Err(error) => Err(error),
+        }),
     }
+}
+
+async fn measure(shared: &Arc<Shared>, task: TaskId, volumes: &[Difference]) -> Result<SpaceNeed, ApiError> {
+    let job = VolumeJob::MeasureRollback(exports(&shared.map(), task, volumes)?);
+    let measured: Vec<BTreeMap<u32, u64>> = worker::run(shared, &job, Some(task)).await?;
+    let mut need = SpaceNeed::default();
+    for (volume, segments) in volumes.iter().map(|it| it.wanted.volume).zip(measured) {
+        segments.into_iter().for_each(|(index, bytes)| need.add(SegmentId { volume, index }, bytes));
+    }
+    Ok(need)
 }
 
 fn exports(map: &ClusterMap, task: TaskId, volumes: &[Difference]) -> Result<Vec<VolumeRollback>, ApiError> {

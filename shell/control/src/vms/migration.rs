@@ -72,27 +72,27 @@ impl Source<'_> {
     async fn act(&self, action: MigrationAction) -> Answer {
         let process = &self.process;
         match action {
-            MigrationAction::Thaw => process.thaw().await.map(drop).into(),
-            MigrationAction::Connect => {
+            MigrationAction::Thaw(reply) => reply.with_result(process.thaw().await.map(drop)),
+            MigrationAction::Connect(reply) => {
                 let mut stream = self.stream.lock().await;
-                connect_to_target(self.shared, self.migration.target)
-                    .await
-                    .map(|new| *stream = Some(new))
-                    .into()
+                let connected = connect_to_target(self.shared, self.migration.target).await;
+                reply.with_result(connected.map(|new| *stream = Some(new)))
             }
-            MigrationAction::SendMemory => self.send_memory().await.into(),
-            MigrationAction::QueryProgress => self.query_progress().await,
-            MigrationAction::AllowDowntime { milliseconds } => {
-                process.allow_downtime(milliseconds).await.into()
+            MigrationAction::SendMemory(reply) => reply.with_result(self.send_memory().await),
+            MigrationAction::QueryProgress(reply) => reply.with(self.query_progress().await),
+            MigrationAction::AllowDowntime { milliseconds, reply } => {
+                reply.with_result(process.allow_downtime(milliseconds).await)
             }
-            MigrationAction::AwaitEvent => self.events.lock().await.recv().await.map(drop).into(),
-            MigrationAction::AwaitUnresponsive => {
+            MigrationAction::AwaitEvent(reply) => {
+                reply.with_result(self.events.lock().await.recv().await.map(drop))
+            }
+            MigrationAction::AwaitUnresponsive(reply) => {
                 process.until_unresponsive().await;
-                Answer::Done
+                reply.done()
             }
-            MigrationAction::SwitchOver => process.switch_over().await.into(),
-            MigrationAction::IsHeldPaused => Answer::Is(self.vms.holds_paused(self.migration.source)),
-            MigrationAction::Cancel => process.cancel_migration().await.into(),
+            MigrationAction::SwitchOver(reply) => reply.with_result(process.switch_over().await),
+            MigrationAction::IsHeldPaused(reply) => reply.with(self.vms.holds_paused(self.migration.source)),
+            MigrationAction::Cancel(reply) => reply.with_result(process.cancel_migration().await),
         }
     }
 
@@ -103,14 +103,14 @@ impl Source<'_> {
         Ok(())
     }
 
-    async fn query_progress(&self) -> Answer {
+    async fn query_progress(&self) -> Result<MemoryTransfer, String> {
         let transfer = self.process.migration_progress().await;
         if let Ok(MemoryTransfer::Copying { done, total, .. }) = transfer {
             self.shared
                 .tasks
                 .set_progress(self.migration.target.task, Progress { done_bytes: done, total_bytes: total });
         }
-        transfer.map_or_else(|error| Answer::Failed(error.to_string()), Answer::Transfer)
+        transfer.map_err(|error| error.to_string())
     }
 }
 

@@ -64,18 +64,17 @@ impl Registrations {
 
 async fn act(shared: &Arc<Shared>, action: SessionAction) -> Answer {
     match action {
-        SessionAction::AnswerLogin(connection) => {
+        SessionAction::AnswerLogin(connection, reply) => {
             shared.data.input(Input::RegistrationDelayed(connection));
-            Answer::Done
+            reply.done()
         }
-        SessionAction::IsLoggedIn(connection) => shared.data.is_logged_in(connection).await.into(),
-        SessionAction::IsInitiatorAlive(session) => shared
-            .peers
-            .call_host(session.gateway.host, &AskInitiator { target: session })
-            .await
-            .ok()
-            .flatten()
-            .into(),
+        SessionAction::IsLoggedIn(connection, reply) => {
+            reply.with(shared.data.is_logged_in(connection).await)
+        }
+        SessionAction::IsInitiatorAlive(session, reply) => {
+            let request = AskInitiator { target: session };
+            reply.with(shared.peers.call_host(session.gateway.host, &request).await.ok().flatten())
+        }
     }
 }
 
@@ -90,10 +89,10 @@ pub(crate) async fn is_initiator_alive(shared: &Shared, target: FenceTarget) -> 
 /// Periodically ends abandoned sessions. Never returns.
 pub async fn end_abandoned_sessions(shared: Arc<Shared>) {
     let procedure = EndAbandonedSessions::new(shared.host, SCAN_INTERVAL);
-    drive(&shared, procedure, |ListSessions| Box::pin(list_sessions(&shared))).await;
+    drive(&shared, procedure, |action| Box::pin(list_sessions(&shared, action))).await;
 }
 
-async fn list_sessions(shared: &Shared) -> Answer {
-    let Some(status) = shared.data.status().await else { return Answer::Unknown };
-    Answer::Sessions(status.sessions.iter().map(|open| open.session).collect())
+async fn list_sessions(shared: &Shared, ListSessions(reply): ListSessions) -> Answer {
+    let status = shared.data.status().await;
+    reply.with(status.map(|status| status.sessions.iter().map(|open| open.session).collect()))
 }

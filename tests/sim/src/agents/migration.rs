@@ -138,32 +138,33 @@ impl Stream {
         is_connected: bool,
         action: MigrationAction,
     ) -> Option<Answer> {
-        let (is_held, failed) = (host.holds_paused(source), |why: &str| Some(Answer::Failed(why.into())));
-        let fails = cluster.has_faults && cluster.rng.one_in(50);
-        match (action, host.processes.get_mut(&source).filter(|qemu| qemu.life.is_alive())) {
-            (MigrationAction::IsHeldPaused, _) => return Some(Answer::Is(is_held)),
-            (MigrationAction::AwaitUnresponsive, qemu) => {
-                return qemu?.is_unresponsive(cluster.now).then_some(Answer::Done);
+        use MigrationAction::*;
+        let (is_held, fails) = (host.holds_paused(source), cluster.has_faults && cluster.rng.one_in(50));
+        let qemu = host.processes.get_mut(&source).filter(|qemu| qemu.life.is_alive());
+        let reply = match action {
+            IsHeldPaused(reply) => return Some(reply.with(is_held)),
+            AwaitUnresponsive(reply) => return qemu?.is_unresponsive(cluster.now).then(|| reply.done()),
+            AwaitEvent(reply) => return (*self == Self::BeforeSwitchover).then(|| reply.with(Ok(()))),
+            _ if qemu.as_ref().is_some_and(|qemu| !qemu.answers()) => return None,
+            QueryProgress(reply) => {
+                return Some(reply.with_result(qemu.map(|_| self.progress()).ok_or("QEMU has exited")));
             }
-            (MigrationAction::AwaitEvent, _) => {
-                return (*self == Self::BeforeSwitchover).then_some(Answer::Done);
-            }
+            Thaw(reply) | Connect(reply) | SendMemory(reply) | SwitchOver(reply) | Cancel(reply) => reply,
+            AllowDowntime { reply, .. } => reply,
+        };
+        let failed = |why: &str| Some(reply.with_result(Err(why)));
+        match (action, qemu) {
             (_, None) => return failed("QEMU has exited"),
-            (MigrationAction::Connect, _) if !is_connected => return None,
-            (_, Some(qemu)) if !qemu.answers() => return None,
-            (MigrationAction::QueryProgress, _) => return Some(Answer::Transfer(self.progress())),
+            (Connect(_), _) if !is_connected => return None,
             _ if fails => return failed("refused"),
-            (MigrationAction::Thaw | MigrationAction::Connect | MigrationAction::AllowDowntime { .. }, _) => {
-            }
-            (MigrationAction::SendMemory, _) => *self = Self::Copying { until: cluster.within(5) },
-            (MigrationAction::SwitchOver, _) if *self != Self::BeforeSwitchover => {
-                return failed("cancelled");
-            }
-            (MigrationAction::SwitchOver, _) => *self = Self::SendingRest { until: cluster.within(2) },
-            (MigrationAction::Cancel, Some(qemu)) => (*self, qemu.life) = (Self::Idle, Lifecycle::Running),
+            (SendMemory(_), _) => *self = Self::Copying { until: cluster.within(5) },
+            (SwitchOver(_), _) if *self != Self::BeforeSwitchover => return failed("cancelled"),
+            (SwitchOver(_), _) => *self = Self::SendingRest { until: cluster.within(2) },
+            (Cancel(_), Some(qemu)) => (*self, qemu.life) = (Self::Idle, Lifecycle::Running),
+            _ => {}
         }
         cluster.note(format!("migration of process {source}: {action:?}"));
-        Some(Answer::Done)
+        Some(reply.with(Ok(())))
     }
 
     fn progress(self) -> MemoryTransfer {

@@ -47,7 +47,7 @@ impl<P: Procedure> Driven<P> {
             let (ticket, result) = due
                 .find_map(|(ticket, (_, order))| Some((*ticket, execute(cluster, host, order, &mut act)?)))?;
             self.open.remove(&ticket);
-            answer = Some((ticket, result));
+            answer = Some(result);
             if cluster.has_faults && cluster.rng.one_in(400) {
                 cluster.note(format!("host {} loses its daemon between two steps", self.host));
                 (host.daemon, host.down_until) = (None, cluster.within(15));
@@ -64,7 +64,7 @@ impl<P: Procedure> Driven<P> {
                     .insert(ticket, (if is_slow { cluster.within(seconds) } else { cluster.now }, order));
             }
             Output::Cancel(ticket) => {
-                if let Some((at, Order::Propose(command))) = self.open.remove(&ticket) {
+                if let Some((at, Order::Propose(command, _))) = self.open.remove(&ticket) {
                     cluster.late_proposals.push((at, self.host, *command));
                 }
             }
@@ -79,18 +79,20 @@ fn execute<A>(
     act: impl FnOnce(&mut Cluster, &mut Host, &A) -> Option<Answer>,
 ) -> Option<Answer> {
     let is_lost = |cluster: &mut Cluster| cluster.has_faults && cluster.rng.one_in(10);
+    let is_unanswered = !matches!(order, Order::Act(_)) && (!host.has_control || is_lost(cluster));
     Some(match order {
         Order::Act(action) => act(cluster, host, action)?,
-        _ if !host.has_control || is_lost(cluster) => Answer::Unknown,
-        Order::Propose(command) => {
+        Order::Propose(_, reply) if is_unanswered => reply.with(Err(ProposeError::Unknown)),
+        Order::Propose(command, reply) => {
             let result = cluster.apply((**command).clone()).map_err(ProposeError::Rejected);
-            Answer::Proposed(if is_lost(cluster) { Err(ProposeError::Unknown) } else { result })
+            reply.with(if is_lost(cluster) { Err(ProposeError::Unknown) } else { result })
         }
-        Order::ReadMap { .. } => {
+        Order::ReadMap { reply, .. } if is_unanswered => reply.with(None),
+        Order::ReadMap { reply, .. } => {
             host.daemon.as_mut()?.map = cluster.map.clone();
-            Answer::Map(Arc::new(cluster.map.clone()))
+            reply.with(Some(Arc::new(cluster.map.clone())))
         }
-        Order::Fence { .. } => Answer::Is(true),
+        Order::Fence { reply, .. } => reply.with(!is_unanswered),
     })
 }
 
@@ -124,21 +126,23 @@ impl Simulation {
 fn act_for_stop(host: &mut Host, action: StopAction) -> Option<Answer> {
     let daemon = host.daemon.as_ref()?;
     match action {
-        StopAction::CountOwnedSegments | StopAction::WriteBack if daemon.has(HostFault::DataThreadStuck) => {
+        StopAction::CountOwnedSegments(_) | StopAction::WriteBack(_)
+            if daemon.has(HostFault::DataThreadStuck) =>
+        {
             None
         }
-        StopAction::CountOwnedSegments => Some(Answer::Count(0)),
-        StopAction::AwaitExitReports => {
+        StopAction::CountOwnedSegments(reply) => Some(reply.with(0)),
+        StopAction::AwaitExitReports(reply) => {
             let mut local = daemon.map.vms.values().filter_map(|vm| host.processes.get(&vm.run?.process));
-            local.all(|qemu| qemu.life.is_alive()).then_some(Answer::Done)
+            local.all(|qemu| qemu.life.is_alive()).then_some(reply.done())
         }
-        StopAction::ExtendLeases { asked_at } => {
+        StopAction::ExtendLeases { asked_at, reply } => {
             host.extend_leases(asked_at);
-            Some(Answer::Done)
+            Some(reply.done())
         }
-        StopAction::HandOverSegments
-        | StopAction::HandOverLead
-        | StopAction::WriteBack
-        | StopAction::Close => Some(Answer::Done),
+        StopAction::HandOverSegments(reply)
+        | StopAction::HandOverLead(reply)
+        | StopAction::WriteBack(reply)
+        | StopAction::Close(reply) => Some(reply.done()),
     }
 }

@@ -1,6 +1,6 @@
 //! Attaches disks to the engine, and performs the actions of the procedure that accepts them.
 
-use super::{Acted, Caller};
+use super::{Acted, ProcedureId};
 use crate::control::OnReply;
 use crate::event::Event;
 use crate::failure::{Checker, Failure};
@@ -9,7 +9,6 @@ use crate::options::FaultKind;
 use crate::world::World;
 use holdfast_cluster::{Command, DiskCommand};
 use holdfast_engine::{DiskOpen, Input};
-use holdfast_procedures::Answer;
 use holdfast_procedures::disk::{AcceptDisk, DiskAction, OPEN_RETRY_DELAY, OpenNonces, OpenOutcome};
 use holdfast_store::{DiskIdentity, OpenReport};
 use holdfast_types::{DiskId, HostId};
@@ -65,15 +64,20 @@ impl World {
         });
     }
 
-    fn act_for_disk(&mut self, caller: Caller, action: DiskAction) -> Acted {
-        match action {
-            DiskAction::SaveNonces(..) if self.injects(FaultKind::Control) && self.rng.one_in(8) => {
-                return Ok(Some(Answer::Failed("the data directory is full".into())));
+    fn act_for_disk(&mut self, id: ProcedureId, action: DiskAction) -> Acted {
+        Ok(Some(match action {
+            DiskAction::SaveNonces(.., reply) if self.injects(FaultKind::Control) && self.rng.one_in(8) => {
+                reply.with(Err("the data directory is full".into()))
             }
-            DiskAction::SaveNonces(disk, nonces) => self.disk(disk).nonces = nonces,
-            DiskAction::Format(identity) => self.format(identity)?,
-            DiskAction::Report(obstacle) => self.note(|| format!("host {}: {obstacle:?}", caller.id.host)),
-        }
-        Ok(Some(Answer::Done))
+            DiskAction::SaveNonces(disk, nonces, reply) => {
+                self.disk(disk).nonces = nonces;
+                reply.with(Ok(()))
+            }
+            DiskAction::Format(identity, reply) => self.format(identity).map(|()| reply.with(Ok(())))?,
+            DiskAction::Report(obstacle, reply) => {
+                self.note(|| format!("host {}: {obstacle:?}", id.host));
+                reply.done()
+            }
+        }))
     }
 }

@@ -6,7 +6,6 @@ use crate::failure::Failure;
 use crate::world::World;
 use holdfast_cluster::FenceTarget;
 use holdfast_engine::Input;
-use holdfast_procedures::Answer;
 use holdfast_types::{Duration, HostId, SegmentKey};
 
 /// Time after which a request counts as unanswered.
@@ -18,13 +17,13 @@ const MAX_DELAY_US: u64 = 100_000;
 pub(super) struct PendingFence {
     segment: SegmentKey,
     target: FenceTarget,
-    callers: Vec<Caller>,
+    callers: Vec<Caller<bool>>,
 }
 
 impl World {
     pub(super) fn send_fence(
         &mut self,
-        caller: Caller,
+        caller: Caller<bool>,
         owner: HostId,
         segment: SegmentKey,
         target: FenceTarget,
@@ -32,18 +31,19 @@ impl World {
         let most = if self.rng.one_in(2) { MAX_DELAY_US } else { 2000 };
         let delay = Duration::from_micros(300 + self.rng.below(most));
         self.queue.after(delay, Event::Procedure(ProcedureEvent::Fence { caller, owner, segment, target }));
-        self.queue.after(REQUEST_TIMEOUT, Event::Procedure(ProcedureEvent::Answer(caller, Answer::Unknown)));
+        let (id, reply) = caller;
+        self.queue.after(REQUEST_TIMEOUT, Event::Procedure(ProcedureEvent::Answer(id, reply.with(false))));
     }
 
     pub(super) fn begin_fence(
         &mut self,
-        caller: Caller,
+        caller: Caller<bool>,
         owner: HostId,
         segment: SegmentKey,
         target: FenceTarget,
     ) -> Result<(), Failure> {
         self.last_number += 1;
-        let (number, arrives) = (self.last_number, self.has_path(caller.id.host, owner));
+        let (number, arrives) = (self.last_number, self.has_path(caller.0.host, owner));
         let Some(thread) = self.control_thread(owner).filter(|_| arrives) else { return Ok(()) };
         if let Some(same) =
             thread.fences.values_mut().find(|open| (open.segment, open.target) == (segment, target))
@@ -61,8 +61,8 @@ impl World {
     pub(crate) fn fence_answered(&mut self, owner: HostId, number: u64, done: bool) {
         let fence = self.control_thread(owner).and_then(|thread| thread.fences.remove(&number));
         for caller in fence.into_iter().flat_map(|fence| fence.callers) {
-            if self.has_path(owner, caller.id.host) {
-                self.answer(caller, Answer::Is(done));
+            if self.has_path(owner, caller.0.host) {
+                self.answer(caller, done);
             }
         }
     }

@@ -16,7 +16,7 @@ use crate::options::FaultKind;
 use crate::world::World;
 use holdfast_cluster::{ClusterMap, FenceTarget};
 use holdfast_procedures::session::SessionProcedures;
-use holdfast_procedures::{Answer, Order, Output, Procedure, Running, Ticket};
+use holdfast_procedures::{Answer, Order, Output, Procedure, Reply, Running};
 use holdfast_store::testing::Cut;
 use holdfast_types::{Duration, HostId, SegmentKey, Time};
 use std::collections::BTreeMap;
@@ -32,24 +32,22 @@ pub struct ProcedureId {
     number: u64,
 }
 
-/// The recipient of an order's answer.
-#[derive(Clone, Copy, Debug)]
-pub struct Caller {
-    pub(crate) id: ProcedureId,
-    ticket: Ticket,
-}
+/// The recipient of an order's result.
+pub type Caller<T = ()> = (ProcedureId, Reply<T>);
 
 /// A scheduled step of a simulated procedure.
 #[derive(Debug)]
 pub enum ProcedureEvent {
     /// The procedure starts, its timer fires, or its host has a new map.
     Wake(ProcedureId),
-    Answer(Caller, Answer),
+    Answer(ProcedureId, Answer),
     /// A request for the newest map arrives at the control plane.
-    ReadMap(Caller),
+    ReadMap(Caller<Option<Arc<ClusterMap>>>),
+    /// The newest map arrives at the host that asked for it.
+    Map(Caller<Option<Arc<ClusterMap>>>, Arc<ClusterMap>),
     /// A request for a fence arrives at the owner.
     Fence {
-        caller: Caller,
+        caller: Caller<bool>,
         owner: HostId,
         segment: SegmentKey,
         target: FenceTarget,
@@ -62,8 +60,8 @@ impl ProcedureEvent {
     /// Returns the host that handles the event.
     pub(crate) fn host(&self) -> HostId {
         match self {
-            Self::Wake(id) => id.host,
-            Self::Answer(caller, _) | Self::ReadMap(caller) | Self::PollWriteback(caller) => caller.id.host,
+            Self::Wake(id) | Self::Answer(id, _) => id.host,
+            Self::ReadMap((id, _)) | Self::Map((id, _), _) | Self::PollWriteback((id, _)) => id.host,
             Self::Fence { owner, .. } => *owner,
         }
     }
@@ -71,7 +69,7 @@ impl ProcedureEvent {
 
 /// The result of an action. `None` means that the answer comes later, or never.
 pub(crate) type Acted = Result<Option<Answer>, Failure>;
-type Step = Box<dyn FnMut(&mut World, Option<(Ticket, Answer)>) -> Result<(), Failure>>;
+type Step = Box<dyn FnMut(&mut World, Option<Answer>) -> Result<(), Failure>>;
 
 /// The state of a daemon's control thread.
 #[derive(Default)]
@@ -90,7 +88,7 @@ impl World {
         &mut self,
         host: HostId,
         procedure: P,
-        act: fn(&mut World, Caller, P::Action) -> Acted,
+        act: fn(&mut World, ProcedureId, P::Action) -> Acted,
         end: impl Fn(&mut World, P::Outcome) -> Result<(), Failure> + 'static,
     ) -> ProcedureId {
         self.last_number += 1;
@@ -110,7 +108,7 @@ impl World {
                 world.queue.at(process.clock.global(at), Event::Procedure(ProcedureEvent::Wake(id)));
             }
             outputs.into_iter().try_for_each(|output| match output {
-                Output::Start(ticket, order) => world.execute_order(Caller { id, ticket }, order, act),
+                Output::Start(_, order) => world.execute_order(id, order, act),
                 // A cancelled order that still takes effect is the harder case.
                 Output::Cancel(_) => Ok(()),
             })
@@ -133,8 +131,8 @@ impl World {
             .is_some_and(|process| process.control.running.contains_key(&id.number))
     }
 
-    pub(crate) fn answer(&mut self, caller: Caller, answer: Answer) {
-        self.soon(ProcedureEvent::Answer(caller, answer));
+    pub(crate) fn answer<T: Send + 'static>(&mut self, (id, reply): Caller<T>, result: T) {
+        self.soon(ProcedureEvent::Answer(id, reply.with(result)));
     }
 
     pub(crate) fn local_time(&self, host: HostId) -> Time {
@@ -160,10 +158,18 @@ impl World {
     pub(crate) fn handle_procedure_event(&mut self, event: ProcedureEvent) -> Result<(), Failure> {
         match event {
             ProcedureEvent::Wake(id) => self.advance_procedure(id, None)?,
-            ProcedureEvent::Answer(caller, answer) => self.deliver(caller, answer)?,
+            ProcedureEvent::Answer(id, answer) => self.deliver(id, answer)?,
             ProcedureEvent::ReadMap(caller) => {
-                let is_answered = self.reaches_control(caller.id.host) && !self.loses_message();
-                self.answer(caller, if is_answered { Answer::Map(self.map()) } else { Answer::Unknown });
+                match self.reaches_control(caller.0.host) && !self.loses_message() {
+                    true => self.soon(ProcedureEvent::Map(caller, self.map())),
+                    false => self.answer(caller, None),
+                }
+            }
+            ProcedureEvent::Map((id, reply), map) => {
+                if self.is_in_progress(id) {
+                    self.update_local_map(id.host, &map);
+                }
+                self.deliver(id, reply.with(Some(map)))?
             }
             ProcedureEvent::Fence { caller, owner, segment, target } => {
                 self.begin_fence(caller, owner, segment, target)?
@@ -174,7 +180,7 @@ impl World {
     }
 
     /// Passes an answer to its procedure, unless the daemon crashes first.
-    pub(crate) fn deliver(&mut self, Caller { id, ticket }: Caller, answer: Answer) -> Result<(), Failure> {
+    pub(crate) fn deliver(&mut self, id: ProcedureId, answer: Answer) -> Result<(), Failure> {
         if !self.is_in_progress(id) {
             return Ok(());
         }
@@ -184,10 +190,8 @@ impl World {
             self.crash(id.host, Cut::Torn);
             self.queue
                 .after(Duration::from_millis(self.rng.below(500)), Event::Heal(Healing::Start(id.host)));
-        } else if let Answer::Map(map) = &answer {
-            self.update_local_map(id.host, map);
         }
-        self.advance_procedure(id, Some((ticket, answer)))
+        self.advance_procedure(id, Some(answer))
     }
 
     /// Decides whether a message between a procedure and the control plane gets lost.
@@ -199,11 +203,7 @@ impl World {
         self.faults.active && self.options.faults.contains(&kind)
     }
 
-    fn advance_procedure(
-        &mut self,
-        id: ProcedureId,
-        answer: Option<(Ticket, Answer)>,
-    ) -> Result<(), Failure> {
+    fn advance_procedure(&mut self, id: ProcedureId, answer: Option<Answer>) -> Result<(), Failure> {
         let Some(mut step) = self.entry(id).and_then(Option::take) else { return Ok(()) };
         step(self, answer)?;
         if let Some(entry) = self.entry(id) {
@@ -214,17 +214,19 @@ impl World {
 
     fn execute_order<A>(
         &mut self,
-        caller: Caller,
+        id: ProcedureId,
         order: Order<A>,
-        act: fn(&mut World, Caller, A) -> Acted,
+        act: fn(&mut World, ProcedureId, A) -> Acted,
     ) -> Result<(), Failure> {
         match order {
-            Order::Propose(command) => self.call(caller.id.host, *command, OnReply::Procedure(caller)),
-            Order::ReadMap { .. } => self.soon(ProcedureEvent::ReadMap(caller)),
-            Order::Fence { owner, segment, target } => self.send_fence(caller, owner, segment, target),
-            Order::Act(action) => {
-                act(self, caller, action)?.into_iter().for_each(|answer| self.answer(caller, answer))
+            Order::Propose(command, reply) => self.call(id.host, *command, OnReply::Procedure((id, reply))),
+            Order::ReadMap { reply, .. } => self.soon(ProcedureEvent::ReadMap((id, reply))),
+            Order::Fence { owner, segment, target, reply } => {
+                self.send_fence((id, reply), owner, segment, target)
             }
+            Order::Act(action) => act(self, id, action)?
+                .into_iter()
+                .for_each(|answer| self.soon(ProcedureEvent::Answer(id, answer))),
         }
         Ok(())
     }

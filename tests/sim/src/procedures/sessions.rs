@@ -5,7 +5,6 @@ use crate::failure::Failure;
 use crate::world::World;
 use holdfast_cluster::FenceTarget;
 use holdfast_engine::{Input, Registration};
-use holdfast_procedures::Answer;
 use holdfast_procedures::abandoned::{EndAbandonedSessions, ListSessions, SCAN_INTERVAL};
 use holdfast_procedures::session::{EndSession, RegisterSession, SessionAction, is_of_earlier_daemon};
 use holdfast_types::{ConnectionId, Duration, HostId};
@@ -43,15 +42,12 @@ impl World {
         });
     }
 
-    fn list_sessions(&mut self, caller: Caller, _: ListSessions) -> Acted {
+    fn list_sessions(&mut self, id: ProcedureId, ListSessions(reply): ListSessions) -> Acted {
         self.ask_all(
-            caller.id.host,
+            id.host,
             |engine| Vec::from_iter(engine.session_status()),
             move |world, open| {
-                world.answer(
-                    caller,
-                    Answer::Sessions(open.iter().flatten().map(|status| status.session).collect()),
-                )
+                world.answer((id, reply), Some(open.iter().flatten().map(|status| status.session).collect()))
             },
         )?;
         Ok(None)
@@ -65,42 +61,44 @@ impl World {
         }
     }
 
-    fn act_for_session(&mut self, caller: Caller, action: SessionAction) -> Acted {
-        let host = caller.id.host;
+    fn act_for_session(&mut self, id: ProcedureId, action: SessionAction) -> Acted {
+        let host = id.host;
         match action {
-            SessionAction::AnswerLogin(connection) => {
-                self.input(host, Input::RegistrationDelayed(connection)).map(|()| Some(Answer::Done))
+            SessionAction::AnswerLogin(connection, reply) => {
+                self.input(host, Input::RegistrationDelayed(connection)).map(|()| Some(reply.done()))
             }
-            SessionAction::IsLoggedIn(connection) => {
+            SessionAction::IsLoggedIn(connection, reply) => {
                 self.ask_any(
                     host,
                     move |engine| engine.is_logged_in(connection),
                     move |world, is_so| {
-                        world.answer(caller, is_so.into());
+                        world.answer((id, reply), is_so);
                         Ok(())
                     },
                 )?;
                 Ok(None)
             }
-            SessionAction::IsInitiatorAlive(session) => self.ping_initiator(caller, session),
+            SessionAction::IsInitiatorAlive(session, reply) => self.ping_initiator((id, reply), session),
         }
     }
 
     /// Asks a session's gateway whether the initiator still uses it. An abandoned session randomly appears either
     /// disconnected or unresponsive.
-    fn ping_initiator(&mut self, caller: Caller, session: FenceTarget) -> Acted {
+    fn ping_initiator(&mut self, (id, reply): Caller<Option<bool>>, session: FenceTarget) -> Acted {
         let (host, connection) = (session.gateway.host, ConnectionId(session.session.0));
-        if !self.hosts[&host].is_running() || !self.has_path(caller.id.host, host) {
+        if !self.hosts[&host].is_running() || !self.has_path(id.host, host) {
             return Ok(None);
         }
         if is_of_earlier_daemon(&self.local_map(host), session) {
-            return Ok(Some(Answer::Is(false)));
+            return Ok(Some(reply.with(Some(false))));
         }
         self.ask_any(
             host,
             move |engine| engine.is_in_use(connection),
             move |world, is_in_use| {
-                world.result_of_ping(host, connection, is_in_use).map(|answer| world.answer(caller, answer))
+                world
+                    .result_of_ping(host, connection, is_in_use)
+                    .map(|answer| world.answer((id, reply), answer))
             },
         )?;
         Ok(None)
@@ -111,16 +109,16 @@ impl World {
         host: HostId,
         connection: ConnectionId,
         is_in_use: Option<bool>,
-    ) -> Result<Answer, Failure> {
+    ) -> Result<Option<bool>, Failure> {
         Ok(match is_in_use {
-            None => Answer::Is(false),
-            Some(false) => Answer::Is(true),
-            Some(true) if self.clients.iter().any(|client| client.uses(connection)) => Answer::Is(true),
-            Some(true) if self.rng.one_in(2) => Answer::Unknown,
+            None => Some(false),
+            Some(false) => Some(true),
+            Some(true) if self.clients.iter().any(|client| client.uses(connection)) => Some(true),
+            Some(true) if self.rng.one_in(2) => None,
             Some(true) => {
                 self.connections.remove(&connection);
                 self.socket_input(host, connection, Input::SessionClosed(connection))?;
-                Answer::Is(false)
+                Some(false)
             }
         })
     }

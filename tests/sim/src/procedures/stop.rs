@@ -1,12 +1,11 @@
 //! Performs the actions of a planned stop. [`crate::agents`] performs those that concern VMs.
 
-use super::{Acted, Caller, ProcedureEvent};
+use super::{Acted, Caller, ProcedureEvent, ProcedureId};
 use crate::event::Event;
 use crate::failure::Failure;
 use crate::faults::Healing;
 use crate::world::World;
 use holdfast_engine::{Engine, Input};
-use holdfast_procedures::Answer;
 use holdfast_procedures::stop::{PlannedStop, StopAction};
 use holdfast_store::testing::Cut;
 use holdfast_types::{Duration, HostId};
@@ -32,39 +31,41 @@ impl World {
         });
     }
 
-    fn act_for_stop(&mut self, caller: Caller, action: StopAction) -> Acted {
-        let host = caller.id.host;
+    fn act_for_stop(&mut self, id: ProcedureId, action: StopAction) -> Acted {
+        let host = id.host;
         match action {
-            StopAction::CountOwnedSegments => {
+            StopAction::CountOwnedSegments(reply) => {
                 self.ask_all(
                     host,
                     |engine| engine.status().owned.len(),
-                    move |world, counts| world.answer(caller, Answer::Count(counts.iter().sum())),
+                    move |world, counts| world.answer((id, reply), counts.iter().sum()),
                 )?;
                 Ok(None)
             }
-            StopAction::HandOverSegments => self.input(host, Input::HandOver).map(|()| Some(Answer::Done)),
-            StopAction::HandOverLead if self.rng.one_in(self.hosts.len() as u64) => {
+            StopAction::HandOverSegments(reply) => {
+                self.input(host, Input::HandOver).map(|()| Some(reply.done()))
+            }
+            StopAction::HandOverLead(reply) if self.rng.one_in(self.hosts.len() as u64) => {
                 let election = Duration::from_millis(self.rng.below(MAX_ELECTION_MS));
-                self.queue.after(election, Event::Procedure(ProcedureEvent::Answer(caller, Answer::Done)));
+                self.queue.after(election, Event::Procedure(ProcedureEvent::Answer(id, reply.done())));
                 Ok(None)
             }
-            StopAction::WriteBack => {
-                self.soon(ProcedureEvent::PollWriteback(caller));
+            StopAction::WriteBack(reply) => {
+                self.soon(ProcedureEvent::PollWriteback((id, reply)));
                 self.input(host, Input::Checkpoint).map(|()| None)
             }
-            StopAction::HandOverLead
-            | StopAction::AwaitExitReports
-            | StopAction::ExtendLeases { .. }
-            | StopAction::Close => Ok(Some(Answer::Done)),
+            StopAction::HandOverLead(reply)
+            | StopAction::AwaitExitReports(reply)
+            | StopAction::ExtendLeases { reply, .. }
+            | StopAction::Close(reply) => Ok(Some(reply.done())),
         }
     }
 
     pub(super) fn poll_writeback(&mut self, caller: Caller) -> Result<(), Failure> {
-        self.ask_all(caller.id.host, Engine::is_checkpointed, move |world, done| {
+        self.ask_all(caller.0.host, Engine::is_checkpointed, move |world, done| {
             if !done.contains(&false) {
-                world.answer(caller, Answer::Done);
-            } else if world.is_in_progress(caller.id) {
+                world.answer(caller, ());
+            } else if world.is_in_progress(caller.0) {
                 world
                     .queue
                     .after(WRITEBACK_POLL_INTERVAL, Event::Procedure(ProcedureEvent::PollWriteback(caller)));
