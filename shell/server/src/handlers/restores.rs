@@ -113,7 +113,7 @@ impl Context {
                 ErrorKind::Invalid,
                 "a restore in place changes only the content of disks",
             )
-            .hint("omit the pool, the copies, the network and the new identity"));
+            .hint("omit `pool`, `copies`, `network` and `new_identity`"));
         }
         let map = self.newest_map().await;
         let (subject, volumes) = overwritten(&map, manifest, &request)?;
