@@ -19,8 +19,7 @@ pub(crate) fn check_coverage(map: &ClusterMap, now: Moment) -> impl Iterator<Ite
 }
 
 pub(crate) fn name_some<T>(all: &[T], name: impl Fn(&T) -> String) -> String {
-    let named = all.iter().take(MAX_NAMED).map(name).collect::<Vec<_>>().join(", ");
-    if all.len() > MAX_NAMED { format!("{named} and {} more", all.len() - MAX_NAMED) } else { named }
+    holdfast_types::text::name_some(all.iter().map(name), MAX_NAMED)
 }
 
 fn overdue(map: &ClusterMap, now: Moment) -> Option<String> {

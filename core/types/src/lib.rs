@@ -19,6 +19,7 @@ pub mod record;
 pub mod segment;
 pub mod session;
 pub mod snapshot;
+pub mod text;
 pub mod time;
 pub mod unit;
 pub mod version;

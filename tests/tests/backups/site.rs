@@ -144,6 +144,10 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     assert_eq!(list(&new, "vm ls").len() as u64, vms - 1, "a repeated restore leaves a deleted VM alone");
     assert!(!new.run(1, "network ls").contains("dmz"), "a repeated restore keeps its options");
     assert!(new.refused(1, &["backup", "create", "fw"]).contains("backup adopt"));
+    let backup = backups_before[0]["id"].as_str().expect("an ID");
+    let deleted = new.request(1, "DELETE", &format!("/v1/backup-targets/offsite/backups/{backup}"));
+    assert!(format!("{deleted:?}").contains("still belongs"), "{deleted:?}");
+    assert!(new.refused(1, &["backup", "prune", "--yes"]).contains("backup adopt"));
     assert_eq!(files(), files_before, "the old site may still own the target");
 
     assert!(new.refused(1, &["backup", "adopt"]).contains("--yes"));

@@ -20,10 +20,8 @@ const MAX_NAMED: usize = 12;
 
 /// Returns a sentence that names some of `all`, or `None` if there are none.
 fn name_some(what: &str, all: impl IntoIterator<Item = String>) -> Option<String> {
-    let mut all = all.into_iter();
-    let named: Vec<String> = all.by_ref().take(MAX_NAMED).collect();
-    let more = Some(all.count()).filter(|count| *count > 0).map(|count| format!(" and {count} more"));
-    (!named.is_empty()).then(|| format!("{what}: {}{}", named.join(", "), more.unwrap_or_default()))
+    let named = holdfast_types::text::name_some(all, MAX_NAMED);
+    (!named.is_empty()).then(|| format!("{what}: {named}"))
 }
 
 /// Backups that the repository should have but lacks: the ID and a description of each.

@@ -127,7 +127,7 @@ pub fn plan(
         .stored
         .predecessors
         .get(&map.cluster.to_string())
-        .is_some_and(|rejected_from| *rejected_from > 0)
+        .is_some_and(|rejected_from| *rejected_from != ALL_REJECTED)
     {
         return Ok(take_back(map, target, chosen, number));
     }
@@ -176,12 +176,15 @@ pub fn plan(
     Ok((commands, adoption))
 }
 
+/// The time from which a predecessor's backups are rejected if the target was only taken back from it.
+const ALL_REJECTED: u64 = 0;
+
 /// Undoes the adoption of this cluster's backups by another. The VMs here do not continue that cluster's backups, so
 /// all of those are rejected.
 fn take_back(map: &ClusterMap, target: &str, other: Chosen, number: u64) -> (Vec<BackupCommand>, Adoption) {
     let mut adopted = map.backup_targets.get(target).map(|it| it.adopted.clone()).unwrap_or_default();
     adopted.make_mut().number = number;
-    adopted.make_mut().predecessors.insert(other.stored.cluster, 0);
+    adopted.make_mut().predecessors.insert(other.stored.cluster, ALL_REJECTED);
     let cluster = other.site.name;
     let losses = vec![format!(
         "This cluster takes target {target} back from cluster {cluster}, whose backups there fail from now on."

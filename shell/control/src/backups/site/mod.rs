@@ -35,10 +35,7 @@ const MAX_NAMES: usize = 20;
 
 /// Joins the first names of a list for a sentence.
 fn some_names(names: &[String]) -> String {
-    match names.split_at_checked(MAX_NAMES) {
-        Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
-        _ => names.join(", "),
-    }
+    holdfast_types::text::name_some(names, MAX_NAMES)
 }
 
 /// Returns the description for a target as text, and its digest. Another digest in a later version only costs a look.
