@@ -1,12 +1,13 @@
 // The type of an action, and the buttons and menus that offer actions. The actions themselves are in `actions/`.
 import { callApi } from "./api.js";
 import { type Question, showError, note, openDialog } from "./dialog.js";
+import { count } from "./format.js";
 import { Icon } from "./icons.js";
 import { lazy } from "./lazy.js";
 import { openMenu } from "./palette.js";
 import { Text, outcome } from "./parts.js";
 import { type ObjectType, type Objects, all, readOnlyReason, may } from "./store.js";
-import type { Role, Task } from "./types.js";
+import type { ActOnVms, Role, Task, Vm } from "./types.js";
 
 export interface Action<T> {
   label: string;
@@ -24,6 +25,8 @@ export interface Action<T> {
   confirm?: (it: T) => Pick<Question, "title" | "about">;
   /** True if the action keeps disks busy, and so must not run in bulk. */
   isHeavy?: boolean;
+  /** The name under which the API applies the action to several VMs at once. */
+  bulk?: ActOnVms["action"];
 }
 
 /** An API request, with the notification to show when it succeeds. */
@@ -114,6 +117,23 @@ export const BulkActions = <N extends ObjectType>({ of, them, name }: { of: N; t
       const fitting = action.order && !action.isHeavy && may(action.role) ? them.filter((it) => action.fits?.(it) ?? true) : [];
       const label = `${action.label}: all ${fitting.length}`;
       return fitting.length > 1 && <Button key={action.label} label={label} run={() => openDialog(bulkDialog(action, fitting, name))} />;
+    })}
+  </>
+);
+
+/** Buttons that apply an action to those of the selected VMs that it fits. The server gets them all in one request. */
+export const SelectedVms = ({ them }: { them: Vm[] }) => (
+  <>
+    <small>{them.length} selected</small>
+    {actionsOn("vm").filter(({ bulk, role }) => bulk && may(role)).map(({ label, bulk, fits, isDangerous }) => {
+      const [verb, names] = [label.replace("…", ""), them.filter((vm) => fits?.(vm) ?? true).map((vm) => vm.name)];
+      const vms = count(names.length, "VM");
+      const run = () =>
+        openDialog({
+          title: `${verb} ${vms}?`, about: listed(names), verb,
+          request: () => ["POST", "/vm-actions", { action: bulk, names }], done: () => `The cluster will ${verb.toLowerCase()} ${vms}`,
+        });
+      return names.length > 0 && <Button key={label} label={`${verb} ${names.length}…`} isDangerous={isDangerous} run={run} />;
     })}
   </>
 );

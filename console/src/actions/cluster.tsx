@@ -60,13 +60,14 @@ export const clusterCreations: Creation[] = [
         act: () => callApi("POST", "/cpus/update").then(() => "the baseline is updated"),
       }),
   },
+  { type: "arm", label: "Arm high availability", role: "operator", order: () => ["PUT", "/ha/disarmed", "High availability is armed", { seconds: 0 }] },
   {
-    type: "ha", label: "Disarm high availability…", role: "operator",
+    type: "disarm", label: "Disarm high availability…", role: "operator",
     run: () =>
       openDialog({
         title: "Disarm high availability", about: "During this time, VMs of a failed host are not restarted on other hosts.",
-        fields: [{ name: "seconds", label: "Duration", kind: "choice", options: [["3600", "1 hour"], ["7200", "2 hours"], ["28800", "8 hours"], ["0", "none (arm now)"]] }],
-        verb: "Apply", act: async (values) => void (await callApi<HaStatus>("PUT", "/ha/disarmed", withNumbers(values, "seconds"))),
+        fields: [{ name: "seconds", label: "Duration", kind: "choice", options: [["3600", "1 hour"], ["7200", "2 hours"], ["28800", "8 hours"]] }],
+        verb: "Disarm", request: (values) => ["PUT", "/ha/disarmed", withNumbers(values, "seconds")],
       }),
   },
   {

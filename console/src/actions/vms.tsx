@@ -26,11 +26,11 @@ const planOfTask = async (method: "POST", path: string, body: Values) => {
 };
 
 export const vmActions: Action<Vm>[] = [
-  { label: "Start", role: "operator", fits: (vm) => vm.state === "stopped", order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is starting`] },
+  { label: "Start", bulk: "start", role: "operator", fits: (vm) => vm.state === "stopped", order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is starting`] },
   { label: "Screen", role: "operator", fits: (vm) => !isOff(vm), run: (vm) => openWindow(vm, "screen") },
   { label: "Serial console", role: "operator", fits: (vm) => !isOff(vm), run: (vm) => openWindow(vm, "console") },
   {
-    label: "Shut down", role: "operator", fits: (vm) => vm.state === "running",
+    label: "Shut down", bulk: "shutdown", role: "operator", fits: (vm) => vm.state === "running",
     order: (vm) => ["POST", `${vmPath(vm)}/shutdown`, `${vm.name} was asked to shut down`],
     confirm: (vm) => ({ title: `Shut down ${vm.name}?`, about: "The guest is asked to shut down. The VM stays off until you start it." }),
   },
@@ -92,7 +92,7 @@ export const vmActions: Action<Vm>[] = [
       }),
   },
   {
-    label: "Stop…", role: "operator", isDangerous: true, fits: (vm) => !isOff(vm),
+    label: "Stop…", bulk: "stop", role: "operator", isDangerous: true, fits: (vm) => !isOff(vm),
     run: (vm) =>
       openDialog({
         title: `Stop ${vm.name}?`,

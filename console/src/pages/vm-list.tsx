@@ -4,6 +4,7 @@ import { ActionMenu, Creations, SelectedVms } from "../actions.js";
 import { bytes, now, roughSpan, time } from "../format.js";
 import { BACKUP_TONES, Unknown, useCurrent } from "../load.js";
 import { State, Text } from "../parts.js";
+import { param } from "../place.js";
 import { all, hostName } from "../store.js";
 import { type Column, Table } from "../table.js";
 import type { Vm, VmSummaries, VmSummary } from "../types.js";
@@ -35,10 +36,12 @@ function useColumns(): Column<Vm>[] {
   const load = (vm: Vm) => (upSince(vm) ? summary(vm)?.load : undefined);
   const use = (vm: Vm, used: string | null | undefined, size: string | number) =>
     vm.host == null ? <small>{size}</small> : <>{used ?? <Unknown />} <small>of {size}</small></>;
+  // A short name such as `db` would also match the digits of many MAC addresses.
+  const seeksMac = /\b[\da-f]{2}:[\da-f]{2}|([\da-f][-.]?){6}/i.test(param("q"));
   return [
     {
       title: "VM", by: (vm) => vm.name, show: (vm) => <a href={`/vms/${vm.name}`} title={vm.note || vm.name}>{vm.name}</a>, short: true,
-      keywords: (vm) => [vm.note, vm.image ?? "", vm.windows ? "windows" : "", ...vm.interfaces.flatMap((one) => [one.network, ...spellings(one.mac)])],
+      keywords: (vm) => [vm.note, vm.image ?? "", vm.windows ? "windows" : "", ...vm.interfaces.flatMap((one) => [one.network, ...(seeksMac ? spellings(one.mac) : [])])],
     },
     { title: "State", by: (vm) => vm.state, show: (vm) => <State of={vm.state}>{vm.migration_target ? `migrating to ${hostName(vm.migration_target)}` : undefined}</State>, pick: true, short: true },
     { title: "Host", by: (vm) => hostName(vm.host), show: (vm) => vm.host && <a href={`/hosts/${vm.host}`}>{hostName(vm.host)}</a>, short: true },
