@@ -4,14 +4,14 @@ import { Refused, allPages, pathSegment } from "./api.js";
 import { type Field, openDialog, showError } from "./dialog.js";
 import { span } from "./format.js";
 import { rehearsalFields } from "./rehearsals.js";
-import { readSchedule, scheduleFields, scheduleText } from "./schedule.js";
+import { readSchedule, scheduleFields } from "./schedule.js";
 import type { BackupChange, BackupPolicy, BackupStatus, BackupTarget } from "./types.js";
 
 const policyPath = (name: string) => `/backup-policies/${pathSegment(name)}`;
 
-export const savedText = ({ policy }: BackupChange) => `Backup policy ${policy?.name} is saved`;
+const savedText = ({ policy }: BackupChange) => `Backup policy ${policy?.name} is saved`;
 
-export const removePolicy = (name: string) =>
+const removePolicy = (name: string) =>
   openDialog({
     title: `Remove backup policy ${name}?`, about: "Its backups stay until you delete them.", verb: "Remove",
     request: () => ["DELETE", policyPath(name)],
@@ -20,8 +20,7 @@ export const removePolicy = (name: string) =>
 
 export const verifiedText = ({ verified_age_seconds: age }: BackupStatus) => (typeof age === "number" ? `${span(age * 1000)} old` : "none");
 
-export const planText = ({ policies, own_policy, schedule, excepted }: BackupStatus) =>
-  policies.map((name) => (schedule && name === own_policy ? `${name} (${scheduleText(schedule)})` : name)).join(", ") || (excepted ? "excepted" : "none");
+export const planText = ({ policies, excepted }: BackupStatus) => policies.join(", ") || (excepted ? "excepted" : "none");
 
 /** Describes what a policy covers, such as `all VMs except scratch`. */
 export function coverage({ all, except, vms, volumes, exclude_disks }: BackupPolicy): string {
@@ -30,19 +29,19 @@ export function coverage({ all, except, vms, volumes, exclude_disks }: BackupPol
   return parts.length ? parts.join(" and ") + list(", without disks", exclude_disks) : "nothing";
 }
 
-/** Opens the form that changes `old`, or adds a policy. */
-async function edit(old?: BackupPolicy) {
+/** Opens the form that changes `old`, or adds a policy that starts with `covered`. */
+async function edit(old?: BackupPolicy, covered: Partial<BackupPolicy> = old ?? { all: true }) {
   const targets = await allPages<BackupTarget>("/backup-targets");
   if (!targets.length) throw new Refused(0, "There is no backup target", "add one on the Backups page");
   const list = (name: "except" | "vms" | "volumes" | "exclude_disks", label: string): Field =>
-    ({ name, label, value: old?.[name]?.join(", "), hint: "names, separated by commas" });
+    ({ name, label, value: covered[name]?.join(", "), hint: "names, separated by commas" });
   const names = (text: unknown) => String(text ?? "").split(/[\s,]+/).filter(Boolean);
   openDialog({
     title: old ? `Change backup policy ${old.name}` : "Add backup policy", about: "A backup is deleted when none of its policies keeps it.",
     fields: [
       ...(old ? [] : [{ name: "name", label: "Name", required: true, hint: "letters, digits and hyphens" }]),
       { name: "target", label: "Target", kind: "choice", options: targets.map(({ name }) => name), value: old?.target },
-      { name: "all", label: "All VMs, including future ones", kind: "check", value: old?.all ?? true },
+      { name: "all", label: "All VMs, including future ones", kind: "check", value: covered.all },
       list("except", "Except these VMs"), list("vms", "Or only these VMs"), list("volumes", "Volumes"), list("exclude_disks", "Excluded disks"),
       ...scheduleFields(old?.schedule), ...rehearsalFields(old?.rehearse),
     ],
@@ -61,6 +60,11 @@ async function edit(old?: BackupPolicy) {
 export const policyCreation: Action<void> & { type: string } = {
   type: "backup-policy", label: "Add backup policy…", role: "admin", run: () => void edit().catch(showError),
 };
+
+export const addPolicyFor = (covered: Partial<BackupPolicy>) => void edit(undefined, covered).catch(showError);
+
+export const changePolicy = (policy: BackupPolicy): Action<BackupStatus> =>
+  ({ label: `Change policy ${policy.name}…`, role: "admin", run: () => void edit(policy).catch(showError) });
 
 export const policyActions: Action<BackupPolicy>[] = [
   { label: "Change…", role: "admin", run: (policy) => void edit(policy).catch(showError) },

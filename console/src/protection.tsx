@@ -4,7 +4,7 @@ import { Refused, allPages, callApi, pathSegment } from "./api.js";
 import { type Field, openDialog, showError } from "./dialog.js";
 import { count, time } from "./format.js";
 import { go } from "./place.js";
-import { removePolicy, savedText } from "./policies.js";
+import { addPolicyFor } from "./policies.js";
 import { DEFAULTS } from "./rules.js";
 import { readSchedule, scheduleFields } from "./schedule.js";
 import { one } from "./store.js";
@@ -24,7 +24,6 @@ export const backupStatusesOf = (all: BackupStatus[], of: Named) => all.filter((
 
 /** Returns the name with its type, because a VM and a volume may have the same name. */
 const fullName = ({ type, name }: Named) => `${type}:${name}`;
-const backupSchedulePath = (of: Named, target: unknown) => `/backups/${pathSegment(fullName(of))}/schedules/${pathSegment(String(target))}`;
 
 const takeSnapshot = (of: Named) =>
   openDialog({
@@ -99,33 +98,15 @@ async function scheduleSnapshots(of: Named) {
   });
 }
 
-/** Returns the choice of a backup target, and the state of the object's backups in each. Fails if there is no target. */
-async function backupSettings(of: Named) {
+async function backUp(of: Named) {
   const [targets, statuses] = await Promise.all([allPages<BackupTarget>("/backup-targets"), allPages<BackupStatus>("/backups")]);
   if (!targets.length) throw new Refused(0, "There is no backup target", "an admin can add one on the Backups page");
-  const own = backupStatusesOf(statuses, of);
-  const current = own.find(({ schedule }) => schedule);
+  const current = backupStatusesOf(statuses, of).find(({ policies }) => policies.length);
   const target: Field = { name: "target", label: "Target", kind: "choice", options: targets.map(({ name }) => name), value: current?.target ?? targets[0]!.name };
-  return { target, statuses: own };
-}
-
-async function backUp(of: Named) {
-  const { target } = await backupSettings(of);
   openDialog({
     title: `Back up ${of.name}`, about: "Only the changes since the last backup are read. This backup stays until you delete it.",
     fields: [target], verb: "Back up",
     act: async ({ target }) => void (await callApi("POST", `${targetPath(String(target))}/backups`, { name: fullName(of) })),
-  });
-}
-
-async function scheduleBackups(of: Named) {
-  const { target, statuses } = await backupSettings(of);
-  openDialog({
-    title: `Schedule backups of ${of.name}`, about: `The schedule is a policy for this ${noun(of.type)} and one target. A scheduled backup is deleted when no rule keeps it.`,
-    fields: [target], verb: "Save",
-    dependent: { on: "target", fields: (chosen) => scheduleFields(statuses.find((status) => status.target === chosen)?.schedule) },
-    request: ({ target, ...values }) => ["PUT", backupSchedulePath(of, target), readSchedule(values)],
-    done: savedText,
   });
 }
 
@@ -136,10 +117,6 @@ export const unscheduleSnapshots: Action<Named> = {
       title: `End the scheduled snapshots of ${of.name}?`, verb: "Remove schedule",
       request: () => ["DELETE", `${pathOf(of)}/snapshot-schedule`],
     }),
-};
-
-export const unscheduleBackups: Action<BackupStatus> = {
-  label: "Remove schedule…", role: "admin", isDangerous: true, fits: ({ schedule }) => !!schedule, run: ({ own_policy }) => removePolicy(own_policy!),
 };
 
 const setCopies = (of: Named, current?: number) =>
@@ -162,7 +139,7 @@ export const protections = <T extends { name: string }>(type: SubjectType, fits?
   { label: "Clone…", role: "admin", fits, run: ({ name }) => clone({ type, name }) },
   { label: "Change copies…", role: "admin", fits, run: ({ name }) => setCopies({ type, name }, one("volume", type === "vm" ? one("vm", name)?.disks[0]?.volume ?? "" : name)?.copies) },
   { label: "Back up now…", role: "operator", part: "backups", fits, run: ({ name }) => void backUp({ type, name }).catch(showError) },
-  { label: "Schedule backups…", role: "admin", part: "backups", fits, run: ({ name }) => void scheduleBackups({ type, name }).catch(showError) },
+  { label: "Add backup policy…", role: "admin", part: "backups", fits, run: ({ name }) => addPolicyFor(type === "vm" ? { vms: [name] } : { volumes: [name] }) },
 ];
 
 const failedHosts = (failed: NewBackupTarget["failed_hosts"]) =>

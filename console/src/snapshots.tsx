@@ -4,13 +4,13 @@ import { ActionButtons } from "./actions.js";
 import { useAnswer, useList } from "./answer.js";
 import { bytes, count, minute, time } from "./format.js";
 import { Attempt, Facts, Paused, Section, State, Text } from "./parts.js";
-import { planText, verifiedText } from "./policies.js";
-import { type Named, backupStatusesOf, pathOf, snapshotActions, unscheduleBackups, unscheduleSnapshots } from "./protection.js";
+import { changePolicy, planText, verifiedText } from "./policies.js";
+import { type Named, backupStatusesOf, pathOf, snapshotActions, unscheduleSnapshots } from "./protection.js";
 import { LastBoot, rehearsalActions } from "./rehearsals.js";
 import { scheduleText } from "./schedule.js";
 import { all, lastTaskEnd, one } from "./store.js";
 import { type Column, Table } from "./table.js";
-import type { BackupStatus, Snapshot, SnapshotList } from "./types.js";
+import type { BackupPolicy, BackupStatus, Snapshot, SnapshotList } from "./types.js";
 
 /** Shows a clone's origin, which is `VOLUME` or `VOLUME@SNAPSHOT`. Names an image, or links to the volume if it still exists. */
 export function Origin({ of }: { of: string }) {
@@ -56,6 +56,9 @@ export function Snapshots({ of, volumes, tools }: { of: Named; volumes: string[]
 export function BackupSummary({ of, tools }: { of: Named; tools: ComponentChildren }) {
   const statuses = useList<BackupStatus>(`/backups?type=${of.type}&name=${encodeURIComponent(of.name)}`, lastTaskEnd.value);
   const targets = backupStatusesOf(statuses.is ?? [], of).filter(({ target }) => target);
+  const policies = useList<BackupPolicy>("/backup-policies");
+  const policiesOf = (status: BackupStatus) => policies.is?.filter(({ name }) => status.policies.includes(name)) ?? [];
+  const schedules = (status: BackupStatus) => policiesOf(status).map(({ name, schedule }) => `${name} (${scheduleText(schedule)})`).join(", ");
   const link = <a href={`/backups?q=${encodeURIComponent(of.name)}`}>all backups</a>;
   return (
     <Section title="Backups" tools={<>{tools}{link}</>}>
@@ -63,11 +66,11 @@ export function BackupSummary({ of, tools }: { of: Named; tools: ComponentChildr
         <div key={it.target}>
           <Paused by={it.damage} />
           <Facts of={[
-            ["Target", it.target], ["Policy", planText(it)], ["Verified backup", verifiedText(it)], ["Last backup", it.last_ms ? time(it.last_ms) : "none"],
+            ["Target", it.target], ["Policy", schedules(it) || planText(it)], ["Verified backup", verifiedText(it)], ["Last backup", it.last_ms ? time(it.last_ms) : "none"],
             ["Last attempt", it.attempt && <Attempt of={it.attempt} />], ["Next backup", it.next_ms && time(it.next_ms)],
             ["Last rehearsal", it.type === "vm" ? <LastBoot of={it} /> : undefined],
           ]} />
-          <ActionButtons of={[...rehearsalActions, unscheduleBackups]} it={it} />
+          <ActionButtons of={[...rehearsalActions, ...policiesOf(it).map(changePolicy)]} it={it} />
         </div>
       ))}
       {!targets.length && (

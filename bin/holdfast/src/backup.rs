@@ -13,7 +13,6 @@ mod target;
 
 use crate::failure::Failure;
 use crate::global::Context;
-use crate::schedule::ScheduleOptions;
 use crate::{output, task, value};
 use clap::{Args, Subcommand};
 use holdfast_api::backups::{
@@ -46,24 +45,6 @@ Retention never deletes these backups; `holdfast backup rm` does.")]
     Create {
         /// Name of a virtual machine or volume; volume:NAME if both exist
         name: String,
-        #[command(flatten)]
-        target: TargetOption,
-    },
-    /// Back up one virtual machine or volume regularly; the short form of a policy
-    #[command(after_help = "Examples:
-  holdfast backup schedule web --every 24h --keep-daily 14
-  holdfast backup schedule db --every 1d --at 02:30 --keep-daily 7 --keep-weekly 8
-  holdfast backup schedule web --off
-
-The command changes the policy for the target that covers only this object, or adds one named NAME-TARGET.
---off removes it; without --target, it does so for all targets.")]
-    Schedule {
-        /// Name of a virtual machine or volume; volume:NAME if both exist
-        name: String,
-        #[command(flatten)]
-        options: ScheduleOptions,
-        #[command(flatten)]
-        consent: consent::Consent,
         #[command(flatten)]
         target: TargetOption,
     },
@@ -256,9 +237,6 @@ impl Backup {
             Backup::Target(target) => target.run(context),
             Backup::Create { name, target } => context.block_on(create(client, &name, target, json)),
             Backup::Policy(policy) => policy.run(context),
-            Backup::Schedule { name, options, consent, target } => {
-                policy::schedule(context, &name, options.schedule(), &target, consent)
-            }
             Backup::Status => context.block_on(status::show(client, json)),
             Backup::Ls { name, target } => context.block_on(list(client, name, target, json)),
             Backup::Show { backup, target } => context.block_on(async {

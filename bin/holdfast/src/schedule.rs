@@ -1,27 +1,11 @@
 //! The options and the text form of a schedule of snapshots or backups.
 
 use crate::value;
-use clap::{ArgGroup, Args};
+use clap::Args;
 use holdfast_api::snapshots::Schedule;
-use std::time::Duration;
-
-/// Options that set or remove a schedule.
-#[derive(Args)]
-#[command(group = ArgGroup::new("action").required(true))]
-pub struct ScheduleOptions {
-    /// Interval, such as 4h or 1d; the first run is at once
-    #[arg(long, group = "action", requires = "retention", value_name = "TIME", value_parser = value::duration)]
-    every: Option<Duration>,
-    #[command(flatten)]
-    rules: Rules,
-    /// Remove the schedule; its results stay
-    #[arg(long, group = "action", conflicts_with_all = ["retention", "at", "zone"])]
-    off: bool,
-}
 
 /// The time of day and the retention of a schedule.
 #[derive(Args)]
-#[command(group = ArgGroup::new("retention").multiple(true))]
 pub struct Rules {
     /// Time of day of one of the runs [default: 00:00]
     #[arg(long, value_name = "HH:MM", value_parser = time_of_day)]
@@ -30,19 +14,19 @@ pub struct Rules {
     #[arg(long)]
     zone: Option<String>,
     /// Keep this many of the latest results
-    #[arg(long, group = "retention", value_name = "N")]
+    #[arg(long, value_name = "N")]
     keep: Option<u16>,
     /// Keep the last result of this many days
-    #[arg(long, group = "retention", value_name = "N")]
+    #[arg(long, value_name = "N")]
     keep_daily: Option<u16>,
     /// Keep the last result of this many weeks
-    #[arg(long, group = "retention", value_name = "N")]
+    #[arg(long, value_name = "N")]
     keep_weekly: Option<u16>,
     /// Keep the last result of this many months
-    #[arg(long, group = "retention", value_name = "N")]
+    #[arg(long, value_name = "N")]
     keep_monthly: Option<u16>,
     /// Keep the last result of this many years
-    #[arg(long, group = "retention", value_name = "N")]
+    #[arg(long, value_name = "N")]
     keep_yearly: Option<u16>,
 }
 
@@ -53,13 +37,6 @@ fn time_of_day(text: &str) -> Result<u64, String> {
         .and_then(|(hour, minute)| hour.parse::<u64>().ok().zip(minute.parse::<u64>().ok()));
     let (hour, minute) = parts.filter(|(h, m)| *h < 24 && *m < 60).ok_or("use a time like 02:30")?;
     Ok(hour * 3600 + minute * 60)
-}
-
-impl ScheduleOptions {
-    /// Returns `None` for `--off`.
-    pub fn schedule(&self) -> Option<Schedule> {
-        Some(self.rules.applied_to(Schedule { every_seconds: self.every?.as_secs(), ..Schedule::default() }))
-    }
 }
 
 impl Rules {

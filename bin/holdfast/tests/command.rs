@@ -81,7 +81,7 @@ fn tables_match_their_snapshot() {
         "backup target add /mnt/backup",
         "backup target ls",
         "backup target show default",
-        "backup schedule web --every 24h --at 02:30 --keep-daily 14",
+        "backup policy add daily --vms web --at 02:30 --keep-daily 14",
         "backup status",
         "backup ls",
         "backup show web",

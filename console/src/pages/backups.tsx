@@ -10,7 +10,7 @@ import { Icon } from "../icons.js";
 import { Attempt, Paused, State, Tabs, Text } from "../parts.js";
 import { go, param } from "../place.js";
 import { coverage, planText, policyActions, verifiedText } from "../policies.js";
-import { changeTarget, noun, pathOf, storePassword, targetPath, unscheduleBackups } from "../protection.js";
+import { changeTarget, noun, pathOf, storePassword, targetPath } from "../protection.js";
 import { LastBoot, rehearsalActions, rehearsalText } from "../rehearsals.js";
 import { scheduleText } from "../schedule.js";
 import { networksField, replacements, siteActions } from "../site-restore.js";
@@ -157,8 +157,7 @@ function Statuses() {
   const statuses = useList<BackupStatus>("/backups", lastTaskEnd.value);
   return (
     <Table title="Backup status" rows={statuses.is ?? []} id={(status) => `${status.type} ${status.name} ${status.target}`} sort="name" texts
-      empty={statuses.is ? "Nothing is backed up. Add a policy, or schedule backups on the page of a VM or a volume." : <Text of={statuses.wrong?.message ?? "Loading…"} />}
-      act={(status) => status.schedule && <ActionButtons of={[unscheduleBackups]} it={status} name={status.name} />}
+      empty={statuses.is ? "Nothing is backed up. Add a policy." : <Text of={statuses.wrong?.message ?? "Loading…"} />}
       columns={[
         { title: "Name", by: (status) => status.name, show: (status) => <a href={pathOf(status)}>{status.name}</a> },
         { title: "Type", by: (status) => noun(status.type), pick: true, wide: true },

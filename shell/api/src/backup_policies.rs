@@ -1,4 +1,4 @@
-//! API types and endpoints for backup policies, schedules, and the state of each object's backups.
+//! API types and endpoints for backup policies and the state of each object's backups.
 
 use crate::backups::BackupAttempt;
 use crate::danger::Danger;
@@ -61,10 +61,6 @@ pub struct BackupStatus {
     pub name: String,
     /// Name of the target; null for a virtual machine that is not backed up.
     pub target: Option<String>,
-    /// Name of the policy that covers only this object; null unless the target has exactly one.
-    pub own_policy: Option<String>,
-    /// The schedule of `own_policy`.
-    pub schedule: Option<Schedule>,
     /// Names of the policies that cover the object.
     pub policies: Vec<String>,
     /// True if a policy excepts the virtual machine, and nothing else covers it.
@@ -104,17 +100,3 @@ pub const BACKUP_STATUS: Endpoint<(), ListQuery, Empty, List<BackupStatus>> = En
     "/v1/backups",
     "List all virtual machines, and the volumes that are backed up, once for each target",
 );
-pub const SCHEDULE_BACKUPS: Endpoint<(String, String), Empty, Schedule, BackupChange> = Endpoint::put(
-    "/v1/backups/{name}/schedules/{target}",
-    Role::Admin,
-    "Add or change the policy that covers only this virtual machine or volume",
-)
-.dry_run()
-.dangerous(&[Danger::LOSSES]);
-pub const UNSCHEDULE_BACKUPS: Endpoint<(String, String), Empty, Empty, BackupChange> = Endpoint::delete(
-    "/v1/backups/{name}/schedules/{target}",
-    Role::Admin,
-    "End the policy that covers only this virtual machine or volume; its backups stay",
-)
-.dry_run()
-.dangerous(&[Danger::LOSSES]);

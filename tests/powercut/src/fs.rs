@@ -2,7 +2,7 @@
 
 use crate::{
     drive::Drive,
-    power::{ROOT, Shared, State, lock, open_backing},
+    power::{ROOT, Shared, State, open_backing},
 };
 use bytes::Bytes;
 use fuser::{

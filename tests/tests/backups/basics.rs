@@ -162,7 +162,7 @@ fn a_schedule_keeps_the_latest_backups_and_an_alarm_tells_of_a_missing_target() 
     let has_alarm = |code: &str| cluster.run(1, "--json alarm ls").contains(code);
     cluster.fill(VOLUME, 0..512, 1);
     cluster.run(1, "backup create demo");
-    cluster.run(1, "backup schedule demo --every 5s --keep 1");
+    cluster.run(1, "backup policy add demo-default --volumes demo --every 5s --keep 1");
     let mut seen = std::collections::BTreeSet::new();
     until("two scheduled backups were made, and one is left", LIMIT, || {
         let all = backups(&cluster);
@@ -188,10 +188,13 @@ fn wait_idle(cluster: &Cluster) {
 fn run_schedule(cluster: &Cluster, volume: &str, keep: u16) -> String {
     let newest = || ids(cluster).pop();
     let before = newest();
-    cluster.run(1, &format!("backup schedule {volume} --every 300d --keep {keep} --yes"));
+    cluster.run(
+        1,
+        &format!("backup policy add {volume}-default --volumes {volume} --every 300d --keep {keep} --yes"),
+    );
     until("a backup is stored", LIMIT, || newest() != before);
     wait_idle(cluster);
-    cluster.run(1, &format!("backup schedule {volume} --off --yes"));
+    cluster.run(1, &format!("backup policy rm {volume}-default --yes"));
     newest().expect("a backup")
 }
 
@@ -291,7 +294,7 @@ fn a_clock_that_was_ahead_ends_no_schedule_reorders_no_backup_and_leaves_the_bin
     cluster.set_clock(1, "+30d");
     let ahead =
         cluster.json(1, &["backup", "create", VOLUME])["backup"]["created_ms"].as_u64().expect("a time");
-    cluster.run(1, "backup schedule demo --every 5s --keep 1");
+    cluster.run(1, "backup policy add demo-default --volumes demo --every 5s --keep 1");
     let last = || cluster.json(1, &["backup", "status"])[0]["last_ms"].as_u64().expect("a time");
     until("the schedule runs in the future", LIMIT, || last() >= ahead + 6000);
     cluster.set_clock(1, "+0");
@@ -301,7 +304,7 @@ fn a_clock_that_was_ahead_ends_no_schedule_reorders_no_backup_and_leaves_the_bin
         seen.extend(Some(last()).filter(|last| *last < ahead));
         seen.len() >= 2 && backups(&cluster).len() == 2
     });
-    cluster.run(1, "backup schedule demo --off --yes");
+    cluster.run(1, "backup policy rm demo-default --yes");
     wait_idle(&cluster);
     cluster.run(1, "bin restore gone");
     cluster.kill_all();

@@ -64,29 +64,31 @@ fn the_policies_of_deleted_vms_go_with_their_target(cluster: &Cluster) {
 }
 
 fn a_shorter_retention_says_what_it_deletes(cluster: &Cluster) {
-    let schedule = |options: &str| cluster.run(1, &format!("backup schedule demo --target far {options}"));
+    let policy =
+        |verb: &str, options: &str| cluster.run(1, &format!("backup policy {verb} demo-far {options}"));
+    let add = |options: &str| policy("add", &format!("--volumes demo --target far --every 300d {options}"));
     let stored = || cluster.json(1, &["backup", "ls", "--target", "far"]).as_array().map_or(0, Vec::len);
     let run_once = || {
         let next = || cluster.json(1, &["backup", "status"])[0]["next_ms"].as_u64();
-        assert!(schedule("--every 300d --keep 5").contains("policy demo-far"));
+        assert!(add("--keep 5").contains("policy demo-far"));
         until("the next run is planned", LIMIT, || next().is_some_and(|due| due % 86_400_000 == 0));
         until("no task runs", LIMIT, || !cluster.run(1, "--json task ls").contains("\"running\""));
     };
     run_once();
-    schedule("--off --yes");
+    policy("rm", "--yes");
     run_once();
     let said = cluster.refused(1, &["backup", "policy", "set", "demo-far", "--keep", "1"]);
     assert!(said.contains("delete 1 existing backup in target far: 1 of volume demo"), "{said}");
-    assert!(schedule("--every 300d --keep 1 --dry-run").contains("1 instead of 5 latest"));
+    assert!(policy("set", "--keep 1 --dry-run").contains("1 instead of 5 latest"));
     assert!(cluster.run(1, "backup policy ls").contains("keeping 5 latest"));
-    schedule("--every 300d --keep 1 --yes");
+    policy("set", "--keep 1 --yes");
     let before = stored();
     cluster.run(1, "backup prune --target far");
     assert_eq!(stored(), before - 1);
-    schedule("--off --yes");
+    policy("rm", "--yes");
 
     // The first backup of a new policy displaces the one that is left.
-    let preview = || schedule("--every 300d --keep 1 --dry-run");
+    let preview = || add("--keep 1 --dry-run");
     assert!(preview().contains("delete 1 existing backup"));
     let [far, away] = ["far", "away"].map(|name| cluster.folder().join(name));
     std::fs::rename(&far, &away).expect("the target can be moved");
@@ -110,8 +112,6 @@ fn a_deleted_vm_loses_nothing_in_silence(cluster: &Cluster) {
     run("backup policy add gold --vms db,web --every 300d --keep 5");
     wait_for_backups(cluster, "db", 2);
     run("vm rm db --yes");
-    run("backup schedule web --off --yes");
-    assert!(run("backup policy ls").contains("gold"), "the policy is also that of the deleted VM");
     assert!(refused("backup policy set gold --keep 1").contains("2 of db"));
     run("backup policy set gold --keep 1 --yes");
     assert!(refused("backup restore db").contains("delete 2 of the 2 backups"));
@@ -122,7 +122,7 @@ fn a_deleted_vm_loses_nothing_in_silence(cluster: &Cluster) {
     run("backup policy set gold --vms db --yes");
     run("vm rm db --now --yes");
     run("backup restore db");
-    assert!(run("backup schedule db --every 300d --keep 9").contains("policy gold"));
+    assert!(run("backup policy set gold --keep 9").contains("covers VMs db"));
 }
 
 fn an_excluded_disk_returns_without_its_pool(cluster: &Cluster) {

@@ -367,7 +367,10 @@ fn the_console_loses_neither_a_backup_password_nor_a_retention() {
         let folder = cluster.folder().join(name);
         let added = cluster.json(1, &["backup", "target", "add", &folder.to_string_lossy(), "--name", name]);
         password = added["password"].as_str().expect("a password").into();
-        cluster.run(1, &format!("backup schedule {VOLUME} --target {name} --every 300d {rule}"));
+        cluster.run(
+            1,
+            &format!("backup policy add {name} --volumes {VOLUME} --target {name} --every 300d {rule}"),
+        );
     }
     cluster.run(1, "backup target password nas --stored");
     let mut browser = Browser::start();
@@ -386,7 +389,8 @@ fn the_console_loses_neither_a_backup_password_nor_a_retention() {
     }
 
     browser.open(&format!("https://{}:7402/volumes/{VOLUME}", cluster.address(1)));
-    click(&mut browser, "main", "Schedule backups…");
+    browser.wait_text(&["keeping 12 monthly"]);
+    click(&mut browser, "main", "Change policy offsite…");
     browser.wait_text(&["Keep monthly"]);
     let field = |name: &str| format!("document.querySelector('dialog [name={name}]')");
     let fill = |name: &str, value: &str| {
@@ -395,7 +399,6 @@ fn the_console_loses_neither_a_backup_password_nor_a_retention() {
             field(name)
         )
     };
-    browser.evaluate(&fill("target", "offsite"));
     let values = format!("[{}.value, {}.value].join()", field("keep"), field("keep_monthly"));
     until("the form has the values of offsite", LIMIT, || browser.evaluate(&values) == ",12");
     browser.evaluate(&fill("keep_monthly", "6"));
@@ -409,5 +412,13 @@ fn the_console_loses_neither_a_backup_password_nor_a_retention() {
     browser.write(name.as_str().expect("the dialog asks for a name"));
     click(&mut browser, "dialog[open]", "Save");
     browser.wait_text(&["keeping 3 latest", "keeping 6 monthly"]);
+
+    click(&mut browser, "main", "Add backup policy…");
+    browser.wait_text(&["Keep monthly"]);
+    browser.evaluate(&fill("name", "extra"));
+    browser.evaluate(&fill("keep", "2"));
+    click(&mut browser, "dialog[open]", "Save");
+    browser.wait_text(&["Change policy extra"]);
+    assert!(!cluster.run(1, "backup policy ls").contains("all VMs"));
     assert_same_origin(&browser, &cluster, 1);
 }

@@ -1,4 +1,4 @@
-//! `holdfast backup policy`, and its short form `holdfast backup schedule`.
+//! `holdfast backup policy`.
 
 use super::TargetOption;
 use super::consent::Consent;
@@ -10,8 +10,7 @@ use crate::{output, value};
 use clap::{Args, Subcommand};
 use holdfast_api::ApiError;
 use holdfast_api::backup_policies::{
-    ADD_BACKUP_POLICY, BACKUP_POLICIES, BACKUP_STATUS, BackupChange, BackupPolicy, REMOVE_BACKUP_POLICY,
-    SCHEDULE_BACKUPS, SET_BACKUP_POLICY, UNSCHEDULE_BACKUPS,
+    ADD_BACKUP_POLICY, BACKUP_POLICIES, BackupChange, BackupPolicy, REMOVE_BACKUP_POLICY, SET_BACKUP_POLICY,
 };
 use holdfast_api::cluster::ObjectType;
 use holdfast_api::snapshots::Schedule;
@@ -192,46 +191,4 @@ fn list(context: &Context) -> Result<(), Failure> {
         all.into_iter().map(row).collect(),
         "No policies; `holdfast backup policy add` adds one.",
     )
-}
-
-/// Writes the policy that covers only one object, or removes such policies.
-pub fn schedule(
-    context: &Context,
-    name: &str,
-    wanted: Option<Schedule>,
-    target: &TargetOption,
-    consent: Consent,
-) -> Result<(), Failure> {
-    if let Some(schedule) = &wanted {
-        let path = (name.to_owned(), one_target(context, target)?);
-        return consent.change(
-            context,
-            name,
-            |to| to.send(&SCHEDULE_BACKUPS, path.clone(), schedule),
-            saved_text,
-        );
-    }
-    let targets = context.block_on(async { Ok(target.all(&context.client()?).await?) })?;
-    let remove = |to: &Context| {
-        let mut all = BackupChange::default();
-        for target in &targets {
-            all.losses.extend(to.ask(&UNSCHEDULE_BACKUPS, (name.to_owned(), target.clone()))?.losses);
-        }
-        Ok(all)
-    };
-    consent.change(context, name, remove, |_| ended_text(context, name, target))
-}
-
-fn ended_text(context: &Context, name: &str, target: &TargetOption) -> Result<String, Failure> {
-    let to = target.target.as_ref().map(|target| format!(" to {target}")).unwrap_or_default();
-    let mut text = format!("The schedule of {name}{to} has ended. Existing backups stay.");
-    for status in context.all_pages(&BACKUP_STATUS, ())? {
-        if status.name == name || format!("{}:{}", status.subject_type.command(), status.name) == name {
-            let covered = format!("{} {}", status.subject_type.object_type(), status.name);
-            text.extend(
-                status.policies.iter().map(|policy| format!(" Policy {policy} still covers {covered}.")),
-            );
-        }
-    }
-    Ok(text)
 }

@@ -2,7 +2,7 @@
 
 use super::{attempt_text, rehearsal};
 use crate::failure::Failure;
-use crate::{output, schedule};
+use crate::output;
 use holdfast_api::Client;
 use holdfast_api::backup_policies::{BACKUP_STATUS, BackupStatus};
 use std::collections::BTreeMap;
@@ -12,11 +12,8 @@ fn age_text(seconds: u64) -> String {
 }
 
 fn row(status: &BackupStatus) -> [String; 9] {
-    let BackupStatus { name, target, mut policies, schedule, attempt, .. } = status.clone();
+    let BackupStatus { name, target, mut policies, attempt, .. } = status.clone();
     let [last, next] = [status.last_ms, status.next_ms].map(|time| output::or_dash(time.map(output::time)));
-    if let Some(own) = policies.iter_mut().find(|name| Some(&**name) == status.own_policy.as_ref()) {
-        own.extend(schedule.map(|schedule| format!(" ({})", schedule::text(schedule))));
-    }
     if policies.is_empty() {
         policies.push(if status.excepted { "(excepted)" } else { "(none)" }.into());
     }

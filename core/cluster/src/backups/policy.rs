@@ -1,8 +1,8 @@
 //! Backup policies, and the plans that follow from them for each subject (docs/decisions/0088).
 
-use crate::{BackupState, ClusterMap, MAX_NAME_CHARS, MAX_TASKS, Moment, Schedule, Subject, UnixSeconds};
+use crate::{BackupState, ClusterMap, MAX_TASKS, Moment, Schedule, Subject, UnixSeconds};
 use alloc::collections::BTreeSet;
-use alloc::{format, string::String, vec::Vec};
+use alloc::{string::String, vec::Vec};
 use holdfast_types::{Growing, SnapshotId, SnapshotKind, VmId, VolumeId};
 use serde::{Deserialize, Serialize};
 
@@ -161,32 +161,6 @@ impl ClusterMap {
 
     pub fn backup_plans_to(&self, subject: Subject, target: &str) -> Vec<BackupPlan<'_>> {
         self.backup_plans(subject).filter(|plan| plan.target == target).collect()
-    }
-
-    /// Returns the policies for a target that cover this subject and no other one that exists or may be restored.
-    pub fn own_backup_policies(&self, subject: Subject, target: &str) -> Vec<(&String, &BackupPolicy)> {
-        let is_own = |policy: &BackupPolicy| {
-            policy.target == target
-                && !policy.covers_future_vms()
-                && policy.covers(self, subject)
-                && policy.subjects.iter().all(|other| *other == subject || self.name_of(*other).is_none())
-        };
-        self.backup_policies
-            .iter()
-            .map(|(name, policy)| (name, &**policy))
-            .filter(|(name, it)| is_own(it) && !self.awaits_deleted_vm(name, target))
-            .collect()
-    }
-
-    /// Returns an unused name for a policy of one subject, such as `web-nas`.
-    pub fn free_backup_policy_name(&self, subject: Subject, target: &str) -> String {
-        let wanted = format!("{}-{target}", self.name_of(subject).unwrap_or_default());
-        let numbered = |number: usize| {
-            let suffix = if number == 1 { String::new() } else { format!("-{number}") };
-            let start: String = wanted.chars().take(MAX_NAME_CHARS - suffix.len()).collect();
-            format!("{}{suffix}", start.trim_end_matches('-'))
-        };
-        (1..).map(numbered).find(|name| !self.backup_policies.contains_key(name)).unwrap_or_default()
     }
 
     /// Returns true if the operator wants no backups of a VM: a policy excepts it, and it has no plan.

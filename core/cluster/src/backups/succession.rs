@@ -36,12 +36,6 @@ impl ClusterMap {
         vm.spec.volumes().find(|volume| self.disk_identity(Some(vm), *volume) == identity)
     }
 
-    /// Returns true if a policy will cover a deleted VM again once that VM is restored.
-    pub(crate) fn awaits_deleted_vm(&self, policy: &str, target: &str) -> bool {
-        let mut deleted = self.backup_targets.get(target).into_iter().flat_map(|target| &target.deleted_vms);
-        deleted.any(|plans| plans.policies.get(policy).is_some_and(|was| was.is_named))
-    }
-
     /// Records the plans of a VM that is about to be deleted.
     pub(crate) fn remember_backup_plans(&mut self, id: VmId) {
         let Some(vm) = self.vms.get(&id).cloned() else { return };

@@ -114,15 +114,6 @@ fn a_change_names_what_it_leaves_out_and_a_harmless_one_names_nothing() {
 }
 
 #[test]
-fn the_short_form_takes_neither_a_shared_policy_nor_its_name() {
-    let mut map = start();
-    add_policy(&mut map, "demo-nas", "nas", DAY, 7);
-    assert!(map.own_backup_policies(DEMO, "nas").is_empty());
-    assert_eq!(map.free_backup_policy_name(DEMO, "nas"), "demo-nas-2");
-    assert_eq!(map.free_backup_policy_name(DEMO, &"n".repeat(MAX_NAME_CHARS)).len(), MAX_NAME_CHARS);
-}
-
-#[test]
 fn a_policy_covers_a_vm_while_it_has_the_tag() {
     let (mut map, vm) = (start(), VmId(1));
     vms(&mut map, &["web"], 100);

@@ -1,23 +1,21 @@
-//! API handlers for backup policies, schedules, and the state of each object's backups.
+//! API handlers for backup policies and the state of each object's backups.
 
-use super::backups::{attempt, find_subject};
+use super::backups::attempt;
 use super::rehearsals;
 use super::snapshots::subject_type;
 use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::backup_policies::{
     ADD_BACKUP_POLICY, BACKUP_POLICIES, BACKUP_STATUS, BackupChange, BackupPolicy, BackupStatus,
-    REMOVE_BACKUP_POLICY, SCHEDULE_BACKUPS, SET_BACKUP_POLICY, UNSCHEDULE_BACKUPS,
+    REMOVE_BACKUP_POLICY, SET_BACKUP_POLICY,
 };
 use holdfast_api::list::{List, ListQuery};
-use holdfast_api::snapshots::Schedule;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{self as cluster, BackupCommand, ClusterMap, Command, Moment, ObjectType, Subject};
+use holdfast_cluster::{self as cluster, BackupCommand, ClusterMap, Command, Moment, Subject};
 use holdfast_control::backups::losses;
 use holdfast_control::backups::policies::{api_policy, cluster_policy};
 use holdfast_control::rejection::rejected;
 use holdfast_control::unix_seconds;
-use holdfast_control::view::schedules::{api_schedule, cluster_schedule};
 use holdfast_events::BackupAction;
 use std::collections::BTreeSet;
 
@@ -28,23 +26,6 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&SET_BACKUP_POLICY, |ask| ask.host.set_backup_policy(Some(ask.path), ask.body))
         .on(&REMOVE_BACKUP_POLICY, |ask| ask.host.remove_backup_policy(ask.path))
         .on(&BACKUP_STATUS, |ask| ask.host.backup_status(ask.query))
-        .on(&SCHEDULE_BACKUPS, |ask| ask.host.schedule_backups(ask.path.0, ask.path.1, Some(ask.body)))
-        .on(&UNSCHEDULE_BACKUPS, |ask| ask.host.schedule_backups(ask.path.0, ask.path.1, None))
-}
-
-/// Returns the policy for a target that covers only this subject. Fails if there are several.
-fn own_policy<'a>(
-    map: &'a ClusterMap,
-    subject: Subject,
-    target: &str,
-) -> Result<Option<(&'a String, &'a cluster::BackupPolicy)>, ApiError> {
-    let all = map.own_backup_policies(subject, target);
-    if let [(first, _), (second, _), ..] = all[..] {
-        let what = format!("the policies {first} and {second} both cover only {}", map.describe(subject));
-        return Err(ApiError::new(ErrorKind::Conflict, what)
-            .hint("change or remove one of these policies by its name"));
-    }
-    Ok(all.first().copied())
 }
 
 /// Returns an entry for each target of the subject, or one without a target.
@@ -65,11 +46,8 @@ fn statuses(map: &ClusterMap, subject: Subject, now: Moment) -> Vec<BackupStatus
     let age = |then: Moment| now.date.0.checked_sub(then.date.0).unwrap_or(now.uptime.since(then.uptime));
     let status = |target: &str| {
         let (state, plans) = (map.backup_state(subject, target), map.backup_plans_to(subject, target));
-        let own = own_policy(map, subject, target).ok().flatten();
         BackupStatus {
             target: Some(target.into()),
-            own_policy: own.map(|(name, _)| name.clone()),
-            schedule: own.map(|(_, policy)| api_schedule(&policy.schedule)),
             policies: plans.iter().map(|plan| plan.name.into()).collect(),
             last_ms: state.and_then(|state| state.last.as_ref()).map(|last| last.created.date.as_millis()),
             verified_age_seconds: map.last_verified_backup(subject, target).map(age),
@@ -114,17 +92,8 @@ impl Context {
                 format!("backup policy {existing:?} cannot be renamed, because its backups carry its name");
             return Err(ApiError::new(ErrorKind::Invalid, what).hint("add another policy"));
         }
-        self.save_backup_policy(&map, name, cluster_policy(&map, given)?, is_new).await
-    }
-
-    async fn save_backup_policy(
-        &self,
-        map: &ClusterMap,
-        name: String,
-        policy: cluster::BackupPolicy,
-        is_new: bool,
-    ) -> Result<BackupChange, ApiError> {
-        let shown = api_policy(map, &name, &policy);
+        let policy = cluster_policy(&map, given)?;
+        let shown = api_policy(&map, &name, &policy);
         let command = BackupCommand::SetPolicy { name: name.clone(), policy: policy.into(), is_new };
         let losses = self.change_backups(command).await?;
         self.audit(BackupAction::Policy { name, is_set: true });
@@ -144,36 +113,5 @@ impl Context {
         query.page(all, map.version, |s: &BackupStatus| {
             format!("{} {} {}", s.name, s.subject_type.command(), s.target.as_deref().unwrap_or_default())
         })
-    }
-
-    /// Adds, changes or removes the policy that covers only one VM, or else one volume.
-    async fn schedule_backups(
-        self,
-        name: String,
-        target: String,
-        schedule: Option<Schedule>,
-    ) -> Result<BackupChange, ApiError> {
-        let map = self.newest_map().await;
-        let subject = find_subject(&map, &name)?;
-        match (own_policy(&map, subject, &target)?, schedule.map(cluster_schedule).transpose()?) {
-            (Some((name, old)), Some(schedule)) => {
-                // The old policy may still have the IDs of deleted objects, which a command must not name.
-                let policy = cluster::BackupPolicy { schedule, subjects: [subject].into(), ..old.clone() };
-                self.save_backup_policy(&map, name.clone(), policy, false).await
-            }
-            (None, Some(schedule)) => {
-                let name = map.free_backup_policy_name(subject, &target);
-                let policy = cluster::BackupPolicy {
-                    target,
-                    schedule,
-                    subjects: [subject].into(),
-                    ..Default::default()
-                };
-                self.save_backup_policy(&map, name, policy, true).await
-            }
-            (Some((name, _)), None) => self.remove_backup_policy(name.clone()).await,
-            (None, None) if map.backup_targets.contains_key(&target) => Ok(BackupChange::default()),
-            (None, None) => Err(ApiError::not_found(ObjectType::BackupTarget, &target)),
-        }
     }
 }

@@ -40,7 +40,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
 }
 
 /// Resolves the name of a VM, or else of a volume. `vm:` or `volume:` selects the type.
-pub(super) fn find_subject(map: &ClusterMap, text: &str) -> Result<Subject, ApiError> {
+fn find_subject(map: &ClusterMap, text: &str) -> Result<Subject, ApiError> {
     let (noun, name) = text.split_once(':').unwrap_or(("", text));
     let vm = map.vm_named(name).filter(|_| ["", "vm"].contains(&noun)).map(|vm| Subject::Vm(vm.id));
     let volume =
