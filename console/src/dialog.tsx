@@ -12,8 +12,8 @@ export interface Field {
   /** The field's name in the API. */
   name: string;
   label: string;
-  /** The input type. `size` takes bytes, such as 40G. `several` is a multiple choice. */
-  kind?: "text" | "number" | "size" | "check" | "choice" | "several" | "lines" | "secret" | "file";
+  /** The input type. `size` takes bytes, such as 40G. `several` is a multiple choice, and `one` a choice with all options in view. */
+  kind?: "text" | "number" | "size" | "check" | "choice" | "one" | "several" | "lines" | "secret" | "file";
   options?: (string | [value: string, label: string])[];
   value?: string | number | boolean | string[];
   /** The server's default, from `DEFAULTS`. The form shows it, and sends nothing unless the user enters a value. */
@@ -225,13 +225,13 @@ function Input({ field, wrong }: { field: Field; wrong?: ComponentChildren }) {
       </div>
     );
   }
-  if (kind === "several") {
+  if (kind === "several" || kind === "one") {
     return (
       <fieldset class="field">
         <legend>{label}</legend>
         {choices.map(([option, text]) => (
           <label key={option} class="check">
-            <input type="checkbox" name={name} value={option} defaultChecked={Array.isArray(value) && value.includes(option)} />
+            <input type={kind === "one" ? "radio" : "checkbox"} name={name} value={option} defaultChecked={[value].flat().includes(option)} />
             {text}
           </label>
         ))}

@@ -12,7 +12,7 @@ import { Palette, palette } from "./palette.js";
 import { Text } from "./parts.js";
 import { place } from "./place.js";
 import { PLACES } from "./places.js";
-import { all, cluster, readOnlyReason, lastMessageAt, link, me, hostName } from "./store.js";
+import { type Transfer, all, cluster, transfers, readOnlyReason, lastMessageAt, link, me, hostName } from "./store.js";
 import type { Task } from "./types.js";
 
 export function Frame({ children }: { children: ComponentChildren }) {
@@ -119,7 +119,7 @@ function Banner() {
   );
 }
 
-export const Progress = ({ of }: { of: Task }) => {
+export const Progress = ({ of }: { of: Task | Transfer }) => {
   const { done_bytes = 0, total_bytes = 0 } = of.progress ?? {};
   const share = total_bytes ? done_bytes / total_bytes : undefined;
   const left = share && share > 0.02 ? ((now.value - of.started_ms) * (1 - share)) / share : 0;
@@ -134,7 +134,8 @@ export const Progress = ({ of }: { of: Task }) => {
 /** Lists the running tasks, on every page. */
 function Running() {
   const running = all("task").filter((task) => task.state === "running");
-  if (!running.length) return null;
+  const uploads = Object.entries(transfers.value);
+  if (!running.length && !uploads.length) return null;
   const row = (task: Task) => (
     <li key={task.id}>
       <Progress of={task} />
@@ -145,7 +146,17 @@ function Running() {
   );
   return (
     <aside class="running" aria-label="Running tasks">
-      {running.length === 1 ? (
+      <ul>
+        {uploads.map(([id, upload]) => (
+          <li key={id}>
+            <Progress of={upload} />
+            <span class="what">{upload.description}</span>
+            <small>keep this tab open</small>
+            <span class="buttons"><button onClick={upload.cancel}>Cancel</button></span>
+          </li>
+        ))}
+      </ul>
+      {running.length <= 1 ? (
         <ul>{running.map(row)}</ul>
       ) : (
         <details>

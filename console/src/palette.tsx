@@ -28,8 +28,8 @@ const THINGS: { type: ObjectType; icon: Shape; named: (it: never) => [name: stri
   { type: "alarm", icon: "alarms", named: (it: Objects["alarm"]) => [it.summary, "/alarms"] },
   { type: "disk", icon: "hosts", named: (it: Objects["disk"]) => [`disk ${it.path} of ${hostName(it.host)}`, `/hosts/${it.host}`] },
   { type: "pool", icon: "volumes", named: (it: Objects["pool"]) => [`pool ${it.name}`, "/"] },
-  { type: "network", icon: "settings", named: (it: Objects["network"]) => [`network ${it.name}`, "/settings?tab=networks"] },
-  { type: "image", icon: "settings", named: (it: Objects["image"]) => [`image ${it.name}`, "/settings?tab=images"] },
+  { type: "network", icon: "networks", named: (it: Objects["network"]) => [`network ${it.name}`, `/networks/${it.name}`] },
+  { type: "image", icon: "images", named: (it: Objects["image"]) => [`image ${it.name}`, `/images/${it.name}`] },
 ];
 
 const doable = <T,>(allowed: Action<T>[], it: T, name: string): Item[] =>

@@ -117,3 +117,7 @@ const ROLES: api.Role[] = ["viewer", "operator", "admin"];
 export const may = (role: api.Role) => ROLES.indexOf(me.value?.role ?? "viewer") >= ROLES.indexOf(role);
 
 export const hostName = (id?: number | null) => (id == null ? "" : (one("host", id)?.name ?? `host ${id}`));
+
+/** An upload from this page. It becomes a task of the cluster when the whole file has arrived. */
+export type Transfer = Pick<Objects["task"], "description" | "progress" | "started_ms"> & { cancel: () => void };
+export const transfers = signal<Record<string, Transfer>>({});

@@ -3,6 +3,7 @@ import type { Action, Creation } from "../actions.js";
 import { callApi, pathSegment } from "../api.js";
 import { openDialog } from "../dialog.js";
 import type { Network } from "../types.js";
+import { leavePage } from "./shared.js";
 
 export const networkActions: Action<Network>[] = [
   {
@@ -11,6 +12,7 @@ export const networkActions: Action<Network>[] = [
       openDialog({
         title: `Delete the network ${network.name}?`, verb: "Delete",
         request: () => ["DELETE", `/networks/${pathSegment(network.name)}`],
+        done: () => void leavePage(`/networks/${network.name}`, "/networks"),
       }),
   },
 ];

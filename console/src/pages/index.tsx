@@ -6,6 +6,8 @@ import { Bin } from "./bin.js";
 import { Diagnosis } from "./diagnosis.js";
 import { Events } from "./events.js";
 import { HostPage, Hosts } from "./hosts.js";
+import { ImagePage, Images } from "./images.js";
+import { NetworkPage, Networks } from "./networks.js";
 import { Overview } from "./overview.js";
 import { Settings } from "./settings.js";
 import { Tasks } from "./tasks.js";
@@ -23,6 +25,10 @@ export function Page() {
       return name ? <Machine name={name} /> : <Machines />;
     case "volumes":
       return name ? <Volume name={name} /> : <Volumes />;
+    case "images":
+      return name ? <ImagePage name={name} /> : <Images />;
+    case "networks":
+      return name ? <NetworkPage name={name} /> : <Networks />;
     case "backups":
       return <Backups />;
     case "bin":

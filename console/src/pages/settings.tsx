@@ -1,58 +1,26 @@
-// The settings page: images, networks, notification targets, the certificate, trust and tokens.
-import { Creations, ActionMenu } from "../actions.js";
+// The settings page: notification targets, the certificate, trust and tokens.
+import { Creations } from "../actions.js";
 import { useAnswer } from "../answer.js";
 import { callApi } from "../api.js";
 import { showError, note, openDialog } from "../dialog.js";
-import { bytes } from "../format.js";
-import { NetworkChecks } from "../network-check.js";
-import { Age, SeverityMark, State, Tabs, Text } from "../parts.js";
+import { Age, SeverityMark, Tabs } from "../parts.js";
 import { param } from "../place.js";
-import { all, may, hostName } from "../store.js";
+import { may } from "../store.js";
 import { Table } from "../table.js";
 import type { ApiToken, AlarmTarget } from "../types.js";
 import { Certificate } from "./certificate.js";
 import { Trust } from "./trust.js";
 
 export function Settings() {
-  const tabs = ["images", "networks", "alarms", "certificate", "trust", ...(may("admin") ? ["tokens"] : [])];
-  const tab = tabs.includes(param("tab")) ? param("tab") : "images";
+  const tabs = ["alarms", "certificate", "trust", ...(may("admin") ? ["tokens"] : [])];
+  const tab = tabs.includes(param("tab")) ? param("tab") : "alarms";
   return (
     <>
       <Tabs page="/settings" label="Settings" tabs={tabs} current={tab} titles={{ tokens: "API tokens", alarms: "Notification targets" }} />
-      {tab === "images" ? <Images /> : tab === "networks" ? <><Networks /><NetworkChecks /></> : tab === "alarms" ? <Targets /> : tab === "certificate" ? <Certificate /> : tab === "trust" ? <Trust /> : <Tokens />}
+      {tab === "alarms" ? <Targets /> : tab === "certificate" ? <Certificate /> : tab === "trust" ? <Trust /> : <Tokens />}
     </>
   );
 }
-
-const Images = () => (
-  <Table title="Images" rows={all("image")} id={(image) => image.name} sort="image" tools={<Creations of="image" />}
-    empty="No images yet. Add one to create VMs from it."
-    act={(image) => <ActionMenu of="image" it={image} name={image.name} />}
-    columns={[
-      { title: "Image", by: (image) => image.name, show: (image) => <>{image.name} {image.task && <State of="creating" />}</> },
-      { title: "Size", by: (image) => image.size, show: (image) => bytes(image.size), right: true },
-      { title: "Source", by: (image) => image.source, wide: true },
-      { title: "Verified", by: (image) => (image.checksum ? "yes" : "no"), wide: true },
-      { title: "Created", by: (image) => image.created_ms, show: (image) => <Age at={image.created_ms} />, right: true },
-    ]} />
-);
-
-const Networks = () => (
-  <Table title="Networks" rows={all("network")} id={(network) => network.name} sort="network" tools={<Creations of="network" />} texts
-    empty="No networks yet. VMs use NAT, with outgoing connections only."
-    act={(network) => <ActionMenu of="network" it={network} name={network.name} />}
-    columns={[
-      { title: "Network", by: (network) => network.name },
-      { title: "Device", by: (network) => network.uplink ?? network.bridge },
-      { title: "VLAN", by: (network) => (network.trunk ? `trunk ${network.trunk}` : String(network.vlan ?? "untagged")) },
-      { title: "VMs", by: (network) => network.vms.length, right: true },
-      { title: "Hosts", by: (network) => network.hosts.map(hostName).join(", "), wide: true },
-      {
-        title: "Missing", by: (network) => network.missing.length,
-        show: ({ missing }) => missing.map(({ host, reason }) => <p key={host}><State of="warning">{hostName(host)}: <Text of={reason} /></State></p>),
-      },
-    ]} />
-);
 
 function Targets() {
   const targets = useAnswer<{ items: AlarmTarget[] }>("/alarm-targets").is?.items ?? [];

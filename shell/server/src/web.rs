@@ -26,8 +26,20 @@ include!(concat!(env!("OUT_DIR"), "/console.rs"));
 
 /// First segments of the web console's URL paths. All these paths return the same HTML page, whose script
 /// selects the view.
-const PAGE_PREFIXES: [&str; 10] =
-    ["hosts", "vms", "volumes", "backups", "bin", "alarms", "diagnosis", "tasks", "events", "settings"];
+const PAGE_PREFIXES: [&str; 12] = [
+    "hosts",
+    "vms",
+    "volumes",
+    "images",
+    "networks",
+    "backups",
+    "bin",
+    "alarms",
+    "diagnosis",
+    "tasks",
+    "events",
+    "settings",
+];
 
 pub(crate) fn routes() -> Router<Context> {
     let router = Router::new().route("/", get(page)).route("/ui/{build}/{*path}", get(file));

@@ -136,6 +136,10 @@ fn a_login_link_works_once_and_grants_only_its_role() {
         status(&cluster, 2, "/v1/login-links", &[&thaw[..], &["Origin: https://elsewhere.example"]].concat()),
         "403"
     );
+    assert_eq!(
+        status(&cluster, 2, "/v1/uploads/1", &["-X", "PUT", "-d", "x", "-H", &ours, "-H", &origin]),
+        "403"
+    );
     // With the correct origin, the request is rejected because of the viewer role.
     assert_eq!(status(&cluster, 2, "/v1/vms?dry_run=true", &[&thaw[..], &[&origin]].concat()), "403");
     cluster.wait_event("browser-refused", "invalid console session", "");
@@ -292,13 +296,13 @@ fn the_console_shows_the_network_check() {
     let mut browser = Browser::start();
     browser.open(&link(&cluster, 1, "viewer"));
     browser.wait_text(&["All is well"]);
-    browser.open(&format!("https://{}:7402/settings?tab=networks", cluster.address(1)));
+    browser.open(&format!("https://{}:7402/networks", cluster.address(1)));
     browser.wait_text(&["Network check", "Storage network", "untested"]);
 }
 
 #[test]
 #[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
-fn the_console_changes_the_hardware_of_a_vm_and_the_name_of_a_host() {
+fn the_console_installs_a_vm_changes_hardware_and_renames_a_host() {
     let cluster = Cluster::start(1);
     let image = cluster.folder().join("blank.img");
     std::fs::write(&image, vec![1; 1 << 20]).expect("the folder can be written");
@@ -316,6 +320,33 @@ fn the_console_changes_the_hardware_of_a_vm_and_the_name_of_a_host() {
         click(browser, "dialog[open]", verb);
         until("the dialog closes", LIMIT, || browser.evaluate(is_open) == false);
     };
+
+    browser.open(&format!("https://{}:7402/images", cluster.address(1)));
+    click(&mut browser, "main", "Upload image…");
+    let choose = "const chosen = new DataTransfer();
+        chosen.items.add(new File([new Uint8Array(0x8000), '\\x01CD001\\x01', new Uint8Array(2 << 20)], 'Setup 1.iso'));
+        field('source').files = chosen.files";
+    submit(&mut browser, choose, "Upload");
+    until("the ISO is ready", LIMIT, || {
+        let text = browser.text();
+        text.contains("Setup 1.iso") && text.matches("ready").count() == 2
+    });
+    browser.evaluate("document.querySelector('nav a[href=\"/vms\"]').click()");
+    click(&mut browser, "main", "New VM…");
+    browser.wait_text(&["Install from an ISO", "Start from an image"]);
+    browser.evaluate("document.querySelector('dialog [value=windows]').click()");
+    click(&mut browser, "dialog[open]", "Next");
+    browser.wait_text(&["Drivers"]);
+    let fill = "field('name').value = 'erp'; field('size').value = '64M'; field('memory').value = '256M';
+        field('tags').value = 'a, b'; field('stopped').click()";
+    submit(&mut browser, fill, "Create");
+    let vm = cluster.json(1, &["vm", "show", "erp"]);
+    assert_eq!(
+        serde_json::json!([vm["image"], vm["cdroms"], vm["windows"], vm["tags"]]),
+        serde_json::json!([null, ["setup-1"], true, ["a", "b"]])
+    );
+    browser.open(&format!("https://{}:7402/images/setup-1", cluster.address(1)));
+    browser.wait_text(&["Setup 1.iso", "erp"]);
 
     browser.open(&format!("https://{}:7402/vms/web", cluster.address(1)));
     click(&mut browser, "header.page", "Change…");

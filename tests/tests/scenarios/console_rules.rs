@@ -10,8 +10,20 @@ use holdfast_tests::{record_measurement, until};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
-const PAGES: [&str; 10] =
-    ["/", "/hosts", "/vms", "/volumes", "/backups", "/bin", "/alarms", "/tasks", "/events", "/settings"];
+const PAGES: [&str; 12] = [
+    "/",
+    "/hosts",
+    "/vms",
+    "/volumes",
+    "/images",
+    "/networks",
+    "/backups",
+    "/bin",
+    "/alarms",
+    "/tasks",
+    "/events",
+    "/settings",
+];
 const SECOND: Duration = Duration::from_secs(1);
 /// Duration over which the cost of an open page is measured.
 const MEASURE_FOR: Duration = Duration::from_secs(30);

@@ -1,0 +1,47 @@
+// The list of images, and the page of an image with the VMs that use it.
+import { ActionMenu, Buttons, Creations } from "../actions.js";
+import { bytes } from "../format.js";
+import { Age, Facts, NotFound, State } from "../parts.js";
+import { all, one } from "../store.js";
+import { Table } from "../table.js";
+import type { Image } from "../types.js";
+import { UsedBy } from "./used-by.js";
+
+const kind = (image: Image) => (image.kind === "iso" ? "ISO" : "disk");
+const state = (image: Image) => (image.task ? <State of="creating" /> : <State of="ready" tone="ok" />);
+
+export const Images = () => (
+  <Table title="Images" rows={all("image")} id={(image) => image.name} sort="image" tools={<Creations of="image" />}
+    empty="No images yet. Add an installer's ISO or a disk image to create VMs from it."
+    act={(image) => <ActionMenu of="image" it={image} name={image.name} />}
+    columns={[
+      { title: "Image", by: (image) => image.name, show: (image) => <a href={`/images/${image.name}`}>{image.name}</a> },
+      { title: "Kind", by: kind, pick: true },
+      { title: "State", by: (image) => image.task ?? 0, show: state },
+      { title: "Size", by: (image) => image.size, show: (image) => bytes(image.size), right: true, wide: true },
+      { title: "VMs", by: (image) => new Set([...image.vms, ...image.inserted_in]).size, right: true, wide: true },
+      { title: "Source", by: (image) => image.source, show: (image) => <span title={image.source}>{image.source.split("/").pop()}</span>, wide: true },
+      { title: "Verified", by: (image) => (image.checksum && !image.task ? "yes" : "no"), wide: true },
+      { title: "Created", by: (image) => image.created_ms, show: (image) => <Age at={image.created_ms} />, right: true, wide: true },
+    ]} />
+);
+
+export function ImagePage({ name }: { name: string }) {
+  const image = one("image", name);
+  if (!image) return <NotFound what="image" name={name} list="/images" />;
+  return (
+    <>
+      <header class="page one">
+        <h1>{name}</h1>
+        {state(image)}
+        <Buttons of="image" it={image} />
+      </header>
+      <Facts of={[
+        ["Kind", kind(image)], ["Size", bytes(image.size)], ["Volume", <a href={`/volumes/${image.volume}`}>{image.volume}</a>],
+        ["Created", <Age at={image.created_ms} />], ["Source", image.source], ["Checksum", image.checksum ?? "not verified"],
+      ]} />
+      {(image.kind === "iso" || image.inserted_in.length > 0) && <UsedBy title="VMs that have it in a CD-ROM drive" names={image.inserted_in} />}
+      {(image.kind === "disk" || image.vms.length > 0) && <UsedBy title="VMs created from it" names={image.vms} />}
+    </>
+  );
+}
