@@ -21,8 +21,6 @@ export interface Action<T> {
   run?: (it: T) => void;
   /** Builds the request of an action that needs no input. These actions can also run in bulk. */
   order?: (it: T) => Order;
-  /** Describes the effect of an `order` that the user must confirm first. */
-  confirm?: (it: T) => Pick<Question, "title" | "about">;
   /** True if the action keeps disks busy, and so must not run in bulk. */
   isHeavy?: boolean;
   /** The name under which the API applies the action to several VMs at once. */
@@ -32,12 +30,10 @@ export interface Action<T> {
 /** An API request, with the notification to show when it succeeds. */
 type Order = [method: "POST" | "PUT" | "DELETE", path: string, said: string, body?: object];
 
-export function startAction<T>({ label, run, order, confirm }: Action<T>, it: T) {
+export function startAction<T>({ run, order }: Action<T>, it: T) {
   if (!order) return run?.(it);
   const [method, path, said, body] = order(it);
-  const act = () => callApi(method, path, body).then(() => said);
-  if (confirm) openDialog({ ...confirm(it), verb: label, act });
-  else void act().then(note, showError);
+  void callApi(method, path, body).then(() => note(said), showError);
 }
 
 /** An action that needs no object. `type` names the group of buttons that offers it. */

@@ -11,7 +11,7 @@ sys.path.insert(0, folder)
 
 from holdfast_client import AuthenticatedClient
 from holdfast_client.api.default import delete_vms_vm, get_tasks_task, get_vms, post_vms
-from holdfast_client.models import CreateDisk, CreateVm, Error, Task
+from holdfast_client.models import ApiError, CreateDisk, CreateVm, Task
 
 client = AuthenticatedClient(url, token=token, verify_ssl=False, httpx_args={"trust_env": False})
 
@@ -34,7 +34,7 @@ listed = [(vm.name, vm.state, vm.memory) for vm in call(get_vms).items]
 assert listed == [("web", "stopped", 128 << 20)], listed
 
 refusal = call(post_vms, body=request)
-assert isinstance(refusal, Error) and (refusal.code, refusal.field) == ("name-taken", "name"), refusal
+assert isinstance(refusal, ApiError) and (refusal.code, refusal.field) == ("name-taken", "name"), refusal
 
 deleted = call(delete_vms_vm, "web")
 assert deleted.bin_entry, deleted

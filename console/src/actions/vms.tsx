@@ -32,7 +32,6 @@ export const vmActions: Action<Vm>[] = [
   {
     label: "Shut down", bulk: "shutdown", role: "operator", fits: (vm) => vm.state === "running",
     order: (vm) => ["POST", `${vmPath(vm)}/shutdown`, `${vm.name} was asked to shut down`],
-    confirm: (vm) => ({ title: `Shut down ${vm.name}?`, about: "The guest is asked to shut down. The VM stays off until you start it." }),
   },
   {
     label: "Migrate…", role: "operator", fits: (vm) => vm.state === "running" && !vm.migration_target,

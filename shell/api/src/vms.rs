@@ -419,7 +419,9 @@ pub const START: Endpoint<String, Empty, Empty, Vm> =
 pub const SHUTDOWN: Endpoint<String, Empty, Empty, Vm> =
     Endpoint::post("/v1/vms/{vm}/shutdown", Role::Operator, "Ask the guest to shut down")
         .dry_run()
-        .harmless();
+        .dangerous(&[Danger::disruptive(
+            "The guest of {vm} shuts down. The VM stays off until you start it.",
+        )]);
 pub const STOP: Endpoint<String, Empty, Empty, Vm> = Endpoint::post(
     "/v1/vms/{vm}/stop",
     Role::Operator,

@@ -34,19 +34,23 @@ pub fn api_policy(map: &ClusterMap, name: &str, policy: &cluster::BackupPolicy) 
 }
 
 pub fn cluster_policy(map: &ClusterMap, given: BackupPolicy) -> Result<cluster::BackupPolicy, ApiError> {
-    let invalid = |what: &str, hint: &str| Err(ApiError::new(ErrorKind::Invalid, what).hint(hint));
+    let invalid = |field: &str, what: &str, hint: &str| {
+        Err(ApiError::new(ErrorKind::Invalid, what).hint(hint).field(field))
+    };
     let selects_vms = !given.vms.is_empty() || !given.tags.is_empty();
     if !given.all && !selects_vms && given.volumes.is_empty() {
-        return invalid("the policy covers nothing", "give `all`, `vms`, `tags` or `volumes`");
+        return invalid("all", "the policy covers nothing", "give `all`, `vms`, `tags` or `volumes`");
     }
     if given.all && selects_vms {
         return invalid(
+            "all",
             "a policy for all virtual machines cannot name some",
             "omit either `all`, or `vms` and `tags`",
         );
     }
     if !given.all && !given.except.is_empty() {
         return invalid(
+            "except",
             "only a policy for all virtual machines has exceptions",
             "use `all`, or omit `except`",
         );
@@ -71,7 +75,7 @@ pub fn cluster_policy(map: &ClusterMap, given: BackupPolicy) -> Result<cluster::
         attached.find(|(volume, it)| it.role != DiskRole::Disk && excluded_disks.contains(volume))
     {
         let what = format!("{} holds firmware or cloud-init data", map.describe(Subject::Volume(volume)));
-        return invalid(&what, "exclude only ordinary disks");
+        return invalid("exclude_disks", &what, "exclude only ordinary disks");
     }
     let named = vms(&given.vms)?.into_iter().map(Subject::Vm);
     Ok(cluster::BackupPolicy {

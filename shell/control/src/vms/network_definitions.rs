@@ -9,19 +9,22 @@ use holdfast_settings::{VlanSetError, Vlans};
 /// Validates a request for a new network and builds the control plane command.
 pub fn create_command(request: AddNetwork) -> Result<Command, ApiError> {
     let AddNetwork { name, bridge, uplink, vlan, trunk } = request;
-    let invalid = |what: &str, next: &str| Err(ApiError::new(ErrorKind::Invalid, what).hint(next));
-    let bad_trunk = |error: VlanSetError| ApiError::new(ErrorKind::Invalid, error.to_string());
+    let invalid = |field: &str, what: &str, next: &str| {
+        Err(ApiError::new(ErrorKind::Invalid, what).hint(next).field(field))
+    };
+    let bad_trunk = |error: VlanSetError| ApiError::new(ErrorKind::Invalid, error.to_string()).field("trunk");
     let vlans = match (vlan, trunk) {
         (None, None) => Vlans::Untagged,
         (Some(id), None) => Vlans::Access(id),
         (None, Some(trunk)) => Vlans::Trunk(trunk.parse().map_err(bad_trunk)?),
-        _ => return invalid("a network is either one VLAN or a trunk", "use `vlan` or `trunk`"),
+        _ => return invalid("trunk", "a network is either one VLAN or a trunk", "use `vlan` or `trunk`"),
     };
     let bridge = match (bridge, &uplink) {
         (Some(bridge), None) => bridge,
         (None, Some(_)) => String::new(),
         _ => {
             return invalid(
+                "bridge",
                 "a network needs either an existing bridge or an uplink, but not both",
                 "use `bridge` or `uplink`",
             );
