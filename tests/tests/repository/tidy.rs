@@ -3,6 +3,7 @@
 //!
 //! The checks work on text, not on syntax trees. A rule that needs more belongs in the clippy configuration.
 
+mod control_layers;
 mod documents;
 mod host_names;
 
@@ -244,6 +245,7 @@ fn packages_depend_only_on_lower_layers() {
             }
         }
     }
+    broken.extend(control_layers::upward_imports());
     assert_no_violations("an arrow points up (docs/architecture.md)", broken);
 }
 
