@@ -66,20 +66,8 @@ impl Services {
         })
     }
 
-    pub fn shared(&self) -> Arc<Shared> {
-        self.shared.clone()
-    }
-
     /// Returns true if the task has not ended, and is assigned to this daemon.
     pub fn executes(&self, task: &holdfast_cluster::Task) -> bool {
         task.ended.is_none() && task.host == self.shared.host && Some(task.run) == *self.incarnation.borrow()
-    }
-}
-
-impl std::ops::Deref for Services {
-    type Target = Arc<Shared>;
-
-    fn deref(&self) -> &Arc<Shared> {
-        &self.shared
     }
 }

@@ -69,29 +69,29 @@ impl Context {
         let tried = self.request.dry_run_map.lock().clone();
         match tried {
             Some(tried) => tried,
-            None => self.services.newest_map().await,
+            None => self.shared.newest_map().await,
         }
     }
 
     /// Returns the latest cluster map. Without quorum, fails instead of returning a possibly stale map, so
     /// the result is safe for checks before a destructive step.
     pub(crate) async fn confirmed_map(&self) -> Result<Arc<ClusterMap>, ApiError> {
-        self.services.check_membership()?;
-        self.services.control.linearizable_map().await.ok_or_else(|| api_error(ProposeError::Unavailable))
+        self.shared.check_membership()?;
+        self.shared.control.linearizable_map().await.ok_or_else(|| api_error(ProposeError::Unavailable))
     }
 
     /// Records an action of the caller in the event log. Does nothing in a dry run.
     pub(crate) fn audit(&self, event: impl Into<holdfast_events::Event>) {
         if !self.caller().dry_run {
-            self.services.events.audit(self.caller(), event);
+            self.shared.events.audit(self.caller(), event);
         }
     }
 
     pub(crate) async fn propose(&self, command: Command) -> Result<CommandResult, ApiError> {
-        self.services.check_membership()?;
+        self.shared.check_membership()?;
         match self.caller().dry_run {
             true => self.simulate(command).await,
-            false => self.services.control.propose(command).await.map_err(api_error),
+            false => self.shared.control.propose(command).await.map_err(api_error),
         }
     }
 
@@ -132,10 +132,10 @@ impl Context {
                     );
                 }
             };
-            self.services.check_membership()?;
+            self.shared.check_membership()?;
             let result = match self.caller().dry_run {
                 true => self.simulate(command).await?,
-                false => match self.services.control.propose(command).await {
+                false => match self.shared.control.propose(command).await {
                     // The map changed, but perhaps not this object. Check the revision again.
                     Err(ProposeError::Rejected(CommandError::MapChanged)) => continue,
                     result => result.map_err(api_error)?,

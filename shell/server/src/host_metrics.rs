@@ -34,7 +34,7 @@ type LastStatus = Arc<Mutex<Option<EngineStatus>>>;
 /// Creates the metrics registry of this host.
 pub fn make(services: &Arc<Services>) -> Metrics {
     let last = LastStatus::default();
-    let (data, fresh) = (services.data.clone(), last.clone());
+    let (data, fresh) = (services.shared.data.clone(), last.clone());
     let refresh: Refresh = Arc::new(move || {
         let (data, fresh) = (data.clone(), fresh.clone());
         Box::pin(async move {
@@ -190,11 +190,11 @@ fn encode_scrubbed(e: &mut DescriptorEncoder<'_>, scrubbed: &ScrubCounters) -> f
 
 impl Collector for HostMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        encode_refusals(&mut encoder, self.services.peers.refusals())?;
+        encode_refusals(&mut encoder, self.services.shared.peers.refusals())?;
         encode_scrubbed(&mut encoder, &self.services.scrubbed)?;
-        encode_paths(&mut encoder, self.services.identity.paths())?;
-        encode_packets(&mut encoder, &self.services.peers.heartbeats().packets())?;
-        encode_alarms(&mut encoder, &self.services.map())?;
+        encode_paths(&mut encoder, self.services.shared.identity.paths())?;
+        encode_packets(&mut encoder, &self.services.shared.peers.heartbeats().packets())?;
+        encode_alarms(&mut encoder, &self.services.shared.map())?;
         encode_guard(&mut encoder, &self.services)?;
         let help = "Consensus requests from other hosts that wait for this host's control plane database";
         gauge(
@@ -202,17 +202,17 @@ impl Collector for HostMetrics {
             "control_requests_queued",
             help,
             None,
-            self.services.control.queued_requests() as u64,
+            self.services.shared.control.queued_requests() as u64,
         )?;
         let last = self.last.lock();
         let Some(status) = last.as_ref() else { return Ok(()) };
         let e = &mut encoder;
         gauge(e, "sessions", "Connected initiators", None, status.sessions.len() as u64)?;
-        let kept = self.services.map().sessions.values().filter(|s| !s.ended).count() as u64;
+        let kept = self.services.shared.map().sessions.values().filter(|s| !s.ended).count() as u64;
         let help = "Sessions retained so that their outstanding writes are fenced before their initiators \
             write again";
         gauge(e, "sessions_kept", help, None, kept)?;
-        gauge(e, "shards", "Data threads of this host", None, u64::from(self.services.engine.shards))?;
+        gauge(e, "shards", "Data threads of this host", None, u64::from(self.services.shared.engine.shards))?;
         gauge(e, "requests_waiting", "Outstanding initiator requests", None, status.waiting as u64)?;
         let retained = status.owned.iter().map(|(_, o)| o.retained_bytes as u64).sum();
         let help = "Records kept in memory for copies that are behind or unavailable";
@@ -224,7 +224,7 @@ impl Collector for HostMetrics {
         let extent = holdfast_types::EXTENT_BYTES as u64;
         gauge(e, "extents_total", "Extents of 1 MiB on this host's disks", None, sum(|u| u.extents_total))?;
         gauge(e, "extents_free", "Unallocated extents", None, sum(|u| u.extents_free))?;
-        encode_disks(e, status, &self.services)?;
+        encode_disks(e, status, &self.services.shared)?;
         let free: u64 = sum(|u| u.extents_free);
         gauge(e, "disk_free", "Free space on this host's disks", Some(&Unit::Bytes), free * extent)?;
         gauge(e, "journal_used", "Journal space in use", Some(&Unit::Bytes), sum(|u| u.journal_used))?;

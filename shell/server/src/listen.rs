@@ -13,14 +13,15 @@ use std::sync::Arc;
 
 /// Serves the API on the Unix socket and over TLS, and serves the metrics page.
 pub async fn serve(services: Arc<Services>) -> anyhow::Result<()> {
-    let config = &services.config;
+    let shared = &services.shared;
+    let config = &shared.config;
     let host = Context::new(&services);
     let readers = config.metrics_users.clone();
     let readers = tokio::task::spawn_blocking(move || LocalUsers::resolve(&readers)).await?;
-    let socket = services.dir.api_socket();
+    let socket = shared.dir.api_socket();
     let unix =
         http::bind_unix(&socket).await.with_context(|| format!("cannot listen on {}", socket.display()))?;
-    let tls = services.identity.api_acceptor()?;
+    let tls = shared.identity.api_acceptor()?;
     let router = http::router(host.clone(), Access::Token(services.accepted.clone()));
     let serve_tls = |address, router| {
         let (bound, tls) = (services.listeners.bind(address), tls.clone());
@@ -36,7 +37,7 @@ pub async fn serve(services: Arc<Services>) -> anyhow::Result<()> {
         http::serve_metrics(page, http::metrics_router(host_metrics::make(&services)), readers).await;
     };
     tokio::join!(
-        certificate::follow_map(&services),
+        certificate::follow_map(shared),
         serve_tls(config.api_address(), router.clone()),
         joins,
         Box::pin(host.clone().run_cluster_tests()),

@@ -44,14 +44,14 @@ fn token(token: &holdfast_cluster::ApiToken) -> ApiToken {
 impl Context {
     /// Lists the API tokens, except the cluster's built-in admin token.
     async fn api_tokens(self, query: ListQuery) -> Result<List<ApiToken>, ApiError> {
-        let map = view::observed_map(&self.services);
+        let map = view::observed_map(&self.shared);
         let all = map.api_tokens.values().map(|one| token(one)).collect();
         query.page(all, map.version, |token: &ApiToken| token.name.clone())
     }
 
     async fn create_api_token(self, request: CreateApiToken) -> Result<NewApiToken, ApiError> {
         let CreateApiToken { name, role, days } = request;
-        let pin = holdfast_control::access::trust::pin(&self.services).await;
+        let pin = holdfast_control::access::trust::pin(&self.shared).await;
         let (secret, now) = (Secret::generate(), unix_seconds());
         let new = holdfast_cluster::ApiToken {
             name: name.clone(),
@@ -77,8 +77,8 @@ impl Context {
 
     /// Replaces the admin token on every host.
     async fn rotate_admin_token(self, request: RotateTokens) -> Result<Rotation, ApiError> {
-        let services = &self.services;
-        let pin = holdfast_control::access::trust::pin(services).await;
+        let shared = &self.shared;
+        let pin = holdfast_control::access::trust::pin(shared).await;
         let token = AdminToken { pin, secret: Secret::generate() };
         let before = self.newest_map().await;
         // Both changes share a log entry, so that neither kind of token can renew the other in between.
@@ -100,7 +100,7 @@ impl Context {
         if map.admin_token != Some(TokenHash(token.secret.hash())) {
             return Ok(rotation);
         }
-        let saved = services.with_dir(move |dir| dir.save_admin_token(&token)).await;
+        let saved = shared.with_dir(move |dir| dir.save_admin_token(&token)).await;
         saved.map(|()| rotation).map_err(|e| {
             ApiError::new(ErrorKind::Internal, e.to_string())
                 .hint("no host has saved the new token: repeat the command on another host")
@@ -117,7 +117,7 @@ impl Context {
         let mut bytes = [0; 8];
         random(&mut bytes);
         let (key, attempt) = (RequestKey(key), u64::from_le_bytes(bytes));
-        let (map, host) = (self.services.map(), self.services.host);
+        let (map, host) = (self.shared.map(), self.shared.host);
         let run = map.hosts.get(&host).map(|n| n.incarnation);
         let request = IdempotentRequest {
             daemon: run.map(|run| (host, run)),

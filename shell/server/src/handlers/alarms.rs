@@ -127,7 +127,7 @@ fn changed_via(old: DeliveryMethod, mut change: ChangeAlarmTarget) -> Result<Via
 
 impl Context {
     fn alarm_registry(&self) -> (Growing<AlarmRegistry>, u64) {
-        let map = view::observed_map(&self.services);
+        let map = view::observed_map(&self.shared);
         (map.alarms.clone().unwrap_or_default(), map.version)
     }
 
@@ -266,7 +266,7 @@ impl Context {
     pub(super) async fn test_alarm_target(self, name: String) -> Result<(), ApiError> {
         let target = self.alarm_target(&name).await?;
         let message = Message { kind: MessageKind::Test, alarms: Vec::new(), effects: Vec::new() };
-        let sent = send::send(&self.services, &target.kind, &message).await;
+        let sent = send::send(&self.shared, &target.kind, &message).await;
         sent.map_err(|why| {
             ApiError::new(ErrorKind::Refused, format!("cannot notify alarm target {name}: {why}"))
                 .hint("check the target's address, and that every host has curl and can reach the target")

@@ -22,7 +22,7 @@ impl Context {
         protocol: Protocol,
     ) -> Result<Console, ApiError> {
         let map = self.newest_map().await;
-        let connection = Repository::find(&self.services, &map, &target)?.serve(&backup, protocol).await?;
+        let connection = Repository::find(&self.shared, &map, &target)?.serve(&backup, protocol).await?;
         self.audit(BackupAction::Opened { backup, target });
         Ok(connection)
     }

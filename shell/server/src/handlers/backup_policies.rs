@@ -71,7 +71,7 @@ impl Context {
         let before = self.confirmed_map().await?;
         let mut after = ClusterMap::clone(&before);
         cluster::apply(&mut after, Command::Backup(command)).map_err(rejected)?;
-        Ok(losses::between(&self.services, &before, &after).await)
+        Ok(losses::between(&self.shared, &before, &after).await)
     }
 
     async fn backup_policies(self, query: ListQuery) -> Result<List<BackupPolicy>, ApiError> {

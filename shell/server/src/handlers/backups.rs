@@ -84,7 +84,7 @@ fn new_password() -> String {
 impl Context {
     /// Starts a job as a task on this host.
     pub(super) async fn begin_backup_job(&self, job: BackupJob) -> Result<Task, ApiError> {
-        self.begin_backup_task(begin_command(&self.services, Some(self.caller()), job)).await
+        self.begin_backup_task(begin_command(&self.shared, Some(self.caller()), job)).await
     }
 
     pub(super) async fn begin_backup_task(&self, command: BackupCommand) -> Result<Task, ApiError> {
@@ -104,7 +104,7 @@ impl Context {
         }
         // Only this request creates a repository. Afterwards, hosts use a folder only if the password opens one there.
         if location.starts_with('/') {
-            self.services.config.paths.check_writable(self.caller(), &location).await?;
+            self.shared.config.paths.check_writable(self.caller(), &location).await?;
         }
         if location.starts_with("sftp:") && credentials.get("known-hosts-file").is_none_or(String::is_empty) {
             let what = "SFTP needs a file with the server's public key, to recognise the server";
@@ -132,11 +132,11 @@ impl Context {
             })
         };
         // Check the request first. Nobody could open a repository that was created for a refused one.
-        self.services.check_membership()?;
+        self.shared.check_membership()?;
         holdfast_cluster::apply(&mut ClusterMap::clone(&*self.confirmed_map().await?), add(&new, 0))
             .map_err(rejected)?;
         let is_new = create || generated.is_some();
-        let (id, backups) = Repository::new(&self.services, &name, &new)
+        let (id, backups) = Repository::new(&self.shared, &name, &new)
             .with_chunk_bytes(request.chunk_bytes)
             .connect(is_new)
             .await?;
@@ -161,7 +161,7 @@ impl Context {
         request: RestoreBackup,
     ) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
-        let manifest = Repository::find(&self.services, &map, &target)?
+        let manifest = Repository::find(&self.shared, &map, &target)?
             .ask(Operation::Manifest { backup: backup.clone() })
             .await?;
         if request.in_place {
@@ -184,7 +184,7 @@ impl Context {
             let mut after = ClusterMap::clone(&map);
             // The proposal explains a rejection.
             if cluster::apply(&mut after, Command::Backup(command.clone())).is_ok() {
-                losses::check_restore(&self.services, &map, &after, &target).await?;
+                losses::check_restore(&self.shared, &map, &after, &target).await?;
             }
         }
         let task = self.begin_backup_task(command).await?;
@@ -207,7 +207,7 @@ impl Context {
     /// Reads the list from the repository. It includes the backups of other clusters.
     async fn backups(self, target: String, query: ListQuery) -> Result<List<Backup>, ApiError> {
         let map = self.newest_map().await;
-        let repository = Repository::find(&self.services, &map, &target)?;
+        let repository = Repository::find(&self.shared, &map, &target)?;
         let all = repository.show_all().await?;
         query.page(all, map.version, |backup: &Backup| format!("{:020}{}", backup.sequence, backup.id))
     }
@@ -217,7 +217,7 @@ impl Context {
         let work = BackupWork::Store { subject, is_scheduled: false };
         let task = self.begin_backup_job(BackupJob { target, work }).await?;
         self.audit(BackupAction::Requested {
-            of: object_of(&self.services.map(), subject),
+            of: object_of(&self.shared.map(), subject),
             task: task.id,
             work: task.description.clone(),
         });
@@ -226,7 +226,7 @@ impl Context {
 
     async fn delete_backup(self, target: String, backup: String) -> Result<(), ApiError> {
         let map = self.newest_map().await;
-        let repository = Repository::find(&self.services, &map, &target)?;
+        let repository = Repository::find(&self.shared, &map, &target)?;
         repository.check_may_delete()?;
         let Some(ids) = repository.ids_of(&backup).await? else {
             return Err(ApiError::not_found(ObjectType::Backup, &backup)
@@ -254,7 +254,7 @@ impl Context {
     async fn verify_backup(self, target: String, request: VerifyBackup) -> Result<Task, ApiError> {
         // Refuse a wrong request here. As a failed task, it would raise an alarm.
         let map = self.newest_map().await;
-        let listed = Repository::find(&self.services, &map, &target)?.show_all().await;
+        let listed = Repository::find(&self.shared, &map, &target)?.show_all().await;
         let is_recorded = map.last_backups(&target).next().is_some()
             || map
                 .backup_targets

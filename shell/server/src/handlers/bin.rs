@@ -82,7 +82,7 @@ impl Context {
     }
 
     async fn bin(self, query: ListQuery) -> Result<List<BinEntry>, ApiError> {
-        let map = view::observed_map(&self.services);
+        let map = view::observed_map(&self.shared);
         query.page(entries(&map).collect(), map.version, |entry: &BinEntry| format!("{:020}", entry.id))
     }
 
@@ -95,7 +95,7 @@ impl Context {
         let mut after = ClusterMap::clone(&map);
         // The proposal explains a rejection.
         if !request.force && holdfast_cluster::apply(&mut after, Command::Bin(command.clone())).is_ok() {
-            losses::check_bin_restore(&self.services, &map, &after).await?;
+            losses::check_bin_restore(&self.shared, &map, &after).await?;
         }
         self.propose(Command::Bin(command)).await?;
         self.audit(SnapshotAction::RestoredFromBin { object: entry.subject_type.named(&name) });
@@ -117,7 +117,7 @@ impl Context {
     }
 
     async fn held_space(self, query: SnapshotQuery) -> Result<HeldSpaceList, ApiError> {
-        Ok(list_held(&self.services, &view::observed_map(&self.services), query.sizes).await)
+        Ok(list_held(&self.shared, &view::observed_map(&self.shared), query.sizes).await)
     }
 }
 

@@ -26,7 +26,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
 impl Context {
     async fn certificate(self) -> Result<CertificateStatus, ApiError> {
         let map = self.newest_map().await;
-        Ok(certificate_status(map.console_certificate.as_deref(), self.services.config.api_address()))
+        Ok(certificate_status(map.console_certificate.as_deref(), self.shared.config.api_address()))
     }
 
     async fn set_certificate(self, request: SetCertificate) -> Result<CertificateStatus, ApiError> {

@@ -38,7 +38,7 @@ impl Context {
         }
         match &request.snapshot {
             Some(name) => find_whole_snapshot(map, subject, name, (Purpose::Clone, request.partial)),
-            None => take(&self.services, subject, String::new(), SnapshotKind::Origin).await,
+            None => take(&self.shared, subject, String::new(), SnapshotKind::Origin).await,
         }
     }
 
@@ -119,7 +119,7 @@ impl Context {
             Ok(found) => found,
             Err(_) if self.caller().dry_run => return Ok(None),
             Err(_) => {
-                match take(&self.services, subject, IMAGE_SNAPSHOT.into(), SnapshotKind::Manual).await {
+                match take(&self.shared, subject, IMAGE_SNAPSHOT.into(), SnapshotKind::Manual).await {
                     Ok(taken) => taken,
                     // Another request may have taken the snapshot meanwhile.
                     Err(error) => find_snapshot(&*self.newest_map().await, subject, IMAGE_SNAPSHOT)

@@ -21,13 +21,13 @@ pub(super) fn routes(routes: Routes) -> Routes {
 impl Context {
     /// Waits until a new host has started in the map. Before that, its map describes no cluster, or calls it dead.
     async fn wait_until_joined(&self) -> Result<(), ApiError> {
-        let (services, mut maps) = (&self.services, self.services.control.map());
+        let (shared, mut maps) = (&self.shared, self.shared.control.map());
         let joined =
-            maps.wait_for(|map| map.hosts.get(&services.host).is_some_and(|host| host.incarnation.0 > 0));
-        if !services.is_new.load(Ordering::Relaxed) || timeout(JOIN_WAIT, joined).await.is_ok() {
+            maps.wait_for(|map| map.hosts.get(&shared.host).is_some_and(|host| host.incarnation.0 > 0));
+        if !self.services.is_new.load(Ordering::Relaxed) || timeout(JOIN_WAIT, joined).await.is_ok() {
             return Ok(());
         }
-        services.check_membership()?;
+        shared.check_membership()?;
         Err(ApiError::new(ErrorKind::Unavailable, "this host is still joining its cluster")
             .hint("try again; if this lasts, check that the other hosts run, and reach this host's ports 7400 and 7401"))
     }
@@ -35,41 +35,35 @@ impl Context {
     /// Returns the state of the cluster.
     pub(super) async fn status(self) -> Result<Status, ApiError> {
         self.wait_until_joined().await?;
-        let services = &self.services;
+        let shared = &self.shared;
         // Skip the linearizable read if this host has no quorum or cannot write its Raft state, because
         // the read would only wait.
-        let fresh = match view::Connectivity::now(services).lost_majority() {
+        let fresh = match view::Connectivity::now(shared).lost_majority() {
             true => None,
-            false if services.control.write_stall_reason().is_some() => Some(services.map()),
-            false => services.control.linearizable_map().await,
+            false if shared.control.write_stall_reason().is_some() => Some(shared.map()),
+            false => shared.control.linearizable_map().await,
         };
         let (map, alone) = match fresh {
             Some(map) => (map, None),
             None => {
-                let alone = view::Connectivity::now(services);
-                (view::map_with_silent_down(services, &alone), Some(alone))
+                let alone = view::Connectivity::now(shared);
+                (view::map_with_silent_down(shared, &alone), Some(alone))
             }
         };
         let preparing = if alone.is_none() { self.preparing_first_disks(&map).await } else { Vec::new() };
         let segments = SegmentHealth::new(&map);
-        let problems = health::problems(
-            &services.shared,
-            &services.findings,
-            &map,
-            &segments,
-            alone.as_ref(),
-            preparing,
-        );
+        let problems =
+            health::problems(shared, &self.services.findings, &map, &segments, alone.as_ref(), preparing);
         let mut status = view::status(
             &map,
             &segments,
-            services.control.leader(),
-            &services.control.metrics().voters,
+            shared.control.leader(),
+            &shared.control.metrics().voters,
             alone.as_ref(),
-            services.host,
+            shared.host,
             problems,
         );
-        health::add_forecasts(&services.findings, &map, &mut status.pools);
+        health::add_forecasts(&self.services.findings, &map, &mut status.pools);
         Ok(status)
     }
 }

@@ -13,7 +13,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
 
 impl Context {
     async fn cpus(self) -> Result<Cpus, ApiError> {
-        Ok(show(&self.services.map()))
+        Ok(show(&self.shared.map()))
     }
 
     async fn update_cpu_baselines(self) -> Result<Cpus, ApiError> {

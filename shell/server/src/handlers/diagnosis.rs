@@ -33,9 +33,9 @@ pub(super) fn routes(routes: Routes) -> Routes {
 
 impl Context {
     async fn logs_of(&self, host: HostId, query: IncidentQuery) -> Result<LogBundle, ApiError> {
-        let map = view::observed_map(&self.services);
+        let map = view::observed_map(&self.shared);
         let request = GetLogs { at_ms: query.at_ms, max_kib: MAX_CLUSTER_KIB / map.hosts.len().max(1) };
-        let answer = self.services.peers.ask_host(&map, host, REPLY_TIMEOUT, request).await;
+        let answer = self.shared.peers.ask_host(&map, host, REPLY_TIMEOUT, request).await;
         let answer = answer.unwrap_or_else(|| Err("it does not answer".into()));
         answer.map_err(|why| {
             ApiError::new(ErrorKind::Unreachable, format!("{} sent no logs: {why}", map.host_name(host)))
@@ -50,7 +50,7 @@ impl Context {
                 .hint("try again in a minute")
         })?;
         let (hosts, deadline) = (
-            Vec::from_iter(self.services.map().hosts.values().map(|host| (host.id, host.name.clone()))),
+            Vec::from_iter(self.shared.map().hosts.values().map(|host| (host.id, host.name.clone()))),
             Instant::now() + ASKING_TIME,
         );
         let ask = |(host, name): (HostId, String)| async move {

@@ -43,14 +43,14 @@ impl Context {
     /// Finds a disk by ID, ID prefix or path. If several disks have the same path, this host's disks take
     /// precedence.
     fn find_disk(&self, text: &str) -> Result<holdfast_cluster::Disk, ApiError> {
-        let map = self.services.map();
+        let map = self.shared.map();
         let start = text.to_ascii_lowercase();
         let all = |is_meant: &dyn Fn(&holdfast_cluster::Disk) -> bool| {
             map.disks.values().filter(|d| is_meant(d)).collect::<Vec<_>>()
         };
         let mut found = all(&|d| d.id.to_string().starts_with(&start));
         if found.is_empty() {
-            found = all(&|d| d.path == text && d.host == self.services.host);
+            found = all(&|d| d.path == text && d.host == self.shared.host);
         }
         if found.is_empty() {
             found = all(&|d| d.path == text);
@@ -77,9 +77,9 @@ impl Context {
     }
 
     async fn add_disk(self, request: AddDisk) -> Result<Disk, ApiError> {
-        self.services.check_membership()?;
-        let services = &self.services;
-        services.config.paths.check_disk(self.caller(), &request.path, request.wipe).await?;
+        self.shared.check_membership()?;
+        let shared = &self.shared;
+        shared.config.paths.check_disk(self.caller(), &request.path, request.wipe).await?;
         path_job::check_disk_answers(&request.path).await?;
         // Another host may have created the pool a moment ago.
         let map = self.confirmed_map().await?;
@@ -96,10 +96,10 @@ impl Context {
         if !map.pools.contains_key(&pool) {
             return Err(ApiError::not_found(ObjectType::Pool, &pool));
         }
-        let mut disks = services.disks.local.lock().await;
+        let mut disks = self.services.disks.local.lock().await;
         let adding =
-            Arc::new(PreparingDisk { host: services.host, path: spec.path.clone(), pool: pool.clone() });
-        services.disks.adding.announce(&adding);
+            Arc::new(PreparingDisk { host: shared.host, path: spec.path.clone(), pool: pool.clone() });
+        self.services.disks.adding.announce(&adding);
         let claimed = on_disk_thread(move || spec.claim(wipe)).await?;
         let map = self.confirmed_map().await?;
         if let Some(id) = claimed.formatted_as() {
@@ -111,13 +111,13 @@ impl Context {
         });
         let path = path.await?;
         let disk = LocalDisk::new(path, new_disk_id());
-        disks.prewrite(services, &disk).await.map_err(|e| refused(format!("{e:#}")))?;
-        if let Err(error) = disks.add(services, &disk, &pool).await {
+        disks.prewrite(shared, &disk).await.map_err(|e| refused(format!("{e:#}")))?;
+        if let Err(error) = disks.add(shared, &disk, &pool).await {
             let why = format!("{error:#}");
-            disks.abort_add(services, &disk, &why).await;
+            disks.abort_add(shared, &disk, &why).await;
             return Err(refused(why));
         }
-        disks.supersede(services, &disk).await;
+        disks.supersede(shared, &disk).await;
         self.audit(ClusterAction::DiskAdded { disk: disk.id, path: disk.path.display().to_string() });
         let map = self.newest_map().await;
         map.disks.get(&disk.id).map(|d| view::disk(&map, d)).ok_or_else(unexpected_result)
@@ -130,10 +130,10 @@ impl Context {
         found: &DiskIdentity,
         path: &Path,
     ) -> Result<Disk, ApiError> {
-        let (services, id) = (&self.services, known.id);
+        let (shared, id) = (&self.shared, known.id);
         let what = format!("{} holds disk {id}", path.display());
-        if known.host != services.host {
-            let owner = services.map().host_name(known.host);
+        if known.host != shared.host {
+            let owner = shared.map().host_name(known.host);
             return Err(refused(format!("{what}, which belongs to {owner}")).hint(format!(
                 "return it to that host, or give up its content with `holdfast disk lost {id}`"
             )));
@@ -142,19 +142,19 @@ impl Context {
             return Err(refused(format!("{what}, which already serves as {}", known.path))
                 .hint("this is a copy of that disk or a second path to it; use another disk"));
         }
-        services
+        self.services
             .disks
             .local
             .lock()
             .await
-            .adopt(&services.shared, &services.disks, found, path)
+            .adopt(shared, &self.services.disks, found, path)
             .await
             .map_err(|e| refused(format!("{e:#}")))?;
         self.audit(ClusterAction::DiskAdded { disk: id, path: path.display().to_string() });
         let is_opened = |map: &Arc<ClusterMap>| {
             map.disks.get(&id).is_some_and(|now| now.serves() && now.boot_nonce != known.boot_nonce)
         };
-        if timeout(OPEN_WAIT, services.control.map().wait_for(is_opened).map(drop)).await.is_err() {
+        if timeout(OPEN_WAIT, shared.control.map().wait_for(is_opened).map(drop)).await.is_err() {
             return Err(ApiError::new(ErrorKind::Unavailable, format!("{what}, which has not opened yet"))
                 .hint("the host keeps trying; see `holdfast disk ls` and `holdfast events`"));
         }
@@ -169,7 +169,7 @@ impl Context {
 
     /// Returns a disk by ID, unique ID prefix or path.
     async fn disk(self, disk: String) -> Result<Disk, ApiError> {
-        self.find_disk(&disk).map(|d| view::disk(&view::observed_map(&self.services), &d))
+        self.find_disk(&disk).map(|d| view::disk(&view::observed_map(&self.shared), &d))
     }
 
     /// Declares an out-of-service disk permanently lost. `disk` is resolved as in [`Disks::disk`].

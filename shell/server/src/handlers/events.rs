@@ -30,7 +30,7 @@ impl Context {
     /// Returns the events after the cursor `read_to`. For hosts that are not in the cursor, skips events
     /// before `since_ms`.
     async fn events_after(&self, read_to: &EventCursor, query: &EventQuery, since_ms: u64) -> Events {
-        let map = view::observed_map(&self.services);
+        let map = view::observed_map(&self.shared);
         let hosts = map.hosts.keys().copied().filter(|host| query.host.is_none_or(|only| host.0 == only));
         let last = Some(query.last.unwrap_or(DEFAULT_EVENTS_PER_HOST));
         // A follower reads all later events, so that its cursor advances and no host searches its files again.
@@ -39,7 +39,7 @@ impl Context {
             query: LogQuery { since: read_to.0.get(&host.0).copied(), last, about: about.clone() },
         };
         let Answers { answered, silent } =
-            self.services.peers.ask_hosts(&map, hosts.collect(), REPLY_TIMEOUT, request, |it| it).await;
+            self.shared.peers.ask_hosts(&map, hosts.collect(), REPLY_TIMEOUT, request, |it| it).await;
         let silent = silent.iter().map(|host| host.0).collect();
         let mut items: Vec<Event> = answered.into_values().flatten().collect();
         let mut next = read_to.clone();
@@ -106,7 +106,7 @@ impl Follower {
     }
 
     async fn next(mut self) -> Option<(stream::Iter<std::vec::IntoIter<Event>>, Self)> {
-        let mut news = self.host.services.events.log().subscribe();
+        let mut news = self.host.shared.events.log().subscribe();
         loop {
             // Wait for the next poll, or until this host logs an event. The result can be ignored,
             // because the event log's channel stays open as long as the host runs.

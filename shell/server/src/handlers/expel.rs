@@ -68,7 +68,7 @@ fn predict(map: &ClusterMap, host: HostId, accept_loss: bool) -> Result<Expulsio
 impl Context {
     async fn expel_host(self, name: String, accept_loss: bool) -> Result<Expulsion, ApiError> {
         let deadline = Instant::now() + EXPEL_TIMEOUT;
-        self.services.check_membership()?;
+        self.shared.check_membership()?;
         let map = self.newest_map().await;
         let host = self.find_host(&name)?;
         self.check_majority_without(host)?;
@@ -81,7 +81,7 @@ impl Context {
             self.audit(ClusterAction::HostExpelled { host, name: effects.name.clone(), accept_loss });
         }
         // An expelled host can observe nothing more.
-        if host != self.services.host {
+        if host != self.shared.host {
             self.wait_for_vote_and_token(host, deadline).await?;
         }
         Ok(Expulsion { unconfirmed_hosts: self.unconfirmed_hosts(host).await, ..effects })
@@ -89,8 +89,8 @@ impl Context {
 
     /// Refuses an expulsion after which the other voters could not even remove the host's vote.
     fn check_majority_without(&self, host: HostId) -> Result<(), ApiError> {
-        let map = map_with_silent_down(&self.services, &Connectivity::now(&self.services));
-        let mut sets = self.services.control.voter_sets().into_iter().map(Vec::from_iter);
+        let map = map_with_silent_down(&self.shared, &Connectivity::now(&self.shared));
+        let mut sets = self.shared.control.voter_sets().into_iter().map(Vec::from_iter);
         let Some(voters) = sets.find(|voters| !has_majority_without(&map, voters, host)) else {
             return Ok(());
         };
@@ -116,10 +116,10 @@ impl Context {
         accept_loss: bool,
         deadline: Instant,
     ) -> Result<(), ApiError> {
-        let status = self.services.control.membership_status();
+        let status = self.shared.control.membership_status();
         loop {
             let Err(error) = self.propose(command(host, accept_loss)).await else { return Ok(()) };
-            if host == self.services.host && *status.borrow() == MembershipStatus::Removed {
+            if host == self.shared.host && *status.borrow() == MembershipStatus::Removed {
                 return Ok(());
             }
             if !matches!(error.kind, ErrorKind::Unknown | ErrorKind::Unavailable)
@@ -131,15 +131,15 @@ impl Context {
     }
 
     async fn wait_for_vote_and_token(&self, host: HostId, deadline: Instant) -> Result<(), ApiError> {
-        let services = &self.services;
-        while !services.map().is_former_member(host)
-            || services.control.metrics().voters.contains(&host)
-            || token_sync::current(services).await.is_none()
+        let shared = &self.shared;
+        while !shared.map().is_former_member(host)
+            || shared.control.metrics().voters.contains(&host)
+            || token_sync::current(shared).await.is_none()
         {
             if Instant::now() >= deadline {
                 let what = format!(
                     "{} is expelled, but it still has a vote or the new admin token is missing",
-                    services.map().host_name(host)
+                    shared.map().host_name(host)
                 );
                 return Err(ApiError::new(ErrorKind::Unknown, what)
                     .hint("the leader keeps trying; see `holdfast status`, and repeat the command"));
@@ -150,11 +150,10 @@ impl Context {
     }
 
     async fn unconfirmed_hosts(&self, host: HostId) -> Vec<String> {
-        let map = self.services.map();
+        let map = self.shared.map();
         let others = map.members().map(|other| other.id).filter(|other| *other != host).collect();
         let read = |roster: holdfast_net::Roster| roster.has_removed(host).then_some(());
-        let asked =
-            self.services.peers.ask_hosts(&map, others, REPORT_TIMEOUT, |_| GetMembers {}, read).await;
+        let asked = self.shared.peers.ask_hosts(&map, others, REPORT_TIMEOUT, |_| GetMembers {}, read).await;
         asked.silent.into_iter().map(|other| map.host_name(other)).collect()
     }
 }

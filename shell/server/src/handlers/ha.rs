@@ -40,20 +40,20 @@ pub(super) fn status(map: &ClusterMap, voters: &[HostId]) -> HaStatus {
 impl Context {
     /// Reports whether all VMs could be restarted after the failure of any one host.
     async fn ha(self) -> Result<HaStatus, ApiError> {
-        Ok(status(&view::observed_map(&self.services), &self.services.control.metrics().voters))
+        Ok(status(&view::observed_map(&self.shared), &self.shared.control.metrics().voters))
     }
 
     /// Predicts what would happen to the VMs of a host if it failed. `host` is an ID or a name.
     async fn what_if(self, host: String) -> Result<HostLoss, ApiError> {
-        let (map, host) = (view::observed_map(&self.services), self.find_host(&host)?);
-        let vms = ha::predict_failover(&map, &self.services.control.metrics().voters, host, unix_seconds());
+        let (map, host) = (view::observed_map(&self.shared), self.find_host(&host)?);
+        let vms = ha::predict_failover(&map, &self.shared.control.metrics().voters, host, unix_seconds());
         Ok(HostLoss { host: host.0, vms: vms.into_iter().map(leaving).collect() })
     }
 
     async fn change_ha(self, ChangeHa { takeover_seconds: seconds }: ChangeHa) -> Result<HaStatus, ApiError> {
         self.propose(Command::Vm(VmCommand::SetTakeoverTime { seconds })).await?;
         self.audit(ClusterAction::TakeoverTimeSet { seconds });
-        Ok(status(&*self.newest_map().await, &self.services.control.metrics().voters))
+        Ok(status(&*self.newest_map().await, &self.shared.control.metrics().voters))
     }
 
     /// Disarms high availability temporarily, or arms it again.
@@ -64,7 +64,7 @@ impl Context {
         };
         self.propose(Command::Vm(VmCommand::DisarmHa { until })).await?;
         self.audit(ClusterAction::HaDisarmed { seconds: request.seconds });
-        let voters = self.services.control.metrics().voters;
+        let voters = self.shared.control.metrics().voters;
         Ok(status(&*self.newest_map().await, &voters))
     }
 }

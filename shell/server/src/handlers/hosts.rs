@@ -35,7 +35,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
 
 impl Context {
     pub(super) fn find_host(&self, text: &str) -> Result<HostId, ApiError> {
-        let map = self.services.map();
+        let map = self.shared.map();
         let by_id = text.parse().ok().map(HostId).filter(|n| map.hosts.contains_key(n));
         by_id
             .or_else(|| map.host_named(text).map(|n| n.id))
@@ -43,11 +43,11 @@ impl Context {
     }
 
     async fn take_host_out(&self, text: &str) -> Result<(), ApiError> {
-        let services = &self.services;
+        let shared = &self.shared;
         let host = self.find_host(text)?;
-        let name = services.map().hosts.get(&host).map(|n| n.name.clone()).unwrap_or_default();
+        let name = shared.map().hosts.get(&host).map(|n| n.name.clone()).unwrap_or_default();
         let removed = self.propose(Command::Host(HostCommand::Remove { host })).await;
-        removed.map_err(|error| match services.map().volume_needing_host(host) {
+        removed.map_err(|error| match shared.map().volume_needing_host(host) {
             Some(volume) if error.kind == ErrorKind::Refused => error.hint(format!(
                 "it cannot be removed yet, because no other host can take its copies of volume '{}' \
                  (copies: {}, each on a different host); first add a host with a disk in pool '{}'",
@@ -56,7 +56,7 @@ impl Context {
             _ => error,
         })?;
         self.audit(ClusterAction::HostRemoved { host, name: name.clone() });
-        if services.control.has_left(host, VOTER_REMOVAL_TIMEOUT).await {
+        if shared.control.has_left(host, VOTER_REMOVAL_TIMEOUT).await {
             return Ok(());
         }
         let what = format!("{name} was removed, but is still a voter in the control plane");
@@ -66,10 +66,10 @@ impl Context {
     }
 
     async fn hosts(self, query: ListQuery) -> Result<List<Host>, ApiError> {
-        let map = view::observed_map(&self.services);
+        let map = view::observed_map(&self.shared);
         // Sort by host ID.
         query.page(
-            view::hosts(&map, self.services.control.leader(), &self.services.control.metrics().voters),
+            view::hosts(&map, self.shared.control.leader(), &self.shared.control.metrics().voters),
             map.version,
             |host| format!("{:05}", host.id),
         )
@@ -78,21 +78,21 @@ impl Context {
     /// Returns a host by ID or name.
     async fn host(self, host: String) -> Result<HostDetail, ApiError> {
         let id = self.find_host(&host)?;
-        let map = view::observed_map(&self.services);
+        let map = view::observed_map(&self.shared);
         let entry = map.hosts.get(&id).ok_or_else(|| ApiError::not_found(ObjectType::Host, &host))?;
         let (mut reports, mut loads) = tokio::join!(
-            ask_for_reports(&self.services, &map, [id].into()),
+            ask_for_reports(&self.shared, &map, [id].into()),
             load::ask(&self.shared, &map, [id].into())
         );
         let report = reports.answered.remove(&id);
         let (api, sessions) = report.map(|r| (r.api, r.sessions)).unwrap_or_default();
-        let here = (id == self.services.host).then_some(&self.services.config);
+        let here = (id == self.shared.host).then_some(&self.shared.config);
         Ok(HostDetail {
             host: view::host(
                 &map,
                 entry,
-                self.services.control.leader(),
-                &self.services.control.metrics().voters,
+                self.shared.control.leader(),
+                &self.shared.control.metrics().voters,
                 &map.owned_by_host(),
             ),
             api,
@@ -154,7 +154,7 @@ impl Context {
     /// Hands over a host's segments, then stops its daemon. `host` is an ID or a name.
     async fn stop_host(self, host: String) -> Result<(), ApiError> {
         let id = self.find_host(&host)?;
-        self.services.peers.call_host(id, &Stop {}).await
+        self.shared.peers.call_host(id, &Stop {}).await
     }
 
     /// Declares an unreachable host and its disks permanently lost. `host` is an ID or a name.

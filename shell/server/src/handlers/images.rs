@@ -44,7 +44,7 @@ impl Context {
     async fn add_image(self, request: AddImage) -> Result<Task, ApiError> {
         let request = resolve_source(request, self.caller().is_at_socket).await?;
         let (volume, source) = (volume_name(&request), request.source.as_deref().unwrap_or_default());
-        let mut sources = RequestSources::new(&self.services, &self.services.offers, self.caller());
+        let mut sources = RequestSources::new(&self.shared, &self.services.offers, self.caller());
         let info = match is_url(source) {
             true => sources.add_url(&volume, source).await?,
             false => sources.add_file(&volume, source, None).await?,
@@ -61,7 +61,7 @@ impl Context {
         // Refuse a name that exists, or a wrong pool, before the client sends anything. The virtual size is still unknown.
         let trial = self.new_image(&image, SourceInfo { size: 1, ..SourceInfo::default() }).await;
         self.simulate(Command::Image(ImageCommand::Create(trial.into()))).await?;
-        self.server.uploads.begin(&self.services.dir.vms(), BeginUpload { size, image }).await
+        self.server.uploads.begin(&self.shared.dir.vms(), BeginUpload { size, image }).await
     }
 
     /// Stores the body as it arrives. If the body breaks off or stalls, the answer says how far the upload has come.
@@ -80,7 +80,7 @@ impl Context {
     async fn finish_upload(self, id: String) -> Result<Task, ApiError> {
         let (request, path) = self.server.uploads.complete_file(&id).await?;
         let (volume, source) = (volume_name(&request), request.source.as_deref().unwrap_or_default());
-        let mut sources = RequestSources::new(&self.services, &self.services.offers, self.caller());
+        let mut sources = RequestSources::new(&self.shared, &self.services.offers, self.caller());
         let task = match sources.add_upload(&volume, source, &path).await {
             Ok(info) => self.create_image(&request, info).await,
             Err(error) => Err(error),
@@ -143,7 +143,7 @@ impl Context {
 
     /// Lists images, sorted by name.
     async fn images(self, query: ListQuery) -> Result<List<Image>, ApiError> {
-        let map = cluster_view::observed_map(&self.services);
+        let map = cluster_view::observed_map(&self.shared);
         let all = view::images(&map).collect();
         query.page(all, map.version, |image: &Image| image.name.clone())
     }

@@ -37,7 +37,7 @@ impl Context {
     /// join request, so a wrong token must not cause a write to the control plane.
     async fn check_token(&self, hash: TokenHash) -> Result<Arc<ClusterMap>, ApiError> {
         let arrived = Instant::now();
-        if !self.services.map().tokens.contains_key(&hash) {
+        if !self.shared.map().tokens.contains_key(&hash) {
             // The token may be so new that this host does not know it. All requests that are waiting share one
             // query to the leader.
             let mut last_lookup = self.server.joins.0.lock().await;
@@ -47,7 +47,7 @@ impl Context {
                 *last_lookup = Some(began);
             }
         }
-        let map = self.services.map();
+        let map = self.shared.map();
         let token = map.tokens.get(&hash).ok_or_else(|| rejected(CommandError::NoSuchToken))?;
         // A host may repeat its join until it first starts, or until the token expires.
         let has_not_started = |host: &HostId| map.hosts.get(host).is_some_and(|n| n.incarnation.0 == 0);
@@ -61,9 +61,9 @@ impl Context {
     /// Refuses a rejoin that endangers the majority or the data. Returns the voters.
     async fn check_rejoin(&self, rejoin: &Rejoin) -> Result<Vec<HostId>, ApiError> {
         let (host, voters) = (HostId(rejoin.host), self.settled_voters().await?);
-        if !self.services.map().trusts_majority(&voters, &[host].into()) {
+        if !self.shared.map().trusts_majority(&voters, &[host].into()) {
             return Err(rejected(CommandError::RejoinNeedsMajority {
-                host: self.services.map().host_name(host),
+                host: self.shared.map().host_name(host),
             }));
         }
         // The host is stopped, so this proves a majority without it. Its own vote must not commit the command later.
@@ -85,7 +85,7 @@ impl Context {
     }
 
     async fn join(self, request: JoinRequest) -> Result<JoinAnswer, ApiError> {
-        let services = &self.services;
+        let shared = &self.shared;
         let bad =
             |what: &str| ApiError::new(ErrorKind::Invalid, format!("the join request's {what} is invalid"));
         let secret = Secret::from_hex(&request.secret).ok_or_else(|| bad("secret"))?;
@@ -95,7 +95,7 @@ impl Context {
         // The API opens before the first host has recorded the token that `holdfast init` printed. That has
         // happened once any host has started.
         let has_started = async {
-            while services.map().hosts.values().all(|host| host.incarnation.0 == 0) {
+            while shared.map().hosts.values().all(|host| host.incarnation.0 == 0) {
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         };
@@ -105,7 +105,7 @@ impl Context {
         })?;
         let hash = TokenHash(secret.hash());
         let before = self.check_token(hash).await?;
-        let admin = token_sync::current(services).await.ok_or_else(|| {
+        let admin = token_sync::current(shared).await.ok_or_else(|| {
             let what = "this host does not have the cluster's admin token yet, which was just replaced";
             ApiError::new(ErrorKind::Unavailable, what).hint("try again in a moment")
         })?;
@@ -135,7 +135,7 @@ impl Context {
         };
         let CommandResult::Host(host) = self.propose(command).await? else { return Err(unexpected_result()) };
         let internal = |e: &dyn std::fmt::Display| ApiError::new(ErrorKind::Internal, e.to_string());
-        let authority = Authority::load(&services.dir.identity()).map_err(|e| internal(&e))?;
+        let authority = Authority::load(&shared.dir.identity()).map_err(|e| internal(&e))?;
         let certificate = authority.issue(host, &key).map_err(|e| internal(&e))?;
         match request.rejoin {
             None => self.audit(ClusterAction::HostJoined { host, name: request.name.clone() }),
@@ -164,8 +164,8 @@ impl Context {
             expires,
         }))
         .await?;
-        let pin = holdfast_control::access::trust::pin(&self.services).await;
-        let token = JoinToken { address: self.services.config.join_address(), pin, secret }.to_string();
+        let pin = holdfast_control::access::trust::pin(&self.shared).await;
+        let token = JoinToken { address: self.shared.config.join_address(), pin, secret }.to_string();
         self.audit(AccessAction::JoinTokenCreated);
         let command = format!("holdfast join {token} --addr ADDRESS --disk PATH");
         Ok(Token { token, expires_ms: expires.as_millis(), command })

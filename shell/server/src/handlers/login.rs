@@ -35,11 +35,11 @@ impl Context {
     async fn open_link_of(&self, creator: HostId, proof: &str) -> Result<ConsoleUser, ApiError> {
         let _permit = FORWARDED_LINKS.acquire().await;
         let request = OpenLoginLink { proof: proof.to_owned() };
-        let user = self.services.peers.ask_host(&self.services.map(), creator, REPORT_TIMEOUT, request).await;
+        let user = self.shared.peers.ask_host(&self.shared.map(), creator, REPORT_TIMEOUT, request).await;
         user.ok_or_else(|| {
             ApiError::new(
                 ErrorKind::Unreachable,
-                format!("{} created this link, but does not answer", self.services.map().host_name(creator)),
+                format!("{} created this link, but does not answer", self.shared.map().host_name(creator)),
             )
             .hint("run `holdfast web-console` on another host to get a new link")
         })?
@@ -47,12 +47,12 @@ impl Context {
 
     /// Creates a login link for the caller.
     async fn create_login_link(self, request: CreateLoginLink) -> Result<LoginLink, ApiError> {
-        let (map, api) = (self.services.map(), self.services.config.api_address());
+        let (map, api) = (self.shared.map(), self.shared.config.api_address());
         let certificate = map.console_certificate.as_deref();
         let key = self.services.accepted.session_key();
         let link =
-            self.services.links.create(self.caller(), request, self.services.host, api, certificate, &key)?;
-        self.services
+            self.services.links.create(self.caller(), request, self.shared.host, api, certificate, &key)?;
+        self.shared
             .events
             .audit_login(self.caller(), AccessAction::LoginLinkCreated { role: link.role.to_string() });
         Ok(link)
@@ -65,7 +65,7 @@ impl Context {
         session_key: &str,
     ) -> Result<ConsoleUser, ApiError> {
         let proof = Links::proof(&code, session_key);
-        let guest = match Links::creator(&code).filter(|host| *host != self.services.host) {
+        let guest = match Links::creator(&code).filter(|host| *host != self.shared.host) {
             Some(creator) => self.open_link_of(creator, &proof).await?,
             None => self.services.links.open(&proof)?,
         };
@@ -75,9 +75,7 @@ impl Context {
             return Err(ApiError::new(ErrorKind::Unauthorized, what).hint("ask an admin for a new link"));
         }
         let caller = Caller { who, token, role, ..self.caller().clone() };
-        self.services
-            .events
-            .audit_login(&caller, AccessAction::ConsoleOpened { role: guest.role.to_string() });
+        self.shared.events.audit_login(&caller, AccessAction::ConsoleOpened { role: guest.role.to_string() });
         Ok(guest)
     }
 
@@ -88,7 +86,7 @@ impl Context {
         let work = Box::pin(async move {
             self.propose(Command::Access(AccessCommand::LogOut { session, now: unix_seconds() })).await?;
             self.newest_map().await;
-            self.services.accepted.set_logouts(&self.services.map().logouts);
+            self.services.accepted.set_logouts(&self.shared.map().logouts);
             Ok(())
         });
         ticket.run(work, LOGOUT_REST).await

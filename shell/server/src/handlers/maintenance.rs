@@ -62,8 +62,8 @@ fn maintenance(map: &ClusterMap, voters: &[HostId], host: HostId) -> Maintenance
 impl Context {
     /// Returns the maintenance state of a host, given by ID or name.
     async fn maintenance(self, host: String) -> Result<Maintenance, ApiError> {
-        let voters = self.services.control.metrics().voters;
-        Ok(maintenance(&view::observed_map(&self.services), &voters, self.find_host(&host)?))
+        let voters = self.shared.control.metrics().voters;
+        Ok(maintenance(&view::observed_map(&self.shared), &voters, self.find_host(&host)?))
     }
 
     /// Enters or leaves maintenance mode.
@@ -76,7 +76,7 @@ impl Context {
         }))
         .await?;
         self.audit(HostEvent::Maintenance { host, on: request.on });
-        let voters = self.services.control.metrics().voters;
+        let voters = self.shared.control.metrics().voters;
         Ok(maintenance(&*self.newest_map().await, &voters, host))
     }
 }

@@ -13,7 +13,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
 impl Context {
     /// Returns the results of the leader's last round.
     async fn network_check(self) -> Result<NetworkCheck, ApiError> {
-        fetch_table(&self.services).await.ok_or_else(|| {
+        fetch_table(&self.shared).await.ok_or_else(|| {
             ApiError::new(ErrorKind::Unreachable, "the leader, which checks the networks, does not answer")
                 .hint("ask another host; `holdfast status` shows which hosts this one reaches")
         })

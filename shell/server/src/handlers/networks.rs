@@ -22,13 +22,13 @@ pub(super) fn routes(routes: Routes) -> Routes {
 impl Context {
     /// Lists networks, sorted by name.
     async fn networks(self, query: ListQuery) -> Result<List<Network>, ApiError> {
-        let map = cluster_view::observed_map(&self.services);
+        let map = cluster_view::observed_map(&self.shared);
         let all = view::networks(&map).collect();
         query.page(all, map.version, |network: &Network| network.name.clone())
     }
 
     async fn network(self, name: String) -> Result<Network, ApiError> {
-        find(&cluster_view::observed_map(&self.services), &name)
+        find(&cluster_view::observed_map(&self.shared), &name)
     }
 
     async fn add_network(self, request: AddNetwork) -> Result<Network, ApiError> {

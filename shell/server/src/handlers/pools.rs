@@ -20,7 +20,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
 
 impl Context {
     async fn pools(self, query: ListQuery) -> Result<List<Pool>, ApiError> {
-        let map = view::observed_map(&self.services);
+        let map = view::observed_map(&self.shared);
         let mut pools = view::pools(&map);
         health::add_forecasts(&self.services.findings, &map, &mut pools);
         query.page(pools, map.version, |pool| pool.name.clone())

@@ -55,7 +55,7 @@ impl Context {
         command: Command,
         pool: &str,
     ) -> Result<CommandResult, ApiError> {
-        self.services.check_membership()?;
+        self.shared.check_membership()?;
         if self.caller().dry_run {
             return self.simulate(command).await;
         }
@@ -63,7 +63,7 @@ impl Context {
         let mut before = None;
         loop {
             let last = Instant::now() >= asked + WAIT_FOR_DISKS;
-            let answer = self.services.control.propose(command.clone()).await;
+            let answer = self.shared.control.propose(command.clone()).await;
             if !answer.as_ref().is_err_and(lacks_disks) {
                 return answer.map_err(api_error);
             }
@@ -80,9 +80,7 @@ impl Context {
                 return match listed.disks.is_empty() {
                     true => refused,
                     false => refused.map_err(|e| {
-                        e.hint(still_preparing_hint(&listed.disks, |host| {
-                            self.services.map().host_name(host)
-                        }))
+                        e.hint(still_preparing_hint(&listed.disks, |host| self.shared.map().host_name(host)))
                     }),
                 };
             }
@@ -92,7 +90,7 @@ impl Context {
 
     /// Returns the disks being prepared for `pool`, and the unreachable hosts that may be preparing more.
     async fn being_prepared(&self, pool: &str) -> ExpectedDisks {
-        let map = self.services.newest_map().await;
+        let map = self.shared.newest_map().await;
         let (all, silent) = self.prepared_by(&map, |_| true).await;
         let has_run = |host: &HostId| map.hosts.get(host).is_some_and(|n| n.incarnation.0 > 0);
         ExpectedDisks {
@@ -111,18 +109,18 @@ impl Context {
         is_asked: impl Fn(&Host) -> bool,
     ) -> (Vec<PreparingDisk>, BTreeSet<HostId>) {
         let hosts = map.members().filter(|n| is_asked(n)).map(|n| n.id).collect();
-        let reports = ask_for_reports(&self.services, map, hosts).await;
+        let reports = ask_for_reports(&self.shared, map, hosts).await;
         (reports.answered.into_values().flat_map(|r| r.preparing).collect(), reports.silent)
     }
 
     /// Returns the map for display, and the API representation of the disks that it lacks because they are still
     /// being prepared.
     pub(super) async fn map_and_preparing_disks(&self) -> (Arc<ClusterMap>, Vec<Disk>) {
-        let (prepared, _) = self.prepared_by(&view::observed_map(&self.services), |_| true).await;
+        let (prepared, _) = self.prepared_by(&view::observed_map(&self.shared), |_| true).await;
         // A host stops listing a disk as soon as its own map has it, so this map must be read afterwards.
-        let map = match view::Connectivity::now(&self.services).lost_majority() {
-            true => view::observed_map(&self.services),
-            false => self.services.newest_map().await,
+        let map = match view::Connectivity::now(&self.shared).lost_majority() {
+            true => view::observed_map(&self.shared),
+            false => self.shared.newest_map().await,
         };
         let to_come = prepared.iter().filter(|d| !is_known(&map, d)).map(to_api_disk).collect();
         (map, to_come)

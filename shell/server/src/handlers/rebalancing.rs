@@ -61,7 +61,7 @@ fn copy_move(map: &ClusterMap, copy: BalanceMove, running: bool) -> Option<CopyM
 impl Context {
     /// Returns the pool's balance and plan. A paused pool has a plan too.
     async fn rebalancing(self, pool: String) -> Result<Rebalancing, ApiError> {
-        rebalancing(&view::observed_map(&self.services), pool)
+        rebalancing(&view::observed_map(&self.shared), pool)
     }
 
     /// Pauses or resumes the rebalancing.

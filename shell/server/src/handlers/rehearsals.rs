@@ -56,6 +56,6 @@ impl Context {
         let map = self.newest_map().await;
         let vm = map.vm_named(&name).ok_or_else(|| ApiError::not_found(ObjectType::Vm, &name))?;
         let state = map.backup_state(Subject::Vm(vm.id), &target);
-        pictures::fetch(&self.services, &map, state.and_then(|state| state.rehearsals.last.as_deref())).await
+        pictures::fetch(&self.shared, &map, state.and_then(|state| state.rehearsals.last.as_deref())).await
     }
 }

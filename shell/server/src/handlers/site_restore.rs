@@ -35,7 +35,7 @@ impl Context {
 
     async fn plan_site_restore(self, target: String, request: RestoreSite) -> Result<SitePlan, ApiError> {
         let map = self.confirmed_map().await?;
-        Repository::find(&self.services, &map, &target)?.plan_site(&with_earlier_choices(&map, request)).await
+        Repository::find(&self.shared, &map, &target)?.plan_site(&with_earlier_choices(&map, request)).await
     }
 
     /// Starts the restore. If the same request is running, returns its task.
@@ -71,7 +71,7 @@ impl Context {
         let map = self.confirmed_map().await?;
         let AdoptBackups { cluster, force } = request;
         let request = with_earlier_choices(&map, RestoreSite { cluster, force, ..RestoreSite::default() });
-        let inventory = Repository::find(&self.services, &map, &target)?.inventory(request.before_ms).await?;
+        let inventory = Repository::find(&self.shared, &map, &target)?.inventory(request.before_ms).await?;
         let (commands, mut adoption) = adoption::plan(&map, &target, inventory, &request)?;
         for command in commands {
             self.propose(Command::Backup(command)).await?;
@@ -85,7 +85,7 @@ impl Context {
         // For the adopted backups, every policy of the target is new.
         let mut before = ClusterMap::clone(&map);
         before.backup_policies.retain(|_, policy| policy.target != target);
-        adoption.losses.extend(losses::between(&self.services, &before, &*self.newest_map().await).await);
+        adoption.losses.extend(losses::between(&self.shared, &before, &*self.newest_map().await).await);
         Ok(adoption)
     }
 }

@@ -183,7 +183,7 @@ impl Context {
         let usage = match query.sizes {
             true => timeout(
                 USAGE_TIMEOUT,
-                queries::usage(&self.services, &map, &map.volumes_with_snapshots_of(subject)),
+                queries::usage(&self.shared, &map, &map.volumes_with_snapshots_of(subject)),
             )
             .await
             .ok(),
@@ -204,9 +204,9 @@ impl Context {
         let CreateSnapshot { name, description } = request.normalized();
         let name = name.unwrap_or_else(|| timed_name(&map, subject, ""));
         let (kind, now) = (SnapshotKind::Manual, unix_seconds());
-        take_new(&self.services, NewSnapshot { subject, name: name.clone(), description, kind, now }).await?;
+        take_new(&self.shared, NewSnapshot { subject, name: name.clone(), description, kind, now }).await?;
         self.audit(SnapshotAction::Taken { of: object_of(&map, subject), name: name.clone() });
-        let all = list(&self.services.map(), subject, None).items;
+        let all = list(&self.shared.map(), subject, None).items;
         all.into_iter().find(|snapshot| snapshot.name == name).ok_or_else(unexpected_result)
     }
 
@@ -287,7 +287,7 @@ impl Context {
             (Subject::Vm(vm), Some(_)) => {
                 if !self.caller().dry_run {
                     // The check must delete its snapshot even if the client goes away.
-                    let check = tokio::spawn(check_before_stop(self.services.shared(), subject, snapshots));
+                    let check = tokio::spawn(check_before_stop(self.shared.clone(), subject, snapshots));
                     check.await.map_err(|_| unexpected_result())??;
                 }
                 self.propose_one(wanted(vm, DesiredState::Stopped)).await?;

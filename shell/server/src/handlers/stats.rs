@@ -56,7 +56,7 @@ impl Context {
             let what = format!("charts cover 1 to {MAX_HOURS} hours, not {hours}");
             return Err(ApiError::new(ErrorKind::Invalid, what).field("hours"));
         }
-        let map = view::observed_map(&self.services);
+        let map = view::observed_map(&self.shared);
         let named = object.map(|text| self.find_named(&map, text)).transpose()?;
         let mut asked = steps(hours, unix_ms());
         let (mut only, mut cpus) = (None, 0);
@@ -73,7 +73,7 @@ impl Context {
         let read = |steps: Option<Vec<Sums>>| steps.filter(|steps| steps.len() == asked.steps);
         let request = |_| GetStats { asked: asked.clone() };
         let Answers { answered, silent } =
-            self.services.peers.ask_hosts(&map, hosts, REPLY_TIMEOUT, request, read).await;
+            self.shared.peers.ask_hosts(&map, hosts, REPLY_TIMEOUT, request, read).await;
         let silent: Vec<u16> = silent.iter().map(|host| host.0).collect();
         let mut told = answered.into_values();
         let mut sums = told.next().unwrap_or_else(|| vec![Sums::default(); asked.steps]);

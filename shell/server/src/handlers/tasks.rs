@@ -36,7 +36,7 @@ fn key(id: u64) -> String {
 impl Context {
     /// Builds a task that is assigned to this host's current daemon incarnation.
     pub(super) fn new_task(&self, map: &ClusterMap, what: String) -> NewTask {
-        local_task(self.services.host, Some(self.caller()), map, what)
+        local_task(self.shared.host, Some(self.caller()), map, what)
     }
 
     /// Returns the API representation of a task that was just created.
@@ -56,7 +56,7 @@ impl Context {
 
     async fn wait_for_task(&self, id: u64, wait: Wait) -> Result<Task, ApiError> {
         let limit = Duration::from_millis(wait.wait_ms).min(MAX_WAIT);
-        let mut maps = self.services.control.map();
+        let mut maps = self.shared.control.map();
         let ended = maps.wait_for(|map| map.tasks.get(&TaskId(id)).is_none_or(|task| task.ended.is_some()));
         // On timeout, including a zero wait, return the task's current state.
         let _ = timeout(limit, ended).await;
@@ -74,7 +74,7 @@ impl Context {
 
     /// Lists running and recently finished tasks, sorted by ID.
     async fn tasks(self, query: ListQuery) -> Result<List<Task>, ApiError> {
-        let map = cluster_view::observed_map(&self.services);
+        let map = cluster_view::observed_map(&self.shared);
         let (_, progress) = self.fetch_vm_reports(&map).await;
         let task =
             |task: &Growing<holdfast_cluster::Task>| view::task(task, progress.get(&task.id.0).copied());

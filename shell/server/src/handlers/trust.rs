@@ -37,7 +37,7 @@ impl Context {
             ),
             _ => error,
         })?;
-        Ok(status(&map, self.services.identity.pin()))
+        Ok(status(&map, self.shared.identity.pin()))
     }
 
     async fn reset_trust(self, request: ResetTrust) -> Result<TrustReport, ApiError> {
@@ -73,7 +73,7 @@ impl Context {
         let joins =
             before.tokens.values().filter(|it| it.used.is_none()).map(|_| item("join-token", "unused", None));
         Ok(TrustReport {
-            status: status(&map, self.services.identity.pin()),
+            status: status(&map, self.shared.identity.pin()),
             review: tokens.chain(joins).chain(added_since(&map, request.since_ms.unwrap_or(0))).collect(),
             secrets: exposed_secrets(&map),
             waiting_volumes: waiting_volumes(&map),
@@ -88,7 +88,7 @@ impl Context {
     pub(super) async fn settled_voters(&self) -> Result<Vec<HostId>, ApiError> {
         let deadline = Instant::now() + VOTERS_TIMEOUT;
         while Instant::now() < deadline {
-            let group = self.services.control.metrics();
+            let group = self.shared.control.metrics();
             if !group.joint {
                 return Ok(group.voters);
             }

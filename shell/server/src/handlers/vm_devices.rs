@@ -222,7 +222,7 @@ impl Context {
         let until = Instant::now() + limit;
         while is_pending(&vm) && Instant::now() < until && !self.caller().dry_run {
             sleep(POLL_INTERVAL).await;
-            vm = self.show_vm(&self.services.map(), &vm.name).await?;
+            vm = self.show_vm(&self.shared.map(), &vm.name).await?;
         }
         Ok(vm)
     }
@@ -267,13 +267,13 @@ impl Context {
             Some((host, map.capabilities(host)?.lacks_network(map.networks.get(network)?)?))
         };
         let _ =
-            timeout(ATTACH_TIMEOUT, self.services.control.map().wait_for(|map| missing(map).is_none())).await;
-        let Some((host, why)) = missing(&self.services.map()) else { return Ok(()) };
+            timeout(ATTACH_TIMEOUT, self.shared.control.map().wait_for(|map| missing(map).is_none())).await;
+        let Some((host, why)) = missing(&self.shared.map()) else { return Ok(()) };
         Err(ApiError::new(
             ErrorKind::Refused,
             format!(
                 "the VM runs on {}, which lacks network {network}: {why}",
-                self.services.map().host_name(host)
+                self.shared.map().host_name(host)
             ),
         )
         .hint("set the network up there, or migrate the VM to a host that has it; see `holdfast network ls`"))
@@ -285,7 +285,7 @@ impl Context {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?.id;
         self.propose(Command::Vm(VmCommand::RemoveDevice { vm, device })).await?;
-        let mut maps = self.services.control.map();
+        let mut maps = self.shared.control.map();
         let has = |map: &ClusterMap| map.vms.get(&vm).is_some_and(|vm| vm.has_device(device));
         Ok(timeout(limit, maps.wait_for(|map| !has(map))).await.is_ok())
     }

@@ -83,7 +83,7 @@ impl Context {
         map: &ClusterMap,
         hosts: BTreeSet<HostId>,
     ) -> (Reports, BTreeMap<u64, Progress>) {
-        let reports = ask_for_reports(&self.services, map, hosts).await.answered;
+        let reports = ask_for_reports(&self.shared, map, hosts).await.answered;
         let progress = reports.values().flat_map(|report| report.tasks.iter().copied()).collect();
         (reports.into_iter().map(|(host, report)| (host, report.vms)).collect(), progress)
     }
@@ -118,7 +118,7 @@ impl Context {
         let interfaces = interfaces(&request)?;
         let first_boot =
             request.cloud_init.clone().map(|given| first_boot(given, !interfaces.is_empty())).transpose()?;
-        let mut sources = RequestSources::new(&self.services, &self.services.offers, self.caller());
+        let mut sources = RequestSources::new(&self.shared, &self.services.offers, self.caller());
         let mut disks = self.new_disks(&map, &request, &mut sources, &template).await?;
         disks.extend(first_boot.is_some().then_some((NewDisk { role: DiskRole::Seed, ..template }, None)));
         if settings.uefi {
@@ -157,7 +157,7 @@ impl Context {
         };
         if self.caller().dry_run {
             let map = self.newest_map().await;
-            allocation::check_files_fit(&self.services, &map, &sources).await?;
+            allocation::check_files_fit(&self.shared, &map, &sources).await?;
         }
         self.audit(VmEvent::Created { image: request.image }.of(&request.name));
         self.show_creation_task(created).await
@@ -253,7 +253,7 @@ impl Context {
     }
 
     async fn open(self, name: String, which: Purpose) -> Result<Console, ApiError> {
-        let map = cluster_view::observed_map(&self.services);
+        let map = cluster_view::observed_map(&self.shared);
         let run = self.find_vm(&map, &name)?.run.ok_or_else(|| does_not_run(&name))?;
         holdfast_control::vms::console::open(&self.shared, &self.services.vms, &map, run, which).await
     }
@@ -269,8 +269,7 @@ impl Context {
             VmAction::Restart if !vm.can_restart() => return Err(does_not_run(&name)),
             VmAction::Reset => {
                 let run = vm.run.ok_or_else(|| does_not_run(&name))?;
-                let answer =
-                    self.services.peers.call_host(run.host, &ResetVm { process: run.process }).await?;
+                let answer = self.shared.peers.call_host(run.host, &ResetVm { process: run.process }).await?;
                 return match answer {
                     Ok(()) => {
                         self.audit(VmEvent::Reset.of(&name));
@@ -278,8 +277,8 @@ impl Context {
                         let is_over = |map: &Arc<ClusterMap>| {
                             map.vms.get(&vm.id).is_none_or(|vm| vm.stall != Some(VmStall::Unresponsive))
                         };
-                        let _ = timeout(EXIT_TIMEOUT, self.services.control.map().wait_for(is_over)).await;
-                        self.show_vm(&self.services.map(), &name).await
+                        let _ = timeout(EXIT_TIMEOUT, self.shared.control.map().wait_for(is_over)).await;
+                        self.show_vm(&self.shared.map(), &name).await
                     }
                     Err(why) => Err(ApiError::new(ErrorKind::Refused, why)),
                 };
@@ -330,7 +329,7 @@ impl Context {
         vms.sort_by(|a, b| a.name.cmp(&b.name));
         let asked = vms.iter().filter_map(|vm| vm.run).map(|run| run.host).collect();
         let ((reports, _), clock) = (self.fetch_reports_of(map, asked).await, unix_seconds());
-        let has_majority = cluster_view::Connectivity::now(&self.services).hears_majority();
+        let has_majority = cluster_view::Connectivity::now(&self.shared).hears_majority();
         let hosts = HostIndex::new(map);
         vms.into_iter().map(|vm| view::vm(map, &hosts, vm, &reports, clock, has_majority)).collect()
     }
@@ -367,14 +366,14 @@ impl Context {
 
     /// Lists VMs, sorted by name.
     async fn vms(self, query: ListQuery) -> Result<List<Vm>, ApiError> {
-        let map = cluster_view::observed_map(&self.services);
+        let map = cluster_view::observed_map(&self.shared);
         let vms = map.vms.values().map(|vm| &**vm).collect();
         let all = self.show_vms(&map, vms).await;
         query.page(all, map.version, |vm| vm.name.clone())
     }
 
     async fn vm(self, name: String) -> Result<Vm, ApiError> {
-        self.show_vm(&cluster_view::observed_map(&self.services), &name).await
+        self.show_vm(&cluster_view::observed_map(&self.shared), &name).await
     }
 
     pub(super) async fn freeze_or_thaw(
@@ -384,7 +383,7 @@ impl Context {
     ) -> Result<Frozen, ApiError> {
         let map = self.newest_map().await;
         let process = self.find_vm(&map, name)?.run.ok_or_else(|| does_not_run(name))?;
-        let (peers, host, process) = (&self.services.peers, process.host, process.process);
+        let (peers, host, process) = (&self.shared.peers, process.host, process.process);
         let count = match request {
             Some(FreezeVm { seconds }) if !(1..=MAX_FREEZE.as_secs()).contains(&seconds) => {
                 let what =

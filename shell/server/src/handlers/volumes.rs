@@ -54,14 +54,14 @@ impl Context {
 
     /// Also finds a deleted volume whose data is still stored, by its name `NAME~ID`. Its clones may need it repaired.
     fn find_stored_volume(&self, name: &str) -> Result<holdfast_cluster::Volume, ApiError> {
-        let found = self.services.map().volumes.values().find(|volume| volume.name == name).cloned();
+        let found = self.shared.map().volumes.values().find(|volume| volume.name == name).cloned();
         found.ok_or_else(|| ApiError::not_found(ObjectType::Volume, name))
     }
 
     /// Asks all hosts that have ever run for their reports.
     async fn reports(&self, map: &ClusterMap) -> Answers<HostReport> {
         let hosts = map.members().filter(|host| host.incarnation.0 > 0).map(|host| host.id);
-        ask_for_reports(&self.services, map, hosts.collect()).await
+        ask_for_reports(&self.shared, map, hosts.collect()).await
     }
 
     /// Fails unless the volume belongs to no VM or image, and is known to have no clients. `way_out` is the field
@@ -111,7 +111,7 @@ impl Context {
     }
 
     async fn volumes(self, query: ListQuery) -> Result<List<Volume>, ApiError> {
-        let map = view::observed_map(&self.services);
+        let map = view::observed_map(&self.shared);
         let all = view::volumes(&map, &SegmentHealth::new(&map)).collect();
         query.page(all, map.version, |volume: &Volume| volume.name.clone())
     }
@@ -119,7 +119,7 @@ impl Context {
     /// Returns a volume with its segments, owners, epochs, copies and resync progress.
     pub(super) async fn volume(self, name: String) -> Result<VolumeDetail, ApiError> {
         let volume = self.find_stored_volume(&name)?;
-        let map = view::observed_map(&self.services);
+        let map = view::observed_map(&self.shared);
         // Show what is known. The status of the cluster names the hosts that are down.
         let reports = self.reports(&map).await.answered;
         let mut segments: Vec<_> = map.segments_of(volume.id).map(|s| view::segment(&map, s)).collect();
@@ -135,7 +135,7 @@ impl Context {
         let sessions = sessions_to(&name, &reports);
         Ok(VolumeDetail {
             volume: view::volume(&map, &volume),
-            urls: view::urls(&map, &name, self.services.config.ports),
+            urls: view::urls(&map, &name, self.shared.config.ports),
             segments,
             sessions,
         })
@@ -146,7 +146,7 @@ impl Context {
         let command = Command::Volume(VolumeCommand::Create {
             name: request.name.clone(),
             size: request.size,
-            copies: request.copies.unwrap_or_else(|| default_copies(&self.services.map())),
+            copies: request.copies.unwrap_or_else(|| default_copies(&self.shared.map())),
             pool: pool.clone(),
             created: unix_seconds(),
         });
@@ -263,7 +263,7 @@ impl Context {
         let volume = self.find_stored_volume(&name)?.id;
         self.propose(Command::Volume(VolumeCommand::Salvage { volume })).await?;
         if !self.caller().dry_run {
-            tokio::spawn(snapshots::restore_boundary(self.services.shared(), volume));
+            tokio::spawn(snapshots::restore_boundary(self.shared.clone(), volume));
         }
         self.audit(VolumeAction::Salvaged { name });
         Ok(())

@@ -108,22 +108,16 @@ impl WatchedState<'_> {
 
 impl Context {
     async fn build_snapshot(&self) -> Snapshot {
-        let services = &self.services;
-        let alone = Some(view::Connectivity::now(services)).filter(view::Connectivity::lost_majority);
-        let map = view::observed_map(services);
-        let (segments, leader) = (&SegmentHealth::new(&map), services.control.leader());
-        let problems = health::problems(
-            &services.shared,
-            &services.findings,
-            &map,
-            segments,
-            alone.as_ref(),
-            Vec::new(),
-        );
-        let summary = view::cluster_summary(&map, segments, leader, alone.as_ref(), services.host, problems);
+        let shared = &self.shared;
+        let alone = Some(view::Connectivity::now(shared)).filter(view::Connectivity::lost_majority);
+        let map = view::observed_map(shared);
+        let (segments, leader) = (&SegmentHealth::new(&map), shared.control.leader());
+        let problems =
+            health::problems(shared, &self.services.findings, &map, segments, alone.as_ref(), Vec::new());
+        let summary = view::cluster_summary(&map, segments, leader, alone.as_ref(), shared.host, problems);
         let (reports, progress) = self.fetch_vm_reports(&map).await;
         let (reports, clock) = (&reports, unix_seconds());
-        let voters = self.services.control.metrics().voters;
+        let voters = self.shared.control.metrics().voters;
         let state = WatchedState { map: &map, segments, summary, leader, voters, reports, progress, clock };
         Arc::new((state.objects(), map.version))
     }

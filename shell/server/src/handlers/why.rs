@@ -74,7 +74,7 @@ async fn think<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> 
 impl Context {
     /// Returns all alarms, and then the current problems that have none.
     fn known_problems(&self, map: &ClusterMap) -> Vec<KnownProblem> {
-        let alone = Some(view::Connectivity::now(&self.services)).filter(view::Connectivity::lost_majority);
+        let alone = Some(view::Connectivity::now(&self.shared)).filter(view::Connectivity::lost_majority);
         let current = self.services.findings.problems(&self.shared, map, alone.as_ref());
         let (mut unraised, now_ms) = (BTreeSet::from_iter(current.iter().map(Problem::key)), unix_ms());
         let mut known = Vec::new();
@@ -101,10 +101,10 @@ impl Context {
         is_relevant: impl Fn(&Problem) -> bool,
         at_ms: Option<u64>,
     ) -> Result<Explanation, ApiError> {
-        let map = view::observed_map(&self.services);
+        let map = view::observed_map(&self.shared);
         let (members, request) = (map.hosts.keys().copied().collect(), |_| GetClues {});
         let mut events =
-            self.services.peers.ask_hosts(&map, members, REPLY_TIMEOUT, request, |it| it).await.answered;
+            self.shared.peers.ask_hosts(&map, members, REPLY_TIMEOUT, request, |it| it).await.answered;
         let answering = events.keys().copied().collect();
         let mut problems = self.known_problems(&map);
         let stops =
@@ -118,20 +118,20 @@ impl Context {
             disks: map.disks_of(*host_id).map(|disk| disk.id.to_string()).collect(),
             stops: stops.clone().filter(|it| it.problem.subject.hosts().eq([*host_id])).cloned().collect(),
         };
-        let (asked, hosts) = ((self.services.host.0, unix_ms()), map.hosts.keys().map(host).collect());
+        let (asked, hosts) = ((self.shared.host.0, unix_ms()), map.hosts.keys().map(host).collect());
         problems.retain(|known| is_relevant(&known.problem));
         let facts = AccountFacts { object, problems, at_ms, asked, hosts };
         let (around_ms, mut facts) = think(move || (incident_time(&facts), facts)).await?;
         let Some(around_ms) = around_ms else { return think(move || account(&facts)).await };
         let request = |_| GetRecorded { around_ms };
         let mut recorded =
-            self.services.peers.ask_hosts(&map, answering, REPLY_TIMEOUT, request, |it| it).await.answered;
+            self.shared.peers.ask_hosts(&map, answering, REPLY_TIMEOUT, request, |it| it).await.answered;
         facts.hosts.iter_mut().for_each(|host| host.recorded = recorded.remove(&HostId(host.host)));
         think(move || account(&facts)).await
     }
 
     async fn find_object(&self, text: &str) -> Result<Object, ApiError> {
-        let map = view::observed_map(&self.services);
+        let map = view::observed_map(&self.shared);
         match self.find_named(&map, text)? {
             Named::Vm(vm) => {
                 let volumes = vm.spec.volumes();
@@ -168,7 +168,7 @@ impl Context {
     /// Returns the incident report for a VM, host or volume; the name is looked up in that order. A prefix
     /// selects the type, as in `volume:web`.
     async fn why(self, object: String, query: WhyQuery) -> Result<Explanation, ApiError> {
-        let map = view::observed_map(&self.services);
+        let map = view::observed_map(&self.shared);
         let named = self.find_named(&map, &object)?;
         self.account(self.find_object(&object).await?, |problem| concerns(&map, &named, problem), query.at_ms)
             .await

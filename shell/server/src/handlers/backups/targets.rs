@@ -38,10 +38,10 @@ impl Context {
         let within = SURVEY_DEADLINE.saturating_sub(began.elapsed());
         let reserve = async {
             if is_new {
-                Repository::new(&self.services, name, target).measure().await;
+                Repository::new(&self.shared, name, target).measure().await;
             }
         };
-        tokio::join!(open_elsewhere(&self.services, name, within), tokio::time::timeout(within, reserve)).0
+        tokio::join!(open_elsewhere(&self.shared, name, within), tokio::time::timeout(within, reserve)).0
     }
 
     async fn change_backup_target(
@@ -67,11 +67,11 @@ impl Context {
         if new.location == old.location {
             new.credentials.clone_from(&old.credentials);
         } else if new.location.starts_with('/') {
-            self.services.config.paths.check_writable(self.caller(), &new.location).await?;
+            self.shared.config.paths.check_writable(self.caller(), &new.location).await?;
         }
         new.credentials.extend(request.credentials);
         new.credentials.retain(|_, value| !value.is_empty());
-        Repository::new(&self.services, &name, &new).check_opens().await?;
+        Repository::new(&self.shared, &name, &new).check_opens().await?;
         let command = BackupCommand::SetTarget { name: name.clone(), new: new.clone().into() };
         let losses = self.change_backups(command).await?;
         self.audit(BackupAction::TargetChanged { name: name.clone(), location: new.location.clone() });
@@ -79,7 +79,7 @@ impl Context {
             true => BTreeMap::new(),
             false => self.survey_backup_target(&name, &new, false, began).await,
         };
-        let target = super::target(&name, self.services.map().backup_targets.get(&name).unwrap_or(old));
+        let target = super::target(&name, self.shared.map().backup_targets.get(&name).unwrap_or(old));
         Ok(ChangedBackupTarget { target, failed_hosts, losses })
     }
 
@@ -105,7 +105,7 @@ impl Context {
     }
 
     async fn prune_backup_target(self, target: String, request: PruneBackupTarget) -> Result<Task, ApiError> {
-        Repository::find(&self.services, &*self.newest_map().await, &target)?.check_may_delete()?;
+        Repository::find(&self.shared, &*self.newest_map().await, &target)?.check_may_delete()?;
         let work = if request.now { BackupWork::PruneNow } else { BackupWork::Prune };
         let task = self.begin_backup_job(BackupJob { target, work }).await?;
         self.audit(BackupAction::Pruning { task: task.id, work: task.description.clone() });

@@ -84,7 +84,7 @@ impl Test {
     async fn wait_until_running(&self) -> Result<HostId, Finding> {
         loop {
             let name = self.vm().await?.name.clone();
-            let vm = self.host.show_vm(&self.host.services.map(), &name).await?;
+            let vm = self.host.show_vm(&self.host.shared.map(), &name).await?;
             match (vm.state, vm.host, &vm.ended) {
                 (.., Some(ended)) => {
                     return Err(Finding::failed(format!(
@@ -93,7 +93,7 @@ impl Test {
                     )));
                 }
                 (VmState::Running, Some(host), _) => return Ok(HostId(host)),
-                (_, Some(host), _) if !self.host.services.map().is_responsive(HostId(host)) => {
+                (_, Some(host), _) if !self.host.shared.map().is_responsive(HostId(host)) => {
                     return Err(Finding::silent());
                 }
                 _ if vm.is_blocked() || vm.state == VmState::Stopped => {
@@ -106,7 +106,7 @@ impl Test {
 
     /// Returns the VM's host and CPU model once its guest loads a system.
     async fn start(&self) -> Result<(HostId, String), Finding> {
-        let map = self.host.services.map();
+        let map = self.host.shared.map();
         let source = map.images.get(&self.guest.image).and_then(|image| map.volumes.get(&image.volume));
         let (memory, uefi) = (self.guest.memory, Some(self.guest.uefi));
         let request = CreateVm {
@@ -167,12 +167,12 @@ impl Test {
         host.clone().create_snapshot(SubjectType::Vm, vm.name.clone(), snapshot).await?;
         host.act(vm.name.clone(), VmAction::Stop).await?;
         host.wait_for_exit(vm.id, "stopped by the test").await?;
-        write_test_data(&host.services, &[disk]).await?;
-        let was_written = has_test_data(&host.services, disk).await?;
+        write_test_data(&host.shared, &[disk]).await?;
+        let was_written = has_test_data(&host.shared, disk).await?;
         // The sessions of the test itself may not have ended yet, and no other client needs these disks.
         let request = Rollback { force: true, ..Rollback::default() };
         self.finish(host.begin_rollback(Subject::Vm(vm.id), SNAPSHOT, request).await?).await?;
-        match was_written && !has_test_data(&host.services, disk).await? {
+        match was_written && !has_test_data(&host.shared, disk).await? {
             true => Ok(Finding::ok("the disk returned to its snapshot")),
             false => Err(Finding::new(
                 Failed,

@@ -30,7 +30,7 @@ const NETWORK_WAIT: Duration = Duration::from_secs(45);
 impl Test {
     pub(super) async fn check_hosts(&mut self) {
         let map = self.begin("checking KVM and the clocks").await;
-        let hosts = alarms::ask_hosts(&self.host.services, &map).await.answered;
+        let hosts = alarms::ask_hosts(&self.host.shared, &map).await.answered;
         let mut problems =
             holdfast_health::host_problems(&map, &Vec::from_iter(hosts.values().cloned()), unix_seconds());
         problems.extend(holdfast_health::unfit_hosts(&map));
@@ -65,10 +65,10 @@ impl Test {
         hosts: BTreeSet<HostId>,
         volume: Option<VolumeId>,
     ) -> BTreeMap<HostId, Counters> {
-        let services = &self.host.services;
-        services
+        let shared = &self.host.shared;
+        shared
             .peers
-            .ask_hosts(&services.map(), hosts, COUNTERS_TIMEOUT, |_| GetCounters { volume }, |it| it)
+            .ask_hosts(&shared.map(), hosts, COUNTERS_TIMEOUT, |_| GetCounters { volume }, |it| it)
             .await
             .answered
     }
@@ -123,7 +123,7 @@ impl Test {
                 break;
             }
         }
-        Ok(measurements::write_test_data(&self.host.services, &volumes).await?)
+        Ok(measurements::write_test_data(&self.host.shared, &volumes).await?)
     }
 
     /// Measures a ring of links, one at a time, so that each host sends once and receives once.
@@ -135,7 +135,7 @@ impl Test {
         }
         for (from, to) in hosts.iter().zip(hosts.iter().cycle().skip(1)) {
             let request = MeasureLink { to: to.id };
-            let link = self.host.services.peers.ask_host(&map, from.id, 2 * LINK_TIMEOUT, request).await;
+            let link = self.host.shared.peers.ask_host(&map, from.id, 2 * LINK_TIMEOUT, request).await;
             let finding = match link {
                 Some(Ok(link)) => judge_link(link),
                 Some(Err(why)) => Finding::new(Failed, why, "run `holdfast network check`"),
@@ -150,7 +150,7 @@ impl Test {
     async fn check_networks(&mut self) {
         let deadline = Instant::now() + NETWORK_WAIT;
         let check = loop {
-            let check = fetch_table(&self.host.services)
+            let check = fetch_table(&self.host.shared)
                 .await
                 .filter(|check| check.round > 0 && !check.has(NetworkState::Checking));
             if check.is_some() || Instant::now() >= deadline {

@@ -62,7 +62,7 @@ impl Context {
             let task = map.cluster_test().filter(|task| self.services.executes(task))?;
             Some((task.id, task.actor.clone()?, task.work.test_guest()?.clone()))
         };
-        let mut maps = self.services.control.map();
+        let mut maps = self.shared.control.map();
         while let Ok(Some((task, who, guest))) =
             maps.wait_for(|map| own_test(map).is_some()).await.map(|map| own_test(&map))
         {
@@ -73,7 +73,7 @@ impl Context {
     }
 
     async fn last_cluster_test(self) -> Result<TestReport, ApiError> {
-        let map = self.services.map();
+        let map = self.shared.map();
         let task = map.tasks.values().rfind(|task| task.work.test_guest().is_some());
         Ok(task.and_then(|task| serde_json::from_str(task.result.as_ref()?).ok()).unwrap_or_default())
     }
@@ -81,7 +81,7 @@ impl Context {
     /// Waits until a VM finds no host with enough memory, although it did not lack one at first. Returns its name.
     async fn vm_without_memory(&self) -> String {
         let waiting = || {
-            let map = self.services.map();
+            let map = self.shared.map();
             let hosts = std::cell::LazyCell::new(|| HostIndex::new(&map));
             let vms = map.vms.values().filter(|vm| vm.wanted == DesiredState::Running && !vm.is_temporary);
             let vms = vms.filter(|vm| vm.run.is_none_or(|run| !map.is_responsive(run.host)));
@@ -103,7 +103,7 @@ impl Context {
         let has_ended = |map: &Arc<ClusterMap>| {
             map.last_task >= id.0 && map.tasks.get(&id).is_none_or(|task| task.ended.is_some())
         };
-        self.services.control.map().wait_for(has_ended).await.ok()?.tasks.get(&id)?.error.clone()
+        self.shared.control.map().wait_for(has_ended).await.ok()?.tasks.get(&id)?.error.clone()
     }
 }
 
@@ -188,7 +188,7 @@ impl Test {
             None => TaskCommand::Done { task, result: encode(None, self.rows), now: unix_seconds() },
             error => TaskCommand::End { task, error, now: unix_seconds() },
         };
-        if let Err(error) = host.services.propose_until_done(Command::Task(done)).await {
+        if let Err(error) = host.shared.propose_until_done(Command::Task(done)).await {
             tracing::warn!(%error, task = task.0, "cannot report a finished test to the control plane");
         }
     }
@@ -224,7 +224,7 @@ impl Test {
         }
         for target in targets {
             let sent = self.host.clone().test_alarm_target(target.clone()).await;
-            let host = map.host_name(self.host.services.host);
+            let host = map.host_name(self.host.shared.host);
             self.add(
                 "notification",
                 target,
