@@ -11,6 +11,7 @@ mod options;
 mod segment;
 mod vm;
 
+use clap::Parser;
 use options::{Command, Exploration, Options};
 use segment::mutants::MUTANTS;
 use segment::search::{self, End};
@@ -20,16 +21,12 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().skip(1).collect();
     let mut out = std::io::stdout().lock();
-    let is_good = match options::parse(&arguments) {
-        Ok(Command::Help) => write!(out, "{}", options::USAGE).map(|()| true),
-        Ok(Command::Suite) => suite(&mut out),
-        Ok(Command::Segment(Exploration::EveryState, options)) => every_state(&options, &mut out),
-        Ok(Command::Segment(Exploration::Walks, options)) => walks(&options, &mut out),
-        Ok(Command::Vm) => vm(&mut out),
-        Err(reason) => {
-            eprintln!("holdfast-model: {reason}; see holdfast-model --help");
+    let is_good = match Command::parse() {
+Command::Segment(Exploration::Suite) => suite(&mut out),
+Command::Segment(Exploration::Dfs(options)) => every_state(&options, &mut out),
+Command::Segment(Exploration::Walk(options)) => walks(&options, &mut out),
+Command::Vm => vm(&mut out), }; see holdfast-model --help");
             return ExitCode::from(2);
         }
     };
@@ -69,7 +66,7 @@ fn suite(out: &mut impl Write) -> io::Result<bool> {
 
 fn every_state(options: &Options, out: &mut impl Write) -> io::Result<bool> {
     let within = Duration::from_secs(options.seconds);
-    let explored = search::explore(&options.bounds, options.rules, options.states, within);
+    let explored = search::explore(&options.bounds, options.rules(), options.states, within);
     let end = match &explored.end {
         End::Complete => "complete, no fault".to_owned(),
         End::Stopped => "not complete, no fault so far".to_owned(),
@@ -83,7 +80,7 @@ fn walks(options: &Options, out: &mut impl Write) -> io::Result<bool> {
     let (began, within) = (Instant::now(), Duration::from_secs(options.seconds));
     let (mut seed, mut steps) = (options.seed, 0);
     while began.elapsed() < within {
-        match search::walk(&options.bounds, options.rules, seed) {
+        match search::walk(&options.bounds, options.rules(), seed) {
             Ok(taken) => steps += taken,
             Err(found) => {
                 writeln!(out, "seed {seed}:")?;

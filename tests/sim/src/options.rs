@@ -1,14 +1,16 @@
 //! Simulator options and their command-line syntax.
 
+use clap::{Args, Parser, ValueEnum, value_parser};
 use holdfast_store::testing::Rng;
 use std::collections::BTreeSet;
-use thiserror::Error;
+use std::ops::Range;
 
 /// Maximum number of shards of a simulated host. A reader, an old owner and a new owner can each have their own.
 const MAX_SHARDS: u8 = 3;
 
 /// A kind of fault that is injected at random.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+#[value(rename_all = "lower")]
 pub enum FaultKind {
     /// A host loses power or its daemon is killed. It restarts later.
     Crash,
@@ -76,109 +78,49 @@ pub enum FaultKind {
     Copies,
 }
 
-impl FaultKind {
-    pub const ALL: [FaultKind; 31] = [
-        FaultKind::Crash,
-        FaultKind::Partition,
-        FaultKind::Pause,
-        FaultKind::Hang,
-        FaultKind::Slow,
-        FaultKind::BitFlip,
-        FaultKind::Control,
-        FaultKind::Disconnect,
-        FaultKind::Gone,
-        FaultKind::Move,
-        FaultKind::Stop,
-        FaultKind::Volumes,
-        FaultKind::Lost,
-        FaultKind::Fail,
-        FaultKind::Unreadable,
-        FaultKind::Add,
-        FaultKind::Abort,
-        FaultKind::Vms,
-        FaultKind::Away,
-        FaultKind::NoSpace,
-        FaultKind::Blackout,
-        FaultKind::LastCopy,
-        FaultKind::Evacuate,
-        FaultKind::Balance,
-        FaultKind::Snapshots,
-        FaultKind::Rollbacks,
-        FaultKind::ShardPause,
-        FaultKind::Link,
-        FaultKind::Flood,
-        FaultKind::DroppedWrite,
-        FaultKind::Copies,
-    ];
-
-    /// Returns the name used in `--faults`.
-    pub fn name(self) -> &'static str {
-        match self {
-            FaultKind::Crash => "crash",
-            FaultKind::Partition => "partition",
-            FaultKind::Pause => "pause",
-            FaultKind::Hang => "hang",
-            FaultKind::Slow => "slow",
-            FaultKind::BitFlip => "bitflip",
-            FaultKind::Control => "control",
-            FaultKind::Disconnect => "disconnect",
-            FaultKind::Gone => "gone",
-            FaultKind::Move => "move",
-            FaultKind::Stop => "stop",
-            FaultKind::Volumes => "volumes",
-            FaultKind::Lost => "lost",
-            FaultKind::Fail => "fail",
-            FaultKind::Unreadable => "unreadable",
-            FaultKind::Add => "add",
-            FaultKind::Abort => "abort",
-            FaultKind::Vms => "vms",
-            FaultKind::Away => "away",
-            FaultKind::NoSpace => "nospace",
-            FaultKind::Blackout => "blackout",
-            FaultKind::LastCopy => "lastcopy",
-            FaultKind::Evacuate => "evacuate",
-            FaultKind::Balance => "balance",
-            FaultKind::Snapshots => "snapshots",
-            FaultKind::Rollbacks => "rollbacks",
-            FaultKind::ShardPause => "shardpause",
-            FaultKind::Link => "link",
-            FaultKind::Flood => "flood",
-            FaultKind::DroppedWrite => "droppedwrite",
-            FaultKind::Copies => "copies",
-        }
-    }
-}
-
 /// Parameters of a simulation run.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct Options {
     /// Seed for all randomness in the run.
+    #[arg(long, default_value_t = Options::default().seed)]
     pub seed: u64,
     /// Number of client requests before all faults heal.
+    #[arg(long, default_value_t = Options::default().steps)]
     pub steps: u64,
     /// Number of hosts: 1, 3 or 5.
+    #[arg(long, default_value_t = Options::default().hosts, value_parser = host_count)]
     pub hosts: u16,
     /// Number of disks per host: 1 to 4.
+    #[arg(long, default_value_t = Options::default().disks, value_parser = value_parser!(u16).range(1..=4))]
     pub disks: u16,
     /// Maximum number of shards per host: 1 to 3. Each start of a daemon chooses its own number.
+    #[arg(long, default_value_t = Options::default().shards, value_parser = value_parser!(u8).range(1..=MAX_SHARDS as i64))]
     pub shards: u8,
     /// The kinds of faults to inject.
+    #[arg(skip = Options::default().faults)]
     pub faults: BTreeSet<FaultKind>,
     /// True if disks report unflushed data as durable, which the checkers must detect.
+    #[arg(long)]
     pub disks_lie: bool,
     /// True if disks hold fewer extents than the clients use, so that some writes of new data fail.
+    #[arg(long)]
     pub small_disks: bool,
     /// True if clients also zero long ranges, covering whole extents and segments.
+    #[arg(long)]
     pub discards: bool,
     /// True if clients use more extents than a disk has pages, so that stores must forget tombstones.
+    #[arg(long)]
     pub wide: bool,
     /// True if the disks are full for much of the run. Clients also fill whole extents, and trim all but a few
     /// blocks of each. Requires `wide`.
+    #[arg(long)]
     pub nearly_full: bool,
     /// True if all whole blocks that clients write have the same checksum. Crashes then keep all writes, because
     /// only a checksum can reveal a write that a power cut has lost.
+    #[arg(long)]
     pub one_checksum: bool,
     /// True to print the trace during the run.
+    #[arg(long)]
     pub verbose: bool,
 }
 
@@ -230,7 +172,8 @@ impl Options {
         const DESTRUCTIVE: [&[FaultKind]; 6] =
             [&[BitFlip, Unreadable], &[Gone], &[Lost], &[Fail], &[Blackout], &[LastCopy]];
         let mut rng = Rng(seed);
-        let harmless = FaultKind::ALL.into_iter().filter(|kind| !DESTRUCTIVE.concat().contains(kind));
+        let harmless =
+            FaultKind::value_variants().iter().copied().filter(|kind| !DESTRUCTIVE.concat().contains(kind));
         let undrawn = [
             FaultKind::Evacuate,
             FaultKind::Balance,
@@ -298,103 +241,73 @@ impl Default for Options {
     }
 }
 
-/// A parsed command line: a range of seeds and the options for each run.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Runs the simulator. The exit status is 1 if a run failed, and 2 for an invalid command line.
+#[derive(Debug, Parser)]
 pub struct CommandLine {
-    /// Options for every run. `options.seed` is the first seed.
-    pub options: Options,
-    /// Exclusive end of the seed range.
-    pub end: u64,
-    /// True if each seed chooses its own cluster and faults ([`Options::mixed`]).
-    pub mixed: bool,
-    /// True to run [`crate::agents`] instead of the storage.
+    #[command(flatten)]
+    options: Options,
+    /// The seeds to run, without the end of the range.
+    #[arg(long, value_name = "A..B", value_parser = seed_range, conflicts_with = "seed")]
+    seeds: Option<Range<u64>>,
+    /// The kinds of faults to inject; none if no kind follows.
+    #[arg(long, value_enum, value_delimiter = ',', num_args = 0..)]
+    faults: Option<Vec<FaultKind>>,
+    /// Derives the cluster, the workload and the faults from each seed.
+    #[arg(long)]
+    mixed: bool,
+    /// Simulates the VM agents instead of the storage. Only the seeds and --verbose apply.
+    #[arg(long)]
     pub agents: bool,
-    /// Real time after which no further run starts.
+    /// Runs consecutive seeds for this long.
+    #[arg(long)]
     pub seconds: Option<u64>,
 }
 
-/// An invalid command line.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum UsageError {
-    /// An unknown option.
-    #[error("unknown option {0}; see the head of tests/sim/src/main.rs")]
-    Unknown(String),
-    /// An option lacks its value.
-    #[error("{0} needs a value")]
-    NoValue(String),
-    /// An option has an invalid value.
-    #[error("{option} does not take {value:?}")]
-    BadValue { option: String, value: String },
+impl CommandLine {
+    pub fn seeds(&self) -> Range<u64> {
+        let first = self.options.seed;
+        let end = if self.seconds.is_some() { u64::MAX } else { first.saturating_add(1) };
+        self.seeds.clone().unwrap_or(first..end)
+    }
+
+    pub fn options(&self, seed: u64) -> Options {
+        let given = self.options.clone();
+        if self.mixed {
+            return Options { verbose: given.verbose, ..Options::mixed(seed) };
+        }
+        let faults = self.faults.clone().map_or(given.faults, BTreeSet::from_iter);
+        Options { seed, faults, wide: given.wide || given.nearly_full, ..given }
+    }
 }
 
-/// Parses the command-line arguments, excluding the program name.
-pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<CommandLine, UsageError> {
-    let mut options = Options::default();
-    let (mut end, mut mixed, mut agents, mut seconds) = (None, false, false, None);
-    let mut arguments = arguments.into_iter();
-    while let Some(option) = arguments.next() {
-        match option.as_str() {
-            "--verbose" => options.verbose = true,
-            "--disks-lie" => options.disks_lie = true,
-            "--small-disks" => options.small_disks = true,
-            "--discards" => options.discards = true,
-            "--wide" => options.wide = true,
-            "--nearly-full" => (options.nearly_full, options.wide) = (true, true),
-            "--one-checksum" => options.one_checksum = true,
-            "--mixed" => mixed = true,
-            "--agents" => agents = true,
-            "--seconds" => {
-                let value = arguments.next().ok_or_else(|| UsageError::NoValue(option.clone()))?;
-                seconds = Some(value.parse().map_err(|_| UsageError::BadValue { option, value })?);
-            }
-            "--seed" | "--steps" | "--hosts" | "--disks" | "--shards" | "--faults" | "--seeds" => {
-                let value = arguments.next().ok_or_else(|| UsageError::NoValue(option.clone()))?;
-                set(&mut options, &mut end, &option, &value).ok_or(UsageError::BadValue { option, value })?;
-            }
-            _ => return Err(UsageError::Unknown(option)),
-        }
-    }
-    let end = end.unwrap_or(if seconds.is_some() { u64::MAX } else { options.seed.saturating_add(1) });
-    Ok(CommandLine { options, end, mixed, agents, seconds })
+fn seed_range(text: &str) -> Result<Range<u64>, &'static str> {
+    let range =
+        text.split_once("..").and_then(|(first, end)| Some(first.parse::<u64>().ok()?..end.parse().ok()?));
+    range.filter(|range| !range.is_empty()).ok_or("use a range like 0..100")
 }
 
-fn set(options: &mut Options, end: &mut Option<u64>, option: &str, value: &str) -> Option<()> {
-    match option {
-        "--seed" => options.seed = value.parse().ok()?,
-        "--steps" => options.steps = value.parse().ok()?,
-        "--hosts" => options.hosts = value.parse().ok().filter(|n| [1, 3, 5].contains(n))?,
-        "--disks" => options.disks = value.parse().ok().filter(|n| (1..=4).contains(n))?,
-        "--shards" => options.shards = value.parse().ok().filter(|n| (1..=MAX_SHARDS).contains(n))?,
-        "--seeds" => {
-            let (first, last) = value.split_once("..")?;
-            options.seed = first.parse().ok()?;
-            *end = Some(last.parse().ok().filter(|last| *last > options.seed)?);
-        }
-        _ => {
-            let find = |word: &str| FaultKind::ALL.into_iter().find(|f| f.name() == word);
-            options.faults = value.split(',').filter(|w| *w != "none").map(find).collect::<Option<_>>()?;
-        }
-    }
-    Some(())
+fn host_count(text: &str) -> Result<u16, &'static str> {
+    text.parse().ok().filter(|count| [1, 3, 5].contains(count)).ok_or("use 1, 3 or 5")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(line: &str) -> Result<CommandLine, UsageError> {
-        parse(line.split_whitespace().map(str::to_owned))
+    fn read(line: &str) -> Result<CommandLine, clap::Error> {
+        CommandLine::try_parse_from(["sim"].into_iter().chain(line.split_whitespace()))
     }
 
     #[test]
     fn options_select_the_seeds_and_faults() {
         let line =
             read("--seeds 5..9 --hosts 5 --disks 2 --faults crash,bitflip --steps 7").expect("it is valid");
-        assert_eq!((line.options.seed, line.end, line.options.hosts, line.options.steps), (5, 9, 5, 7));
-        assert_eq!(line.options.disks, 2);
-        assert_eq!(line.options.faults, BTreeSet::from([FaultKind::Crash, FaultKind::BitFlip]));
-        assert_eq!(read("--seed 3").expect("it is valid").end, 4);
-        assert!(read("--faults none").expect("it is valid").options.faults.is_empty());
+        let options = line.options(5);
+        assert_eq!((line.seeds(), options.hosts, options.disks, options.steps), (5..9, 5, 2, 7));
+        assert_eq!(options.faults, BTreeSet::from([FaultKind::Crash, FaultKind::BitFlip]));
+        assert_eq!(read("--seed 3").expect("it is valid").seeds(), 3..4);
+        assert_eq!(read("").expect("it is valid").options(1), Options::default());
+        assert!(read("--faults").expect("it is valid").options(1).faults.is_empty());
     }
 
     #[test]
@@ -405,10 +318,10 @@ mod tests {
 
     #[test]
     fn invalid_options_are_refused() {
-        assert_eq!(read("--what"), Err(UsageError::Unknown("--what".into())));
-        assert_eq!(read("--seed"), Err(UsageError::NoValue("--seed".into())));
-        for bad in ["--hosts 2", "--disks 0", "--seeds 4..4", "--faults storm", "--steps x"] {
-            assert!(matches!(read(bad), Err(UsageError::BadValue { .. })), "{bad}");
+        for bad in
+            ["--what", "--seed", "--hosts 2", "--disks 0", "--seeds 4..4", "--faults storm", "--steps x"]
+        {
+            assert!(read(bad).is_err(), "{bad}");
         }
     }
 }

@@ -16,11 +16,14 @@ mod copies;
 mod full_disk;
 mod moves;
 mod reads;
+mod replica_log;
 mod resync;
 mod rewrites;
 mod script;
-#[expect(dead_code, reason = "only the network tests trim and restart a store")]
+mod space;
+#[allow(dead_code, reason = "only the network tests use all of the store")]
 #[path = "../network/store.rs"]
 mod store;
+mod stuck;
 mod writers;
 mod writes;

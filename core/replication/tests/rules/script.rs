@@ -46,6 +46,23 @@ pub fn read(seq: u64) -> SegmentRequest {
     request(seq, SegmentOp::Read { offset: 0, len: BLOCK_BYTES as u32 })
 }
 
+/// The way in which a scripted copy answers reservations of space.
+pub struct Space {
+    /// The answer for an extent. `None` means that the copy does not answer.
+    pub extent: Option<Result<(), StoreRefusal>>,
+    /// Number of free extents that the copy reports.
+    pub spare: u64,
+    /// The largest range for whose versions the copy has space.
+    pub version_blocks: u32,
+    pub credit: u32,
+}
+
+impl Default for Space {
+    fn default() -> Self {
+        Self { extent: Some(Ok(())), spare: 1 << 20, version_blocks: u32::MAX, credit: 256 }
+    }
+}
+
 /// A scripted copy.
 #[derive(Default)]
 pub struct Fake {
@@ -59,6 +76,7 @@ pub struct Fake {
     pub lags: bool,
     /// True if the copy ignores lease requests.
     pub ignores_leases: bool,
+    pub space: Space,
     /// All messages that the copy has received.
     pub received: Vec<Body>,
 }
@@ -203,13 +221,16 @@ impl Script {
     fn deliver(&mut self, to: HostId, message: Envelope) -> Option<(u16, Body)> {
         let fake = self.fakes.get_mut(&to.0)?;
         fake.received.push(message.body.clone());
-        // Grant every space reservation, even on a silent copy. These tests cover the steps of a write that
-        // follow the reservation.
-        if let Body::ReserveSpace { number, .. } = message.body {
-            return Some((
-                to.0,
-                Body::ReserveSpaceReply { number, refusal: None, spare: 1 << 20, credit: 256 },
-            ));
+        // Even a silent copy answers reservations, because most tests cover the steps that follow them.
+        if let Body::ReserveSpace { number, wanted, .. } = &message.body {
+            let Space { extent, spare, version_blocks, credit } = fake.space;
+            let refusal = match wanted {
+                WantedSpace::Extent(_) => extent?.err(),
+                WantedSpace::Versions { range, .. } => {
+                    (range.count > version_blocks).then_some(StoreRefusal::Full)
+                }
+            };
+            return Some((to.0, Body::ReserveSpaceReply { number: *number, refusal, spare, credit }));
         }
         if fake.silent {
             return None;

@@ -1,26 +1,38 @@
 //! The possible mutations of the rules. Without mutations, the model follows `docs/replication.md`. Each
 //! mutation omits one rule or replaces it with a plausible alternative.
 
-use super::state::CopySet;
+use super::state::{CopySet, MAX_EPOCHS, MAX_WRITES};
+use clap::value_parser;
+
+/// The largest number of crashes or wipes, because `fingerprint` packs each into five bits.
+const MAX_FAULTS: i64 = 31;
 
 /// Limits on the events in an explored history.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::Args)]
 pub struct Bounds {
     /// Maximum number of epochs granted, including the first.
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u8).range(1..=MAX_EPOCHS as i64))]
     pub epochs: u8,
     /// Maximum number of distinct client writes. Each may be retried at any time, with any owner.
+    #[arg(long, default_value_t = 2, value_parser = value_parser!(u8).range(0..=MAX_WRITES as i64))]
     pub writes: u8,
     /// Maximum number of daemon crashes, each followed by a restart.
+    #[arg(long, default_value_t = 1, value_parser = value_parser!(u8).range(0..=MAX_FAULTS))]
     pub crashes: u8,
     /// Maximum number of disk wipes.
+    #[arg(long, default_value_t = 0, value_parser = value_parser!(u8).range(0..=MAX_FAULTS))]
     pub wipes: u8,
     /// True if owners read from their own copy under leases.
+    #[arg(long, default_value_if("releases", "true", "true"))]
     pub leases: bool,
     /// True if the control plane may also grant sets with a single copy.
+    #[arg(long)]
     pub single_copies: bool,
     /// True if owners may release their leases, as they do before a move.
+    #[arg(long)]
     pub releases: bool,
     /// True if the first two copies are on two disks of one host.
+    #[arg(long)]
     pub shared_host: bool,
 }
 

@@ -1,25 +1,13 @@
 //! Tests stalled activations and handovers, with copies that are unresponsive although their hosts are up.
 //! Messages and store operations take no simulated time; only explicit waits do.
 
-#[allow(dead_code, reason = "the network of the other tests trims logs as well")]
-#[path = "network/store.rs"]
-mod store;
-
+use crate::script::{GATEWAY, copy, key, milliseconds as ms, read, write};
+use crate::store::Store;
 use holdfast_replication::*;
 use holdfast_types::*;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use store::Store;
 
-fn key() -> SegmentKey {
-    SegmentKey { segment: SegmentId { volume: VolumeId(1), index: 0 }, incarnation: SegmentIncarnation(0) }
-}
-fn copy(host: u16) -> ReplicaRef {
-    ReplicaRef { host: HostId(host), disk: DiskId(host.into()), incarnation: DiskIncarnation(1) }
-}
-fn ms(n: u64) -> Duration {
-    Duration::from_millis(n)
-}
-
+/// An owner with real replicas. Unlike the scripted copies, these keep their seals and leases when the owner changes.
 struct Rig {
     now: Time,
     info: SegmentInfo,
@@ -179,25 +167,11 @@ impl Rig {
     }
 
     fn read(&mut self, seq: u64) {
-        self.request(seq, SegmentOp::Read { offset: 0, len: BLOCK_BYTES as u32 });
+        self.call(|owner, now, out| owner.request(now, GATEWAY.host, read(seq), out));
     }
 
     fn write(&mut self, seq: u64) {
-        self.request(seq, SegmentOp::Write { offset: 0, data: vec![vec![7; BLOCK_BYTES].into()] });
-    }
-
-    fn request(&mut self, seq: u64, op: SegmentOp) {
-        let gateway = GatewayId { host: HostId(9), incarnation: ProcessIncarnation(1) };
-        let id = RequestId { gateway, seq };
-        let request = SegmentRequest {
-            id,
-            session: SessionId(1),
-            generation: Generation::NONE,
-            low: 0,
-            segment: key(),
-            op,
-        };
-        self.call(|owner, now, out| owner.request(now, HostId(9), request, out));
+        self.call(|owner, now, out| owner.request(now, GATEWAY.host, write(seq, 7), out));
     }
 
     fn sets(&self) -> Vec<(HostId, Vec<u16>)> {

@@ -1,16 +1,10 @@
 //! Tests a copy's acknowledgements after its log was truncated or reset within an epoch.
 
+use crate::script::{at, empty_record as record};
 use holdfast_replication::{Body, Envelope, Replica, ReplicaConfig, ReplicaOutput};
 use holdfast_types::*;
 
 const OWNER: HostId = HostId(1);
-
-fn at(epoch: u64, lsn: u64) -> LogPosition {
-    LogPosition::new(Epoch(epoch), Lsn(lsn))
-}
-fn record(position: LogPosition) -> Record {
-    Record { position, body: RecordBody::Start, request: None }
-}
 
 struct Copy {
     replica: Replica,
