@@ -55,10 +55,7 @@ fn failover_text(ha: &HaStatus) -> String {
 }
 
 fn restart_text(Restarts { host_name, host_failed, at_ms, vms }: &Restarts) -> String {
-    let mut names = vms[..vms.len().min(MAX_NAMED)].join(", ");
-    if vms.len() > MAX_NAMED {
-        names += &format!(" and {} more", vms.len() - MAX_NAMED);
-    }
+    let names = holdfast_types::text::name_some(vms, MAX_NAMED);
     let cause = if *host_failed { "the failure of" } else { "a crash on" };
     format!("{names} at {}, after {cause} {host_name}", output::time(*at_ms))
 }

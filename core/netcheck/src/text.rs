@@ -14,11 +14,5 @@ pub(crate) fn list<T: ToString>(noun: &str, items: impl IntoIterator<Item = T>) 
 
 /// Joins the first items with commas, and counts the others.
 pub(crate) fn join<T: ToString>(items: impl IntoIterator<Item = T>) -> String {
-    let mut items = items.into_iter();
-    let listed = Vec::from_iter(items.by_ref().take(MAX_LISTED).map(|item| item.to_string()));
-    let text = listed.join(", ");
-    match items.count() {
-        0 => text,
-        more => format!("{text} and {more} more"),
-    }
+    holdfast_types::text::name_some(items, MAX_LISTED)
 }
