@@ -114,7 +114,7 @@ fn reset(context: &Context, request: &ResetTrust) -> Result<(), Failure> {
         }
     };
     let text = format!(
-        "{}\n\nThe trust is reset. Compare each key with `holdfast trust show --local` on its host.\n\
+        "{}\n\nThe trust is reset. Compare each key with `holdfast trust show --local` on that host.\n\
          Then copy the new admin.token, create new API tokens, and back up each host again.",
         status_text(&report.status)
     );
@@ -189,7 +189,7 @@ fn status_text(status: &TrustStatus) -> String {
     if let Some(names) = locked_out(status) {
         text += &format!(
             "\n\nLocked out: {names}. For each, run `holdfast join-token create` here.\n\
-             On its host, stop the daemon, run `holdfast trust rejoin TOKEN`, and start the daemon."
+             On that host, stop the daemon, run `holdfast trust rejoin TOKEN`, and start the daemon."
         );
     }
     text

@@ -86,7 +86,7 @@ codes! {
     HostStopped = "host-stopped", Info after 0 s, Degraded {
         title: "A host is stopped",
         impact: "The host was stopped on request. Its copies are unavailable until its daemon runs again.",
-        advice: "start its daemon when its host is ready",
+        advice: "start its daemon when the host is ready",
         explains: [HOST_EFFECTS],
     }
     HostRemoved = "host-removed", Info after 300 s, Healthy {
@@ -414,7 +414,7 @@ codes! {
     HostStuck = "host-stuck", Critical after 5 s, Degraded {
         title: "A host answers but does not serve",
         impact: "Its segments and VMs fail over to other hosts, unless too few others are left.",
-        advice: "look for a hanging disk in `dmesg` on its host, keep `holdfast collect -o FILE`, and \
+        advice: "look for a hanging disk in `dmesg` on that host, keep `holdfast collect -o FILE`, and \
             restart its daemon",
         family: Presence,
         explains: [HOST_EFFECTS],
@@ -422,7 +422,7 @@ codes! {
     HostCrashing = "host-crashing", Critical after 5 s, Degraded {
         title: "A host's daemon keeps restarting",
         impact: "Its VMs stall at each restart. They fail over if the daemon never gets to serve.",
-        advice: "`journalctl -u holdfast` on its host shows why the daemon exits",
+        advice: "`journalctl -u holdfast` on that host shows why the daemon exits",
         explains: [HOST_EFFECTS],
     }
     MtuMismatch = "mtu-mismatch", Warning after 5 s, Healthy {

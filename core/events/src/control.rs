@@ -130,7 +130,7 @@ impl MemberEvent {
             )
             .by("control")
             .because(
-                "it was declared lost in `holdfast recover`; stop its daemon, then run on its host \
+                "it was declared lost in `holdfast recover`; stop its daemon, then run on that host \
                          the `holdfast recover --follow` command that `holdfast events --last 10000` \
                          shows; add --discard if it reports newer state",
             ),

@@ -245,7 +245,7 @@ impl Fate {
             None => "did not answer".into(),
         };
         let decides =
-            "whether its host lost power, froze or was cut off; ask again when its daemon is running";
+            "whether the host lost power, froze or was cut off; ask again when its daemon is running";
         self.missing.push(MissingEvidence::host(&facts.name(host_id), decides));
     }
 
@@ -256,7 +256,7 @@ impl Fate {
         let what = format!("the records of {name} for that time");
         self.missing.push(MissingEvidence {
             description: what,
-            would_show: "whether its host lost power, froze or was cut off".into(),
+            would_show: "whether the host lost power, froze or was cut off".into(),
         });
     }
 

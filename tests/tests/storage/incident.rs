@@ -63,12 +63,12 @@ fn join_o2cb(guest: &mut Guest, host: usize) {
          cluster=/sys/kernel/config/cluster/vms
          mkdir $cluster
          for i in 1 2; do
-             mkdir $cluster/host/host$i
-             echo 7777 >$cluster/host/host$i/ipv4_port
-             echo 10.78.0.$i >$cluster/host/host$i/ipv4_address
-             echo $i >$cluster/host/host$i/num
+             mkdir $cluster/node/host$i
+             echo 7777 >$cluster/node/host$i/ipv4_port
+             echo 10.78.0.$i >$cluster/node/host$i/ipv4_address
+             echo $i >$cluster/node/host$i/num
          done
-         echo 1 >$cluster/host/host{host}/local
+         echo 1 >$cluster/node/host{host}/local
          echo 16 >$cluster/heartbeat/dead_threshold"
     ));
 }

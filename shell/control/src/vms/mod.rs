@@ -339,7 +339,7 @@ async fn watch_host(driver: Arc<Driver>) {
         let before = driver.processes.host();
         let host = blocking(move || before.refreshed()).await;
         driver.agent().set_features(features(&host));
-        driver.processes.set_features(host);
+        driver.processes.set_host(host);
     }
 }
 
