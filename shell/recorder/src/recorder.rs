@@ -143,7 +143,7 @@ impl RingFile {
         let Some((ring, first)) = Ring::open(length, newest.as_ref()) else {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the file is too short; delete it"));
         };
-        let mut opened = Self { file, ring };
+        let opened = Self { file, ring };
         opened.write(first.as_slice())?;
         Ok((opened, newest))
     }

@@ -170,7 +170,7 @@ fn the_console_keeps_its_rules() {
     open(&mut browser, &cluster, 1, "/vms/web");
     browser.wait_text(&["running", "image tiny"]);
     choose(&mut browser, "web: stop");
-    browser.wait_text(&["as if its power were cut"]);
+    browser.wait_text(&["as in a power cut"]);
     // Skip the first button, which cancels the dialog.
     browser.press("Tab", false);
     browser.press("Enter", false);
