@@ -166,7 +166,7 @@ fn the_console_keeps_its_rules() {
     open(&mut browser, &cluster, 1, "/vms");
     browser.wait_text(&["web", "running"]);
     choose(&mut browser, "web: shut down");
-    browser.wait_text(&["Shut down web?"]);
+    browser.wait_text(&["The guest of web shuts down"]);
     open(&mut browser, &cluster, 1, "/vms/web");
     browser.wait_text(&["running", "image tiny"]);
     choose(&mut browser, "web: stop");
