@@ -281,7 +281,7 @@ impl Owner {
 pub struct SetSchedule {
     #[command(flatten)]
     owner: Owner,
-    /// Interval, such as 4h or 1d; the first run is at once
+    /// Interval, such as 4h; initially $interval, and the first run is at once
     #[arg(long, value_name = "TIME", value_parser = value::duration)]
     every: Option<Duration>,
     #[command(flatten)]
@@ -291,12 +291,9 @@ pub struct SetSchedule {
 impl SetSchedule {
     fn run(self, context: &Context, of: SubjectType) -> Result<(), Failure> {
         let old = self.owner.schedule(context, of)?;
-        let every = self.every.map(|every| every.as_secs()).or(old.as_ref().map(|old| old.every_seconds));
-        let every_seconds = every.ok_or_else(|| {
-            ApiError::new(ErrorKind::Invalid, "a new schedule needs an interval")
-                .hint("add --every 4h, for example")
-        })?;
-        let new = self.rules.applied_to(Schedule { every_seconds, ..old.clone().unwrap_or_default() });
+        let base = old.clone().unwrap_or_default();
+        let every_seconds = self.every.map_or(base.every_seconds, |every| every.as_secs());
+        let new = self.rules.applied_to(Schedule { every_seconds, ..base });
         let done = context.send(&of.endpoints().schedule, &self.owner.name, &new)?;
         let earlier = old
             .filter(|old| *old != new)

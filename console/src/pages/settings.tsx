@@ -2,7 +2,7 @@
 import { Creations } from "../actions.js";
 import { useAnswer } from "../answer.js";
 import { callApi } from "../api.js";
-import { showError, note, openDialog } from "../dialog.js";
+import { type Field, showError, note, openDialog } from "../dialog.js";
 import { Age, SeverityMark, Tabs } from "../parts.js";
 import { param } from "../place.js";
 import { may } from "../store.js";
@@ -32,6 +32,7 @@ function Targets() {
       act={(target) => (
         <span class="buttons">
           {may("operator") && <button onClick={() => test(target)}>Test</button>}
+          {may("admin") && <button onClick={() => editTarget(target)}>Edit…</button>}
           {may("admin") && <button class="risky" onClick={() => void callApi("DELETE", path(target)).catch(showError)}>Delete</button>}
         </span>
       )}

@@ -233,7 +233,7 @@ codes! {
         impact: "Once the disk is full, writes of new data fail, and so do all writes to volumes with \
             snapshots.",
         advice: "add a disk, or delete what you no longer need with `holdfast bin rm` or `holdfast volume \
-            snapshot VOLUME NAME --rm`; if a guest suddenly rewrites its whole disk, examine it before you \
+            snapshot rm VOLUME NAME`; if a guest suddenly rewrites its whole disk, examine it before you \
             delete its snapshots",
     }
     NotificationsFailing = "notifications-failing", Warning after 0 s, Healthy {

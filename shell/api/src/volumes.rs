@@ -219,7 +219,7 @@ pub const DELETE_VOLUME: Endpoint<String, DeleteVolume, Empty, Deleted> = Endpoi
 .dry_run()
 .if_match()
 .dangerous(&[
-    Danger::disruptive("The clients of volume {volume} are disconnected.").when("disconnect"),
+    Danger::disruptive("The clients of volume {volume} are disconnected.").when("force"),
     Danger::irreversible("Volume {volume} is deleted permanently, with all its data.").when("now"),
 ]);
 pub const SALVAGE_VOLUME: Endpoint<String, Empty, Empty, Empty> = Endpoint::post(

@@ -6,9 +6,8 @@ use super::rehearsal::{PlanOptions, plan_text};
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::schedule::{self, Rules};
-use crate::{output, value};
+use crate::{lists, output, value};
 use clap::{Args, Subcommand};
-use holdfast_api::ApiError;
 use holdfast_api::backup_policies::{
     ADD_BACKUP_POLICY, BACKUP_POLICIES, BackupChange, BackupPolicy, REMOVE_BACKUP_POLICY, SET_BACKUP_POLICY,
 };
@@ -29,21 +28,28 @@ pub enum Policy {
     #[command(after_help = "Examples:
   holdfast backup policy ls")]
     Ls,
+    /// Show one policy
+    #[command(after_help = "Examples:
+  holdfast backup policy show nightly")]
+    Show {
+        /// Policy name
+        #[arg(value_parser = value::name)]
+        name: String,
+    },
     /// Change a policy; the settings that are not given stay
     #[command(after_help = "Examples:
   holdfast backup policy set nightly --keep-yearly 5 --exclude-disks db-2
   holdfast backup policy set nightly --except=
   holdfast backup policy set nightly --rehearse weekly
-  holdfast backup policy set offsite --add-vms mail
+  holdfast backup policy set offsite --add-vms mail --remove-vms erp
   holdfast backup policy set offsite --keep 4 --dry-run
 
 A list replaces the old one, and an empty list clears it. The number 0 ends a rule of the retention.")]
     Set {
         #[command(flatten)]
         settings: Settings,
-        /// Cover these virtual machines too
-        #[arg(long, value_name = "VM,...", value_delimiter = ',')]
-        add_vms: Vec<String>,
+        #[command(flatten)]
+        edits: Box<ListEdits>,
     },
     /// End a policy; its backups stay
     #[command(after_help = "Examples:
@@ -117,6 +123,58 @@ impl Settings {
     }
 }
 
+/// The entries to add to a policy's lists, and to remove from them.
+#[derive(Args, Default)]
+pub struct ListEdits {
+    /// Cover these virtual machines too
+    #[arg(long, value_name = "VM,...", value_delimiter = ',')]
+    add_vms: Vec<String>,
+    /// No longer cover these virtual machines
+    #[arg(long, value_name = "VM,...", value_delimiter = ',')]
+    remove_vms: Vec<String>,
+    /// Cover the virtual machines with these tags too
+    #[arg(long, value_name = "TAG,...", value_delimiter = ',')]
+    add_tags: Vec<String>,
+    /// No longer select virtual machines by these tags
+    #[arg(long, value_name = "TAG,...", value_delimiter = ',')]
+    remove_tags: Vec<String>,
+    /// Cover these volumes too
+    #[arg(long, value_name = "VOLUME,...", value_delimiter = ',')]
+    add_volumes: Vec<String>,
+    /// No longer cover these volumes
+    #[arg(long, value_name = "VOLUME,...", value_delimiter = ',')]
+    remove_volumes: Vec<String>,
+    /// Leave these disks out too
+    #[arg(long, value_name = "VOLUME,...", value_delimiter = ',')]
+    add_exclude_disks: Vec<String>,
+    /// No longer leave these disks out
+    #[arg(long, value_name = "VOLUME,...", value_delimiter = ',')]
+    remove_exclude_disks: Vec<String>,
+}
+
+impl ListEdits {
+    fn applied_to(&self, mut policy: BackupPolicy) -> Result<BackupPolicy, Failure> {
+        let vms = match policy.all {
+            true => ("VMs that the policy leaves out", &mut policy.except, &self.remove_vms, &self.add_vms),
+            false => ("VMs that the policy names", &mut policy.vms, &self.add_vms, &self.remove_vms),
+        };
+        for (what, list, add, remove) in [
+            vms,
+            ("policy's tags", &mut policy.tags, &self.add_tags, &self.remove_tags),
+            ("policy's volumes", &mut policy.volumes, &self.add_volumes, &self.remove_volumes),
+            (
+                "excluded disks",
+                &mut policy.exclude_disks,
+                &self.add_exclude_disks,
+                &self.remove_exclude_disks,
+            ),
+        ] {
+            *list = lists::edited(what, list, None, add, remove)?;
+        }
+        Ok(policy)
+    }
+}
+
 /// Describes what a policy covers, such as `all VMs except scratch`.
 fn coverage(policy: &BackupPolicy) -> String {
     let list =
@@ -153,21 +211,21 @@ impl Policy {
                 let new = settings.applied_to(BackupPolicy { target, schedule, ..BackupPolicy::default() });
                 consent.change(context, &new.name, |to| to.send(&ADD_BACKUP_POLICY, (), &new), saved_text)
             }
-            Policy::Set { settings, add_vms } => {
-                let old =
-                    context.all_pages(&BACKUP_POLICIES, ())?.into_iter().find(|it| it.name == settings.name);
-                let old = old.ok_or_else(|| ApiError::not_found(ObjectType::BackupPolicy, &settings.name))?;
-                let (consent, mut new) = (settings.consent, settings.applied_to(old));
-                match new.all {
-                    true => new.except.retain(|name| !add_vms.contains(name)),
-                    false => new.vms.extend(add_vms),
-                }
-                consent.change(
-                    context,
-                    &new.name,
-                    |to| to.send(&SET_BACKUP_POLICY, &new.name, &new),
-                    saved_text,
-                )
+            Policy::Set { settings, edits } => {
+                let (consent, old) = (settings.consent, find(context, &settings.name)?);
+                let before = coverage(&old);
+                let new = edits.applied_to(settings.applied_to(old))?;
+                let earlier = if coverage(&new) == before {
+                    String::new()
+                } else {
+                    format!(" Until now, it covered {before}.")
+                };
+                let send = |to: &Context| to.send(&SET_BACKUP_POLICY, &new.name, &new);
+                consent.change(context, &new.name, send, |change| Ok(saved_text(change)? + &earlier))
+            }
+            Policy::Show { name } => {
+                let policy = find(context, &name)?;
+                output::record(context.json(), &policy, COLUMNS, row(policy.clone()), &[])
             }
             Policy::Ls => list(context),
             Policy::Rm { name, consent } => {
@@ -178,17 +236,42 @@ impl Policy {
     }
 }
 
+fn find(context: &Context, name: &str) -> Result<BackupPolicy, Failure> {
+    context.find(&BACKUP_POLICIES, ObjectType::BackupPolicy, name, |it| it.name.clone())
+}
+
+const COLUMNS: [&str; 4] = ["POLICY", "COVERS", "TARGET", "SCHEDULE"];
+
+fn row(it: BackupPolicy) -> [String; 4] {
+    [it.name.clone(), coverage(&it), it.target, schedule::text(it.schedule) + &plan_text(it.rehearse)]
+}
+
 fn list(context: &Context) -> Result<(), Failure> {
     let all = context.all_pages(&BACKUP_POLICIES, ())?;
     if context.json() {
         return output::json(&all);
     }
-    let row = |it: BackupPolicy| {
-        [it.name.clone(), coverage(&it), it.target, schedule::text(it.schedule) + &plan_text(it.rehearse)]
-    };
     output::table(
-        ["POLICY", "COVERS", "TARGET", "SCHEDULE"],
+        COLUMNS,
         all.into_iter().map(row).collect(),
         "No policies; `holdfast backup policy add` adds one.",
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn vms_are_added_and_removed_whether_the_policy_names_them_or_its_exceptions() {
+        let edits = ListEdits {
+            add_vms: vec!["mail".into()],
+            remove_vms: vec!["erp".into()],
+            ..ListEdits::default()
+        };
+        let named = BackupPolicy { vms: vec!["db".into(), "erp".into()], ..BackupPolicy::default() };
+        let all = BackupPolicy { all: true, except: vec!["mail".into()], ..BackupPolicy::default() };
+        let covered = [named, all].map(|policy| coverage(&edits.applied_to(policy).unwrap()));
+        assert_eq!(covered, ["VMs db, mail", "all VMs except erp"]);
+    }
 }

@@ -60,8 +60,10 @@ impl Set {
         if let Some(copies) = self.copies.filter(|_| request != ChangeVm::default()) {
             context.dry_run(true).send(&SET_VM_COPIES, &name, &SetCopies { copies, lower: true })?;
         }
-        let may_remove = request.tags.is_some() || !request.remove_tags.is_empty();
-        let old_tags = if may_remove { context.ask(&VM, &name)?.tags } else { Vec::new() };
+        let may_remove =
+            request.tags.is_some() || !request.remove_tags.is_empty() || request.settings.cdroms.is_some();
+        let old = may_remove.then(|| context.ask(&VM, &name)).transpose()?;
+        let (old_tags, old_cdroms) = old.map(|vm| (vm.tags, vm.settings.cdroms)).unwrap_or_default();
         // The settings go first, because dropped copies cannot be brought back if one of them is refused.
         let vm = (request != ChangeVm::default())
             .then(|| context.send(&CHANGE_VM, &name, &request))
@@ -69,7 +71,12 @@ impl Set {
         let set = |copies| volume::set_copies(context, SubjectType::Vm, &name, copies);
         match (vm, self.copies.map(set).transpose()?.zip(self.copies)) {
             (Some(changed), _) => {
-                let removed = crate::lists::removed_text("tags", &old_tags, &changed.vm.tags);
+                let removed = crate::lists::removed_text("tags", &old_tags, &changed.vm.tags)
+                    + &request
+                        .settings
+                        .cdroms
+                        .map(|new| crate::lists::removed_text("CD-ROM drives", &old_cdroms, &new))
+                        .unwrap_or_default();
                 let remarks = format!("{removed} {}", changed.warnings.join(" "));
                 let text = format!("{}\n\n{}", super::text(&changed.vm), remarks.trim());
                 output::done(context.json(), &changed, text.trim_end())

@@ -248,7 +248,7 @@ impl Context {
     async fn delete_volume(self, name: String, request: DeleteVolume) -> Result<Deleted, ApiError> {
         let volume = self.find_volume(&name)?.id;
         if !request.force {
-            self.check_unused(volume, "disconnect").await?;
+            self.check_unused(volume, "force").await?;
         }
         let revision = |map: &ClusterMap| map.volumes.get(&volume).map(view::volume_revision);
         self.propose_if_match(revision, Self::delete_command(Subject::Volume(volume), request.now)).await?;
