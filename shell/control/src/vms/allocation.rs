@@ -10,7 +10,6 @@ use crate::tasks::space;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, CommandError, SpaceNeed, TaskId};
 use holdfast_types::VolumeId;
-use std::io::{Read, Seek};
 
 /// A file or an NBD export that is copied to a new volume.
 pub(super) struct Import<'a> {

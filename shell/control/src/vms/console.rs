@@ -1,9 +1,8 @@
 //! Proxies serial consoles and VNC screens between the host that serves the API request and the host that
 //! runs the VM.
 
-use super::remote;
+use super::{LocalVms, remote};
 use crate::Shared;
-use crate::vms::LocalVms;
 use holdfast_api::console::Console;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, ObjectType, VmRun};

@@ -3,8 +3,8 @@
 //! The file systems are always thawed again: after the requested time, after a daemon restart, and before a
 //! migration.
 
+use super::LocalVms;
 use crate::rpc::host_requests;
-use crate::vms::LocalVms;
 use holdfast_qemu::Process;
 use holdfast_types::{Duration as Pace, ProcessId};
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 //!
 //! This has a thread of its own. A stall of the control thread must not freeze guests while their host counts as up.
 
+use super::LocalVms;
 use crate::Shared;
-use crate::vms::LocalVms;
 use crate::watchdog::{Guest, Watchdog};
 use holdfast_agent::{Leases, RENEW_INTERVAL, lease_length};
 use holdfast_data::boot_time;
@@ -151,9 +151,9 @@ impl Freezes {
                 );
             }
             if was_frozen || frozen.contains(&id) && !known.contains(&id) {
-                shared.events.record(
-                    VmEvent::Frozen.of(super::view::current_name(&shared.map(), &process.launch())),
-                );
+                shared
+                    .events
+                    .record(VmEvent::Frozen.of(super::view::current_name(&shared.map(), &process.launch())));
             }
         }
         vms.frozen.send_replace(frozen);

@@ -3,9 +3,8 @@
 //! The target host starts a process when the cluster map assigns it one. The source host sends the guest's memory to that
 //! process over a connection between the hosts, in the steps that [`SendVm`] describes.
 
-use super::remote;
+use super::{LocalVms, remote};
 use crate::procedures::drive;
-use crate::vms::LocalVms;
 use crate::{RETRY_DELAY, Shared};
 use holdfast_agent::OutgoingMigration;
 use holdfast_api::tasks::Progress;

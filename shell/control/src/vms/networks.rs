@@ -1,7 +1,7 @@
 //! Maintains the bridges of the VM networks on this host.
 
+use super::LocalVms;
 use crate::Shared;
-use crate::vms::LocalVms;
 use holdfast_bridges::HostNetwork;
 use holdfast_events::VmEvent;
 use holdfast_settings::{Allowance, mac_text};

@@ -1,7 +1,6 @@
 //! Executes the steps of the VM agent. Every request to QEMU has a time limit, because QEMU may hang.
 
-use super::{Driver, watch_process};
-use crate::vms::LocalVms;
+use super::{Driver, LocalVms, watch_process};
 use crate::{Shared, unix_seconds};
 use holdfast_agent::{Action, Outcome, Step, launch, may_resume};
 use holdfast_cluster::{ClusterMap, HostState, VmExitKind};

@@ -10,8 +10,7 @@ pub mod send;
 mod text;
 
 use super::report::{Condition, GetCondition};
-use crate::observe::health;
-use crate::observe::health::Findings;
+use crate::observe::health::{self, Findings};
 use crate::rpc::peers::Answers;
 use crate::system::curl::without_secrets;
 use crate::{Shared, unix_ms, unix_seconds, view};
