@@ -9,12 +9,11 @@ use holdfast_data::boot_time;
 use holdfast_procedures::{Answer, Order, Output, Procedure, Running};
 use holdfast_types::{HostId, SegmentKey};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Runs a procedure to its end. `act` performs its actions, and a cancelled action is dropped.
 pub async fn drive<'a, P: Procedure>(
-    shared: &'a Arc<Shared>,
+    shared: &'a Shared,
     procedure: P,
     act: impl Fn(P::Action) -> BoxFuture<'a, Answer>,
 ) -> P::Outcome {
@@ -53,7 +52,7 @@ pub async fn drive<'a, P: Procedure>(
 }
 
 fn execute<'a, A>(
-    shared: &'a Arc<Shared>,
+    shared: &'a Shared,
     order: Order<A>,
     act: impl Fn(A) -> BoxFuture<'a, Answer>,
 ) -> BoxFuture<'a, Answer> {

@@ -98,7 +98,7 @@ pub async fn sync_admin_token(shared: Arc<Shared>, accepted: AcceptedTokens) -> 
 }
 
 /// Creates the admin token that follows an expulsion, if this host leads.
-async fn replace_revoked(shared: &Arc<Shared>) -> anyhow::Result<()> {
+async fn replace_revoked(shared: &Shared) -> anyhow::Result<()> {
     if !shared.control.is_leader() {
         return Ok(());
     }
@@ -119,7 +119,7 @@ async fn replace_revoked(shared: &Arc<Shared>) -> anyhow::Result<()> {
 }
 
 /// Fetches the current admin token from other hosts. Returns true if the token was saved.
-async fn fetch(shared: &Arc<Shared>) -> bool {
+async fn fetch(shared: &Shared) -> bool {
     let map = shared.map();
     if map.lacks_authority() {
         return false;

@@ -22,7 +22,7 @@ pub(crate) async fn open_here(shared: &Arc<Shared>, name: &str) -> Result<(), Ap
 }
 
 /// Lets all other hosts open a target. Returns those that failed, by name, each with the reason.
-pub async fn open_elsewhere(shared: &Arc<Shared>, name: &str, within: Duration) -> BTreeMap<String, String> {
+pub async fn open_elsewhere(shared: &Shared, name: &str, within: Duration) -> BTreeMap<String, String> {
     let map = shared.newest_map().await;
     let others =
         map.hosts.keys().copied().filter(|id| *id != shared.host && !map.is_former_member(*id)).collect();

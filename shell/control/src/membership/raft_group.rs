@@ -129,7 +129,7 @@ pub(crate) fn awaits_vote(shared: &Shared) -> bool {
     voters.len() < MAX_VOTERS && !voters.contains(&shared.host)
 }
 
-async fn swap_voter(shared: &Arc<Shared>, planner: &mut VoterPlanner) {
+async fn swap_voter(shared: &Shared, planner: &mut VoterPlanner) {
     let (group, mut candidates) = (shared.control.metrics(), shared.control.voter_candidates());
     while let Some(swap) =
         planner.plan(holdfast_data::boot_time(), &shared.map(), shared.host, &group.voters, &candidates)

@@ -185,7 +185,7 @@ fn alarmed(map: &ClusterMap) -> Vec<Problem> {
     active.filter(|alarm| alarm.code.is_from_network_check()).map(Alarm::last_problem).collect()
 }
 
-async fn round(shared: &Arc<Shared>, findings: &Findings) {
+async fn round(shared: &Shared, findings: &Findings) {
     let (peers, map, mut secret) = (&shared.peers, shared.map(), [0; 32]);
     pin::random(&mut secret);
     let (key, topology) = (Key::new(secret), topology(&map));
@@ -242,6 +242,6 @@ pub(crate) fn table(shared: &Shared, findings: &Findings) -> NetworkCheck {
 }
 
 /// Asks the leader for the state of every network. Returns `None` if it does not answer.
-pub async fn fetch_table(shared: &Arc<Shared>) -> Option<NetworkCheck> {
+pub async fn fetch_table(shared: &Shared) -> Option<NetworkCheck> {
     shared.peers.ask_host(&shared.map(), shared.control.leader()?, TABLE_TIMEOUT, GetNetworkTable {}).await?
 }

@@ -43,7 +43,7 @@ pub fn timed_name(map: &ClusterMap, subject: Subject, prefix: &str) -> String {
 
 /// Takes a snapshot of each of the subject's volumes, at one instant. The local map has them on return.
 pub async fn take(
-    shared: &Arc<Shared>,
+    shared: &Shared,
     subject: Subject,
     name: String,
     kind: SnapshotKind,
@@ -52,7 +52,7 @@ pub async fn take(
 }
 
 /// Works like [`take`], for a snapshot that may have a description.
-pub async fn take_new(shared: &Arc<Shared>, new: NewSnapshot) -> Result<Vec<SnapshotId>, ApiError> {
+pub async fn take_new(shared: &Shared, new: NewSnapshot) -> Result<Vec<SnapshotId>, ApiError> {
     let map = shared.map();
     shared.check_membership()?;
     let host = responsible_host(&map, new.subject);

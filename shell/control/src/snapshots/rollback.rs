@@ -75,7 +75,7 @@ fn part_of(parts: &[SnapshotId], other: SnapshotId) -> Result<SnapshotId, ApiErr
 }
 
 /// Drives the task of a rollback.
-pub(crate) async fn execute(shared: &Arc<Shared>, subject: Subject, task: TaskId) -> Result<(), ApiError> {
+pub(crate) async fn execute(shared: &Shared, subject: Subject, task: TaskId) -> Result<(), ApiError> {
     let ended = drive(shared, RollBack::new(task), |action| Box::pin(act(shared, subject, task, action)));
     ended.await.map_err(|error| match error {
         RollbackError::Action(error) => error,
@@ -84,12 +84,7 @@ pub(crate) async fn execute(shared: &Arc<Shared>, subject: Subject, task: TaskId
     })
 }
 
-async fn act(
-    shared: &Arc<Shared>,
-    subject: Subject,
-    task: TaskId,
-    action: RollbackAction<ApiError>,
-) -> Answer {
+async fn act(shared: &Shared, subject: Subject, task: TaskId, action: RollbackAction<ApiError>) -> Answer {
     let map = shared.map();
     match action {
         RollbackAction::KeepCurrentState(reply) => {
@@ -107,7 +102,7 @@ async fn act(
     }
 }
 
-async fn measure(shared: &Arc<Shared>, task: TaskId, volumes: &[Difference]) -> Result<SpaceNeed, ApiError> {
+async fn measure(shared: &Shared, task: TaskId, volumes: &[Difference]) -> Result<SpaceNeed, ApiError> {
     let job = VolumeJob::MeasureRollback(exports(&shared.map(), task, volumes)?);
     let measured: Vec<BTreeMap<u32, u64>> = worker::run(shared, &job, Some(task)).await?;
     let mut need = SpaceNeed::default();

@@ -30,21 +30,14 @@ const TARGET_START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Migrates a VM away from this host. On failure, the VM continues to run here.
 pub(crate) async fn send(
-    shared: &Arc<Shared>,
+    shared: &Shared,
     vms: &LocalVms,
     migration: &OutgoingMigration,
 ) -> Result<(), String> {
     let process = vms.process(migration.source).ok_or("the VM has no process on this host yet")?;
     let events = Mutex::new(process.events());
-    let source = Source {
-        shared,
-        vms,
-        migration,
-        process,
-        events,
-        stream: Mutex::default(),
-        carrier: Mutex::default(),
-    };
+    let (stream, carrier) = Default::default();
+    let source = Source { shared, vms, migration, process, events, stream, carrier };
     let sent =
         drive(shared, SendVm::new(boot_time(), migration.clone()), |action| Box::pin(source.act(action)))
             .await;

@@ -24,6 +24,7 @@ mod steps;
 pub mod uploads;
 pub mod view;
 
+use crate::membership::raft_group::awaits_vote;
 use crate::rpc::host_requests;
 use crate::{RETRY_DELAY, Shared, unix_seconds};
 use holdfast_agent::{Agent, HostFeatures, LocalProcess, PLAN_INTERVAL};
@@ -294,18 +295,10 @@ pub async fn run(
     loop {
         let map = maps.borrow_and_update().clone();
         let known = map.capabilities(shared.host);
-        let facts = host_capabilities(
-            &shared,
-            &vms,
-            &driver.processes.host(),
-            &resets,
-            addresses.borrow().clone(),
-            &map,
-        );
+        let addresses = addresses.borrow().clone();
+        let facts = host_capabilities(&shared, &vms, &driver.processes.host(), &resets, addresses, &map);
         // A new host gets no VMs before its vote, because the leases of a cluster of two rest on both votes.
-        if known
-            .map_or_else(|| !crate::membership::raft_group::awaits_vote(&shared), |known| **known != facts)
-        {
+        if known.map_or_else(|| !awaits_vote(&shared), |known| **known != facts) {
             let command =
                 Command::Host(HostCommand::SetCapabilities { host: shared.host, facts: facts.into() });
             if let Err(error) = shared.control.propose(command).await {

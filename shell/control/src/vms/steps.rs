@@ -20,7 +20,7 @@ const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Executes a step that was planned from `map`.
 pub(super) async fn execute(
-    shared: &Arc<Shared>,
+    shared: &Shared,
     vms: &Arc<LocalVms>,
     driver: &Driver,
     map: &ClusterMap,
@@ -78,7 +78,7 @@ async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, impl Di
 }
 
 async fn start(
-    shared: &Arc<Shared>,
+    shared: &Shared,
     vms: &Arc<LocalVms>,
     driver: &Driver,
     map: &ClusterMap,

@@ -184,7 +184,7 @@ fn in_snapshots(map: &ClusterMap, volume: VolumeId, range: &RangeInclusive<Snaps
 }
 
 /// Checks all segments of a volume sequentially. Returns the report as JSON, or an error message.
-pub(crate) async fn volume(shared: &Arc<Shared>, id: VolumeId, task: TaskId) -> Result<String, String> {
+pub(crate) async fn volume(shared: &Shared, id: VolumeId, task: TaskId) -> Result<String, String> {
     let map = shared.map();
     let volume = map.volumes.get(&id).ok_or("the volume was deleted during the check")?;
     let mut segments: VecDeque<_> = map.segments_of(id).cloned().collect();

@@ -62,7 +62,7 @@ impl Registrations {
     }
 }
 
-async fn act(shared: &Arc<Shared>, action: SessionAction) -> Answer {
+async fn act(shared: &Shared, action: SessionAction) -> Answer {
     match action {
         SessionAction::AnswerLogin(connection, reply) => {
             shared.data.input(Input::RegistrationDelayed(connection));

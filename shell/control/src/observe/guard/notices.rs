@@ -32,7 +32,7 @@ struct Delivery {
     told: BTreeSet<String>,
 }
 
-pub(super) async fn deliver(shared: &Arc<Shared>, witnessed: &Witnesses) {
+pub(super) async fn deliver(shared: &Shared, witnessed: &Witnesses) {
     // All silences of a guard have the same keys, and two of them may wait for a target that is down.
     let identity = |notice: &Notice| (notice.keys.clone(), notice.problem.since_ms);
     let mut deliveries: BTreeMap<_, Delivery> = BTreeMap::new();
@@ -72,7 +72,7 @@ pub(super) async fn deliver(shared: &Arc<Shared>, witnessed: &Witnesses) {
 
 /// Returns true if a notice is about acceptances under an approval that has its own notice. The word of `host` does not
 /// count, because its root may be the intruder.
-async fn is_approved(shared: &Arc<Shared>, host: HostId, notice: &Notice) -> bool {
+async fn is_approved(shared: &Shared, host: HostId, notice: &Notice) -> bool {
     let Some(key) = &notice.approval else { return false };
     let map = shared.map();
     let guards = map.guards().map(|(host_id, summary)| (*host_id, &**summary));
@@ -88,7 +88,7 @@ async fn is_approved(shared: &Arc<Shared>, host: HostId, notice: &Notice) -> boo
 }
 
 /// Returns true if one of the other witnesses has delivered a notice.
-async fn has_delivered(shared: &Arc<Shared>, witnesses: Vec<HostId>, host: HostId, notice: &Notice) -> bool {
+async fn has_delivered(shared: &Shared, witnesses: Vec<HostId>, host: HostId, notice: &Notice) -> bool {
     let others = witnesses.into_iter().filter(|host_id| *host_id != shared.host).collect();
     let request = |_| super::HasDelivered { host, keys: notice.keys.clone() };
     let read = |has: bool| has.then_some(());

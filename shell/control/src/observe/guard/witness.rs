@@ -13,7 +13,6 @@ use holdfast_journal::JournalCopy;
 use holdfast_types::HostId;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -68,7 +67,7 @@ impl Witnesses {
     }
 }
 
-pub(super) async fn fetch(shared: &Arc<Shared>, witnessed: &Witnesses) {
+pub(super) async fn fetch(shared: &Shared, witnessed: &Witnesses) {
     let mut ticks = interval(FETCH_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
