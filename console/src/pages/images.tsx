@@ -5,7 +5,7 @@ import { Age, Facts, NotFound, State } from "../parts.js";
 import { all, one } from "../store.js";
 import { Table } from "../table.js";
 import type { Image } from "../types.js";
-import { UsedBy } from "./used-by.js";
+import { UsedBy } from "./vm-list.js";
 
 const kind = (image: Image) => (image.kind === "iso" ? "ISO" : "disk");
 const state = (image: Image) => (image.task ? <State of="creating" /> : <State of="ready" tone="ok" />);

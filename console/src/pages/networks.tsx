@@ -6,7 +6,7 @@ import { Age, Facts, NotFound, Section, State, Text } from "../parts.js";
 import { all, hostName, one } from "../store.js";
 import { Table } from "../table.js";
 import type { Network } from "../types.js";
-import { UsedBy } from "./used-by.js";
+import { UsedBy } from "./vm-list.js";
 
 const vlan = (network: Network) => (network.trunk ? `trunk ${network.trunk}` : String(network.vlan ?? "untagged"));
 const state = ({ hosts, missing }: Network) =>

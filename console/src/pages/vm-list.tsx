@@ -3,9 +3,9 @@ import { useMemo } from "preact/hooks";
 import { ActionMenu, Creations, SelectedVms } from "../actions.js";
 import { bytes, now, roughSpan, time } from "../format.js";
 import { BACKUP_TONES, Unknown, useCurrent } from "../load.js";
-import { State, Text } from "../parts.js";
+import { Section, State, Text } from "../parts.js";
 import { param } from "../place.js";
-import { all, hostName } from "../store.js";
+import { all, hostName, one } from "../store.js";
 import { type Column, Table } from "../table.js";
 import type { Vm, VmSummaries, VmSummary } from "../types.js";
 
@@ -74,4 +74,11 @@ export const Machines = () => (
 export const HostedVms = ({ host }: { host: number }) => (
   <Table rows={all("vm").filter((vm) => vm.host === host)} id={(vm) => vm.name} empty="No VMs run on this host." sort="vm"
     columns={useColumns().filter((column) => column.title !== "Host")} act={menu} />
+);
+
+/** Lists the VMs that use an image or a network. */
+export const UsedBy = ({ title, names }: { title: string; names: string[] }) => (
+  <Section title={title}>
+    <Table rows={names.flatMap((name) => one("vm", name) ?? [])} id={(vm) => vm.name} empty="There are none." sort="vm" columns={useColumns()} act={menu} />
+  </Section>
 );
