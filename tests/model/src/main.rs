@@ -23,12 +23,10 @@ use std::time::{Duration, Instant};
 fn main() -> ExitCode {
     let mut out = std::io::stdout().lock();
     let is_good = match Command::parse() {
-Command::Segment(Exploration::Suite) => suite(&mut out),
-Command::Segment(Exploration::Dfs(options)) => every_state(&options, &mut out),
-Command::Segment(Exploration::Walk(options)) => walks(&options, &mut out),
-Command::Vm => vm(&mut out), }; see holdfast-model --help");
-            return ExitCode::from(2);
-        }
+        Command::Segment(Exploration::Suite) => suite(&mut out),
+        Command::Segment(Exploration::Dfs(options)) => every_state(&options, &mut out),
+        Command::Segment(Exploration::Walk(options)) => walks(&options, &mut out),
+        Command::Vm => vm(&mut out),
     };
     match is_good {
         Ok(true) => ExitCode::SUCCESS,
