@@ -45,7 +45,7 @@ impl Site {
             options.disk_dirs.push(disk);
         }
         let site = Site { cluster: Cluster::with(options), disks };
-        site.cluster.hosts().plug(&Vec::from_iter(site.hosts()), "guests");
+        site.cluster.namespaces().plug(&Vec::from_iter(site.hosts()), "guests");
         for host in site.hosts() {
             site.shell(
                 host,
@@ -131,7 +131,7 @@ impl Site {
     /// Kills all processes of a host and takes it off the network. Its data disk loses unflushed writes.
     pub fn cut_power(&mut self, host: usize) {
         // The link goes first, because a host without power does not close its connections.
-        self.cluster.hosts().ip(host, &["link", "set", "net", "down"]);
+        self.cluster.namespaces().ip(host, &["link", "set", "net", "down"]);
         let disk = self.disks[host - 1].hang();
         self.cluster.kill(host);
         disk.cut(2016).expect("the power can be cut");

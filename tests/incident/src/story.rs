@@ -145,7 +145,11 @@ impl Story {
             "The storage network fails: no host hears another. In 2016, a host reset itself 99 s later.",
         );
         for host in site.hosts() {
-            cluster.hosts().cut(host, &Vec::from_iter(site.hosts().filter(|other| *other != host)), Cut::All);
+            cluster.namespaces().cut(
+                host,
+                &Vec::from_iter(site.hosts().filter(|other| *other != host)),
+                Cut::All,
+            );
         }
         let began = Instant::now();
         until("the majority is gone", LIMIT, || cluster.json(DESK, &["status"])["control_quorum"] == false);
@@ -161,7 +165,7 @@ impl Story {
         ));
         for host in site.hosts() {
             std::thread::sleep(PORT_DELAY);
-            cluster.hosts().heal(host);
+            cluster.namespaces().heal(host);
         }
         guests::wait_writing(&mut self.guests);
         // reboot(2) ends the first process of a host, which then has no boot ID.
