@@ -58,3 +58,6 @@ export function time(ms: number): string {
 }
 
 export const count = (n: number, one: string, many = `${one}s`) => `${n} ${n === 1 ? one : many}`;
+
+/** Splits the text of a field at commas and spaces. */
+export const splitNames = (text: unknown) => String(text ?? "").split(/[\s,]+/).filter(Boolean);

@@ -2,7 +2,7 @@
 import type { Action } from "./actions.js";
 import { Refused, allPages, pathSegment } from "./api.js";
 import { type Field, openDialog, showError } from "./dialog.js";
-import { span } from "./format.js";
+import { span, splitNames } from "./format.js";
 import { rehearsalFields } from "./rehearsals.js";
 import { readSchedule, scheduleFields } from "./schedule.js";
 import type { BackupChange, BackupPolicy, BackupStatus, BackupTarget } from "./types.js";
@@ -23,9 +23,9 @@ export const verifiedText = ({ verified_age_seconds: age }: BackupStatus) => (ty
 export const planText = ({ policies, excepted }: BackupStatus) => policies.join(", ") || (excepted ? "excepted" : "none");
 
 /** Describes what a policy covers, such as `all VMs except scratch`. */
-export function coverage({ all, except, vms, volumes, exclude_disks }: BackupPolicy): string {
+export function coverage({ all, except, vms, tags, volumes, exclude_disks }: BackupPolicy): string {
   const list = (start: string, names: string[] = []) => (names.length ? `${start} ${names.join(", ")}` : "");
-  const parts = [all && `all VMs${list(" except", except)}`, list("VMs", vms), list("volumes", volumes)].filter(Boolean);
+  const parts = [all && `all VMs${list(" except", except)}`, list("VMs", vms), list("VMs tagged", tags), list("volumes", volumes)].filter(Boolean);
   return parts.length ? parts.join(" and ") + list(", without disks", exclude_disks) : "nothing";
 }
 
@@ -33,23 +33,23 @@ export function coverage({ all, except, vms, volumes, exclude_disks }: BackupPol
 async function edit(old?: BackupPolicy, covered: Partial<BackupPolicy> = old ?? { all: true }) {
   const targets = await allPages<BackupTarget>("/backup-targets");
   if (!targets.length) throw new Refused(0, "There is no backup target", "add one on the Backups page");
-  const list = (name: "except" | "vms" | "volumes" | "exclude_disks", label: string): Field =>
+  const list = (name: "except" | "vms" | "tags" | "volumes" | "exclude_disks", label: string): Field =>
     ({ name, label, value: covered[name]?.join(", "), hint: "names, separated by commas" });
-  const names = (text: unknown) => String(text ?? "").split(/[\s,]+/).filter(Boolean);
   openDialog({
     title: old ? `Change backup policy ${old.name}` : "Add backup policy", about: "A backup is deleted when none of its policies keeps it.",
     fields: [
       ...(old ? [] : [{ name: "name", label: "Name", required: true, hint: "letters, digits and hyphens" }]),
       { name: "target", label: "Target", kind: "choice", options: targets.map(({ name }) => name), value: old?.target },
       { name: "all", label: "All VMs, including future ones", kind: "check", value: covered.all },
-      list("except", "Except these VMs"), list("vms", "Or only these VMs"), list("volumes", "Volumes"), list("exclude_disks", "Excluded disks"),
+      list("except", "Except these VMs"), list("vms", "Or only these VMs"), list("tags", "And the VMs with these tags"),
+      list("volumes", "Volumes"), list("exclude_disks", "Excluded disks"),
       ...scheduleFields(old?.schedule), ...rehearsalFields(old?.rehearse),
     ],
     verb: "Save",
-    request: ({ name = old?.name, target, all, except, vms, volumes, exclude_disks, rehearse, wait_seconds, ...schedule }) => [
+    request: ({ name = old?.name, target, all, except, vms, tags, volumes, exclude_disks, rehearse, wait_seconds, ...schedule }) => [
       old ? "PUT" : "POST", old ? policyPath(old.name) : "/backup-policies",
       {
-        name, target, all, except: names(except), vms: names(vms), volumes: names(volumes), exclude_disks: names(exclude_disks), schedule: readSchedule(schedule),
+        name, target, all, except: splitNames(except), vms: splitNames(vms), tags: splitNames(tags), volumes: splitNames(volumes), exclude_disks: splitNames(exclude_disks), schedule: readSchedule(schedule),
         rehearse: rehearse ? { every_seconds: Number(rehearse), wait_seconds } : null,
       },
     ],

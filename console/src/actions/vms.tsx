@@ -2,10 +2,11 @@
 import type { Action } from "../actions.js";
 import { callApi, dryRun, pathSegment } from "../api.js";
 import { type Field, type Values, openDialog } from "../dialog.js";
+import { splitNames } from "../format.js";
 import { Text } from "../parts.js";
 import { protections } from "../protection.js";
 import { all } from "../store.js";
-import type { Deleted, Task, Vm } from "../types.js";
+import type { ChangedVm, Deleted, Task, Vm } from "../types.js";
 import { changedSettings, modelField, settingFields } from "../vm-settings.js";
 import { PERMANENTLY, binNotice, deletedNote, hostChoices, leavePage, ownerOf } from "./shared.js";
 
@@ -25,6 +26,26 @@ const planOfTask = async (method: "POST", path: string, body: Values) => {
   return <>Planned task: <Text of={task.description} />.</>;
 };
 
+/** Returns the parts of a dialog that change a VM, and that say beforehand which backups it loses. */
+const change = (vm: Vm, body: (values: Values) => Values) => ({
+  plan: async (values: Values) => (await dryRun<ChangedVm>("PATCH", vmPath(vm), body(values))).warnings?.join(" "),
+  act: async (values: Values) => {
+    const changed = await callApi<ChangedVm>("PATCH", vmPath(vm), body(values));
+    if (changed.name !== vm.name) leavePage(vmPath(vm), vmPath(changed));
+    return changed.warnings?.join(" ");
+  },
+});
+
+export const restart: Action<Vm> = {
+  label: "Restart…", role: "operator", bulk: "restart", fits: (vm) => vm.state === "running",
+  run: (vm) =>
+    openDialog({
+      title: `Restart ${vm.name}?`,
+      about: "The restart applies the pending changes. A guest that ignores the request keeps running; you can then cancel the restart, or stop the VM.",
+      verb: "Restart", request: () => ["POST", `${vmPath(vm)}/restart`],
+    }),
+};
+
 export const vmActions: Action<Vm>[] = [
   { label: "Start", bulk: "start", role: "operator", fits: (vm) => vm.state === "stopped", order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is starting`] },
   { label: "Screen", role: "operator", fits: (vm) => !isOff(vm), run: (vm) => openWindow(vm, "screen") },
@@ -32,6 +53,11 @@ export const vmActions: Action<Vm>[] = [
   {
     label: "Shut down", bulk: "shutdown", role: "operator", fits: (vm) => vm.state === "running",
     order: (vm) => ["POST", `${vmPath(vm)}/shutdown`, `${vm.name} was asked to shut down`],
+  },
+  restart,
+  {
+    label: "Cancel restart", role: "operator", fits: (vm) => vm.state === "restarting",
+    order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is no longer asked to shut down`],
   },
   {
     label: "Migrate…", role: "operator", fits: (vm) => vm.state === "running" && !vm.migration_target,
@@ -54,6 +80,27 @@ export const vmActions: Action<Vm>[] = [
         fields: settingFields(vm.pending_config ?? vm),
         verb: "Change",
         act: async (values) => void (await callApi("PATCH", vmPath(vm), changedSettings(vm.pending_config ?? vm, values))),
+      }),
+  },
+  {
+    label: "Tags and note…", role: "admin",
+    run: (vm) =>
+      openDialog({
+        title: `Tags and note of ${vm.name}`,
+        fields: [
+          { name: "tags", label: "Tags", value: vm.tags?.join(", "), hint: "separated by commas; backup policies can select VMs by tag" },
+          { name: "note", label: "Note", kind: "lines", value: vm.note },
+        ],
+        verb: "Save", ...change(vm, ({ tags, note }) => ({ tags: splitNames(tags), note: (note as string[]).join("\n") })),
+      }),
+  },
+  {
+    label: "Rename…", role: "admin", fits: (vm) => vm.state !== "creating",
+    run: (vm) =>
+      openDialog({
+        title: `Rename ${vm.name}`, about: "Nothing restarts. The VM's volumes and backups follow the name. The guest keeps its own host name.",
+        fields: [{ name: "name", label: "Name", value: vm.name, required: true }],
+        verb: "Rename", ...change(vm, (values) => values),
       }),
   },
   {

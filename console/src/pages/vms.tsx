@@ -1,5 +1,6 @@
 // The detail page of a VM.
-import { Buttons } from "../actions.js";
+import { ActionButtons, Buttons } from "../actions.js";
+import { restart } from "../actions/vms.js";
 import { Refused, callApi } from "../api.js";
 import { Charts } from "../charts.js";
 import { openDialog } from "../dialog.js";
@@ -94,8 +95,9 @@ export function Machine({ name }: { name: string }) {
       {vm.reason && <p class="reason"><Text of={vm.reason} /></p>}
       <Facts of={[
         ["Host", vm.host && <a href={`/hosts/${vm.host}`}>{hostName(vm.host)}</a>],
+        ["Tags", vm.tags?.join(", ") || undefined], ["Note", !!vm.note && vm.note.split("\n").map((line) => <div>{line}</div>)],
         ["Migrating to", vm.migration_target && hostName(vm.migration_target)],
-        ...settingFacts(vm), ["Running CPU", vm.running_cpu && `${vm.running_cpu}${vm.emulated ? ", emulated without KVM" : ""}`], ["CD-ROM change", vm.changing_cdroms ? "not in effect yet" : undefined], ["At next start", next && pendingText(vm, next)], ["Image", vm.image],
+        ...settingFacts(vm), ["Running CPU", vm.running_cpu && `${vm.running_cpu}${vm.emulated ? ", emulated without KVM" : ""}`], ["CD-ROM change", vm.changing_cdroms ? "not in effect yet" : undefined], ["At next start", next && <>{pendingText(vm, next)} <ActionButtons of={[restart]} it={vm} /></>], ["Image", vm.image],
         ["Clone of", origins.length > 0 && origins.map((origin) => <div key={origin}><Origin of={origin} /></div>)],
         ["Started", vm.started_ms && <Age at={vm.started_ms} />], ["Created", <Age at={vm.created_ms} />],
         ["Last stopped", ended && `${time(ended.at_ms)} on ${hostName(ended.host)}: ${ended.cause.replaceAll("-", " ")}${ended.reason && ended.reason !== ended.cause ? ` (${ended.reason})` : ""}`],
