@@ -30,8 +30,6 @@ export interface Question {
   title: string;
   about?: ComponentChildren;
   fields?: Field[];
-  /** Further fields, which are filled anew whenever the user changes the choice named `on`. That choice needs a `value`. */
-  dependent?: { on: string; fields: (chosen: string) => Field[] };
   verb: string;
   /** The text of the button that closes the dialog. Defaults to "Cancel". */
   dismiss?: string;
@@ -84,7 +82,7 @@ export function Dialog() {
   );
 }
 
-function DialogForm({ title, about, fields: fixed = [], dependent, verb, dismiss = "Cancel", plan, request, name, done, close, act }: Question & { close: () => void }) {
+function DialogForm({ title, about, fields = [], verb, dismiss = "Cancel", plan, request, name, done, close, act }: Question & { close: () => void }) {
   const box = useRef<HTMLDialogElement>(null);
   const form = useRef<HTMLFormElement>(null);
   const [wrong, setWrong] = useState<Refused>();
@@ -93,8 +91,6 @@ function DialogForm({ title, about, fields: fixed = [], dependent, verb, dismiss
   const [typedNow, setTyped] = useState("");
   const [risk, setRisk] = useState<Risk>();
   const assessments = useRef(0);
-  const [chosen, setChosen] = useState(String(fixed.find(({ name }) => name === dependent?.on)?.value));
-  const fields = [...fixed, ...(dependent?.fields(chosen) ?? [])];
   const { warnings = [], typed } = risk ?? {};
 
   const withLosses = async (sent: ApiRequest) => riskOf(sent, riskOf(sent).mayLose ? (await dryRun<{ losses: string[] }>(...sent)).losses : [], name);
@@ -118,10 +114,6 @@ function DialogForm({ title, about, fields: fixed = [], dependent, verb, dismiss
       setPlanned(undefined);
       setWrong(error as Refused);
     }
-  };
-  const change = () => {
-    if (dependent) setChosen(String(new FormData(form.current!).get(dependent.on)));
-    void look();
   };
   useEffect(() => {
     box.current?.showModal();
@@ -175,11 +167,11 @@ function DialogForm({ title, about, fields: fixed = [], dependent, verb, dismiss
     </p>
   );
   const input = (field: Field) => (
-    <Input key={fixed.includes(field) ? field.name : `${field.name} ${chosen}`} field={field} wrong={wrong && fieldOf(wrong) === field.name ? said : undefined} />
+    <Input key={field.name} field={field} wrong={wrong && fieldOf(wrong) === field.name ? said : undefined} />
   );
   return (
     <dialog ref={box} aria-label={title} onClose={close}>
-      <form ref={form} onSubmit={submit} onChange={change} autocomplete="off">
+      <form ref={form} onSubmit={submit} onChange={() => void look()} autocomplete="off">
         <h2>{title}</h2>
         {about && <p>{about}</p>}
         <div class="fields">{fields.filter((field) => !field.isRare).map(input)}</div>

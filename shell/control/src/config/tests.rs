@@ -150,10 +150,10 @@ fn members_round_trip_and_a_malformed_key_is_refused() {
 fn a_second_daemon_on_the_same_folder_is_refused_until_the_first_ends() {
     let folder = tempfile::tempdir().unwrap();
     let dir = DataDir::new(folder.path());
-    let lock = dir.lock();
+    let lock = dir.lock().unwrap();
     assert!(matches!(dir.lock(), Err(ConfigError::InUse { .. })));
     drop(lock);
-    dir.lock();
+    dir.lock().unwrap();
 }
 
 #[test]
