@@ -291,7 +291,10 @@ pub struct SetSchedule {
 impl SetSchedule {
     fn run(self, context: &Context, of: SubjectType) -> Result<(), Failure> {
         let old = self.owner.schedule(context, of)?;
-        let base = old.clone().unwrap_or_default();
+        let base = old.clone().unwrap_or(Schedule {
+            every_seconds: holdfast_api::defaults::schedule_seconds(),
+            ..Schedule::default()
+        });
         let every_seconds = self.every.map_or(base.every_seconds, |every| every.as_secs());
         let new = self.rules.applied_to(Schedule { every_seconds, ..base });
         let done = context.send(&of.endpoints().schedule, &self.owner.name, &new)?;

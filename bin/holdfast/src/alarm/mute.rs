@@ -3,6 +3,7 @@
 use super::parse_enum;
 use crate::failure::Failure;
 use crate::global::Context;
+use crate::host_names::HostNames;
 use crate::{output, value};
 use clap::Subcommand;
 use holdfast_api::alarms::{self, CreateMute, MUTE, MUTES, UNMUTE};
@@ -69,7 +70,8 @@ impl Mute {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Mute::Add { code, about, time, reason } => {
-                let request = CreateMute { code, subject: about, seconds: time.unwrap_or_default().as_secs(), reason };
+                let request =
+                    CreateMute { code, subject: about, seconds: time.unwrap_or_default().as_secs(), reason };
                 let done = context.send(&MUTE, (), &request)?;
                 output::done(
                     context.json(),
@@ -82,12 +84,17 @@ impl Mute {
                 if context.json() {
                     return output::json(&all);
                 }
-                output::table(COLUMNS, all.iter().map(row).collect(), "Nothing is muted.")
+                let names = context.host_names()?;
+                output::table(
+                    COLUMNS,
+                    all.iter().map(|mute| row(mute, &names)).collect(),
+                    "Nothing is muted.",
+                )
             }
             Mute::Show { mute } => {
                 let mute =
                     context.find(&MUTES, ObjectType::Mute, &mute.to_string(), |it| it.id.to_string())?;
-                output::record(context.json(), &mute, COLUMNS, row(&mute), &[])
+                output::record(context.json(), &mute, COLUMNS, row(&mute, &context.host_names()?), &[])
             }
             Mute::Rm { mute } => {
                 let done = context.ask(&UNMUTE, mute)?;
@@ -99,7 +106,7 @@ impl Mute {
 
 const COLUMNS: [&str; 6] = ["MUTE", "CODE", "SUBJECT", "UNTIL", "ACTOR", "REASON"];
 
-fn row(mute: &alarms::Mute) -> [String; 6] {
+fn row(mute: &alarms::Mute, names: &HostNames) -> [String; 6] {
     let about = mute.subject.as_ref().map_or_else(|| "any".into(), |it| it.describe(|host| names.of(host.0)));
     let code = mute.code.as_ref().map_or("any", |code| code.entry().word);
     [
