@@ -128,7 +128,7 @@ impl Story {
     fn let_cron_run_the_job(&mut self) {
         self.narrator.say("The job waits for cron's next minute.");
         until("cron's job has raised vs0", LIMIT, || {
-            !self.site.cluster().hosts().ip(VICTIM, &["link", "show", "vs0", "up"]).is_empty()
+            !self.site.cluster().namespaces().ip(VICTIM, &["link", "show", "vs0", "up"]).is_empty()
         });
         self.narrator.announce(
             "cron runs the job. It rewrites the crontab, and raises the internal port of Open vSwitch.",
