@@ -2,20 +2,17 @@ import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-ru
 // The type of an action, and the buttons and menus that offer actions. The actions themselves are in `actions/`.
 import { callApi } from "./api.js";
 import { showError, note, openDialog } from "./dialog.js";
+import { count } from "./format.js";
 import { Icon } from "./icons.js";
 import { lazy } from "./lazy.js";
 import { openMenu } from "./palette.js";
 import { Text, outcome } from "./parts.js";
 import { all, readOnlyReason, may } from "./store.js";
-export function startAction({ label, run, order, confirm }, it) {
+export function startAction({ run, order }, it) {
     if (!order)
         return run?.(it);
     const [method, path, said, body] = order(it);
-    const act = () => callApi(method, path, body).then(() => said);
-    if (confirm)
-        openDialog({ ...confirm(it), verb: label, act });
-    else
-        void act().then(note, showError);
+    void callApi(method, path, body).then(() => note(said), showError);
 }
 const registry = lazy(() => import("./actions/index.js"));
 const actionsOn = (type) => (registry.value?.actions[type] ?? []);
@@ -40,7 +37,7 @@ const NAMED = 20;
 const listed = (names) => names.slice(0, NAMED).join(", ") + (names.length > NAMED ? ` and ${names.length - NAMED} more` : "");
 /** Builds a dialog that applies an action to each object in turn. A failure is reported and does not stop the rest. */
 const bulkDialog = (action, them, name) => ({
-    title: `${action.label}: ${them.length}?`, about: listed(them.map(name)), verb: action.label, isDangerous: action.isDangerous,
+    title: `${action.label}: ${them.length}?`, about: listed(them.map(name)), verb: action.label,
     act: async (_, isOpen) => {
         const wrong = [];
         for (const [at, it] of them.entries()) {
@@ -61,6 +58,16 @@ export const BulkActions = ({ of, them, name }) => (_jsx(_Fragment, { children: 
         const label = `${action.label}: all ${fitting.length}`;
         return fitting.length > 1 && _jsx(Button, { label: label, run: () => openDialog(bulkDialog(action, fitting, name)) }, action.label);
     }) }));
+/** Buttons that apply an action to those of the selected VMs that it fits. The server gets them all in one request. */
+export const SelectedVms = ({ them }) => (_jsxs(_Fragment, { children: [_jsxs("small", { children: [them.length, " selected"] }), actionsOn("vm").filter(({ bulk, role }) => bulk && may(role)).map(({ label, bulk, fits, isDangerous }) => {
+            const [verb, names] = [label.replace("…", ""), them.filter((vm) => fits?.(vm) ?? true).map((vm) => vm.name)];
+            const vms = count(names.length, "VM");
+            const run = () => openDialog({
+                title: `${verb} ${vms}?`, about: listed(names), verb,
+                request: () => ["POST", "/vm-actions", { action: bulk, names }], done: () => `The cluster will ${verb.toLowerCase()} ${vms}`,
+            });
+            return names.length > 0 && _jsx(Button, { label: `${verb} ${names.length}…`, isDangerous: isDangerous, run: run }, label);
+        })] }));
 export const Creations = ({ of }) => (_jsx(_Fragment, { children: creations()?.filter((action) => action.type === of && may(action.role)).map((action) => (_jsx(Button, { ...action, run: () => startAction(action, undefined) }, action.label))) }));
 /** Shows a notification for each of this user's tasks that has just finished. */
 export function notifyFinishedTasks(before, who) {

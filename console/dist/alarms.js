@@ -41,17 +41,16 @@ export function pageOf({ type, id }) {
         case "path":
             return `/hosts/${id.split("-")[0]}`;
         case "link":
-            return "/settings?tab=networks";
+            return "/networks";
         case "finding":
             return `/hosts/${all("host").find((host) => host.guard?.findings.some((finding) => finding.id === id))?.id ?? ""}`;
+        case "image":
+        case "network":
         case "vm":
         case "volume":
             return `/${type}s/${id}`;
         case "task":
             return `/tasks?q=${id}`;
-        case "image":
-        case "network":
-            return `/settings?tab=${type}s`;
         default:
             return "/";
     }

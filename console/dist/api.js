@@ -1,5 +1,6 @@
 // Client for the API of the host that served this page.
 import { signal } from "@preact/signals";
+import { riskOf } from "./danger.js";
 /** An error response from the API. */
 export class Refused extends Error {
     status;
@@ -23,7 +24,19 @@ function compareClocks(date) {
 }
 /** Counts the changes made from this page. Each one reloads the data that the watch stream does not contain. */
 export const changed = signal(0);
-export async function callApi(method, path, body) {
+/** The dangerous request that waits for the user's answer. The dialog sends it. */
+export const unconfirmed = signal(undefined);
+/** The failure of a request that the user has not confirmed. */
+export const CANCELLED = new Refused(0, "you did not confirm, so nothing was changed");
+/** Sends a request. If the server has recorded a danger for it, a dialog asks the user first. */
+export function callApi(...request) {
+    const { warnings, mayLose } = riskOf(request);
+    if (!warnings.length && !mayLose)
+        return sendConfirmed(...request);
+    return new Promise((done, fail) => (unconfirmed.value = { request, done, cancel: () => fail(CANCELLED) }));
+}
+/** Sends a request without a question. Only the dialog may use this, after it has shown the risk. */
+export async function sendConfirmed(method, path, body) {
     let response;
     try {
         response = await fetch(`/v1${path}`, { method, cache: "no-store", ...(body && { body: JSON.stringify(body) }) });
@@ -36,7 +49,7 @@ export async function callApi(method, path, body) {
     const answer = await response.json().catch(() => ({}));
     if (!response.ok) {
         if (answer.kind === "unfinished")
-            return callApi(method, path, body);
+            return sendConfirmed(method, path, body);
         throw new Refused(response.status, answer.detail ?? response.statusText, answer.hint, answer.field);
     }
     if (method !== "GET" && !path.includes(DRY_RUN))
@@ -45,7 +58,7 @@ export async function callApi(method, path, body) {
 }
 const DRY_RUN = "dry_run=true";
 /** Sends a request as a dry run. */
-export const dryRun = (method, path, body) => callApi(method, `${path}?${DRY_RUN}`, body);
+export const dryRun = (method, path, body) => sendConfirmed(method, `${path}${path.includes("?") ? "&" : "?"}${DRY_RUN}`, body);
 /** Fetches all pages of a list. */
 export async function allPages(path) {
     const all = [];

@@ -1,8 +1,8 @@
 import { jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
-// Charts of the recent load on the cluster or on one object, from the hosts' flight recorders.
+// Charts of the past load on the cluster or on one object, from the hosts' flight recorders.
 import { computed, signal } from "@preact/signals";
 import { useAnswer } from "./answer.js";
-import { bytes, now } from "./format.js";
+import { bytes, date, now } from "./format.js";
 import { Section } from "./parts.js";
 import { param, setParam } from "./place.js";
 import { hostName } from "./store.js";
@@ -40,14 +40,21 @@ function path(points, top) {
     };
     return points.map(part).join("");
 }
-const clock = (ms) => new Date(ms).toTimeString().slice(0, 5);
+const [HOUR_MS, DAY_MS] = [3_600_000, 86_400_000];
+const RANGES = [["1", "hour"], ["4", "4 hours"], ["24", "day"], ["168", "week"], ["720", "month"], ["8760", "year"]];
+/** Formats a time on the axis as precisely as the chart's steps need. */
+function axisTime(ms, stepMs) {
+    const [day, clock] = [date(new Date(ms)), new Date(ms).toTimeString().slice(0, 5)];
+    return stepMs < HOUR_MS ? clock : stepMs < DAY_MS ? `${day.slice(5)} ${clock}` : day;
+}
 function ChartView({ of: { title, unit, lines }, stats }) {
     const known = lines.flatMap((line) => line.points).filter((point) => point !== null);
     const most = unit === "percent" ? Math.max(100, ...known) : top(Math.max(0, ...known), unit);
     const steps = lines[0]?.points.length ?? 0;
     const at = hoveredStep.value;
     const value = (points) => {
-        const point = at === undefined ? points.findLast((point) => point !== null) : points[at];
+        // The last two steps may not be recorded yet. A point before the third is too old to stand for the present.
+        const point = at === undefined ? points.slice(-3).findLast((point) => point !== null) : points[at];
         return point == null ? "–" : SHOWN[unit](point);
     };
     const point = ({ offsetX, currentTarget }) => (hoveredStep.value = Math.min(steps - 1, Math.max(0, Math.floor((offsetX / currentTarget.clientWidth) * steps))));
@@ -56,13 +63,15 @@ function ChartView({ of: { title, unit, lines }, stats }) {
         if (by)
             hoveredStep.value = Math.min(steps - 1, Math.max(0, (at ?? steps) + by));
     };
-    const begins = (step) => clock(stats.from_ms + step * stats.step_ms);
+    const begins = (step) => axisTime(stats.from_ms + step * stats.step_ms, stats.step_ms);
     return (_jsxs("figure", { class: "chart", children: [_jsxs("figcaption", { children: [_jsx("b", { children: title }), lines.map((line, nth) => (_jsxs("span", { class: `line${nth}`, children: [line.name, " ", _jsx("output", { children: value(line.points) })] }, line.name)))] }), _jsxs("div", { tabIndex: 0, role: "group", "aria-label": `${title}: use the arrow keys to select a time`, onKeyDown: step, onPointerDown: point, onPointerMove: point, onPointerLeave: () => (hoveredStep.value = undefined), onBlur: () => (hoveredStep.value = undefined), children: [_jsx("small", { children: known.length ? SHOWN[unit](most) : "no data" }), _jsxs("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", role: "img", "aria-label": `${title}, ${lines.map((line) => `${line.name}: ${value(line.points)}`).join(", ")}`, children: [_jsx("path", { class: "grid", d: `M0 0H${WIDTH}M0 ${HEIGHT / 2}H${WIDTH}M0 ${HEIGHT}H${WIDTH}` }), at !== undefined && _jsx("path", { class: "grid", d: `M${((at + 0.5) * WIDTH) / steps} 0V${HEIGHT}` }), lines.map((line, nth) => _jsx("path", { class: `line${nth}`, d: path(line.points, most) }, line.name))] })] }), _jsxs("footer", { children: [_jsx("small", { children: begins(0) }), _jsx("small", { children: at === undefined ? begins(Math.floor(steps / 2)) : _jsx("b", { children: begins(at) }) }), _jsx("small", { children: begins(steps) })] })] }));
 }
 /** Charts for `of`: a VM, a host or a volume, such as `volume:web`. Empty means the whole cluster. */
 export function Charts({ of = "" }) {
     const hours = param("hours") || "1";
-    const { is: stats, wrong } = useAnswer(`/stats${of && `/${encodeURIComponent(of)}`}?hours=${hours}`, minute.value);
-    const picker = (_jsx("span", { class: "picker", children: [["1", "hour"], ["4", "4 hours"], ["24", "24 hours"]].map(([value = "", name]) => (_jsx("button", { "aria-pressed": hours === value, onClick: () => setParam("hours", value === "1" ? "" : value), children: name }, value))) }));
+    // Each host reads its whole archive for a chart of more than a day, and such a chart changes slowly.
+    const again = Number(hours) > 24 ? Math.floor(minute.value / 60) : minute.value;
+    const { is: stats, wrong } = useAnswer(`/stats${of && `/${encodeURIComponent(of)}`}?hours=${hours}`, again);
+    const picker = (_jsx("span", { class: "picker", children: RANGES.map(([value = "", name]) => (_jsx("button", { "aria-pressed": hours === value, onClick: () => setParam("hours", value === "1" ? "" : value), children: name }, value))) }));
     return (_jsxs(Section, { title: "Statistics", tools: picker, children: [_jsx("div", { class: "charts", children: stats?.charts.map((chart) => _jsx(ChartView, { of: chart, stats: stats }, chart.title)) }), wrong && _jsx("p", { class: "dim", children: wrong.message }), !!stats?.unreachable_hosts.length && _jsxs("p", { class: "dim", children: ["Data from unreachable hosts is missing: ", stats.unreachable_hosts.map(hostName).join(", "), "."] })] }));
 }

@@ -2,7 +2,8 @@ import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-ru
 // Dialogs that precede an action, and notifications that report its result.
 import { signal } from "@preact/signals";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { Refused } from "./api.js";
+import { CANCELLED, Refused, dryRun, sendConfirmed, unconfirmed } from "./api.js";
+import { riskOf } from "./danger.js";
 import { parseBytes } from "./format.js";
 import { Icon } from "./icons.js";
 import { Text } from "./parts.js";
@@ -38,22 +39,34 @@ function read(form, fields) {
     return values;
 }
 export function Dialog() {
-    const asked = question.value;
-    return asked ? _jsx(DialogForm, { ...asked }, asked.title) : null;
+    const [asked, waiting] = [question.value, unconfirmed.value];
+    return (_jsxs(_Fragment, { children: [asked && _jsx(DialogForm, { ...asked, close: () => question.value?.title === asked.title && (question.value = undefined) }, asked.title), waiting && (_jsx(DialogForm, { title: "Do you want to continue?", verb: "Continue", request: () => waiting.request, done: waiting.done, close: () => (waiting.cancel(), unconfirmed.value === waiting && (unconfirmed.value = undefined)) }, waiting))] }));
 }
-function DialogForm({ title, about, fields: fixed = [], dependent, typed: wanted, typedIf, verb, dismiss = "Cancel", isDangerous, losses, plan, act }) {
+function DialogForm({ title, about, fields = [], verb, dismiss = "Cancel", plan, request, name, done, close, act }) {
     const box = useRef(null);
     const form = useRef(null);
     const [wrong, setWrong] = useState();
     const [planned, setPlanned] = useState();
     const [isBusy, setBusy] = useState(false);
     const [typedNow, setTyped] = useState("");
-    const [isTicked, setTicked] = useState(false);
-    const [lost, setLost] = useState([]);
-    const [chosen, setChosen] = useState(String(fixed.find(({ name }) => name === dependent?.on)?.value));
-    const fields = [...fixed, ...(dependent?.fields(chosen) ?? [])];
-    const typed = typedIf && !isTicked ? undefined : wanted;
+    const [risk, setRisk] = useState();
+    const assessments = useRef(0);
+    const { warnings = [], typed } = risk ?? {};
+    const withLosses = async (sent) => riskOf(sent, riskOf(sent).mayLose ? (await dryRun(...sent)).losses : [], name);
+    const assess = async () => {
+        const turn = ++assessments.current;
+        const sent = request(read(form.current, fields));
+        const known = riskOf(sent, [], name);
+        setRisk(known);
+        // Counting losses may be slow, so an otherwise harmless form does it only when it is submitted.
+        const found = known.warnings.length ? await withLosses(sent) : known;
+        if (turn === assessments.current)
+            setRisk(found);
+    };
     const look = async () => {
+        // The form may be incomplete. Submitting it assesses the risk again, and shows any error.
+        if (request)
+            assess().catch(() => { });
         if (!plan || !form.current)
             return;
         try {
@@ -65,72 +78,72 @@ function DialogForm({ title, about, fields: fixed = [], dependent, typed: wanted
             setWrong(error);
         }
     };
-    const change = () => {
-        setTicked(!!typedIf && new FormData(form.current).has(typedIf));
-        if (dependent)
-            setChosen(String(new FormData(form.current).get(dependent.on)));
-        if (fields.length)
-            setLost([]);
-        void look();
-    };
     useEffect(() => {
         box.current?.showModal();
         void look();
-        if (!fields.length)
-            losses?.({}).then(setLost, setWrong);
     }, []);
     useEffect(() => {
-        if (lost.length)
+        if (warnings.length)
             form.current?.querySelector("footer")?.scrollIntoView({ block: "nearest" });
-    }, [lost]);
+    }, [warnings.length]);
+    useEffect(() => {
+        const place = form.current?.querySelector("#wrong")?.closest(".field");
+        place?.closest("details")?.setAttribute("open", "");
+        if (!plan)
+            place?.querySelector("[name]")?.focus();
+    }, [wrong]);
     const submit = async (event) => {
         event.preventDefault();
         setBusy(true);
         try {
             const isOpen = () => question.value?.title === title;
             const values = read(form.current, fields);
-            if (losses) {
-                const found = await losses(values);
+            const sent = request?.(values);
+            if (sent) {
+                assessments.current++;
+                const found = await withLosses(sent);
                 // The user may have closed the dialog while the server counted.
                 if (!box.current?.open)
                     return;
-                if (found.some((loss) => !lost.includes(loss))) {
-                    setLost(found);
+                if (found.warnings.some((warning) => !warnings.includes(warning)) || (found.typed && found.typed !== typedNow)) {
+                    setRisk(found);
                     setWrong(undefined);
                     setBusy(false);
                     return;
                 }
             }
-            const said = await act(values, isOpen);
-            // The action may have opened another dialog, which must stay open.
-            if (isOpen())
-                question.value = undefined;
+            const said = sent ? await sendConfirmed(...sent).then((answer) => done?.(answer, values)) : await act?.(values, isOpen);
+            // This leaves another dialog open, if the action has opened one.
+            close();
             if (said)
                 note(said);
         }
         catch (error) {
-            const refused = error;
-            setWrong(refused);
+            setWrong(error);
             setBusy(false);
-            if (refused.field)
-                form.current?.querySelector(`[name="${refused.field}"]`)?.focus();
         }
     };
-    const fieldOf = (refused) => fields.find(({ name }) => refused.field.split(/[.[]/)[0] === name)?.name;
-    const said = wrong && (_jsxs("p", { class: "wrong", id: "wrong", role: "alert", children: [_jsx(Icon, { of: "critical" }), _jsxs("span", { children: [_jsx(Text, { of: wrong.message }), wrong.hint && _jsxs(_Fragment, { children: [" \u2013 ", _jsx(Text, { of: wrong.hint })] })] })] }));
-    const input = (field) => (_jsx(Input, { field: field, wrong: wrong && fieldOf(wrong) === field.name ? said : undefined }, fixed.includes(field) ? field.name : `${field.name} ${chosen}`));
-    return (_jsx("dialog", { ref: box, "aria-labelledby": "question", onClose: () => (question.value = undefined), children: _jsxs("form", { ref: form, onSubmit: submit, onChange: change, autocomplete: "off", children: [_jsx("h2", { id: "question", children: title }), about && _jsx("p", { children: about }), _jsx("div", { class: "fields", children: fields.filter((field) => !field.isRare).map(input) }), fields.some((field) => field.isRare) && (_jsxs("details", { children: [_jsx("summary", { children: "More" }), _jsx("div", { class: "fields", children: fields.filter((field) => field.isRare).map(input) })] })), planned && _jsx("div", { class: "plan", children: planned }), lost.length > 0 && _jsx("div", { class: "plan", role: "alert", children: _jsx("ul", { children: lost.map((loss) => _jsx("li", { children: loss }, loss)) }) }), typed && (_jsxs("div", { class: "field", children: [_jsxs("label", { for: "typed", children: ["Type ", _jsx("b", { children: typed }), " to confirm"] }), _jsx("input", { id: "typed", value: typedNow, onInput: (event) => setTyped(event.currentTarget.value), autofocus: true })] })), wrong && !fieldOf(wrong) && said, _jsxs("footer", { children: [_jsx("button", { type: "button", onClick: () => box.current?.close(), children: dismiss }), _jsx("button", { class: isDangerous || lost.length ? "danger" : "main", disabled: isBusy || (!!typed && typedNow !== typed), children: isBusy ? "…" : lost.length && !isDangerous ? `${verb} anyway` : verb })] })] }) }));
+    const named = (name) => fields.find((field) => field.name === name);
+    // A form is flat, so the innermost known part of a path such as `cloud_init.user` is the field.
+    const fieldOf = ({ field = "" }) => field.split(/[.[]/).findLast(named);
+    const worded = (text) => text.replace(/`(\w+)`/g, (all, name) => (named(name) ? `“${named(name).label}”` : all));
+    const said = wrong && (_jsxs("p", { class: "wrong", id: "wrong", role: "alert", children: [_jsx(Icon, { of: "critical" }), _jsxs("span", { children: [_jsx(Text, { of: worded(wrong.message) }), wrong.hint && _jsxs(_Fragment, { children: [" \u2013 ", _jsx(Text, { of: worded(wrong.hint) })] })] })] }));
+    const input = (field) => (_jsx(Input, { field: field, wrong: wrong && fieldOf(wrong) === field.name ? said : undefined }, field.name));
+    return (_jsx("dialog", { ref: box, "aria-label": title, onClose: close, children: _jsxs("form", { ref: form, onSubmit: submit, onChange: () => void look(), autocomplete: "off", children: [_jsx("h2", { children: title }), about && _jsx("p", { children: about }), _jsx("div", { class: "fields", children: fields.filter((field) => !field.isRare).map(input) }), fields.some((field) => field.isRare) && (_jsxs("details", { children: [_jsx("summary", { children: "More" }), _jsx("div", { class: "fields", children: fields.filter((field) => field.isRare).map(input) })] })), planned && _jsx("div", { class: "plan", children: planned }), warnings.length > 0 && _jsx("div", { class: "plan", role: "alert", children: warnings.map((warning) => _jsxs("p", { children: [_jsx(Icon, { of: "warning" }), " ", _jsx(Text, { of: warning })] }, warning)) }), typed && (_jsxs("div", { class: "field", children: [_jsxs("label", { for: "typed", children: ["Type ", _jsx("b", { children: typed }), " to confirm"] }), _jsx("input", { id: "typed", value: typedNow, onInput: (event) => setTyped(event.currentTarget.value), onChange: (event) => event.stopPropagation(), autofocus: true })] })), wrong && !fieldOf(wrong) && said, _jsxs("footer", { children: [_jsx("button", { type: "button", onClick: () => box.current?.close(), children: dismiss }), _jsx("button", { class: warnings.length ? "danger" : "main", disabled: isBusy || (!!typed && typedNow !== typed), children: isBusy ? "…" : verb })] })] }) }));
 }
 function Input({ field, wrong }) {
-    const { name, label, kind = "text", options = [], value, hint, required } = field;
+    const { name, label, kind = "text", options = [], value, fallback, required } = field;
     const choices = options.map((option) => (typeof option === "string" ? [option, option] : option));
+    const hint = fallback ? _jsxs(_Fragment, { children: [field.hint, field.hint ? "; " : "", "defaults to ", fallback] }) : field.hint;
+    if (fallback && kind === "choice")
+        choices.unshift(["", "default"]);
     const id = `field-${name}`;
     const common = { id, name, required, "aria-invalid": !!wrong, "aria-describedby": wrong ? "wrong" : undefined };
     if (kind === "check") {
         return (_jsxs("div", { class: "field check", children: [_jsx("input", { type: "checkbox", ...common, defaultChecked: !!value }), _jsx("label", { for: id, children: label }), wrong] }));
     }
-    if (kind === "several") {
-        return (_jsxs("fieldset", { class: "field", children: [_jsx("legend", { children: label }), choices.map(([option, text]) => (_jsxs("label", { class: "check", children: [_jsx("input", { type: "checkbox", name: name, value: option, defaultChecked: Array.isArray(value) && value.includes(option) }), text] }, option))), hint && _jsx("small", { children: hint }), wrong] }));
+    if (kind === "several" || kind === "one") {
+        return (_jsxs("fieldset", { class: "field", children: [_jsx("legend", { children: label }), choices.map(([option, text]) => (_jsxs("label", { class: "check", children: [_jsx("input", { type: kind === "one" ? "radio" : "checkbox", name: name, value: option, defaultChecked: [value].flat().includes(option) }), text] }, option))), hint && _jsx("small", { children: hint }), wrong] }));
     }
     const isShort = ["number", "size", "choice"].includes(kind);
     return (_jsxs("div", { class: isShort ? "field short" : "field", children: [_jsx("label", { for: id, children: label }), kind === "choice" ? (_jsx("select", { ...common, children: choices.map(([option, text]) => (_jsx("option", { value: option, selected: option === value, children: text }, option))) })) : kind === "lines" ? (_jsx("textarea", { ...common, rows: 3, spellcheck: false, children: value })) : kind === "file" ? (_jsx("input", { ...common, type: "file" })) : kind === "secret" ? (_jsx("input", { ...common, type: "password" })) : (_jsx("input", { ...common, inputMode: kind === "number" ? "numeric" : undefined, defaultValue: value, spellcheck: false })), hint && _jsx("small", { children: hint }), wrong] }));
@@ -148,6 +161,8 @@ export function note(text, isWrong = false) {
 const drop = (id) => (notes.value = notes.value.filter((one) => one.id !== id));
 /** Shows an API error as a notification. */
 export function showError(error) {
+    if (error === CANCELLED)
+        return;
     const { message, hint } = error;
     note(_jsxs(_Fragment, { children: [_jsx(Text, { of: message }), hint && _jsxs(_Fragment, { children: [" \u2013 ", _jsx(Text, { of: hint })] })] }), true);
 }

@@ -12,7 +12,7 @@ import { Palette, palette } from "./palette.js";
 import { Text } from "./parts.js";
 import { place } from "./place.js";
 import { PLACES } from "./places.js";
-import { all, cluster, readOnlyReason, lastMessageAt, link, me, hostName } from "./store.js";
+import { all, cluster, transfers, readOnlyReason, lastMessageAt, link, me, hostName } from "./store.js";
 export function Frame({ children }) {
     useEffect(() => {
         addEventListener("keydown", shortcut);
@@ -55,13 +55,13 @@ function CurrentUser() {
     const { actor = "", role = "", session_user, until_ms } = me.value ?? {};
     const leave = () => void fetch("/logout", { method: "POST" }).finally(() => location.assign("/"));
     const left = until_ms ? until_ms - now.value : Infinity;
-    return (_jsxs("p", { class: "visitor", children: [_jsx("span", { title: actor, children: session_user ?? actor }), " ", _jsx("small", { children: role }), _jsx("button", { class: "bare", onClick: leave, children: "Log out" }), left < 600_000 && _jsxs("small", { class: "soon", children: ["session expires in ", span(left)] })] }));
+    return (_jsxs("p", { class: "visitor", children: [_jsx("span", { title: actor, children: session_user ?? actor }), " ", _jsxs("small", { children: ["role: ", role] }), _jsx("button", { class: "bare", onClick: leave, children: "Log out" }), left < 600_000 && _jsxs("small", { class: "soon", children: ["session expires in ", span(left)] })] }));
 }
 /** Warns that the data on the page may be out of date. */
 function Banner() {
     if (link.value === "lost") {
         const age = lastMessageAt.value ? ` for ${span(now.value - lastMessageAt.value)}` : "";
-        return (_jsxs("p", { class: "banner", role: "alert", children: [_jsx(Icon, { of: "unknown" }), _jsxs("span", { children: [_jsxs("b", { children: [hostName(cluster.value?.answered_by), " has not answered", age, "."] }), " This page may be out of date. Run ", _jsx("code", { children: "holdfast console" }), " on another host to open the console there."] })] }));
+        return (_jsxs("p", { class: "banner", role: "alert", children: [_jsx(Icon, { of: "unknown" }), _jsxs("span", { children: [_jsxs("b", { children: [hostName(cluster.value?.answered_by), " has not answered", age, "."] }), " This page may be out of date. Run ", _jsx("code", { children: "holdfast web-console" }), " on another host to open the console there."] })] }));
     }
     const { control_quorum = true, map_age_ms } = cluster.value ?? {};
     return control_quorum ? null : (_jsxs("p", { class: "banner critical", role: "alert", children: [_jsx(Icon, { of: "critical" }), _jsxs("span", { children: [_jsxs("b", { children: ["The control plane has no majority", map_age_ms ? ` (for ${span(map_age_ms)})` : "", "."] }), " Changes are blocked. Reads and writes continue where enough copies answer."] })] }));
@@ -75,10 +75,11 @@ export const Progress = ({ of }) => {
 /** Lists the running tasks, on every page. */
 function Running() {
     const running = all("task").filter((task) => task.state === "running");
-    if (!running.length)
+    const uploads = Object.entries(transfers.value);
+    if (!running.length && !uploads.length)
         return null;
     const row = (task) => (_jsxs("li", { children: [_jsx(Progress, { of: task }), _jsx("span", { class: "what", children: _jsx(Text, { of: task.description }) }), _jsx("small", { children: task.actor ?? "the cluster" }), _jsx(Buttons, { of: "task", it: task })] }, task.id));
-    return (_jsx("aside", { class: "running", "aria-label": "Running tasks", children: running.length === 1 ? (_jsx("ul", { children: running.map(row) })) : (_jsxs("details", { children: [_jsxs("summary", { children: [count(running.length, "task"), " under way"] }), _jsx("ul", { children: running.map(row) })] })) }));
+    return (_jsxs("aside", { class: "running", "aria-label": "Running tasks", children: [_jsx("ul", { children: uploads.map(([id, upload]) => (_jsxs("li", { children: [_jsx(Progress, { of: upload }), _jsx("span", { class: "what", children: upload.description }), _jsx("small", { children: "keep this tab open" }), _jsx("span", { class: "buttons", children: _jsx("button", { onClick: upload.cancel, children: "Cancel" }) })] }, id))) }), running.length <= 1 ? (_jsx("ul", { children: running.map(row) })) : (_jsxs("details", { children: [_jsxs("summary", { children: [count(running.length, "task"), " under way"] }), _jsx("ul", { children: running.map(row) })] }))] }));
 }
 let before = new Map();
 effect(() => {

@@ -11,6 +11,8 @@ const SHAPES = {
     hosts: _jsxs(_Fragment, { children: [_jsx("rect", { x: "2", y: "2.4", width: "12", height: "4.8", rx: "1" }), _jsx("rect", { x: "2", y: "8.8", width: "12", height: "4.8", rx: "1" }), _jsx("path", { d: "M4.6 4.8h.1M4.6 11.2h.1M7.4 4.8h4M7.4 11.2h4" })] }),
     vms: _jsxs(_Fragment, { children: [_jsx("rect", { x: "1.8", y: "2.6", width: "12.4", height: "8.4", rx: "1" }), _jsx("path", { d: "M5.4 13.8h5.2M8 11v2.8" })] }),
     volumes: _jsxs(_Fragment, { children: [_jsx("ellipse", { cx: "8", cy: "3.8", rx: "5.6", ry: "2" }), _jsx("path", { d: "M2.4 3.8v8.4c0 1.1 2.5 2 5.6 2s5.6-.9 5.6-2V3.8M2.4 8c0 1.1 2.5 2 5.6 2s5.6-.9 5.6-2" })] }),
+    images: _jsxs(_Fragment, { children: [_jsx("circle", { cx: "8", cy: "8", r: "6.2" }), _jsx("circle", { cx: "8", cy: "8", r: "1.6" })] }),
+    networks: _jsx("path", { d: "M6 2h4v3.4H6zM2 10.6h4V14H2zM10 10.6h4V14h-4zM8 5.4V8M4 10.6V8h8v2.6" }),
     backups: _jsxs(_Fragment, { children: [_jsx("rect", { x: "1.8", y: "2.6", width: "12.4", height: "3.2", rx: "1" }), _jsx("path", { d: "M3 5.8v7.6h10V5.8M6.4 8.6h3.2" })] }),
     bin: _jsx("path", { d: "M2.4 4.2h11.2M6 4.2V2.4h4v1.8M3.8 4.2l.6 9.4h7.2l.6-9.4M6.6 7v4M9.4 7v4" }),
     alarms: _jsx("path", { d: "M3 11.6c1.2-1.2 1.2-2.4 1.2-4.6a3.8 3.8 0 0 1 7.6 0c0 2.2 0 3.4 1.2 4.6zM6.6 13.6a1.5 1.5 0 0 0 2.8 0" }),

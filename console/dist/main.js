@@ -15,7 +15,7 @@ function Page() {
 }
 function App() {
     if (link.value === "logged-out") {
-        return (_jsxs("main", { class: "plain", children: [_jsx("h1", { children: "Holdfast" }), _jsx("p", { children: "You are not logged in, or your session has ended." }), _jsxs("p", { children: ["Run ", _jsx("code", { children: "holdfast console" }), " on a host, and open the link that it prints."] })] }));
+        return (_jsxs("main", { class: "plain", children: [_jsx("h1", { children: "Holdfast" }), _jsx("p", { children: "You are not logged in, or your session has ended." }), _jsxs("p", { children: ["Run ", _jsx("code", { children: "holdfast web-console" }), " on a host, and open the link that it prints."] })] }));
     }
     if (!cluster.value)
         return _jsx("main", { class: "plain", children: _jsx("p", { class: "dim", children: "Connecting\u2026" }) });

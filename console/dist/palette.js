@@ -17,8 +17,8 @@ const THINGS = [
     { type: "alarm", icon: "alarms", named: (it) => [it.summary, "/alarms"] },
     { type: "disk", icon: "hosts", named: (it) => [`disk ${it.path} of ${hostName(it.host)}`, `/hosts/${it.host}`] },
     { type: "pool", icon: "volumes", named: (it) => [`pool ${it.name}`, "/"] },
-    { type: "network", icon: "settings", named: (it) => [`network ${it.name}`, "/settings?tab=networks"] },
-    { type: "image", icon: "settings", named: (it) => [`image ${it.name}`, "/settings?tab=images"] },
+    { type: "network", icon: "networks", named: (it) => [`network ${it.name}`, `/networks/${it.name}`] },
+    { type: "image", icon: "images", named: (it) => [`image ${it.name}`, `/images/${it.name}`] },
 ];
 const doable = (allowed, it, name) => readOnlyReason.value ? [] : allowed.map((action) => ({ icon: "more", text: name + action.label, run: () => startAction(action, it) }));
 /** Opens the palette with only the given actions on one object. */

@@ -3,7 +3,8 @@ import { Refused, allPages, callApi, pathSegment } from "./api.js";
 import { openDialog, showError } from "./dialog.js";
 import { count, time } from "./format.js";
 import { go } from "./place.js";
-import { backupChange, removePolicy, savedText } from "./policies.js";
+import { addPolicyFor } from "./policies.js";
+import { DEFAULTS } from "./rules.js";
 import { readSchedule, scheduleFields } from "./schedule.js";
 import { one } from "./store.js";
 export const noun = (type) => (type === "vm" ? "VM" : "volume");
@@ -13,7 +14,6 @@ export const targetPath = (name) => `/backup-targets/${pathSegment(name)}`;
 export const backupStatusesOf = (all, of) => all.filter(({ type, name }) => type === of.type && name === of.name);
 /** Returns the name with its type, because a VM and a volume may have the same name. */
 const fullName = ({ type, name }) => `${type}:${name}`;
-const backupSchedulePath = (of, target) => `/backups/${pathSegment(fullName(of))}/schedules/${pathSegment(String(target))}`;
 const takeSnapshot = (of) => openDialog({
     title: `Take a snapshot of ${of.name}`,
     about: of.type === "vm" ? "The snapshot holds all disks at one instant, but not the memory." : undefined,
@@ -48,18 +48,17 @@ function rollBack(of, snapshot) {
     openDialog({
         title: `Roll ${of.name} back to ${snapshot.name}?`,
         about: `The ${noun(of.type)} returns to its data from ${time(snapshot.created_ms)}. The current data is kept as a new snapshot.${snapshot.doubtful ? " This snapshot may be inconsistent after a salvage or recovery." : ""}`,
-        fields: [field, ...leaveOut([...snapshot.detached, ...snapshot.missing])], verb: "Roll back", isDangerous: true,
-        act: async (values) => {
-            await callApi("POST", `${pathOf(of)}/snapshots/${pathSegment(snapshot.name)}/rollback`, values);
-            return `Rolling ${of.name} back to ${snapshot.name}`;
-        },
+        fields: [field, ...leaveOut([...snapshot.detached, ...snapshot.missing])], verb: "Roll back",
+        request: (values) => ["POST", `${pathOf(of)}/snapshots/${pathSegment(snapshot.name)}/rollback`, values],
+        done: () => `Rolling ${of.name} back to ${snapshot.name}`,
     });
 }
 const deleteSnapshot = (of, { name, clones, kind }) => openDialog({
     title: `Delete snapshot ${name} of ${of.name}?`,
-    about: `This cannot be undone.${clones.length ? " Its clones stay, and keep its space in use." : ""}${kind === "backup" ? " The next backup then reads all data again." : ""}`,
-    typed: name, verb: "Delete", isDangerous: true,
-    act: async () => freedNote(`Snapshot ${name} is deleted`, await callApi("DELETE", `${pathOf(of)}/snapshots/${pathSegment(name)}`)),
+    about: `${clones.length ? " Its clones stay, and keep its space in use." : ""}${kind === "backup" ? " The next backup then reads all data again." : ""}`,
+    verb: "Delete",
+    request: () => ["DELETE", `${pathOf(of)}/snapshots/${pathSegment(name)}`],
+    done: (deleted) => freedNote(`Snapshot ${name} is deleted`, deleted),
 });
 export const snapshotActions = (of) => [
     { label: "Clone…", role: "admin", run: (snapshot) => clone(of, snapshot.name, snapshot.missing) },
@@ -69,60 +68,40 @@ export const snapshotActions = (of) => [
 async function scheduleSnapshots(of) {
     const { schedule } = await callApi("GET", `${pathOf(of)}/snapshots`);
     openDialog({
-        title: `Schedule snapshots of ${of.name}`, about: "A scheduled snapshot is deleted when no rule keeps it, or when space runs out.",
+        title: `Schedule snapshots of ${of.name}`, about: "A scheduled snapshot is deleted when no rule keeps it. A lack of space deletes snapshots only in a pool whose early deletion is turned on.",
         fields: scheduleFields(schedule), verb: "Save",
         act: async (values) => void (await callApi("PUT", `${pathOf(of)}/snapshot-schedule`, readSchedule(values))),
     });
 }
-/** Returns the choice of a backup target, and the state of the object's backups in each. Fails if there is no target. */
-async function backupSettings(of) {
+async function backUp(of) {
     const [targets, statuses] = await Promise.all([allPages("/backup-targets"), allPages("/backups")]);
     if (!targets.length)
         throw new Refused(0, "There is no backup target", "an admin can add one on the Backups page");
-    const own = backupStatusesOf(statuses, of);
-    const current = own.find(({ schedule }) => schedule);
+    const current = backupStatusesOf(statuses, of).find(({ policies }) => policies.length);
     const target = { name: "target", label: "Target", kind: "choice", options: targets.map(({ name }) => name), value: current?.target ?? targets[0].name };
-    return { target, statuses: own };
-}
-async function backUp(of) {
-    const { target } = await backupSettings(of);
     openDialog({
         title: `Back up ${of.name}`, about: "Only the changes since the last backup are read. This backup stays until you delete it.",
         fields: [target], verb: "Back up",
         act: async ({ target }) => void (await callApi("POST", `${targetPath(String(target))}/backups`, { name: fullName(of) })),
     });
 }
-async function scheduleBackups(of) {
-    const { target, statuses } = await backupSettings(of);
-    openDialog({
-        title: `Schedule backups of ${of.name}`, about: `The schedule is a policy for this ${noun(of.type)} and one target. A scheduled backup is deleted when no rule keeps it.`,
-        fields: [target], verb: "Save",
-        dependent: { on: "target", fields: (chosen) => scheduleFields(statuses.find((status) => status.target === chosen)?.schedule) },
-        ...backupChange(({ target, ...values }) => ["PUT", backupSchedulePath(of, target), readSchedule(values)], savedText),
-    });
-}
 export const unscheduleSnapshots = {
     label: "Remove schedule…", role: "admin", isDangerous: true,
     run: (of) => openDialog({
-        title: `End the scheduled snapshots of ${of.name}?`, about: "Existing snapshots stay.", verb: "Remove schedule", isDangerous: true,
-        act: async () => void (await callApi("DELETE", `${pathOf(of)}/snapshot-schedule`)),
+        title: `End the scheduled snapshots of ${of.name}?`, verb: "Remove schedule",
+        request: () => ["DELETE", `${pathOf(of)}/snapshot-schedule`],
     }),
-};
-export const unscheduleBackups = {
-    label: "Remove schedule…", role: "admin", isDangerous: true, fits: ({ schedule }) => !!schedule, run: ({ own_policy }) => removePolicy(own_policy),
 };
 const setCopies = (of, current) => openDialog({
     title: `Change the copies of ${of.name}`,
     about: `Each copy is on another host. The ${noun(of.type)} stays in use while new copies are built. The origins of a clone get as many copies as the clone.`,
     fields: [
-        { name: "copies", label: "Copies", kind: "choice", value: String(current ?? 3), options: [["1", "1 – lost with its disk"], "2", "3", "4", "5"] },
+        { name: "copies", label: "Copies", kind: "choice", value: String(current), options: [["1", "1 – lost with its disk"], "2", "3", "4", "5"] },
         { name: "lower", label: "Even if that means fewer copies than now", kind: "check" },
     ],
     verb: "Change",
-    act: async ({ copies, lower }) => {
-        const { volumes } = await callApi("PUT", `${pathOf(of)}/copies`, { copies: Number(copies), lower });
-        return volumes.length ? `Changing the copies of ${volumes.join(", ")}` : "The number of copies is unchanged";
-    },
+    request: ({ copies, lower }) => ["PUT", `${pathOf(of)}/copies`, { copies: Number(copies), lower }],
+    done: ({ volumes }) => (volumes.length ? `Changing the copies of ${volumes.join(", ")}` : "The number of copies is unchanged"),
 });
 /** Returns the actions that protect the data of a volume or a VM. */
 export const protections = (type, fits) => [
@@ -131,7 +110,7 @@ export const protections = (type, fits) => [
     { label: "Clone…", role: "admin", fits, run: ({ name }) => clone({ type, name }) },
     { label: "Change copies…", role: "admin", fits, run: ({ name }) => setCopies({ type, name }, one("volume", type === "vm" ? one("vm", name)?.disks[0]?.volume ?? "" : name)?.copies) },
     { label: "Back up now…", role: "operator", part: "backups", fits, run: ({ name }) => void backUp({ type, name }).catch(showError) },
-    { label: "Schedule backups…", role: "admin", part: "backups", fits, run: ({ name }) => void scheduleBackups({ type, name }).catch(showError) },
+    { label: "Add backup policy…", role: "admin", part: "backups", fits, run: ({ name }) => addPolicyFor(type === "vm" ? { vms: [name] } : { volumes: [name] }) },
 ];
 const failedHosts = (failed) => Object.entries(failed).map(([host, reason]) => `Host ${host} could not open the target: ${reason}. `).join("");
 /** Returns the notification `done`, or shows the hosts that could not open a target. */
@@ -155,19 +134,18 @@ export const changeTarget = {
             { name: "password", label: "Password of the repository", kind: "secret", isRare: true }, ...targetOptions(target),
         ],
         verb: "Save",
-        ...backupChange(({ location, password, append_only, bytes_per_second = 0, check_bytes = 0, ...credentials }) => ["PATCH", targetPath(target.name), { location, password, append_only, bytes_per_second, check_bytes, credentials }], (changed) => unlessHostsFailed(`Backup target ${target.name} is saved`, changed.failed_hosts)),
+        request: ({ location, password, append_only, bytes_per_second = 0, check_bytes = 0, ...credentials }) => ["PATCH", targetPath(target.name), { location, password, append_only, bytes_per_second, check_bytes, credentials }],
+        done: (changed) => unlessHostsFailed(`Backup target ${target.name} is saved`, changed.failed_hosts),
     }),
 };
 /** Shows the password of a target, and asks to confirm that it is stored. `warning` follows it. */
 const showPassword = (name, password, warning = "") => openDialog({
     title: `Store the password of backup target ${name}`,
-    about: (_jsxs(_Fragment, { children: [_jsx("b", { children: "Keep the password outside this cluster." }), " Nothing can be restored without it. An alarm stays until you confirm this, and the password is never shown afterwards.", _jsx("code", { class: "secret", children: password }), _jsx("a", { href: `data:text/plain,${encodeURIComponent(`${password}\n`)}`, download: `holdfast-${name}-password.txt`, children: "Download it as a file" }), ". ", warning] })),
+    about: (_jsxs(_Fragment, { children: [_jsx("b", { children: "Keep the password outside this cluster." }), " Nothing can be restored without it. An alarm stays until you confirm this.", _jsx("code", { class: "secret", children: password }), _jsx("a", { href: `data:text/plain,${encodeURIComponent(`${password}\n`)}`, download: `holdfast-${name}-password.txt`, children: "Download it as a file" }), ". ", warning] })),
     fields: [{ name: "stored", label: "The password is stored outside this cluster", kind: "check", required: true }],
     verb: "Confirm", dismiss: "Later",
-    act: async () => {
-        await callApi("POST", `${targetPath(name)}/confirm-password`);
-        return `The password of backup target ${name} counts as stored`;
-    },
+    request: () => ["POST", `${targetPath(name)}/confirm-password`],
+    done: () => `The password of backup target ${name} counts as stored`,
 });
 export const storePassword = {
     label: "Store password…", role: "admin", fits: ({ password_unconfirmed }) => Boolean(password_unconfirmed),
@@ -183,7 +161,7 @@ const addTarget = (label, about, hint, credentials = []) => ({
             { name: "location", label: "Location", required: true, hint }, ...credentials,
             { name: "password", label: "Password of the repository", kind: "secret", hint: "leave empty to create a repository with a random password" },
             { name: "create", label: "Create a repository with this password", kind: "check", hint: "otherwise the repository must exist" },
-            ...targetOptions(), { name: "chunk_bytes", label: "Chunk size", kind: "size", isRare: true, hint: "64K to 4M for a new repository; 1M if empty" },
+            ...targetOptions(), { name: "chunk_bytes", label: "Chunk size", kind: "size", isRare: true, hint: "64K to 4M for a new repository", fallback: DEFAULTS.chunk_size },
         ],
         verb: "Add",
         act: async ({ name, location, password, create, append_only, bytes_per_second, check_bytes, chunk_bytes, ...credentials }) => {

@@ -4,6 +4,7 @@ import { callApi, pathSegment } from "./api.js";
 import { openDialog } from "./dialog.js";
 import { span, time } from "./format.js";
 import { State, Text } from "./parts.js";
+import { DEFAULTS } from "./rules.js";
 import { interval } from "./schedule.js";
 const INTERVALS = [1, 7, 30].map((days) => days * 86400);
 const path = ({ name, target }) => `/backups/${pathSegment(name)}/rehearsals/${pathSegment(target)}`;
@@ -15,7 +16,7 @@ export function rehearsalFields(plan) {
             name: "rehearse", label: "Rehearse", kind: "choice", value: String(plan?.every_seconds ?? ""), hint: "boots each VM from its backup",
             options: [["", "never"], ...intervals.map((seconds) => [String(seconds), interval(seconds)])],
         },
-        { name: "wait_seconds", label: "Seconds to boot", kind: "number", value: plan?.wait_seconds ?? undefined, hint: "defaults to 300" },
+        { name: "wait_seconds", label: "Seconds to boot", kind: "number", value: plan?.wait_seconds ?? undefined, fallback: DEFAULTS.boot_time },
     ];
 }
 const Verdict = ({ of: { error, confirmed, ended_ms } }) => (_jsxs(State, { of: error ? "failed" : confirmed ? "done" : "unknown", children: [error ? "failed" : confirmed ? "booted" : "unconfirmed", " ", time(ended_ms)] }));

@@ -1,6 +1,7 @@
 // The form and the description of a schedule of snapshots or backups.
 import { Refused } from "./api.js";
 import { count, twoDigits } from "./format.js";
+import { DEFAULTS } from "./rules.js";
 const [MINUTE, HOUR, DAY] = [60, 3600, 86400];
 const INTERVALS = [15 * MINUTE, HOUR, 4 * HOUR, 12 * HOUR, DAY, 7 * DAY];
 const UNITS = [[DAY, "day"], [HOUR, "hour"], [MINUTE, "minute"], [1, "second"]];
@@ -10,18 +11,18 @@ export function interval(seconds) {
 }
 const timeOfDay = (seconds) => `${twoDigits(Math.floor(seconds / HOUR) % 24)}:${twoDigits(Math.floor(seconds / MINUTE) % 60)}`;
 /** Describes a schedule, such as `every day at 02:00 UTC, keeping 7 daily`. */
-export function scheduleText({ every_seconds, offset_seconds = 0, keep, keep_daily, keep_weekly, keep_monthly, keep_yearly, zone }) {
+export function scheduleText({ every_seconds = 0, offset_seconds = 0, keep, keep_daily, keep_weekly, keep_monthly, keep_yearly, zone }) {
     const at = offset_seconds > 0 || every_seconds % DAY === 0 ? ` at ${timeOfDay(offset_seconds)} ${zone ?? "UTC"}` : "";
     const rules = [keep && `${keep} latest`, keep_daily && `${keep_daily} daily`, keep_weekly && `${keep_weekly} weekly`,
         keep_monthly && `${keep_monthly} monthly`, keep_yearly && `${keep_yearly} yearly`];
     return `${interval(every_seconds)}${at}, keeping ${rules.filter(Boolean).join(" and ")}`;
 }
-/** Returns the fields of a schedule, filled with the current schedule or with a daily one. */
+/** Returns the fields of a schedule, filled with the current schedule or with a suggested retention, which has no default. */
 export function scheduleFields(current) {
-    const { every_seconds, offset_seconds = 0, keep, keep_daily, keep_weekly, keep_monthly, keep_yearly, zone } = current ?? { every_seconds: DAY, keep_daily: 7 };
-    const intervals = [...new Set([...INTERVALS, every_seconds])].sort((a, b) => a - b);
+    const { every_seconds, offset_seconds = 0, keep, keep_daily, keep_weekly, keep_monthly, keep_yearly, zone } = current ?? { keep_daily: 7 };
+    const intervals = [...new Set([...INTERVALS, ...(every_seconds ? [every_seconds] : [])])].sort((a, b) => a - b);
     return [
-        { name: "every_seconds", label: "Interval", kind: "choice", value: String(every_seconds), options: intervals.map((seconds) => [String(seconds), interval(seconds)]) },
+        { name: "every_seconds", label: "Interval", kind: "choice", value: String(every_seconds), fallback: current ? undefined : DEFAULTS.interval, options: intervals.map((seconds) => [String(seconds), interval(seconds)]) },
         { name: "keep", label: "Keep the latest", kind: "number", value: keep || undefined },
         { name: "keep_daily", label: "Keep daily", kind: "number", value: keep_daily || undefined, hint: "the last one of this many days" },
         { name: "keep_weekly", label: "Keep weekly", kind: "number", value: keep_weekly || undefined, hint: "the last one of this many weeks" },
@@ -36,5 +37,5 @@ export function readSchedule({ every_seconds, at = "00:00", ...retention }) {
     const [, hour, minute] = /^([01]?\d|2[0-3]):([0-5]\d)$/.exec(String(at)) ?? [];
     if (!hour)
         throw new Refused(0, "Time of day: enter a time like 02:30", "", "at");
-    return { every_seconds: Number(every_seconds), offset_seconds: Number(hour) * HOUR + Number(minute) * MINUTE, ...retention };
+    return { every_seconds: Number(every_seconds) || undefined, offset_seconds: Number(hour) * HOUR + Number(minute) * MINUTE, ...retention };
 }

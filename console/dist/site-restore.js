@@ -4,7 +4,6 @@ import { Refused, callApi } from "./api.js";
 import { openDialog } from "./dialog.js";
 import { bytes, time } from "./format.js";
 import { State, Text } from "./parts.js";
-import { backupChange } from "./policies.js";
 import { targetPath } from "./protection.js";
 export const networksField = { name: "networks", label: "Replace several networks", kind: "lines", hint: "One OLD=NEW on each line, such as dmz=outer." };
 /** Turns the lines of `networksField` into the API's object. */
@@ -60,8 +59,9 @@ export const siteActions = [
         run: ({ name }) => openDialog({
             title: `Adopt the backups in ${name}?`, about: "This cluster gets the old site's policies. Backups start at once, and the old ones expire.",
             fields: [clusterField, { name: "force", label: "Even if VMs here came from older backups, or a policy's name is taken", kind: "check", isRare: true }],
-            verb: "Adopt", isDangerous: true,
-            ...backupChange((values) => ["POST", `${targetPath(name)}/adopt`, values], ({ cluster }) => `The backups of cluster ${cluster} are adopted`),
+            verb: "Adopt",
+            request: (values) => ["POST", `${targetPath(name)}/adopt`, values],
+            done: ({ cluster }) => `The backups of cluster ${cluster} are adopted`,
         }),
     },
 ];

@@ -3,8 +3,8 @@ import { ActionButtons } from "./actions.js";
 import { useAnswer, useList } from "./answer.js";
 import { bytes, count, minute, time } from "./format.js";
 import { Attempt, Facts, Paused, Section, State, Text } from "./parts.js";
-import { planText, verifiedText } from "./policies.js";
-import { backupStatusesOf, pathOf, snapshotActions, unscheduleBackups, unscheduleSnapshots } from "./protection.js";
+import { changePolicy, planText, verifiedText } from "./policies.js";
+import { backupStatusesOf, pathOf, snapshotActions, unscheduleSnapshots } from "./protection.js";
 import { LastBoot, rehearsalActions } from "./rehearsals.js";
 import { scheduleText } from "./schedule.js";
 import { all, lastTaskEnd, one } from "./store.js";
@@ -43,10 +43,13 @@ export function Snapshots({ of, volumes, tools }) {
 export function BackupSummary({ of, tools }) {
     const statuses = useList(`/backups?type=${of.type}&name=${encodeURIComponent(of.name)}`, lastTaskEnd.value);
     const targets = backupStatusesOf(statuses.is ?? [], of).filter(({ target }) => target);
+    const policies = useList("/backup-policies");
+    const policiesOf = (status) => policies.is?.filter(({ name }) => status.policies.includes(name)) ?? [];
+    const schedules = (status) => policiesOf(status).map(({ name, schedule }) => `${name} (${scheduleText(schedule)})`).join(", ");
     const link = _jsx("a", { href: `/backups?q=${encodeURIComponent(of.name)}`, children: "all backups" });
     return (_jsxs(Section, { title: "Backups", tools: _jsxs(_Fragment, { children: [tools, link] }), children: [targets.map((it) => (_jsxs("div", { children: [_jsx(Paused, { by: it.damage }), _jsx(Facts, { of: [
-                            ["Target", it.target], ["Policy", planText(it)], ["Verified backup", verifiedText(it)], ["Last backup", it.last_ms ? time(it.last_ms) : "none"],
+                            ["Target", it.target], ["Policy", schedules(it) || planText(it)], ["Verified backup", verifiedText(it)], ["Last backup", it.last_ms ? time(it.last_ms) : "none"],
                             ["Last attempt", it.attempt && _jsx(Attempt, { of: it.attempt })], ["Next backup", it.next_ms && time(it.next_ms)],
                             ["Last rehearsal", it.type === "vm" ? _jsx(LastBoot, { of: it }) : undefined],
-                        ] }), _jsx(ActionButtons, { of: [...rehearsalActions, unscheduleBackups], it: it })] }, it.target))), !targets.length && (_jsx("p", { class: "empty", children: statuses.is ? "Not backed up." : _jsx(Text, { of: statuses.wrong?.message ?? "Loading…" }) }))] }));
+                        ] }), _jsx(ActionButtons, { of: [...rehearsalActions, ...policiesOf(it).map(changePolicy)], it: it })] }, it.target))), !targets.length && (_jsx("p", { class: "empty", children: statuses.is ? "Not backed up." : _jsx(Text, { of: statuses.wrong?.message ?? "Loading…" }) }))] }));
 }

@@ -90,3 +90,4 @@ export async function listen() {
 const ROLES = ["viewer", "operator", "admin"];
 export const may = (role) => ROLES.indexOf(me.value?.role ?? "viewer") >= ROLES.indexOf(role);
 export const hostName = (id) => (id == null ? "" : (one("host", id)?.name ?? `host ${id}`));
+export const transfers = signal({});

@@ -3,10 +3,11 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { Icon } from "./icons.js";
 import { param, setParam } from "./place.js";
 const key = (title) => title.toLowerCase().replaceAll(" ", "-");
+const collator = new Intl.Collator("en", { numeric: true });
 function compare(a, b) {
     if (typeof a === "number" && typeof b === "number")
         return a - b;
-    return String(a).localeCompare(String(b), "en", { numeric: true });
+    return collator.compare(String(a), String(b));
 }
 export function Table(props) {
     const { rows, id, title, sort = "" } = props;
@@ -16,9 +17,10 @@ export function Table(props) {
     const facet = columns.find((column) => column.pick);
     const has = (it) => {
         // Do not search numbers: byte counts and timestamps would match almost any digits.
-        const texts = words.length ? columns.map((column) => column.by(it)).filter((value) => typeof value === "string") : [];
-        const text = texts.join("\n").toLowerCase();
-        return words.every((word) => text.includes(word));
+        const values = words.length ? columns.flatMap((column) => [column.by(it), ...(column.keywords?.(it) ?? [])]) : [];
+        const texts = values.filter((value) => typeof value === "string").map((text) => text.toLowerCase());
+        // A word like `tag:prod` must match in full, or an action on the result would also hit `tag:production`.
+        return words.every((word) => texts.some((text) => (/^(tag|backup):/.test(text) ? text === word : text.includes(word))));
     };
     const found = rows.filter(has);
     const shown = picked && facet ? found.filter((it) => facet.by(it) === picked) : found;
@@ -26,14 +28,23 @@ export function Table(props) {
     const order = by.startsWith("-") ? -1 : 1;
     if (sorter)
         shown.sort((a, b) => order * compare(sorter.by(a), sorter.by(b)) || compare(id(a), id(b)));
-    return (_jsxs(_Fragment, { children: [title && (_jsxs("header", { class: "page", children: [_jsx("h1", { children: title }), _jsxs("label", { class: "search", children: [_jsx(Icon, { of: "search" }), _jsx("input", { type: "search", placeholder: "Search  /", "aria-label": `Search ${title.toLowerCase()}`, value: param("q"), onInput: (event) => setParam("q", event.currentTarget.value) })] }), facet && _jsx(Picker, { rows: found, facet: facet, picked: picked }), _jsxs("span", { class: "tools", children: [props.many?.(shown), props.tools] })] })), shown.length ? (_jsxs("table", { class: props.texts ? "texts" : "", "aria-rowcount": shown.length + 1, children: [_jsx("thead", { children: _jsxs("tr", { children: [columns.map((column) => (_jsx(Head, { column: column, by: by, canSort: !!title }, column.title))), props.act && _jsx("th", { class: "act", children: _jsx("span", { class: "hidden", children: "Actions" }) })] }) }), _jsx(Rows, { ...props, rows: shown, columns: columns })] })) : (_jsx("p", { class: "empty", children: rows.length ? "Nothing matches." : props.empty }))] }));
+    const [ticked, setTicked] = useState(new Set());
+    const chosen = shown.filter((it) => ticked.has(id(it)));
+    const toggle = (it) => setTicked((old) => {
+        const next = new Set(old);
+        return next.delete(id(it)) ? next : next.add(id(it));
+    });
+    const checkbox = (it) => _jsx("input", { type: "checkbox", "aria-label": `Select ${id(it)}`, checked: ticked.has(id(it)), onChange: () => toggle(it) });
+    return (_jsxs(_Fragment, { children: [title && (_jsxs("header", { class: "page", children: [_jsx("h1", { children: title }), _jsxs("label", { class: "search", children: [_jsx(Icon, { of: "search" }), _jsx("input", { type: "search", placeholder: "Search  /", "aria-label": `Search ${title.toLowerCase()}`, value: param("q"), onInput: (event) => setParam("q", event.currentTarget.value) })] }), facet && _jsx(Picker, { rows: found, facet: facet, picked: picked }), _jsxs("span", { class: "tools", children: [props.many?.(shown), chosen.length ? props.selected?.(chosen) : props.tools] })] })), shown.length ? (_jsxs("table", { class: props.texts ? "texts" : "", "aria-rowcount": shown.length + 1, children: [_jsx("thead", { children: _jsxs("tr", { children: [props.selected && (_jsx("th", { class: "tick", children: _jsx("input", { type: "checkbox", "aria-label": "Select all listed rows", checked: chosen.length === shown.length, indeterminate: chosen.length > 0 && chosen.length < shown.length, onChange: () => setTicked(new Set(chosen.length ? [] : shown.map(id))) }) })), columns.map((column) => (_jsx(Head, { column: column, by: by, canSort: !!title }, column.title))), props.act && _jsx("th", { class: "act", children: _jsx("span", { class: "hidden", children: "Actions" }) })] }) }), _jsx(Rows, { ...props, rows: shown, columns: columns, checkbox: props.selected && checkbox })] })) : (_jsx("p", { class: "empty", children: rows.length ? "Nothing matches." : props.empty }))] }));
 }
 function Head({ column, by, canSort }) {
     const name = key(column.title);
     const sorted = by === name ? "ascending" : by === `-${name}` ? "descending" : undefined;
-    return (_jsx("th", { class: kind(column), "aria-sort": sorted, scope: "col", children: canSort ? (_jsx("button", { onClick: () => setParam("sort", by === name ? `-${name}` : name), children: column.title })) : (column.title) }));
+    // The first click on a column of numbers brings the largest to the top.
+    const isNextDescending = sorted ? sorted === "ascending" : column.right;
+    return (_jsx("th", { class: kind(column), "aria-sort": sorted, scope: "col", children: canSort ? (_jsx("button", { onClick: () => setParam("sort", isNextDescending ? `-${name}` : name), children: column.title })) : (column.title) }));
 }
-const kind = ({ right, wide, grow }) => [right && "right", wide && "wide", grow && "grow"].filter(Boolean).join(" ");
+const kind = ({ right, wide, grow, short }) => [right && "right", wide && "wide", grow && "grow", short && "short"].filter(Boolean).join(" ");
 /** A filter that lists a column's values with their row counts. */
 function Picker({ rows, facet, picked }) {
     const counts = new Map();
@@ -50,7 +61,7 @@ function Picker({ rows, facet, picked }) {
 const VIRTUAL_FROM_ROWS = 80;
 /** Number of extra rows rendered above and below the visible ones. */
 const OVERSCAN_ROWS = 15;
-function Rows({ rows, columns, id, act, texts }) {
+function Rows({ rows, columns, id, act, texts, checkbox }) {
     const body = useRef(null);
     const [[first, last], setRange] = useState([0, 80]);
     const isLong = rows.length > VIRTUAL_FROM_ROWS && !texts;
@@ -76,5 +87,5 @@ function Rows({ rows, columns, id, act, texts }) {
     }, [isLong]);
     const made = isLong ? rows.slice(first, last) : rows;
     const gap = (count) => count > 0 && _jsx("tr", { class: "gap", "aria-hidden": "true", style: { height: count * height.current } });
-    return (_jsxs("tbody", { ref: body, children: [isLong && gap(first), made.map((it) => (_jsxs("tr", { children: [columns.map((column) => (_jsx("td", { class: kind(column), children: column.show ? column.show(it) : column.by(it) }, column.title))), act && _jsx("td", { class: "act", children: act(it) })] }, id(it)))), isLong && gap(rows.length - last)] }));
+    return (_jsxs("tbody", { ref: body, children: [isLong && gap(first), made.map((it) => (_jsxs("tr", { children: [checkbox && _jsx("td", { class: "tick", children: checkbox(it) }), columns.map((column) => (_jsx("td", { class: kind(column), children: column.show ? column.show(it) : column.by(it) }, column.title))), act && _jsx("td", { class: "act", children: act(it) })] }, id(it)))), isLong && gap(rows.length - last)] }));
 }

@@ -1,10 +1,11 @@
 import { bytes, exactBytes } from "./format.js";
+import { DEFAULTS } from "./rules.js";
 import { all } from "./store.js";
-export const NEW_SETTINGS = { cpus: 2, memory: 2 * 2 ** 30, uefi: false, windows: false, boot: ["disk", "cdrom"], cdroms: [], high_availability: true, priority: 0, cpu: "cluster", physical_block_size: 4096 };
+export { NEW_SETTINGS } from "./rules.js";
 const BOOT_ORDERS = ["disk,cdrom", "cdrom,disk", "network,disk", "disk,network", "disk"];
 const bootText = (order) => order.replace("cdrom", "CD-ROM").replaceAll(",", ", then ");
-export const busField = (value = "virtio") => ({ name: "bus", label: "Disk bus", kind: "choice", options: ["virtio", "sata"], value, hint: "virtio is fast; sata needs no extra driver" });
-export const modelField = (value = "virtio") => ({ name: "model", label: "Network adapter", kind: "choice", options: ["virtio", "e1000e"], value, hint: "virtio is fast; e1000e needs no extra driver" });
+export const busField = (value) => ({ name: "bus", label: "Disk bus", kind: "choice", options: ["virtio", "sata"], value, fallback: value ? undefined : DEFAULTS.bus, hint: "virtio is fast; sata needs no extra driver" });
+export const modelField = (value) => ({ name: "model", label: "Network adapter", kind: "choice", options: ["virtio", "e1000e"], value, fallback: value ? undefined : DEFAULTS.model, hint: "virtio is fast; e1000e needs no extra driver" });
 /** Returns the fields for all settings. `isRare` hides all but the size at first. */
 export function settingFields(now, isRare = false) {
     const media = [["", "none"], ...all("image").filter((image) => !image.task).map((image) => image.name)];

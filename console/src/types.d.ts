@@ -3,14 +3,20 @@
 /** The acknowledgement of an alarm. */
 export type Acknowledged = { actor: string; at_ms: number; };
 
+/** A power action on several virtual machines. Nothing happens if a name or a tag matches none. */
+export type ActOnVms = { action: VmAction; names?: (string)[]; tags?: (string)[]; };
+
+/** A request to add a notification target. */
+export type AddAlarmTarget = { min_severity?: Severity | null; name: string; via: Via; };
+
 /** A request to add a backup target. */
-export type AddBackupTarget = { append_only?: boolean; bytes_per_second?: number | null; check_bytes?: number | null; chunk_bytes?: number | null; create?: boolean; credentials?: Record<string, string>; location: string; name: string; password?: string | null; };
+export type AddBackupTarget = { append_only?: boolean; bytes_per_second?: number | null; check_bytes?: number | null; chunk_bytes?: number | null; create?: boolean; credentials?: Record<string, string>; location: string; name?: string; password?: string | null; };
 
 /** A request to add a disk. */
 export type AddDisk = { path: string; pool?: string | null; size?: number | null; wipe?: boolean; };
 
 /** A request to import an image. */
-export type AddImage = { checksum?: string | null; checksums?: string | null; copies?: number | null; name: string; pool?: string | null; source?: string | null; };
+export type AddImage = { checksum?: string | null; checksums?: string | null; copies?: number | null; kind?: ImageKind | null; name: string; pool?: string | null; source?: string | null; };
 
 /** A request to add a network. Specify either `bridge` or `uplink`. */
 export type AddNetwork = { bridge?: string | null; name: string; trunk?: string | null; uplink?: string | null; vlan?: number | null; };
@@ -31,7 +37,7 @@ export type Alarm = { acknowledged?: Acknowledged | null; advice: string; caused
 export type AlarmList = { items: (Alarm)[]; next?: string | null; revision: number; total: number; };
 
 /** A recipient of alarm notifications. */
-export type AlarmTarget = { kind: string; min_severity: Severity; name: string; to: string; };
+export type AlarmTarget = { kind: string; min_severity: Severity; name: string; recipients?: (string)[]; to: string; };
 
 /** A page of a list. */
 export type AlarmTargetList = { items: (AlarmTarget)[]; next?: string | null; revision: number; total: number; };
@@ -40,7 +46,7 @@ export type AlarmTargetList = { items: (AlarmTarget)[]; next?: string | null; re
 export type Allowance = "mac-spoofing" | "dhcp-server" | "spanning-tree";
 
 /** An API error. */
-export type ApiError = { detail: string; field?: string | null; hint?: string | null; kind: ErrorKind; see?: string | null; status?: number; title?: string; type?: string; };
+export type ApiError = { code?: string | null; detail: string; field?: string | null; hint?: string | null; kind: ErrorKind; see?: string | null; status?: number; title?: string; type?: string; };
 
 /** An API token, without its secret. */
 export type ApiToken = { created_ms: number; expires_ms?: number | null; last_used_ms?: number | null; name: string; role: Role; };
@@ -64,13 +70,13 @@ export type BackupList = { items: (Backup)[]; next?: string | null; revision: nu
 export type BackupPassword = { password: string; };
 
 /** A schedule of backups for many virtual machines and volumes. */
-export type BackupPolicy = { all?: boolean; except?: (string)[]; exclude_disks?: (string)[]; name: string; rehearse?: RehearsalPlan | null; schedule: Schedule; target: string; vms?: (string)[]; volumes?: (string)[]; };
+export type BackupPolicy = { all?: boolean; except?: (string)[]; exclude_disks?: (string)[]; name: string; rehearse?: RehearsalPlan | null; schedule: Schedule; tags?: (string)[]; target: string; vms?: (string)[]; volumes?: (string)[]; };
 
 /** A page of a list. */
 export type BackupPolicyList = { items: (BackupPolicy)[]; next?: string | null; revision: number; total: number; };
 
 /** The state of the backups of a volume or a virtual machine in one target. */
-export type BackupStatus = { attempt?: BackupAttempt | null; damage?: string | null; excepted: boolean; last_ms?: number | null; name: string; next_ms?: number | null; own_policy?: string | null; policies: (string)[]; rehearsals?: RehearsalStatus; schedule?: Schedule | null; target?: string | null; target_check?: BackupAttempt | null; type: SubjectType; verified_age_seconds?: number | null; };
+export type BackupStatus = { attempt?: BackupAttempt | null; damage?: string | null; excepted: boolean; last_ms?: number | null; name: string; next_ms?: number | null; policies: (string)[]; rehearsals?: RehearsalStatus; target?: string | null; target_check?: BackupAttempt | null; type: SubjectType; verified_age_seconds?: number | null; };
 
 /** A page of a list. */
 export type BackupStatusList = { items: (BackupStatus)[]; next?: string | null; revision: number; total: number; };
@@ -83,6 +89,9 @@ export type BackupTargetList = { items: (BackupTarget)[]; next?: string | null; 
 
 /** State of a pool's rebalancing. */
 export type BalanceState = "balanced" | "rebalancing" | "waiting" | "uneven" | "paused";
+
+/** A request to begin the upload of an image. Its `source` is required, and is the name of the client's file. */
+export type BeginUpload = { checksum?: string | null; checksums?: string | null; copies?: number | null; kind?: ImageKind | null; name: string; pool?: string | null; size: number; source?: string | null; };
 
 /** A deleted volume or virtual machine that can be restored. */
 export type BinEntry = { deleted_ms: number; expires_ms: number; held_by: (Holder)[]; id: number; name: string; size: number; type: SubjectType; };
@@ -99,20 +108,26 @@ export type Certificate = { chain_length: number; expires_ms: number; fingerprin
 /** The console's address and certificate. */
 export type CertificateStatus = { certificate?: Certificate | null; url: string; };
 
+/** A request to change a notification target. Omitted settings stay, and so does the delivery method. */
+export type ChangeAlarmTarget = { from?: string | null; min_severity?: Severity | null; password?: string | null; secret?: string | null; to?: (string)[] | null; url?: string | null; user?: string | null; };
+
 /** A request to change a backup target. Omitted fields keep their values. */
 export type ChangeBackupTarget = { append_only?: boolean | null; bytes_per_second?: number | null; check_bytes?: number | null; credentials?: Record<string, string>; location?: string | null; password?: string | null; };
 
 /** A request to change the settings of high availability. */
 export type ChangeHa = { takeover_seconds: number; };
 
-/** A request to change a network interface. Omitted fields stay unchanged. */
-export type ChangeInterface = { allow?: (Allowance)[]; deny?: (Allowance)[]; down?: boolean | null; model?: InterfaceModel | null; network?: string | null; rate?: number | null; };
-
 /** A change of a host's settings. */
 export type ChangeHost = { failure_domain: string; };
 
+/** A change to an image. */
+export type ChangeImage = { kind: ImageKind; };
+
+/** A request to change a network interface. Omitted fields stay unchanged. */
+export type ChangeInterface = { allow?: (Allowance)[]; deny?: (Allowance)[]; down?: boolean | null; model?: InterfaceModel | null; network?: string | null; rate?: number | null; };
+
 /** A request to reconfigure a virtual machine. Omitted fields stay unchanged. */
-export type ChangeVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | null; cpu?: string | null; cpus?: number | null; high_availability?: boolean | null; memory?: number | null; physical_block_size?: number | null; priority?: number | null; uefi?: boolean | null; upgrade_hardware?: boolean; windows?: boolean | null; };
+export type ChangeVm = { add_tags?: (string)[]; boot?: (BootDevice)[] | null; cdroms?: (string)[] | null; cpu?: string | null; cpus?: number | null; high_availability?: boolean | null; memory?: number | null; name?: string | null; note?: string | null; physical_block_size?: number | null; priority?: number | null; remove_tags?: (string)[]; tags?: (string)[] | null; uefi?: boolean | null; upgrade_hardware?: boolean; windows?: boolean | null; };
 
 /** A request to change a disk of a virtual machine. Omitted fields stay unchanged. */
 export type ChangeVmDisk = { boot_first?: boolean; bus?: DiskBus | null; };
@@ -123,6 +138,12 @@ export type ChangedBackupTarget = { append_only: boolean; bytes_per_second?: num
 /** The result of [`SetCopies`]. Copies are built and freed in the background. */
 export type ChangedCopies = { volumes: (string)[]; };
 
+/** A virtual machine after a change. */
+export type ChangedVm = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cpu?: string; cpus: number; created_ms: number; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; start_failed?: boolean; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; uefi: boolean; uuid: string; warnings?: (string)[]; windows: boolean; };
+
+/** The CHAP account, without its secret. */
+export type ChapStatus = { user?: string | null; };
+
 /** A chart. */
 export type Chart = { lines: (Line)[]; title: string; unit: Unit; };
 
@@ -130,7 +151,7 @@ export type Chart = { lines: (Line)[]; title: string; unit: Unit; };
 export type Claim = { at_ms: number; evidence: (Evidence)[]; text: string; };
 
 /** First-boot configuration for a guest with cloud-init. The guest always receives the virtual machine's name as its host name. */
-export type CloudInit = { password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
+export type CloudInit = { gateway?: string | null; ip?: string | null; name_servers?: (string)[]; password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
 export type Code = "no-quorum" | "control-slow" | "host-rejected" | "control-state-lost" | "writes-blocked" | "writes-in-doubt" | "data-lost" | "host-down" | "host-stopping" | "host-stopped" | "host-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "clock-skew" | "certificate-expiring" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-password-unconfirmed" | "backup-description-failed" | "rehearsal-failed" | "rehearsal-overdue" | "backup-prune-failed" | "vm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-unusable" | "cpu-below-baseline" | "clock-unsynchronised" | "data-threads-missing" | "smart-unreadable" | "disk-hot" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "host-stuck" | "host-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "address-unusable" | "host-expelled" | "io-waiting" | "vm-frozen" | "vm-down" | "failover-unconfirmed" | "host-quarantined";
@@ -160,13 +181,13 @@ export type CreateClone = { name: string; partial?: boolean; snapshot?: string |
 export type CreateDisk = { boot_order?: number | null; bus?: DiskBus; format?: string | null; read_only?: boolean; size?: number | null; source?: string | null; };
 
 /** A new network interface for a virtual machine. */
-export type CreateInterface = { down?: boolean; mac?: string | null; model?: InterfaceModel; network: string; };
+export type CreateInterface = { down?: boolean; mac?: string | null; model?: InterfaceModel; network?: string; };
 
 /** A request for a login link to the web console. */
 export type CreateLoginLink = { role?: Role | null; };
 
 /** A request to suppress notifications for matching alarms temporarily. */
-export type CreateMute = { code?: Code | null; reason: string; seconds: number; subject?: Subject | null; };
+export type CreateMute = { code?: Code | null; reason: string; seconds?: number; subject?: Subject | null; };
 
 /** A request to create a pool. */
 export type CreatePool = { name: string; };
@@ -175,7 +196,7 @@ export type CreatePool = { name: string; };
 export type CreateSnapshot = { description?: string | null; name?: string | null; };
 
 /** A request to create a virtual machine. */
-export type CreateVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | null; cloud_init?: CloudInit | null; copies?: number | null; cpu?: string | null; cpus?: number | null; disk_bus?: DiskBus; disk_size?: number | null; disks?: (CreateDisk)[]; full_copy?: boolean; high_availability?: boolean | null; image?: string | null; interfaces?: (CreateInterface)[] | null; memory?: number | null; name: string; networks?: (string)[]; overcommit?: boolean; physical_block_size?: number | null; pool?: string | null; priority?: number | null; stopped?: boolean; uefi?: boolean | null; uuid?: string | null; windows?: boolean | null; };
+export type CreateVm = { boot?: (BootDevice)[] | null; cdroms?: (string)[] | null; cloud_init?: CloudInit | null; copies?: number | null; cpu?: string | null; cpus?: number | null; disk_bus?: DiskBus; disk_size?: number | null; disks?: (CreateDisk)[]; full_copy?: boolean; high_availability?: boolean | null; image?: string | null; interfaces?: (CreateInterface)[] | null; memory?: number | null; name: string; networks?: (string)[]; note?: string; overcommit?: boolean; physical_block_size?: number | null; pool?: string | null; priority?: number | null; stopped?: boolean; tags?: (string)[]; uefi?: boolean | null; uuid?: string | null; windows?: boolean | null; };
 
 /** A request to create a volume. */
 export type CreateVolume = { copies?: number | null; name: string; pool?: string | null; size: number; };
@@ -199,13 +220,13 @@ export type DiagnosisSummary = { headline: string; lines: number; main_cause?: n
 export type Disarm = { seconds: number; };
 
 /** A disk. */
-export type Disk = { copies: number; evacuation?: Evacuation | null; free: number; id: string; incarnation: number; host: number; path: string; pool: string; size: number; smart?: Smart | null; state: DiskState; };
+export type Disk = { copies: number; evacuation?: Evacuation | null; free: number; host: number; id: string; incarnation: number; path: string; pool: string; size: number; smart?: Smart | null; state: DiskState; };
 
 /** The bus through which a guest sees a disk. */
 export type DiskBus = "virtio" | "sata";
 
 /** The usage of a disk. */
-export type DiskFill = { id: string; host: number; path: string; size: number; used: number; };
+export type DiskFill = { host: number; id: string; path: string; size: number; used: number; };
 
 /** A page of a list. */
 export type DiskList = { items: (Disk)[]; next?: string | null; revision: number; total: number; };
@@ -223,7 +244,7 @@ export type ErrorKind = "invalid" | "not-found" | "conflict" | "changed" | "refu
 export type Evacuation = { available_bytes: number; unmovable_bytes: number; unmovable_copies: number; };
 
 /** An entry in a host's event log. */
-export type Event = { actor: string; clue?: unknown; kind: string; level: EventLevel; message: string; host: number; host_name?: string; reason?: string; seq: number; subjects?: Record<string, string>; time_ms: number; };
+export type Event = { actor: string; clue?: unknown; host: number; host_name?: string; kind: string; level: EventLevel; message: string; reason?: string; seq: number; subjects?: Record<string, string>; time_ms: number; };
 
 /** The severity level of an event. */
 export type EventLevel = "info" | "warning" | "error";
@@ -244,7 +265,7 @@ export type ExposedSecret = { advice: string; what: string; };
 export type Expulsion = { id: number; lost_volumes: (string)[]; name: string; needs_host: boolean; revoked_tokens: (string)[]; unconfirmed_hosts: (string)[]; vms: (string)[]; waiting_volumes: (string)[]; };
 
 /** A request to freeze the file systems of a guest. */
-export type FreezeVm = { seconds: number; };
+export type FreezeVm = { seconds?: number; };
 
 /** The result of freezing or thawing the file systems of a guest. */
 export type Frozen = { file_systems: number; };
@@ -253,7 +274,7 @@ export type Frozen = { file_systems: number; };
 export type Guard = { approvals: (HostApproval)[]; findings: (HostFinding)[]; not_checked: (string)[]; running: boolean; total: number; witnesses: (number)[]; };
 
 /** The current state of high availability. */
-export type HaStatus = { disarmed_until_ms?: number | null; failure_loses_majority: boolean; takeover_seconds: number; unprotected_vms: (HostLoss)[]; };
+export type HaStatus = { disarmed_until_ms?: number | null; failure_loses_majority: boolean; takeover_seconds: number; unprotected_vms: (HostLoss2)[]; };
 
 /** Overall storage health of a cluster or volume. */
 export type Health = "healthy" | "degraded" | "stalled";
@@ -270,8 +291,14 @@ export type Holder = { name: string; type: HolderType; };
 /** The kind of object that holds space. It tells how to release the space. */
 export type HolderType = "clone" | "snapshot" | "bin-entry";
 
+/** A member of the cluster. */
+export type Host = { address: string; copies: number; disks: number; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; id: number; incarnation: number; leader: boolean; maintenance: boolean; name: string; owned_segments: number; quarantine_reason?: string | null; state: HostState; voter: boolean; };
+
 /** An approval of planned work, from `holdfast guard expect`. */
 export type HostApproval = { id: string; text: string; until_ms: number; };
+
+/** A host with its disks. */
+export type HostDetail = { address: string; api?: string | null; attached: (Disk)[]; copies: number; disks: number; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; hardware?: HostHardware | null; id: number; incarnation: number; iscsi?: string | null; leader: boolean; live?: LiveHost | null; maintenance: boolean; name: string; nbd?: string | null; owned_segments: number; quarantine_reason?: string | null; sessions: (Session)[]; state: HostState; voter: boolean; };
 
 /** An open finding of a host's guard. */
 export type HostFinding = { advice: string; id: string; severity: Severity; since_ms?: number | null; text: string; };
@@ -279,14 +306,35 @@ export type HostFinding = { advice: string; id: string; severity: Severity; sinc
 /** A host's hardware for virtual machines. */
 export type HostHardware = { below_baseline?: string | null; cpus: number; kvm: boolean; memory: number; models: (string)[]; name: string; processor: string; qemu: string; };
 
+/** A page of a list. */
+export type HostList = { items: (Host)[]; next?: string | null; revision: number; total: number; };
+
+/** The result of declaring a host lost. */
+export type HostLoss = { losses: (string)[]; };
+
 /** The predicted effect of a host failure. */
-export type HostLoss = { host: number; vms: (VmRelocation)[]; };
+export type HostLoss2 = { host: number; vms: (VmRelocation)[]; };
 
 /** The state of one host's networks. */
-export type HostNetworks = { name: string; networks: (NetworkResult)[]; host: number; storage: NetworkResult; };
+export type HostNetworks = { host: number; name: string; networks: (NetworkResult)[]; storage: NetworkResult; };
 
-/** A disk image from which virtual machines can be created. */
-export type Image = { checksum?: string | null; created_ms: number; name: string; size: number; source: string; task?: number | null; volume: string; };
+/** The facts that show whether a host ran in a fork of its cluster. */
+export type HostPast = { boot_nonce: number; incarnation: number; incarnations: Record<string, unknown>; };
+
+/** State of a host. */
+export type HostState = "up" | "down" | "stopping" | "stopped" | "expelled";
+
+/** The size and the use of a host. */
+export type HostSummary = { cpus: number; host: number; live?: LiveHost | null; memory: number; };
+
+/** A host's key. */
+export type HostTrust = { id: number; key?: string | null; name: string; state: TrustState; };
+
+/** A disk image or an ISO from which virtual machines can be created. */
+export type Image = { checksum?: string | null; created_ms: number; inserted_in: (string)[]; kind: ImageKind; name: string; size: number; source: string; task?: number | null; vms: (string)[]; volume: string; };
+
+/** The kind of medium that an image holds. */
+export type ImageKind = "disk" | "iso";
 
 /** A page of a list. */
 export type ImageList = { items: (Image)[]; next?: string | null; revision: number; total: number; };
@@ -295,16 +343,22 @@ export type ImageList = { items: (Image)[]; next?: string | null; revision: numb
 export type InterfaceModel = "virtio" | "e1000e";
 
 /** The identity and credentials issued to a newly admitted host. */
-export type JoinAnswer = { admin_token: string; authority: string; authority_key: string; certificate: string; cluster: string; cluster_name: string; format: number; map_version?: number; host: number; peers: Record<string, unknown>; };
+export type JoinAnswer = { admin_token: string; authority: string; authority_key: string; certificate: string; cluster: string; cluster_name: string; format: number; host: number; map_version?: number; peers: Record<string, unknown>; };
 
 /** A host's request to join the cluster, authorised by the secret of a join token. */
-export type JoinRequest = { address: string; disks_to_wipe?: (string)[]; name: string; host_port: number; public_key: string; rejoin?: Rejoin | null; secret: string; };
+export type JoinRequest = { address: string; disks_to_wipe?: (string)[]; host_port: number; name: string; public_key: string; rejoin?: Rejoin | null; secret: string; };
 
 /** A line of a chart. */
 export type Line = { name: string; points: (number | null)[]; };
 
 /** The place of a line. */
 export type LinePlace = { file: string; line: number; };
+
+/** The facts that only a running host can tell. */
+export type LiveHost = { kernel: string; load?: Load | null; version: string; };
+
+/** The use of CPU and memory during the last few seconds. */
+export type Load = { cpu_percent: number; memory_used: number; };
 
 /** A host's recent logs, with secrets redacted. */
 export type LogBundle = { base64: string; };
@@ -337,7 +391,7 @@ export type Mute = { actor: string; code?: Code | null; id: number; reason: stri
 export type MuteList = { items: (Mute)[]; next?: string | null; revision: number; total: number; };
 
 /** A network for virtual machines. */
-export type Network = { bridge: string; created_ms: number; missing: (MissingBridge)[]; name: string; hosts: (number)[]; trunk?: string | null; uplink?: string | null; vlan?: number | null; vms: (string)[]; };
+export type Network = { bridge: string; created_ms: number; hosts: (number)[]; missing: (MissingBridge)[]; name: string; trunk?: string | null; uplink?: string | null; vlan?: number | null; vms: (string)[]; };
 
 /** The latest results of the network checks, which run all the time. */
 export type NetworkCheck = { faults: (Problem)[]; hosts: (HostNetworks)[]; networks: (string)[]; round: number; };
@@ -356,24 +410,6 @@ export type NewApiToken = { created_ms: number; expires_ms?: number | null; last
 
 /** A new backup target. */
 export type NewBackupTarget = { append_only: boolean; backups: number; bytes_per_second?: number | null; check_bytes?: number | null; created: boolean; damage?: string | null; described?: BackupAttempt | null; failed_hosts: Record<string, string>; location: string; name: string; password?: string | null; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
-
-/** A member of the cluster. */
-export type Host = { address: string; copies: number; disks: number; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; id: number; incarnation: number; leader: boolean; maintenance: boolean; name: string; owned_segments: number; quarantine_reason?: string | null; state: HostState; voter: boolean; };
-
-/** A host with its disks. */
-export type HostDetail = { address: string; api?: string | null; attached: (Disk)[]; copies: number; disks: number; failure_domain?: string | null; fault?: string | null; guard?: Guard | null; hardware?: HostHardware | null; id: number; incarnation: number; iscsi?: string | null; leader: boolean; maintenance: boolean; name: string; nbd?: string | null; owned_segments: number; quarantine_reason?: string | null; sessions: (Session)[]; state: HostState; voter: boolean; };
-
-/** A page of a list. */
-export type HostList = { items: (Host)[]; next?: string | null; revision: number; total: number; };
-
-/** The facts that show whether a host ran in a fork of its cluster. */
-export type HostPast = { boot_nonce: number; incarnation: number; incarnations: Record<string, unknown>; };
-
-/** State of a host. */
-export type HostState = "up" | "down" | "stopping" | "stopped" | "expelled";
-
-/** A host's key. */
-export type HostTrust = { id: number; key?: string | null; name: string; state: TrustState; };
 
 /** The type of an object in the cluster. */
 export type ObjectType = "cluster" | "host" | "disk" | "pool" | "volume" | "vm" | "image" | "network" | "task" | "path" | "alarm" | "finding" | "link" | "snapshot" | "interface" | "api-token" | "alarm-target" | "mute" | "backup" | "backup-target" | "bin-entry" | "backup-policy";
@@ -398,6 +434,12 @@ export type Problem = { advice: string; affected?: number; code: Code; severity:
 
 /** The progress of a task. */
 export type Progress = { done_bytes: number; total_bytes: number; };
+
+/** The state of a virtual machine's backups. */
+export type Protection = "failed" | "overdue" | "unscheduled" | "awaited" | "current" | "excepted";
+
+/** The number of virtual machines whose backups are in one state. */
+export type ProtectionCount = { state: Protection; vms: number; };
 
 /** A request to free the unused data of a backup target. */
 export type PruneBackupTarget = { now?: boolean; };
@@ -441,6 +483,9 @@ export type ResizeVolume = { size: number; };
 /** A request to choose between copies that differ. */
 export type ResolveVolume = { keep: string; };
 
+/** The virtual machines that restarted after failures of one kind on one host. */
+export type Restarts = { at_ms: number; host_failed: boolean; host_name: string; vms: (string)[]; };
+
 /** A request to restore a backup. */
 export type RestoreBackup = { accept_loss?: boolean; copies?: number | null; disk?: string | null; force?: boolean; in_place?: boolean; name?: string | null; network?: string | null; networks?: Record<string, string>; new_identity?: boolean; pool?: string | null; };
 
@@ -469,7 +514,7 @@ export type RotateTokens = { all?: boolean; };
 export type Rotation = { remaining: (ApiToken)[]; revoked: (string)[]; };
 
 /** A schedule of snapshots or backups. A result is kept if any rule keeps it. */
-export type Schedule = { every_seconds: number; keep?: number; keep_daily?: number; keep_monthly?: number; keep_weekly?: number; keep_yearly?: number; offset_seconds?: number; zone?: string | null; };
+export type Schedule = { every_seconds?: number; keep?: number; keep_daily?: number; keep_monthly?: number; keep_weekly?: number; keep_yearly?: number; offset_seconds?: number; zone?: string | null; };
 
 /** A segment: a 1 GiB part of a volume, replicated as a unit. */
 export type Segment = { active_epoch: number; copies: (SegmentCopy)[]; granted_epoch: number; index: number; owner: number; };
@@ -480,8 +525,11 @@ export type SegmentCopy = { disk: string; host: number; resync?: ResyncProgress 
 /** Number of segments in each state. */
 export type SegmentCounts = { degraded: number; healthy: number; resyncing: number; stalled: number; total: number; };
 
+/** The result of a power action on several virtual machines. */
+export type SelectedVms = { items: (Vm)[]; };
+
 /** An initiator's session. */
-export type Session = { initiator: string; host: number; protocol: string; volume?: string | null; };
+export type Session = { host: number; initiator: string; protocol: string; volume?: string | null; };
 
 /** A request to install or replace the certificate on all hosts. */
 export type SetCertificate = { chain: string; key: string; name: string; };
@@ -503,9 +551,6 @@ export type SetRebalancing = { paused: boolean; };
 
 /** A request to allow or forbid early deletion in a pool. */
 export type SetReclaim = { after_seconds?: number | null; };
-
-/** A request to create or replace a notification target. */
-export type SetTarget = { min_severity?: Severity | null; via: Via; };
 
 /** The severity of a problem, based on its impact. */
 export type Severity = "info" | "warning" | "critical";
@@ -541,7 +586,7 @@ export type SpaceUsage = { exclusive: number; shared: number; total: number; };
 export type Stats = { charts: (Chart)[]; from_ms: number; step_ms: number; unreachable_hosts: (number)[]; };
 
 /** The state of the cluster, including its hosts, pools and volumes. */
-export type Status = { answered_by: number; cluster: string; control_quorum: boolean; health: Health; leader?: number | null; map_age_ms?: number | null; map_version: number; name: string; hosts: (Host)[]; pools: (Pool)[]; problems: (Problem)[]; segments: SegmentCounts; unreachable_hosts: (number)[]; version: string; volumes: (Volume)[]; };
+export type Status = { answered_by: number; cluster: string; control_quorum: boolean; health: Health; hosts: (Host)[]; leader?: number | null; map_age_ms?: number | null; map_version: number; name: string; pools: (Pool)[]; problems: (Problem)[]; segments: SegmentCounts; unreachable_hosts: (number)[]; version: string; volumes: (Volume)[]; };
 
 /** The object that a problem affects. */
 export type Subject = { id: string; type: ObjectType; };
@@ -549,11 +594,14 @@ export type Subject = { id: string; type: ObjectType; };
 /** The kind of object that has snapshots or backups. */
 export type SubjectType = "volume" | "vm";
 
+/** The cluster's load, and the protection of its virtual machines. */
+export type Summary = { backups: (ProtectionCount)[]; ha: HaStatus; hosts: (HostSummary)[]; restarts: (Restarts)[]; total?: TotalLoad | null; };
+
 /** The standard meaning of a code. */
 export type TableEntry = { check: string; meaning: string; name: string; other_meaning?: string | null; };
 
 /** A long-running operation. */
-export type Task = { actor?: string | null; description: string; ended_ms?: number | null; error?: string | null; id: number; host: number; progress?: Progress | null; result?: unknown; started_ms: number; state: TaskState; };
+export type Task = { actor?: string | null; description: string; ended_ms?: number | null; error?: string | null; host: number; id: number; progress?: Progress | null; result?: unknown; started_ms: number; state: TaskState; };
 
 /** A page of a list. */
 export type TaskList = { items: (Task)[]; next?: string | null; revision: number; total: number; };
@@ -573,6 +621,9 @@ export type TestRow = { advice: string; check: string; result: string; subject: 
 /** A newly created join token. */
 export type Token = { command: string; expires_ms: number; token: string; };
 
+/** The totals of the hosts that have a current measurement. */
+export type TotalLoad = { cpus: number; hosts: number; load: Load; memory: number; };
+
 /** A phase of a trust reset. */
 export type TrustPhase = "creating-keys" | "learning-keys" | "switching-keys" | "replacing-authority";
 
@@ -588,6 +639,9 @@ export type TrustStatus = { authority?: string | null; cluster_name: string; hos
 /** The unit of a chart's data points. */
 export type Unit = "per-second" | "bytes-per-second" | "bytes" | "milliseconds" | "percent";
 
+/** An unfinished upload. Only the host that has begun it knows it. */
+export type Upload = { id: string; idle_timeout_ms: number; received: number; size: number; };
+
 /** The outcome of a check. */
 export type Verdict = "ok" | "skipped" | "warning" | "failed";
 
@@ -598,19 +652,30 @@ export type Verdict2 = "cause-found" | "nothing-conclusive";
 export type VerifyBackup = { backup?: string | null; };
 
 /** Delivery method for alarm notifications. */
-export type Via = { mail: { from: string; password?: string; server: string; to: (string)[]; user?: string; }; } | { webhook: { secret?: string; url: string; }; } | { chat: { url: string; }; } | { alertmanager: { url: string; }; };
+export type Via = { mail: ViaMail; } | { webhook: ViaWebhook; } | { chat: ViaChat; } | { alertmanager: ViaAlertmanager; };
+
+export type ViaAlertmanager = { url: string; };
+
+export type ViaChat = { url: string; };
+
+export type ViaMail = { from: string; password?: string; server: string; to: (string)[]; user?: string; };
+
+export type ViaWebhook = { secret?: string; url: string; };
 
 /** A virtual machine. */
-export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cpu?: string; cpus: number; created_ms: number; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; generation: number; generation_id: string; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; host?: number | null; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; start_failed?: boolean; starts_on?: number | null; state: VmState; task?: number | null; uefi: boolean; uuid: string; windows: boolean; };
+export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cpu?: string; cpus: number; created_ms: number; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; start_failed?: boolean; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; uefi: boolean; uuid: string; windows: boolean; };
+
+/** A power action on a virtual machine. */
+export type VmAction = "start" | "shutdown" | "stop" | "reset" | "restart";
 
 /** A virtual machine after one of its disks was detached. */
-export type VmAfterDetach = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cpu?: string; cpus: number; created_ms: number; deleted?: Deleted | null; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; generation: number; generation_id: string; high_availability: boolean; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; host?: number | null; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; start_failed?: boolean; starts_on?: number | null; state: VmState; task?: number | null; uefi: boolean; uuid: string; windows: boolean; };
+export type VmAfterDetach = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cpu?: string; cpus: number; created_ms: number; deleted?: Deleted | null; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; start_failed?: boolean; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; uefi: boolean; uuid: string; windows: boolean; };
 
 /** A disk of a virtual machine. */
 export type VmDisk = { attaching: boolean; bus: DiskBus; detaching: boolean; outlives_vm: boolean; pending_bus?: DiskBus | null; read_only: boolean; size: number; volume: string; };
 
 /** Details of how a virtual machine stopped. */
-export type VmEnded = { at_ms: number; cause: string; host: number; reason: string; };
+export type VmEnded = { at_ms: number; cause: string; host: number; host_name: string; reason: string; };
 
 /** A network interface of a virtual machine. */
 export type VmInterface = { addresses: (string)[]; allowed: (Allowance)[]; attaching: boolean; detaching: boolean; down: boolean; dropped_frames?: Record<string, number>; mac: string; model: InterfaceModel; network: string; pending_model?: InterfaceModel | null; rate?: number | null; };
@@ -625,7 +690,13 @@ export type VmRelocation = { reason?: string | null; task?: number | null; to?: 
 export type VmSettings = { boot: (BootDevice)[]; cdroms: (string)[]; cpu?: string; cpus: number; high_availability: boolean; memory: number; physical_block_size?: number; priority: number; uefi: boolean; windows: boolean; };
 
 /** The current state of a virtual machine. */
-export type VmState = "creating" | "stopped" | "pending" | "starting" | "running" | "paused" | "frozen" | "shutting-down" | "unknown";
+export type VmState = "creating" | "stopped" | "pending" | "starting" | "running" | "paused" | "frozen" | "shutting-down" | "restarting" | "unknown";
+
+/** The summaries of all virtual machines. They have no pages, because each request asks all hosts. */
+export type VmSummaries = { at_ms: number; vms: (VmSummary)[]; };
+
+/** The load and the backups of a virtual machine. */
+export type VmSummary = { backup: Protection; id: number; last_backup_ms?: number | null; load?: Load | null; };
 
 /** A volume. */
 export type Volume = { copies: number; created_ms: number; health: Health; id: number; iqn: string; name: string; origin?: string | null; pool: string; revision: string; size: number; snapshots: number; };
@@ -637,7 +708,13 @@ export type VolumeDetail = { copies: number; created_ms: number; health: Health;
 export type VolumeList = { items: (Volume)[]; next?: string | null; revision: number; total: number; };
 
 /** The URLs at which a host serves a volume. */
-export type VolumeUrls = { iscsi: string; nbd: string; host: number; };
+export type VolumeUrls = { host: number; iscsi: string; nbd: string; };
 
 /** A message in the watch stream. */
-export type WatchEvent = { set: { id: string; object: unknown; type: ObjectType; }; } | { removed: { id: string; type: ObjectType; }; } | { current: { revision: number; }; };
+export type WatchEvent = { set: WatchEventSet; } | { removed: WatchEventRemoved; } | { current: WatchEventCurrent; };
+
+export type WatchEventCurrent = { revision: number; };
+
+export type WatchEventRemoved = { id: string; type: ObjectType; };
+
+export type WatchEventSet = { id: string; object: unknown; type: ObjectType; };

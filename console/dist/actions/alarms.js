@@ -1,8 +1,9 @@
 import { jsx as _jsx } from "preact/jsx-runtime";
-import { callApi, pathSegment } from "../api.js";
+import { callApi } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { Text } from "../parts.js";
 import { go } from "../place.js";
+import { DEFAULTS } from "../rules.js";
 import { withNumbers } from "./shared.js";
 export const alarmActions = [
     {
@@ -14,7 +15,7 @@ export const alarmActions = [
         run: (alarm) => openDialog({
             title: "Mute this alarm", about: _jsx(Text, { of: alarm.summary }),
             fields: [
-                { name: "seconds", label: "Duration", kind: "choice", value: "14400", options: [["3600", "1 hour"], ["14400", "4 hours"], ["86400", "1 day"], ["604800", "7 days"]] },
+                { name: "seconds", label: "Duration", kind: "choice", fallback: DEFAULTS.mute_time, options: [["3600", "1 hour"], ["14400", "4 hours"], ["86400", "1 day"], ["604800", "7 days"]] },
                 { name: "reason", label: "Reason", required: true },
             ],
             verb: "Mute",
@@ -30,10 +31,10 @@ const target = (kind, label, fields) => ({
         title: label.replace("…", ""),
         fields: [
             { name: "name", label: "Name", required: true, hint: "letters, digits and hyphens" }, ...fields,
-            { name: "min_severity", label: "Minimum severity", kind: "choice", options: ["warning", "critical"] },
+            { name: "min_severity", label: "Minimum severity", kind: "choice", fallback: DEFAULTS.min_severity, options: ["warning", "critical"] },
         ],
         verb: "Add",
-        act: async ({ name, min_severity, ...via }) => void (await callApi("PUT", `/alarm-targets/${pathSegment(String(name))}`, { via: { [kind]: via }, min_severity })),
+        act: async ({ name, min_severity, ...via }) => void (await callApi("POST", "/alarm-targets", { name, via: { [kind]: via }, min_severity })),
     }),
 });
 export const alarmCreations = [

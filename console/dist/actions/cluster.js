@@ -1,6 +1,7 @@
 import { jsx as _jsx } from "preact/jsx-runtime";
 import { callApi } from "../api.js";
 import { openDialog } from "../dialog.js";
+import { DEFAULTS } from "../rules.js";
 import { all } from "../store.js";
 import { withNumbers } from "./shared.js";
 export const taskActions = [
@@ -13,7 +14,7 @@ export const clusterCreations = [
             title: "New API token",
             fields: [
                 { name: "name", label: "Name", required: true, hint: "shown as the actor in events" },
-                { name: "role", label: "Role", kind: "choice", options: [["viewer", "viewer: read only"], ["operator", "operator: also start and stop VMs"], ["admin", "admin: everything"]] },
+                { name: "role", label: "Role", kind: "choice", fallback: DEFAULTS.role, options: [["viewer", "viewer: read only"], ["operator", "operator: also start and stop VMs"], ["admin", "admin: everything"]] },
                 { name: "days", label: "Days until expiry", kind: "number", hint: "leave empty for no expiry" },
             ],
             verb: "Create",
@@ -26,9 +27,9 @@ export const clusterCreations = [
     {
         type: "token", label: "Require CHAP for iSCSI…", role: "admin",
         run: () => openDialog({
-            title: "Require CHAP for iSCSI", about: "New logins need this user name and secret. Existing sessions stay connected.",
+            title: "Require CHAP for iSCSI", about: "Existing sessions stay connected.",
             fields: [{ name: "user", label: "User name", required: true }, { name: "secret", label: "Secret", kind: "secret", required: true, hint: "12 to 255 characters" }],
-            verb: "Save", act: async (values) => void (await callApi("PUT", "/chap", values)),
+            verb: "Save", request: (values) => ["PUT", "/chap", values],
         }),
     },
     {
@@ -38,7 +39,7 @@ export const clusterCreations = [
             about: "The test measures disks and links, migrates a temporary VM through all hosts, and sends a test notification. It takes a few minutes, and changes no existing VM.",
             fields: [
                 { name: "image", label: "Image", kind: "choice", options: all("image").filter((image) => !image.task).map((image) => image.name), required: true },
-                { name: "memory", label: "Memory", kind: "size", value: "1G" }, { name: "uefi", label: "Boot with UEFI", kind: "check", isRare: true },
+                { name: "memory", label: "Memory", kind: "size", fallback: DEFAULTS.memory }, { name: "uefi", label: "Boot with UEFI", kind: "check", isRare: true },
             ],
             act: (values) => callApi("POST", "/cluster-test", values).then(() => "the results appear on the page Hosts"),
         }),
@@ -51,12 +52,13 @@ export const clusterCreations = [
             act: () => callApi("POST", "/cpus/update").then(() => "the baseline is updated"),
         }),
     },
+    { type: "arm", label: "Arm high availability", role: "operator", order: () => ["PUT", "/ha/disarmed", "High availability is armed", { seconds: 0 }] },
     {
-        type: "ha", label: "Disarm high availability…", role: "operator",
+        type: "disarm", label: "Disarm high availability…", role: "operator",
         run: () => openDialog({
             title: "Disarm high availability", about: "During this time, VMs of a failed host are not restarted on other hosts.",
-            fields: [{ name: "seconds", label: "Duration", kind: "choice", options: [["3600", "1 hour"], ["7200", "2 hours"], ["28800", "8 hours"], ["0", "none (arm now)"]] }],
-            verb: "Apply", act: async (values) => void (await callApi("PUT", "/ha/disarmed", withNumbers(values, "seconds"))),
+            fields: [{ name: "seconds", label: "Duration", kind: "choice", options: [["3600", "1 hour"], ["7200", "2 hours"], ["28800", "8 hours"]] }],
+            verb: "Disarm", request: (values) => ["PUT", "/ha/disarmed", withNumbers(values, "seconds")],
         }),
     },
     {

@@ -38,7 +38,7 @@ export const diskCreations = [
             fields: [
                 { name: "path", label: "Device or file", required: true, hint: "like /dev/disk/by-id/…, or a file below paths.allowed of holdfast.toml" },
                 { name: "size", label: "Size", kind: "size", hint: "only for a file that does not exist yet" },
-                ...poolField(),
+                ...poolField("choose one"),
             ],
             verb: "Add", act: async (values) => void (await callApi("POST", "/disks", values)),
         }),

@@ -16,20 +16,20 @@ export const hostActions = [
         label: "Begin maintenance…", role: "operator", fits: (host) => !host.maintenance && host.state === "up",
         run: (host) => openDialog({
             title: `Evacuate ${host.name} for maintenance?`, about: "Its VMs migrate to other hosts. No VM starts on it until you end maintenance.",
-            plan: async () => evacuationPlan(await dryRun("PUT", `/hosts/${host.id}/maintenance`, { on: true })),
-            verb: "Begin", act: async () => void (await callApi("PUT", `/hosts/${host.id}/maintenance`, { on: true })),
+            plan: async () => evacuationPlan(await dryRun("PUT", `/hosts/${host.name}/maintenance`, { on: true })),
+            verb: "Begin", act: async () => void (await callApi("PUT", `/hosts/${host.name}/maintenance`, { on: true })),
         }),
     },
     {
         label: "End maintenance", role: "operator", fits: (host) => host.maintenance ?? false,
-        order: (host) => ["PUT", `/hosts/${host.id}/maintenance`, `${host.name} can run VMs again`, { on: false }],
+        order: (host) => ["PUT", `/hosts/${host.name}/maintenance`, `${host.name} can run VMs again`, { on: false }],
     },
     {
         label: "Rename…", role: "admin",
         run: (host) => openDialog({
             title: `Rename ${host.name}`, about: "Nothing restarts. The host keeps its ID.",
             fields: [{ name: "name", label: "Name", value: host.name, required: true }],
-            verb: "Rename", act: async (values) => void (await callApi("PUT", `/hosts/${host.id}/name`, values)),
+            verb: "Rename", act: async (values) => void (await callApi("PUT", `/hosts/${host.name}/name`, values)),
         }),
     },
     {
@@ -37,53 +37,53 @@ export const hostActions = [
         run: (host) => openDialog({
             title: `Failure domain of ${host.name}`, about: "The rack or room with which this host may fail. The control plane spreads its voters over them.",
             fields: [{ name: "failure_domain", label: "Name", value: host.failure_domain ?? "" }],
-            verb: "Save", act: async (values) => void (await callApi("PATCH", `/hosts/${host.id}`, { failure_domain: values.failure_domain ?? "" })),
+            verb: "Save", act: async (values) => void (await callApi("PATCH", `/hosts/${host.name}`, { failure_domain: values.failure_domain ?? "" })),
         }),
     },
     {
         label: "Stop daemon…", role: "admin", isDangerous: true, fits: (host) => host.state === "up",
         run: (host) => openDialog({
             title: `Stop the daemon of ${host.name}?`,
-            about: "The daemon hands over its segments first. Its VMs restart elsewhere unless it returns soon. You can start it again only on its host.",
-            verb: "Stop", isDangerous: true, act: async () => void (await callApi("POST", `/hosts/${host.id}/stop`)),
+            about: "The daemon hands over its segments first. Its VMs restart elsewhere unless it returns soon.",
+            verb: "Stop", request: () => ["POST", `/hosts/${host.name}/stop`],
         }),
     },
     {
         label: "End quarantine…", role: "operator", fits: (host) => Boolean(host.quarantine_reason),
         run: (host) => openDialog({
             title: `End the quarantine of ${host.name}?`, about: `The host is the last choice for VMs, because ${host.quarantine_reason}.`,
-            verb: "End quarantine", act: async () => void (await callApi("POST", `/hosts/${host.id}/end-quarantine`)),
+            verb: "End quarantine", act: async () => void (await callApi("POST", `/hosts/${host.name}/end-quarantine`)),
         }),
     },
     {
         label: "Confirm power off…", role: "admin", isDangerous: true, fits: (host) => ["down", "stopped", "expelled"].includes(host.state),
         run: (host) => openDialog({
             title: `Is ${host.name} powered off?`,
-            about: "Its VMs may then start elsewhere at once. Look at the host or its BMC first: a guest that still runs there would be on the network twice.",
-            typed: host.name, verb: "It is off", isDangerous: true,
-            act: async () => void (await callApi("POST", `/hosts/${host.id}/confirm-off`)),
+            about: "Its VMs may then start elsewhere at once. Look at the host or its BMC first.",
+            verb: "It is off",
+            request: () => ["POST", `/hosts/${host.name}/confirm-off`],
         }),
     },
     {
         label: "Mark as lost…", role: "admin", isDangerous: true, fits: (host) => host.state === "down",
-        run: (host) => openDialog(giveUp(`${host.name} and its disks`, `/hosts/${host.id}`, host.name)),
+        run: (host) => openDialog(giveUp(`${host.name} and its disks`, `/hosts/${host.name}`, host.name)),
     },
     {
         label: "Expel…", role: "admin", isDangerous: true, fits: (host) => host.state !== "expelled",
         run: (host) => openDialog({
             title: `Expel ${host.name} after a break-in?`,
-            about: "The other hosts shut it out permanently. The admin token is replaced, and your session ends. Then disconnect the host, and run “holdfast trust reset” on another one.",
+            about: "The admin token is replaced, and your session ends. Then disconnect the host, and run “holdfast trust reset” on another one.",
             fields: [{ name: "accept_loss", label: "Even if acknowledged writes may be lost", kind: "check" }],
-            plan: async (values) => expulsionPlan(await dryRun("POST", `/hosts/${host.id}/expel`, values)),
-            typed: host.name, verb: "Expel", isDangerous: true,
-            act: async (values) => void (await callApi("POST", `/hosts/${host.id}/expel`, values)),
+            plan: async (values) => expulsionPlan(await dryRun("POST", `/hosts/${host.name}/expel`, values)),
+            verb: "Expel",
+            request: (values) => ["POST", `/hosts/${host.name}/expel`, values],
         }),
     },
     {
         label: "Remove…", role: "admin", isDangerous: true, fits: (host) => (host.state === "down" || host.state === "expelled") && host.copies === 0,
         run: (host) => openDialog({
-            title: `Remove ${host.name}?`, about: "The host leaves the cluster permanently. It can join again as a new member.", typed: host.name, verb: "Remove", isDangerous: true,
-            act: async () => void (await callApi("DELETE", `/hosts/${host.id}`)),
+            title: `Remove ${host.name}?`, verb: "Remove",
+            request: () => ["DELETE", `/hosts/${host.name}`],
         }),
     },
 ];

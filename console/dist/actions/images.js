@@ -2,27 +2,52 @@ import { callApi, pathSegment } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { freedNote } from "../protection.js";
 import { cluster, hostName } from "../store.js";
-import { poolField } from "./shared.js";
+import { beginUpload } from "../upload.js";
+import { leavePage, poolField } from "./shared.js";
+const KINDS = [["iso", "ISO, for a CD-ROM drive"], ["disk", "disk"]];
+const commonFields = () => [
+    { name: "checksum", label: "Checksum", hint: "optional, like sha256:…" }, ...poolField(),
+    { name: "kind", label: "Kind", kind: "choice", options: [["", "detect it from the content"], ...KINDS], isRare: true },
+];
+const nameOf = (file) => file.name.toLowerCase().replace(/\.\w+$/, "").slice(0, 40).match(/[a-z0-9]+/g)?.join("-") ?? "";
+export const openUpload = (about) => openDialog({
+    title: "Upload an image", about,
+    fields: [
+        { name: "source", label: "File", kind: "file", required: true, hint: "an ISO, or a disk as raw, qcow2, vmdk or vhdx" },
+        { name: "name", label: "Name", hint: "defaults to the name of the file" }, ...commonFields(),
+    ],
+    verb: "Upload", act: ({ source, ...image }) => beginUpload(source, { name: nameOf(source), ...image }),
+});
 export const imageActions = [
+    {
+        label: "Change kind…", role: "admin",
+        run: (image) => openDialog({
+            title: `Change the kind of ${image.name}`, about: "An ISO never becomes the hard disk of a new VM. Existing VMs do not change.",
+            fields: [{ name: "kind", label: "Kind", kind: "choice", options: KINDS, value: image.kind }],
+            verb: "Change", request: (values) => ["PATCH", `/images/${pathSegment(image.name)}`, values],
+        }),
+    },
     {
         label: "Delete…", role: "admin", isDangerous: true,
         run: (image) => openDialog({
-            title: `Delete the image ${image.name}?`, about: "VMs created from it are not affected.", verb: "Delete", isDangerous: true,
-            act: async () => freedNote(`Image ${image.name} is deleted`, await callApi("DELETE", `/images/${pathSegment(image.name)}`)),
+            title: `Delete the image ${image.name}?`, verb: "Delete",
+            request: () => ["DELETE", `/images/${pathSegment(image.name)}`],
+            done: (deleted) => (leavePage(`/images/${image.name}`, "/images"), freedNote(`Image ${image.name} is deleted`, deleted)),
         }),
     },
 ];
 export const imageCreations = [
+    { type: "image", label: "Upload image…", role: "admin", run: () => openUpload() },
     {
-        type: "image", label: "New image…", role: "admin",
+        type: "image", label: "Download image…", role: "admin",
         run: () => openDialog({
-            title: "New image",
+            title: "Download an image to the cluster",
             fields: [
                 { name: "name", label: "Name", required: true, hint: "debian-12, debian-13, ubuntu-2204 and ubuntu-2404 need no URL" },
                 { name: "source", label: "URL or file", hint: `a file on ${hostName(cluster.value?.answered_by)}, below paths.allowed of its holdfast.toml` },
-                { name: "checksum", label: "Checksum", hint: "sha256:…" }, ...poolField(),
+                ...commonFields(),
             ],
-            verb: "Create", act: async (values) => void (await callApi("POST", "/images", values)),
+            verb: "Download", act: async (values) => void (await callApi("POST", "/images", values)),
         }),
     },
 ];

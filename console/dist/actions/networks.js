@@ -1,11 +1,13 @@
 import { callApi, pathSegment } from "../api.js";
 import { openDialog } from "../dialog.js";
+import { leavePage } from "./shared.js";
 export const networkActions = [
     {
         label: "Delete…", role: "admin", isDangerous: true, fits: (network) => network.vms.length === 0,
         run: (network) => openDialog({
-            title: `Delete the network ${network.name}?`, about: "Bridges that Holdfast created for it are also deleted.", verb: "Delete", isDangerous: true,
-            act: async () => void (await callApi("DELETE", `/networks/${pathSegment(network.name)}`)),
+            title: `Delete the network ${network.name}?`, verb: "Delete",
+            request: () => ["DELETE", `/networks/${pathSegment(network.name)}`],
+            done: () => void leavePage(`/networks/${network.name}`, "/networks"),
         }),
     },
 ];

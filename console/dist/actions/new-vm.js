@@ -1,45 +1,82 @@
-import { callApi } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { go } from "../place.js";
 import { all } from "../store.js";
-import { NEW_SETTINGS, busField, modelField, settingFields, withSettings } from "../vm-settings.js";
+import { NEW_SETTINGS, busField, changedSettings, modelField, settingFields } from "../vm-settings.js";
+import { openUpload } from "./images.js";
 import { copies, poolField, withNumbers } from "./shared.js";
-async function createVm({ image, disk_size, bus, networks = [], model, user, ssh_keys, ...rest }) {
+const WAYS = { iso: "Install from an ISO", disk: "Start from an image", empty: "Begin with an empty disk" };
+const GUESTS = { linux: "Linux", windows: "Windows", other: "Another system" };
+const imagesOf = (kind) => all("image").filter((image) => image.kind === kind && !image.task).map((image) => image.name);
+const words = (text) => String(text ?? "").match(/[^\s,]+/g) ?? undefined;
+const CLOUD_INIT = [
+    { name: "user", label: "Login user", hint: "user, keys and address need an image with cloud-init" },
+    { name: "ssh_keys", label: "Public SSH keys", kind: "lines" },
+    { name: "ip", label: "Static address", hint: "like 192.0.2.10/24; otherwise the guest uses DHCP" },
+    { name: "gateway", label: "Gateway" },
+    { name: "name_servers", label: "Name servers", hint: "separated by commas" },
+];
+function fieldsFor(way, guest) {
+    const settings = settingFields(NEW_SETTINGS, true).filter(({ name }) => name !== "windows");
+    const setting = (name, changes) => ({ ...settings.find((field) => field.name === name), isRare: false, ...changes });
+    const networks = all("network").map((network) => network.name);
+    // Only Linux is sure to bring its own virtio drivers.
+    const isLinux = guest === "linux";
+    const candidates = [
+        { name: "name", label: "Name", required: true },
+        way === "iso" && setting("cdrom", { label: "ISO", options: imagesOf("iso"), required: true }),
+        way === "disk" && { name: "image", label: "Image", kind: "choice", options: imagesOf("disk"), required: true },
+        way === "empty" && setting("boot"),
+        way === "disk"
+            ? { name: "disk_size", label: "Disk", kind: "size", hint: "like 40G; defaults to the size of the image" }
+            : { name: "size", label: "Disk", kind: "size", hint: "like 40G", required: true },
+        setting("cpus"), setting("memory"),
+        { ...busField(isLinux ? undefined : "sata"), isRare: isLinux },
+        { ...modelField(isLinux ? undefined : "e1000e"), isRare: isLinux },
+        way === "iso" && guest === "windows" && setting("second_cdrom", { label: "Drivers", options: [["", "none"], ...imagesOf("iso")], hint: "a second ISO, for virtio" }),
+        setting("uefi"),
+        networks.length > 0 && { name: "networks", label: "Networks", kind: "several", options: networks, hint: "defaults to NAT, with outgoing connections only" },
+        ...(way === "disk" ? CLOUD_INIT.map((field) => ({ ...field, isRare: !isLinux })) : []),
+        { name: "tags", label: "Tags", hint: "separated by commas" },
+    ];
+    const first = candidates.filter((field) => !!field);
+    const rare = [
+        copies(), ...poolField(), ...settings.filter(({ name }) => !first.some((field) => field.name === name)),
+        { name: "overcommit", label: "Overcommit: create it even if some VMs could not restart after a host failure", kind: "check" },
+        { name: "stopped", label: "Do not start it", kind: "check" },
+    ];
+    return [...first, ...rare.map((field) => ({ ...field, isRare: true }))];
+}
+function requestOf({ size, bus, networks = [], model, tags, user, ssh_keys = [], ip, gateway, name_servers, ...rest }) {
     const chosen = networks;
-    const keys = ssh_keys;
-    await callApi("POST", "/vms", {
-        ...withNumbers(withSettings(rest), "copies"),
-        interfaces: (chosen.length ? chosen : ["user"]).map((network) => ({ network, model })),
-        ...(image ? { image, disk_size, disk_bus: bus } : { disks: [{ size: disk_size, bus }] }),
-        ...((user || keys.length) && { cloud_init: { user, ssh_keys: keys } }),
+    const hasCloudInit = [user, ...ssh_keys, ip, gateway, name_servers].some(Boolean);
+    return {
+        ...withNumbers(changedSettings(NEW_SETTINGS, rest), "copies"),
+        tags: words(tags),
+        interfaces: chosen.length ? chosen.map((network) => ({ network, model })) : [{ model }],
+        ...(rest.image ? { disk_bus: bus } : { disks: [{ size, bus }] }),
+        ...(hasCloudInit && { cloud_init: { user, ssh_keys, ip, gateway, name_servers: words(name_servers) } }),
+    };
+}
+function openDetails(way, guest) {
+    if (way !== "empty" && !imagesOf(way).length) {
+        return openUpload(`The cluster has no finished ${way === "iso" ? "ISO" : "disk image"} yet. Upload one, or download one on the page Images. Then create the VM.`);
+    }
+    return openDialog({
+        title: `${WAYS[way]}: ${GUESTS[guest]}`, fields: fieldsFor(way, guest), verb: "Create",
+        request: (values) => ["POST", "/vms", requestOf({ ...values, windows: guest === "windows" })],
+        done: (_, { name }) => void go(`/vms/${name}`),
     });
-    go(`/vms/${rest.name}`);
 }
 export const vmCreations = [
     {
         type: "vm", label: "New VM…", role: "admin",
-        run: () => {
-            const networks = all("network").map((network) => network.name);
-            const images = all("image").filter((image) => !image.task).map((image) => [image.name, image.name]);
-            openDialog({
-                title: "New virtual machine",
-                fields: [
-                    { name: "name", label: "Name", required: true },
-                    { name: "image", label: "Image", kind: "choice", options: [...images, ["", "none (empty disk)"]], value: images[0]?.[0] },
-                    ...settingFields(NEW_SETTINGS, true),
-                    { name: "disk_size", label: "Disk", kind: "size", hint: "like 40G; defaults to the size of the image" },
-                    copies(),
-                    ...poolField(),
-                    ...(networks.length ? [{ name: "networks", label: "Networks", kind: "several", options: networks, hint: "defaults to NAT, with outgoing connections only" }] : []),
-                    { name: "user", label: "Login user", hint: "for images with cloud-init" },
-                    { name: "ssh_keys", label: "Public SSH keys", kind: "lines" },
-                    { ...busField(), isRare: true },
-                    { ...modelField(), isRare: true },
-                    { name: "overcommit", label: "Overcommit: create it even if some VMs could not restart after a host failure", kind: "check", isRare: true },
-                    { name: "stopped", label: "Do not start it", kind: "check", isRare: true },
-                ],
-                verb: "Create", act: createVm,
-            });
-        },
+        run: () => openDialog({
+            title: "New virtual machine",
+            fields: [
+                { name: "way", label: "Source", kind: "one", options: Object.entries(WAYS), value: imagesOf("disk").length && !imagesOf("iso").length ? "disk" : "iso" },
+                { name: "guest", label: "Guest system", kind: "one", options: Object.entries(GUESTS), value: "linux" },
+            ],
+            verb: "Next", act: async ({ way, guest }) => void openDetails(way, guest),
+        }),
     },
 ];

@@ -40,7 +40,7 @@ export const poolActions = [
         run: (pool) => openDialog({
             title: `Delete the pool ${pool.name}?`, about: "The pool must have no disks and no volumes.",
             plan: async () => void (await dryRun("DELETE", `/pools/${pathSegment(pool.name)}`)),
-            verb: "Delete", isDangerous: true, act: async () => void (await callApi("DELETE", `/pools/${pathSegment(pool.name)}`)),
+            verb: "Delete", request: () => ["DELETE", `/pools/${pathSegment(pool.name)}`],
         }),
     },
 ];

@@ -1,8 +1,9 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // Fields and texts that the actions of several kinds of objects use.
-import { callApi, dryRun } from "../api.js";
+import { dryRun } from "../api.js";
 import { go, place } from "../place.js";
 import { freedNote } from "../protection.js";
+import { DEFAULTS } from "../rules.js";
 import { all } from "../store.js";
 /** Navigates to `to` if the page of the deleted object is still open. */
 export const leavePage = (page, to) => place.value.path === page && go(to);
@@ -12,21 +13,20 @@ export const deletedNote = (name, deleted) => (deleted.bin_entry ? _jsxs(_Fragme
 const upHosts = () => all("host").filter((host) => host.state === "up");
 export const hostChoices = (but) => upHosts().filter((host) => host.id !== but).map((host) => [String(host.id), host.name]);
 const pools = () => all("pool").map((pool) => pool.name);
-export const poolField = (inherited) => pools().length > 1 ? [{ name: "pool", label: "Pool", kind: "choice", value: inherited ? "" : "default", options: inherited ? [["", inherited], ...pools()] : pools() }] : [];
+export const poolField = (inherited) => pools().length > 1 ? [{ name: "pool", label: "Pool", kind: "choice", options: [["", inherited ?? DEFAULTS.pool], ...pools().filter((pool) => inherited || pool !== DEFAULTS.pool)] }] : [];
 export const copies = () => ({
-    name: "copies", label: "Copies", kind: "choice", value: String(Math.min(3, upHosts().length)),
+    name: "copies", label: "Copies", kind: "choice", fallback: DEFAULTS.copies,
     options: [1, 2, 3, 5].filter((n) => n <= Math.max(1, all("host").length)).map((n) => [String(n), n === 1 ? "1 – lost with its disk" : String(n)]),
 });
 /** Converts the named values to numbers: a select element yields strings. */
-export const withNumbers = (values, ...names) => Object.fromEntries(Object.entries(values).map(([name, value]) => [name, names.includes(name) ? Number(value) : value]));
+export const withNumbers = (values, ...names) => Object.fromEntries(Object.entries(values).map(([name, value]) => [name, names.includes(name) && value !== undefined ? Number(value) : value]));
 /** Returns the name of the VM or image that the volume belongs to. */
 export const ownerOf = (volume) => all("vm").find((vm) => vm.disks.some((disk) => disk.volume === volume.name))?.name ??
     all("image").find((image) => image.volume === volume.name)?.name;
-export const giveUp = (what, path, typed) => ({
+export const giveUp = (what, path, name) => ({
     title: `Mark ${what} as lost?`,
-    about: "Its copies are rebuilt on other disks. If it comes back, its data is discarded.",
     fields: [{ name: "accept_loss", label: "Even if acknowledged writes may be lost", kind: "check" }],
     plan: async (values) => void (await dryRun("POST", `${path}/lost`, values)),
-    typed, verb: "Mark as lost", isDangerous: true,
-    act: async (values) => void (await callApi("POST", `${path}/lost`, values)),
+    name, verb: "Mark as lost",
+    request: (values) => ["POST", `${path}/lost`, values],
 });

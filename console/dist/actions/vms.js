@@ -1,6 +1,7 @@
 import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 import { callApi, dryRun, pathSegment } from "../api.js";
 import { openDialog } from "../dialog.js";
+import { splitNames } from "../format.js";
 import { Text } from "../parts.js";
 import { protections } from "../protection.js";
 import { all } from "../store.js";
@@ -18,14 +19,36 @@ const planOfTask = async (method, path, body) => {
     const task = await dryRun(method, path, body);
     return _jsxs(_Fragment, { children: ["Planned task: ", _jsx(Text, { of: task.description }), "."] });
 };
+/** Returns the parts of a dialog that change a VM, and that say beforehand which backups it loses. */
+const change = (vm, body) => ({
+    plan: async (values) => (await dryRun("PATCH", vmPath(vm), body(values))).warnings?.join(" "),
+    act: async (values) => {
+        const changed = await callApi("PATCH", vmPath(vm), body(values));
+        if (changed.name !== vm.name)
+            leavePage(vmPath(vm), vmPath(changed));
+        return changed.warnings?.join(" ");
+    },
+});
+export const restart = {
+    label: "Restart…", role: "operator", bulk: "restart", fits: (vm) => vm.state === "running",
+    run: (vm) => openDialog({
+        title: `Restart ${vm.name}?`,
+        about: "The restart applies the pending changes. A guest that ignores the request keeps running; you can then cancel the restart, or stop the VM.",
+        verb: "Restart", request: () => ["POST", `${vmPath(vm)}/restart`],
+    }),
+};
 export const vmActions = [
-    { label: "Start", role: "operator", fits: (vm) => vm.state === "stopped", order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is starting`] },
+    { label: "Start", bulk: "start", role: "operator", fits: (vm) => vm.state === "stopped", order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is starting`] },
     { label: "Screen", role: "operator", fits: (vm) => !isOff(vm), run: (vm) => openWindow(vm, "screen") },
     { label: "Serial console", role: "operator", fits: (vm) => !isOff(vm), run: (vm) => openWindow(vm, "console") },
     {
-        label: "Shut down", role: "operator", fits: (vm) => vm.state === "running",
+        label: "Shut down", bulk: "shutdown", role: "operator", fits: (vm) => vm.state === "running",
         order: (vm) => ["POST", `${vmPath(vm)}/shutdown`, `${vm.name} was asked to shut down`],
-        confirm: (vm) => ({ title: `Shut down ${vm.name}?`, about: "The guest is asked to shut down. The VM stays off until you start it." }),
+    },
+    restart,
+    {
+        label: "Cancel restart", role: "operator", fits: (vm) => vm.state === "restarting",
+        order: (vm) => ["POST", `${vmPath(vm)}/start`, `${vm.name} is no longer asked to shut down`],
     },
     {
         label: "Migrate…", role: "operator", fits: (vm) => vm.state === "running" && !vm.migration_target,
@@ -46,6 +69,25 @@ export const vmActions = [
             fields: settingFields(vm.pending_config ?? vm),
             verb: "Change",
             act: async (values) => void (await callApi("PATCH", vmPath(vm), changedSettings(vm.pending_config ?? vm, values))),
+        }),
+    },
+    {
+        label: "Tags and note…", role: "admin",
+        run: (vm) => openDialog({
+            title: `Tags and note of ${vm.name}`,
+            fields: [
+                { name: "tags", label: "Tags", value: vm.tags?.join(", "), hint: "separated by commas; backup policies can select VMs by tag" },
+                { name: "note", label: "Note", kind: "lines", value: vm.note },
+            ],
+            verb: "Save", ...change(vm, ({ tags, note }) => ({ tags: splitNames(tags), note: note.join("\n") })),
+        }),
+    },
+    {
+        label: "Rename…", role: "admin", fits: (vm) => vm.state !== "creating",
+        run: (vm) => openDialog({
+            title: `Rename ${vm.name}`, about: "Nothing restarts. The VM's volumes and backups follow the name. The guest keeps its own host name.",
+            fields: [{ name: "name", label: "Name", value: vm.name, required: true }],
+            verb: "Rename", ...change(vm, (values) => values),
         }),
     },
     {
@@ -76,32 +118,30 @@ export const vmActions = [
     {
         label: "Reset…", role: "operator", isDangerous: true, fits: (vm) => vm.state === "running" || vm.state === "paused",
         run: (vm) => openDialog({
-            title: `Reset ${vm.name}?`, about: "The VM restarts immediately, as with the reset button. Unsaved data in the guest is lost.",
-            verb: "Reset", isDangerous: true, act: async () => void (await callApi("POST", `${vmPath(vm)}/reset`)),
+            title: `Reset ${vm.name}?`,
+            verb: "Reset", request: () => ["POST", `${vmPath(vm)}/reset`],
         }),
     },
     {
-        label: "Stop…", role: "operator", isDangerous: true, fits: (vm) => !isOff(vm),
+        label: "Stop…", bulk: "stop", role: "operator", isDangerous: true, fits: (vm) => !isOff(vm),
         run: (vm) => openDialog({
-            title: `Stop ${vm.name}?`, about: "The VM stops immediately, as if its power were cut. Unsaved data in the guest is lost.",
-            verb: "Stop", isDangerous: true, act: async () => void (await callApi("POST", `${vmPath(vm)}/stop`)),
+            title: `Stop ${vm.name}?`,
+            verb: "Stop", request: () => ["POST", `${vmPath(vm)}/stop`],
         }),
     },
     {
         label: "Delete…", role: "admin", isDangerous: true,
         run: (vm) => {
-            const isIdle = isOff(vm) || vm.state === "pending";
-            // The bin takes only a VM that has data of its own.
-            const hasData = vm.state !== "creating" && vm.disks.some((disk) => !disk.outlives_vm);
-            const force = { name: "force", label: "Even if initiators use its disks or a host does not answer", kind: "check" };
-            const outlook = `${isIdle ? "" : "The VM stops immediately, as if its power were cut. "}${hasData ? binNotice("VM") : "This cannot be undone."}`;
+            const force = {
+                name: "force", kind: "check",
+                label: isOff(vm) ? "Even if initiators use its disks or a host does not answer" : "Stop the running VM as if its power were cut",
+            };
             openDialog({
                 title: `Delete ${vm.name}?`,
-                about: `${outlook}${listDisks(vm, "Volumes to delete", false)}${listDisks(vm, "Volumes kept", true)}`,
-                fields: [...(isIdle ? [force] : []), ...(hasData ? [PERMANENTLY] : [])],
-                typed: vm.name, typedIf: hasData ? "now" : undefined, verb: "Delete", isDangerous: true,
-                act: async ({ force = true, now }) => {
-                    const deleted = await callApi("DELETE", `${vmPath(vm)}?force=${force}${now ? "&now=true" : ""}`);
+                about: `${vm.state === "creating" ? "The unfinished VM is discarded." : binNotice("VM")}${listDisks(vm, "Volumes to delete", false)}${listDisks(vm, "Volumes kept", true)}`,
+                fields: [force, PERMANENTLY], verb: "Delete",
+                request: ({ force, now }) => ["DELETE", `${vmPath(vm)}?force=${force}&now=${now}`],
+                done: (deleted) => {
                     leavePage(vmPath(vm), "/vms");
                     return deletedNote(vm.name, deleted);
                 },

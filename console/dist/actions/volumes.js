@@ -34,30 +34,30 @@ export const volumeActions = [
         fits: (volume) => all("alarm").some(({ code, subject }) => code === "copies-differ" && subject.id === volume.name),
         run: (volume) => openDialog({
             title: `Choose a copy of ${volume.name}`,
-            about: "Where the copies differ, the chosen host's copy stays. The others are discarded and rebuilt from it. Check the volume first: that lists the blocks, and repairs the copy that stays.",
+            about: "Check the volume first: that lists the blocks, and repairs the copy that stays.",
             fields: [{ name: "keep", label: "Keep the copy on", kind: "choice", options: hostChoices() }],
-            typed: volume.name, verb: "Discard the others", isDangerous: true,
-            act: async (values) => void (await callApi("POST", `${volumePath(volume)}/resolve`, values)),
+            verb: "Discard the others",
+            request: (values) => ["POST", `${volumePath(volume)}/resolve`, values],
         }),
     },
     {
         label: "Salvage…", role: "admin", isDangerous: true, fits: (volume) => volume.health === "stalled",
         run: (volume) => openDialog({
             title: `Salvage ${volume.name}?`,
-            about: "The volume continues with its remaining copies. Acknowledged writes may be lost permanently. If possible, bring back a disk that has them instead.",
+            about: "The volume continues with its remaining copies. If possible, bring back a disk with the latest writes instead.",
             plan: async () => void (await dryRun("POST", `${volumePath(volume)}/salvage`)),
-            typed: volume.name, verb: "Salvage", isDangerous: true,
-            act: async () => void (await callApi("POST", `${volumePath(volume)}/salvage`)),
+            verb: "Salvage",
+            request: () => ["POST", `${volumePath(volume)}/salvage`],
         }),
     },
     {
         label: "Delete…", role: "admin", isDangerous: true, fits: (volume) => !ownerOf(volume),
         run: (volume) => openDialog({
             title: `Delete ${volume.name}?`, about: binNotice("volume"),
-            fields: [{ name: "disconnect", label: "Even if initiators are connected or a host does not answer", kind: "check" }, PERMANENTLY],
-            typed: volume.name, typedIf: "now", verb: "Delete", isDangerous: true,
-            act: async ({ disconnect, now }) => {
-                const deleted = await callApi("DELETE", `${volumePath(volume)}?disconnect=${disconnect}${now ? "&now=true" : ""}`);
+            fields: [{ name: "force", label: "Even if initiators are connected or a host does not answer", kind: "check" }, PERMANENTLY],
+            verb: "Delete",
+            request: ({ force, now }) => ["DELETE", `${volumePath(volume)}?force=${force}&now=${now}`],
+            done: (deleted) => {
                 leavePage(volumePath(volume), "/volumes");
                 return deletedNote(volume.name, deleted);
             },

@@ -7,15 +7,23 @@ import { callApi } from "../api.js";
 import { showError } from "../dialog.js";
 import { span, time } from "../format.js";
 import { Section, SeverityMark, Text } from "../parts.js";
-import { readOnlyReason, may } from "../store.js";
+import { readOnlyReason, may, hostName } from "../store.js";
 import { Table } from "../table.js";
+/** Describes a mute's subject. The IDs of hosts, paths and links begin with the numbers of their hosts. */
+function subjectText({ type, id }) {
+    if (!["host", "path", "link"].includes(type))
+        return `${type} ${id}`;
+    const [hosts = "", link] = id.split("/");
+    const names = hosts.split("-").map((host) => hostName(Number(host))).join(" and ");
+    return type === "host" ? names : link ? `link ${link} of ${names}` : `the path between ${names}`;
+}
 export function Alarms() {
     const again = alarms.value.map((alarm) => `${alarm.id} ${alarm.muted_until_ms}`).join();
     const mutes = useAnswer("/mutes", again).is?.items ?? [];
     const past = (useAnswer("/alarms", again).is?.items ?? []).filter((alarm) => alarm.ended_ms);
     const unmute = (mute) => void callApi("DELETE", `/mutes/${mute.id}`).catch(showError);
     return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page", children: [_jsx("h1", { children: "Alarms" }), _jsx("span", { class: "tools", children: _jsx("a", { href: "/settings?tab=alarms", children: "Notification targets" }) })] }), alarms.value.length ? _jsx(AlarmList, { of: alarms.value }) : _jsx("p", { class: "empty", children: "No open alarms." }), mutes.length > 0 && (_jsx(Section, { title: "Muted", children: _jsx(Table, { rows: mutes, id: (mute) => mute.id, empty: "", texts: true, act: (mute) => may("operator") && _jsx("button", { disabled: !!readOnlyReason.value, onClick: () => unmute(mute), children: "Unmute" }), columns: [
-                        { title: "Matches", by: (mute) => [mute.code?.replaceAll("-", " "), mute.subject && `${mute.subject.type} ${mute.subject.id}`].filter(Boolean).join(", ") || "everything" },
+                        { title: "Matches", by: (mute) => [mute.code?.replaceAll("-", " "), mute.subject && subjectText(mute.subject)].filter(Boolean).join(", ") || "everything" },
                         { title: "Reason", by: (mute) => mute.reason },
                         { title: "Actor", by: (mute) => mute.actor, wide: true },
                         { title: "Until", by: (mute) => mute.until_ms, show: (mute) => time(mute.until_ms) },

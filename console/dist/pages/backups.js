@@ -10,8 +10,8 @@ import { bytes, span, time } from "../format.js";
 import { Icon } from "../icons.js";
 import { Attempt, Paused, State, Tabs, Text } from "../parts.js";
 import { go, param } from "../place.js";
-import { backupChange, coverage, planText, policyActions, verifiedText } from "../policies.js";
-import { changeTarget, noun, pathOf, storePassword, targetPath, unscheduleBackups } from "../protection.js";
+import { coverage, planText, policyActions, verifiedText } from "../policies.js";
+import { changeTarget, noun, pathOf, storePassword, targetPath } from "../protection.js";
 import { LastBoot, rehearsalActions, rehearsalText } from "../rehearsals.js";
 import { scheduleText } from "../schedule.js";
 import { networksField, replacements, siteActions } from "../site-restore.js";
@@ -59,24 +59,20 @@ const backupActions = [
     {
         label: "Restore in place…", role: "admin", isDangerous: true,
         run: (backup) => openDialog({
-            title: `Overwrite ${backup.name}?`, about: `${describe(backup)} replaces the current content, which a snapshot keeps. The disks must not be in use.`,
+            title: `Overwrite ${backup.name}?`, about: `${describe(backup)} is restored. The disks must not be in use.`,
             fields: [...(backup.type === "vm" ? [diskField] : []), overwrittenField, lossField, forceField],
-            verb: "Overwrite", isDangerous: true,
-            act: async (values) => {
-                await callApi("POST", `${backupPath(backup)}/restore`, { ...values, in_place: true });
-                return `Restoring ${backup.name}`;
-            },
+            verb: "Overwrite",
+            request: (values) => ["POST", `${backupPath(backup)}/restore`, { ...values, in_place: true }],
+            done: () => `Restoring ${backup.name}`,
         }),
     },
     {
         label: "Delete…", role: "admin", isDangerous: true,
         run: (backup) => openDialog({
-            title: `Delete a backup of ${backup.name}?`, about: `${describe(backup)} will be deleted. This cannot be undone. Its space is freed within two days.`,
-            typed: backup.name, verb: "Delete", isDangerous: true,
-            act: async () => {
-                await callApi("DELETE", backupPath(backup));
-                return `Backup ${shortId(backup)} is deleted`;
-            },
+            title: `Delete a backup of ${backup.name}?`, about: `${describe(backup)} will be deleted. Its space is freed within two days.`,
+            name: backup.name, verb: "Delete",
+            request: () => ["DELETE", backupPath(backup)],
+            done: () => `Backup ${shortId(backup)} is deleted`,
         }),
     },
 ];
@@ -131,7 +127,7 @@ function Policies() {
 }
 function Statuses() {
     const statuses = useList("/backups", lastTaskEnd.value);
-    return (_jsx(Table, { title: "Backup status", rows: statuses.is ?? [], id: (status) => `${status.type} ${status.name} ${status.target}`, sort: "name", texts: true, empty: statuses.is ? "Nothing is backed up. Add a policy, or schedule backups on the page of a VM or a volume." : _jsx(Text, { of: statuses.wrong?.message ?? "Loading…" }), act: (status) => status.schedule && _jsx(ActionButtons, { of: [unscheduleBackups], it: status, name: status.name }), columns: [
+    return (_jsx(Table, { title: "Backup status", rows: statuses.is ?? [], id: (status) => `${status.type} ${status.name} ${status.target}`, sort: "name", texts: true, empty: statuses.is ? "Nothing is backed up. Add a policy." : _jsx(Text, { of: statuses.wrong?.message ?? "Loading…" }), columns: [
             { title: "Name", by: (status) => status.name, show: (status) => _jsx("a", { href: pathOf(status), children: status.name }) },
             { title: "Type", by: (status) => noun(status.type), pick: true, wide: true },
             { title: "Target", by: (status) => status.target ?? "none", pick: true, wide: true },
@@ -176,16 +172,17 @@ const targetActions = [
         run: ({ name }) => openDialog({
             title: `Give up the backups that have vanished from ${name}?`,
             about: "A verification of all data can then pass without them, and pruning deletes their data. If you have a copy of their files, put it back instead.",
-            typed: name, verb: "Give up", isDangerous: true,
-            act: async () => void (await callApi("DELETE", `${targetPath(name)}/vanished`)),
+            verb: "Give up",
+            request: () => ["DELETE", `${targetPath(name)}/vanished`],
         }),
     },
     {
         label: "Remove…", role: "admin", isDangerous: true,
         run: ({ name }) => openDialog({
             title: `Remove backup target ${name}?`, about: "Its repository stays.",
-            typed: name, verb: "Remove", isDangerous: true,
-            ...backupChange(() => ["DELETE", targetPath(name)], () => `Backup target ${name} is removed`),
+            verb: "Remove",
+            request: () => ["DELETE", targetPath(name)],
+            done: () => `Backup target ${name} is removed`,
         }),
     },
 ];

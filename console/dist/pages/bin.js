@@ -31,9 +31,10 @@ const entryActions = [
         label: "Delete permanently…", role: "admin", isDangerous: true,
         run: ({ id, name, held_by }) => openDialog({
             title: `Delete ${name} permanently?`,
-            about: `This deletes all its data and snapshots, and cannot be undone.${held_by.length ? ` Its space is not freed: it is held by ${holdersText(held_by)}.` : ""}`,
-            typed: name, verb: "Delete", isDangerous: true,
-            act: async () => freedNote(`${name} is deleted permanently`, await callApi("DELETE", `/bin/${id}`)),
+            about: `Its snapshots are deleted too.${held_by.length ? ` Its space is not freed: it is held by ${holdersText(held_by)}.` : ""}`,
+            name, verb: "Delete",
+            request: () => ["DELETE", `/bin/${id}`],
+            done: (deleted) => freedNote(`${name} is deleted permanently`, deleted),
         }),
     },
 ];

@@ -21,8 +21,8 @@ const install = (current) => openDialog({
     },
 });
 const remove = (name) => openDialog({
-    title: `Remove the certificate for ${name}?`, about: "Browsers will warn, and scripts that verify it will fail.", verb: "Remove", isDangerous: true,
-    act: async () => void (await callApi("DELETE", "/certificate")),
+    title: `Remove the certificate for ${name}?`, verb: "Remove",
+    request: () => ["DELETE", "/certificate"],
 });
 export function Certificate() {
     const { is: status, wrong } = useAnswer("/certificate");

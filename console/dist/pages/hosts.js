@@ -3,26 +3,23 @@ import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-ru
 import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
 import { useAnswer } from "../answer.js";
 import { Charts } from "../charts.js";
-import { bytes, time } from "../format.js";
+import { bytes, count, time } from "../format.js";
 import { ClusterTest, CpuModels } from "../hardware.js";
 import { History } from "../history.js";
-import { DiskMark, diskState, file, hostState } from "../host-parts.js";
+import { diskState, file, hostColumns, hostState, summaryOf } from "../host-parts.js";
+import { LoadBar, Unknown, useCurrent } from "../load.js";
 import { Age, Facts, NotFound, Section, SeverityMark, State, Text, UsageBar } from "../parts.js";
 import { all, cluster } from "../store.js";
 import { Table } from "../table.js";
-import { hostColumn, machineColumns } from "./vms.js";
+import { HostedVms } from "./vm-list.js";
 /** Describes a drive from its SMART data. */
 const drive = ({ smart }) => !smart ? "" : [`${smart.model} ${smart.serial}`, smart.wear_percent != null && `${smart.wear_percent} % worn`, smart.celsius != null && `${smart.celsius} °C`, ...smart.warnings].filter(Boolean).join(", ");
 const memory = (host) => all("vm").filter((vm) => vm.host === host.id).reduce((sum, vm) => sum + vm.memory, 0);
-export const Hosts = () => _jsxs(_Fragment, { children: [_jsx(HostTable, {}), _jsx(CpuModels, {}), _jsx(ClusterTest, {})] });
-const HostTable = () => (_jsx(Table, { title: "Hosts", rows: all("host"), id: (host) => host.id, sort: "host", empty: "No hosts.", tools: _jsx(Creations, { of: "host" }), many: (hosts) => _jsx(BulkActions, { of: "host", them: hosts, name: (host) => host.name }), act: (host) => _jsx(ActionMenu, { of: "host", it: host, name: host.name }), columns: [
-        { title: "Host", by: (host) => host.name, show: (host) => _jsx("a", { href: `/hosts/${host.id}`, children: host.name }) },
-        { title: "State", by: (host) => host.state, show: hostState, pick: true },
-        { title: "VMs", by: (host) => all("vm").filter((vm) => vm.host === host.id).length, right: true, wide: true },
-        { title: "VM memory", by: memory, show: (host) => bytes(memory(host)), right: true, wide: true },
-        { title: "Disks", by: (host) => host.disks, show: (host) => _jsx("span", { class: "disks", children: all("disk").filter((disk) => disk.host === host.id).map((disk) => _jsx(DiskMark, { of: disk }, disk.id)) }), grow: true },
-        { title: "Owned segments", by: (host) => host.owned_segments, right: true, wide: true },
-        { title: "Copies", by: (host) => host.copies, right: true, wide: true },
+export const Hosts = () => _jsxs(_Fragment, { children: [_jsx(HostTable, { summary: useCurrent("/summary") }), _jsx(CpuModels, {}), _jsx(ClusterTest, {})] });
+const HostTable = ({ summary }) => (_jsx(Table, { title: "Hosts", rows: all("host"), id: (host) => host.id, sort: "host", empty: "No hosts.", tools: _jsx(Creations, { of: "host" }), many: (hosts) => _jsx(BulkActions, { of: "host", them: hosts, name: (host) => host.name }), act: (host) => _jsx(ActionMenu, { of: "host", it: host, name: host.name }), columns: [
+        ...hostColumns(summary),
+        { title: "Given to VMs", by: memory, show: (host) => bytes(memory(host)), right: true, wide: true },
+        { title: "Version", by: (host) => summaryOf(host, summary)?.live?.version ?? "unknown", wide: true },
         { title: "Address", by: (host) => host.address, wide: true },
     ] }));
 /** Says how many of a host's VMs would restart if it failed, and why the first of the others would not. */
@@ -41,16 +38,22 @@ function Guard({ of: { guard, name } }) {
 export function HostPage({ id }) {
     const host = all("host").find((host) => String(host.id) === id || host.name === id);
     const detail = useAnswer(`/hosts/${encodeURIComponent(id)}`, `${host?.state} ${host?.incarnation}`);
+    const live = useCurrent(`/hosts/${encodeURIComponent(id)}`)?.live;
+    const [hardware, load] = [detail.is?.hardware, live?.load ?? undefined];
     const placement = [...all("host").map((host) => host.state), ...all("vm").map((vm) => vm.host)];
     const loss = useAnswer(`/ha/what-if/${encodeURIComponent(id)}`, placement);
     if (!host)
         return _jsx(NotFound, { what: "host", name: id, list: "/hosts" });
     const disks = all("disk").filter((disk) => disk.host === host.id);
     return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: host.name }), hostState(host), _jsx(Buttons, { of: "host", it: host })] }), _jsx(Facts, { of: [
+                    ["CPU", hardware && _jsxs(_Fragment, { children: [_jsx(LoadBar, { percent: load?.cpu_percent, label: "CPU in use" }), " ", _jsxs("small", { children: ["of ", count(hardware.cpus, "CPU")] })] })],
+                    ["Memory", hardware && _jsxs(_Fragment, { children: [_jsx(LoadBar, { percent: load && (100 * load.memory_used) / hardware.memory, label: "memory in use" }), " ", _jsxs("small", { children: ["of ", bytes(hardware.memory)] })] })],
+                    ["Given to VMs", bytes(memory(host))], ["Processor", hardware?.processor], ["CPU models", hardware?.models.join(", ")],
+                    ["Version", live ? `Holdfast ${live.version}` : _jsx(Unknown, {})], ["Kernel", live?.kernel],
+                    ["QEMU", hardware && (hardware.qemu ? `${hardware.qemu}, ${hardware.kvm ? "with" : "without"} KVM` : "not installed")],
                     ["Host ID", host.id], ["Address", host.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
                     ["Owns", `${host.owned_segments} segments`], ["Copies", host.copies], ["Initiators", detail.is?.sessions.length],
                     ["Votes", host.voter ? "yes" : "no"], ["Failure domain", host.failure_domain], ["Fault", host.fault],
-                    ["Processor", detail.is?.hardware?.processor], ["CPU models", detail.is?.hardware?.models.join(", ")],
                     ["If it fails", host.state === "up" && loss.is && failover(loss.is)],
                 ] }), _jsx(Section, { title: "Disks", tools: cluster.value?.answered_by === host.id && _jsx(Creations, { of: "disk" }), children: _jsx(Table, { rows: disks, id: (disk) => disk.id, empty: "No disks.", sort: "path", act: (disk) => _jsx(ActionMenu, { of: "disk", it: disk, name: file(disk.path) }), columns: [
                         { title: "Path", by: (disk) => disk.path },
@@ -62,5 +65,5 @@ export function HostPage({ id }) {
                         { title: "Drive", by: drive, wide: true },
                         { title: "Pool", by: (disk) => disk.pool, wide: true },
                         { title: "ID", by: (disk) => disk.id, show: (disk) => _jsx("code", { children: disk.id.slice(0, 8) }), wide: true },
-                    ] }) }), _jsx(Section, { title: "Guard", children: _jsx(Guard, { of: host }) }), _jsx(Section, { title: "VMs", children: _jsx(Table, { rows: all("vm").filter((vm) => vm.host === host.id), id: (vm) => vm.name, empty: "No VMs run on this host.", sort: "vm", columns: machineColumns.filter((column) => column !== hostColumn), act: (vm) => _jsx(ActionMenu, { of: "vm", it: vm, name: vm.name }) }) }), _jsx(Charts, { of: `host:${host.id}` }), _jsx(History, { type: "host", id: String(host.id), again: host.state })] }));
+                    ] }) }), _jsx(Section, { title: "Guard", children: _jsx(Guard, { of: host }) }), _jsx(Section, { title: "VMs", children: _jsx(HostedVms, { host: host.id }) }), _jsx(Charts, { of: `host:${host.id}` }), _jsx(History, { type: "host", id: String(host.id), again: host.state })] }));
 }

@@ -7,10 +7,13 @@ import { Bin } from "./bin.js";
 import { Diagnosis } from "./diagnosis.js";
 import { Events } from "./events.js";
 import { HostPage, Hosts } from "./hosts.js";
+import { ImagePage, Images } from "./images.js";
+import { NetworkPage, Networks } from "./networks.js";
 import { Overview } from "./overview.js";
 import { Settings } from "./settings.js";
 import { Tasks } from "./tasks.js";
-import { Machine, Machines } from "./vms.js";
+import { Machines } from "./vm-list.js";
+import { Machine } from "./vms.js";
 import { Volume, Volumes } from "./volumes.js";
 export function Page() {
     const [, first, second] = place.value.path.split("/");
@@ -22,6 +25,10 @@ export function Page() {
             return name ? _jsx(Machine, { name: name }) : _jsx(Machines, {});
         case "volumes":
             return name ? _jsx(Volume, { name: name }) : _jsx(Volumes, {});
+        case "images":
+            return name ? _jsx(ImagePage, { name: name }) : _jsx(Images, {});
+        case "networks":
+            return name ? _jsx(NetworkPage, { name: name }) : _jsx(Networks, {});
         case "backups":
             return _jsx(Backups, {});
         case "bin":

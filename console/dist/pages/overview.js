@@ -1,5 +1,5 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
-// The start page: overall health, then alarms, then the inventory.
+// The start page: overall health, then alarms, then load and protection, then the inventory.
 import { ActionMenu, Creations } from "../actions.js";
 import { AlarmList } from "../alarm.js";
 import { alarms, isMuted, urgentAlarms } from "../alarms.js";
@@ -7,10 +7,12 @@ import { useList } from "../answer.js";
 import { Charts } from "../charts.js";
 import { bytes, count, minute, now, span } from "../format.js";
 import { Progress } from "../frame.js";
-import { DiskMark, hostState } from "../host-parts.js";
+import { hostColumns } from "../host-parts.js";
 import { Icon } from "../icons.js";
+import { useCurrent } from "../load.js";
 import { Age, Section, State, Text, UsageBar } from "../parts.js";
 import { all, cluster, lastMessageAt, link } from "../store.js";
+import { Figures, Restarted } from "../summary.js";
 import { Table } from "../table.js";
 /** Summarises the cluster's health in one line. The health is unknown while the connection is lost. */
 function verdict() {
@@ -35,13 +37,9 @@ export function Overview() {
     // The watch stream does not contain the forecasts.
     const forecasts = useList("/pools", minute.value).is;
     const fullAt = (pool) => forecasts?.find(({ name }) => name === pool.name)?.full_ms ?? 0;
+    const summary = useCurrent("/summary");
     const tasks = all("task").sort((a, b) => b.id - a.id).slice(0, 6);
-    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: `verdict ${shape}`, children: [_jsx(Icon, { of: shape }), _jsxs("div", { children: [_jsx("h1", { children: headline }), _jsxs("p", { children: [served, " \u00B7 ", _jsxs("a", { href: "/hosts", children: [share(hosts.filter((host) => host.state === "up").length, hosts.length, "host"), " up"] }), " \u00B7", " ", _jsxs("a", { href: "/vms", children: [share(running, wanted, "VM"), " running"] }), " \u00B7", " ", _jsxs("a", { href: "/volumes", children: [share(volumes.filter((volume) => volume.health === "healthy").length, volumes.length, "volume"), " healthy"] })] })] })] }), alarms.value.length > 0 && _jsx(AlarmList, { of: alarms.value }), _jsx(Section, { title: "Hosts and disks", children: _jsx(Table, { rows: hosts, id: (host) => host.id, empty: "", sort: "host", columns: [
-                        { title: "Host", by: (host) => host.name, show: (host) => _jsx("a", { href: `/hosts/${host.id}`, children: host.name }) },
-                        { title: "State", by: (host) => host.state, show: hostState },
-                        { title: "VMs", by: (host) => vms.filter((vm) => vm.host === host.id).length, right: true, wide: true },
-                        { title: "Disks", by: () => "", show: (host) => _jsx("span", { class: "disks", children: all("disk").filter((disk) => disk.host === host.id).map((disk) => _jsx(DiskMark, { of: disk }, disk.id)) }), grow: true },
-                    ] }) }), _jsx(Charts, {}), _jsx(Section, { title: "Space", tools: _jsx(Creations, { of: "pool" }), children: _jsx(Table, { rows: all("pool"), id: (pool) => pool.name, empty: "No pools.", sort: "pool", texts: true, act: (pool) => _jsx(ActionMenu, { of: "pool", it: pool, name: pool.name }), columns: [
+    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: `verdict ${shape}`, children: [_jsx(Icon, { of: shape }), _jsxs("div", { children: [_jsx("h1", { children: headline }), _jsxs("p", { children: [served, " \u00B7 ", _jsxs("a", { href: "/hosts", children: [share(hosts.filter((host) => host.state === "up").length, hosts.length, "host"), " up"] }), " \u00B7", " ", _jsxs("a", { href: "/vms", children: [share(running, wanted, "VM"), " running"] }), " \u00B7", " ", _jsxs("a", { href: "/volumes", children: [share(volumes.filter((volume) => volume.health === "healthy").length, volumes.length, "volume"), " healthy"] })] })] })] }), alarms.value.length > 0 && _jsx(AlarmList, { of: alarms.value }), _jsx(Figures, { of: summary }), _jsx(Restarted, { of: summary?.restarts }), _jsx(Section, { title: "Hosts and disks", children: _jsx(Table, { rows: hosts, id: (host) => host.id, empty: "", sort: "host", columns: hostColumns(summary) }) }), _jsx(Charts, {}), _jsx(Section, { title: "Space", tools: _jsx(Creations, { of: "pool" }), children: _jsx(Table, { rows: all("pool"), id: (pool) => pool.name, empty: "No pools.", sort: "pool", texts: true, act: (pool) => _jsx(ActionMenu, { of: "pool", it: pool, name: pool.name }), columns: [
                         { title: "Pool", by: (pool) => pool.name },
                         { title: "Usage", by: (pool) => pool.free, show: (pool) => _jsx(UsageBar, { free: pool.free, size: pool.size }) },
                         { title: "Used", by: (pool) => pool.used ?? 0, show: (pool) => bytes(pool.used ?? 0), right: true, wide: true },

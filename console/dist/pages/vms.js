@@ -1,6 +1,7 @@
-import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
-// The list of VMs, and the detail page of a VM.
-import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
+import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
+// The detail page of a VM.
+import { ActionButtons, Buttons } from "../actions.js";
+import { restart } from "../actions/vms.js";
 import { Refused, callApi } from "../api.js";
 import { Charts } from "../charts.js";
 import { openDialog } from "../dialog.js";
@@ -12,26 +13,10 @@ import { BackupSummary, Origin, Snapshots } from "../snapshots.js";
 import { all, readOnlyReason, may, hostName, one } from "../store.js";
 import { Table } from "../table.js";
 import { busField, modelField, pendingText, settingFacts } from "../vm-settings.js";
-const diskSize = (vm) => vm.disks.reduce((sum, disk) => sum + disk.size, 0);
-const addresses = (vm) => vm.interfaces.flatMap((one) => one.addresses).join(" ");
-const networks = (vm) => vm.interfaces.map((one) => one.network).join(" ");
-export const hostColumn = { title: "Host", by: (vm) => hostName(vm.host), show: (vm) => vm.host && _jsx("a", { href: `/hosts/${vm.host}`, children: hostName(vm.host) }) };
-export const machineColumns = [
-    { title: "VM", by: (vm) => vm.name, show: (vm) => _jsx("a", { href: `/vms/${vm.name}`, children: vm.name }) },
-    { title: "State", by: (vm) => vm.state, show: (vm) => _jsx(State, { of: vm.state, children: vm.migration_target ? `migrating to ${hostName(vm.migration_target)}` : undefined }), pick: true },
-    hostColumn,
-    { title: "CPUs", by: (vm) => vm.cpus, right: true, wide: true },
-    { title: "Memory", by: (vm) => vm.memory, show: (vm) => bytes(vm.memory), right: true, wide: true },
-    { title: "Disks", by: diskSize, show: (vm) => bytes(diskSize(vm)), right: true, wide: true },
-    { title: "Networks", by: networks, wide: true, rare: true },
-    { title: "Addresses", by: addresses, wide: true, rare: true },
-    { title: "Reason", by: (vm) => vm.reason ?? "", show: (vm) => _jsx(Text, { of: vm.reason ?? "" }), wide: true, rare: true },
-];
-export const Machines = () => (_jsx(Table, { title: "VMs", rows: all("vm"), id: (vm) => vm.name, sort: "vm", columns: machineColumns, tools: _jsx(Creations, { of: "vm" }), many: (vms) => _jsx(BulkActions, { of: "vm", them: vms, name: (vm) => vm.name }), act: (vm) => _jsx(ActionMenu, { of: "vm", it: vm, name: vm.name }), empty: all("image").length ? "No VMs yet." : _jsxs(_Fragment, { children: ["No VMs yet. To create one, first ", _jsx("a", { href: "/settings?tab=images", children: "add an image" }), "."] }) }));
 /** Button that detaches a disk or an interface once the guest releases it. */
 const Remove = ({ vm, what, path }) => may("admin") && (_jsx("button", { class: "bare", disabled: !!readOnlyReason.value, "aria-label": `Detach ${what}`, onClick: () => openDialog({
         title: `Detach ${what} from ${vm.name}?`, about: "The device is detached when the guest releases it. Volumes and their data are kept.",
-        verb: "Detach", isDangerous: true, act: async () => void (await callApi("DELETE", `/vms/${encodeURIComponent(vm.name)}/${path}`)),
+        verb: "Detach", request: () => ["DELETE", `/vms/${encodeURIComponent(vm.name)}/${path}`],
     }), children: _jsx(Icon, { of: "close" }) }));
 /** Button that changes a disk's bus, or makes it the boot disk. */
 const ChangeDisk = ({ vm, it }) => may("admin") && (_jsx("button", { class: "bare", disabled: !!readOnlyReason.value, "aria-label": `Change disk ${it.volume}`, onClick: () => openDialog({
@@ -73,10 +58,11 @@ export function Machine({ name }) {
     const origins = vm.disks.flatMap((disk) => one("volume", disk.volume)?.origin ?? []);
     return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: vm.name }), _jsx(State, { of: vm.state }), _jsx(Buttons, { of: "vm", it: vm })] }), vm.reason && _jsx("p", { class: "reason", children: _jsx(Text, { of: vm.reason }) }), _jsx(Facts, { of: [
                     ["Host", vm.host && _jsx("a", { href: `/hosts/${vm.host}`, children: hostName(vm.host) })],
+                    ["Tags", vm.tags?.join(", ") || undefined], ["Note", !!vm.note && vm.note.split("\n").map((line) => _jsx("div", { children: line }))],
                     ["Migrating to", vm.migration_target && hostName(vm.migration_target)],
-                    ...settingFacts(vm), ["Running CPU", vm.running_cpu && `${vm.running_cpu}${vm.emulated ? ", emulated without KVM" : ""}`], ["CD-ROM change", vm.changing_cdroms ? "not in effect yet" : undefined], ["At next start", next && pendingText(vm, next)], ["Image", vm.image],
+                    ...settingFacts(vm), ["Running CPU", vm.running_cpu && `${vm.running_cpu}${vm.emulated ? ", emulated without KVM" : ""}`], ["CD-ROM change", vm.changing_cdroms ? "not in effect yet" : undefined], ["At next start", next && _jsxs(_Fragment, { children: [pendingText(vm, next), " ", _jsx(ActionButtons, { of: [restart], it: vm })] })], ["Image", vm.image],
                     ["Clone of", origins.length > 0 && origins.map((origin) => _jsx("div", { children: _jsx(Origin, { of: origin }) }, origin))],
-                    ["Created", _jsx(Age, { at: vm.created_ms })],
+                    ["Started", vm.started_ms && _jsx(Age, { at: vm.started_ms })], ["Created", _jsx(Age, { at: vm.created_ms })],
                     ["Last stopped", ended && `${time(ended.at_ms)} on ${hostName(ended.host)}: ${ended.cause.replaceAll("-", " ")}${ended.reason && ended.reason !== ended.cause ? ` (${ended.reason})` : ""}`],
                 ] }), _jsxs("div", { class: "beside", children: [_jsx(Section, { title: "Disks", tools: _jsx(Buttons, { of: "vm", it: vm, part: "disks" }), children: _jsx(Table, { rows: vm.disks, id: (disk) => disk.volume, empty: "No disks.", act: (disk) => _jsxs(_Fragment, { children: [_jsx(ChangeDisk, { vm: vm, it: disk }), _jsx(Remove, { vm: vm, what: `disk ${disk.volume}`, path: `disks/${encodeURIComponent(disk.volume)}` })] }), columns: [
                                 { title: "Volume", by: (disk) => disk.volume, show: (disk) => _jsx("a", { href: `/volumes/${disk.volume}`, children: disk.volume }) },

@@ -1,0 +1,29 @@
+import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
+// The list of images, and the page of an image with the VMs that use it.
+import { ActionMenu, Buttons, Creations } from "../actions.js";
+import { bytes } from "../format.js";
+import { Age, Facts, NotFound, State } from "../parts.js";
+import { all, one } from "../store.js";
+import { Table } from "../table.js";
+import { UsedBy } from "./vm-list.js";
+const kind = (image) => (image.kind === "iso" ? "ISO" : "disk");
+const state = (image) => (image.task ? _jsx(State, { of: "creating" }) : _jsx(State, { of: "ready", tone: "ok" }));
+export const Images = () => (_jsx(Table, { title: "Images", rows: all("image"), id: (image) => image.name, sort: "image", tools: _jsx(Creations, { of: "image" }), empty: "No images yet. Add an installer's ISO or a disk image to create VMs from it.", act: (image) => _jsx(ActionMenu, { of: "image", it: image, name: image.name }), columns: [
+        { title: "Image", by: (image) => image.name, show: (image) => _jsx("a", { href: `/images/${image.name}`, children: image.name }) },
+        { title: "Kind", by: kind, pick: true },
+        { title: "State", by: (image) => image.task ?? 0, show: state },
+        { title: "Size", by: (image) => image.size, show: (image) => bytes(image.size), right: true, wide: true },
+        { title: "VMs", by: (image) => new Set([...image.vms, ...image.inserted_in]).size, right: true, wide: true },
+        { title: "Source", by: (image) => image.source, show: (image) => _jsx("span", { title: image.source, children: image.source.split("/").pop() }), wide: true },
+        { title: "Verified", by: (image) => (image.checksum && !image.task ? "yes" : "no"), wide: true },
+        { title: "Created", by: (image) => image.created_ms, show: (image) => _jsx(Age, { at: image.created_ms }), right: true, wide: true },
+    ] }));
+export function ImagePage({ name }) {
+    const image = one("image", name);
+    if (!image)
+        return _jsx(NotFound, { what: "image", name: name, list: "/images" });
+    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: name }), state(image), _jsx(Buttons, { of: "image", it: image })] }), _jsx(Facts, { of: [
+                    ["Kind", kind(image)], ["Size", bytes(image.size)], ["Volume", _jsx("a", { href: `/volumes/${image.volume}`, children: image.volume })],
+                    ["Created", _jsx(Age, { at: image.created_ms })], ["Source", image.source], ["Checksum", image.checksum ?? "not verified"],
+                ] }), (image.kind === "iso" || image.inserted_in.length > 0) && _jsx(UsedBy, { title: "VMs that have it in a CD-ROM drive", names: image.inserted_in }), (image.kind === "disk" || image.vms.length > 0) && _jsx(UsedBy, { title: "VMs created from it", names: image.vms })] }));
+}

@@ -1,0 +1,59 @@
+import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
+// The list of VMs, with their load and their backups.
+import { useMemo } from "preact/hooks";
+import { ActionMenu, Creations, SelectedVms } from "../actions.js";
+import { bytes, now, roughSpan, time } from "../format.js";
+import { BACKUP_TONES, Unknown, useCurrent } from "../load.js";
+import { Section, State, Text } from "../parts.js";
+import { param } from "../place.js";
+import { all, hostName, one } from "../store.js";
+import { Table } from "../table.js";
+const addresses = (vm) => vm.interfaces.flatMap((one) => one.addresses);
+/** Returns a MAC address as Linux, Windows and switches write it. */
+function spellings(mac) {
+    const digits = mac.replaceAll(":", "");
+    return [mac, mac.replaceAll(":", "-"), digits, digits.replace(/(.{4})(?=.)/g, "$1.")];
+}
+/** Returns the start of a VM's uptime. A VM on a host that does not answer has none. */
+const upSince = (vm) => (vm.state === "unknown" || vm.state === "pending" ? undefined : vm.started_ms);
+const Since = ({ at }) => _jsx("time", { title: time(at), children: roughSpan(now.value - at) });
+/** Shows the age of the last backup. A backup that is not current also shows why. */
+const Backup = ({ of: { backup, last_backup_ms } }) => (_jsx(State, { of: backup, tone: BACKUP_TONES[backup], children: _jsx("span", { children: last_backup_ms ? _jsxs(_Fragment, { children: [_jsx(Since, { at: last_backup_ms }), backup === "current" ? " ago" : `, ${backup}`] }) : backup }) }));
+function useColumns() {
+    const answer = useCurrent("/summary/vms");
+    const summaries = useMemo(() => new Map(answer?.vms.map((it) => [it.id, it])), [answer]);
+    const summary = (vm) => summaries.get(vm.id);
+    const load = (vm) => (upSince(vm) ? summary(vm)?.load : undefined);
+    const use = (vm, used, size) => vm.host == null ? _jsx("small", { children: size }) : _jsxs(_Fragment, { children: [used ?? _jsx(Unknown, {}), " ", _jsxs("small", { children: ["of ", size] })] });
+    // A short name such as `db` would also match the digits of many MAC addresses.
+    const seeksMac = /\b[\da-f]{2}:[\da-f]{2}|([\da-f][-.]?){6}/i.test(param("q"));
+    return [
+        {
+            title: "VM", by: (vm) => vm.name, show: (vm) => _jsx("a", { href: `/vms/${vm.name}`, title: vm.note || vm.name, children: vm.name }), short: true,
+            keywords: (vm) => [vm.note, vm.image ?? "", vm.windows ? "windows" : "", ...vm.interfaces.flatMap((one) => [one.network, ...(seeksMac ? spellings(one.mac) : [])])],
+        },
+        { title: "State", by: (vm) => vm.state, show: (vm) => _jsx(State, { of: vm.state, children: vm.migration_target ? `migrating to ${hostName(vm.migration_target)}` : undefined }), pick: true, short: true },
+        { title: "Host", by: (vm) => hostName(vm.host), show: (vm) => vm.host && _jsx("a", { href: `/hosts/${vm.host}`, children: hostName(vm.host) }), short: true },
+        { title: "CPU", by: (vm) => load(vm)?.cpu_percent ?? -1, show: (vm) => use(vm, load(vm) && `${load(vm).cpu_percent} %`, vm.cpus), right: true, wide: true },
+        { title: "Memory", by: (vm) => load(vm)?.memory_used ?? -1, show: (vm) => use(vm, load(vm) && bytes(load(vm).memory_used), bytes(vm.memory)), right: true, wide: true },
+        { title: "Uptime", by: (vm) => -(upSince(vm) ?? Number.MAX_SAFE_INTEGER), show: (vm) => upSince(vm) && _jsx(Since, { at: upSince(vm) }), right: true, wide: true },
+        {
+            title: "Addresses", by: (vm) => addresses(vm).join(" "), wide: true, rare: true, short: true,
+            show: (vm) => _jsxs("span", { title: addresses(vm).join("\n"), children: [addresses(vm)[0], addresses(vm).length > 1 && _jsxs("small", { children: [" +", addresses(vm).length - 1] })] }),
+        },
+        {
+            title: "Tags", by: (vm) => vm.tags.join(" "), keywords: (vm) => vm.tags.map((tag) => `tag:${tag}`), wide: true, rare: true, short: true,
+            show: (vm) => _jsx("span", { title: vm.tags.join(", "), children: vm.tags.map((tag) => _jsx("a", { class: "tag", href: `/vms?q=tag:${encodeURIComponent(tag)}`, children: tag }, tag)) }),
+        },
+        {
+            title: "Backup", by: (vm) => summary(vm)?.last_backup_ms ?? 0, keywords: (vm) => [`backup:${summary(vm)?.backup ?? "unknown"}`], wide: true,
+            show: (vm) => (summary(vm) ? _jsx(Backup, { of: summary(vm) }) : _jsx(Unknown, {})),
+        },
+        { title: "Reason", by: (vm) => vm.reason ?? "", show: (vm) => _jsx("span", { title: vm.reason ?? "", children: _jsx(Text, { of: vm.reason ?? "" }) }), wide: true, rare: true, short: true },
+    ];
+}
+const menu = (vm) => _jsx(ActionMenu, { of: "vm", it: vm, name: vm.name });
+export const Machines = () => (_jsx(Table, { title: "VMs", rows: all("vm"), id: (vm) => vm.name, sort: "vm", columns: useColumns(), tools: _jsx(Creations, { of: "vm" }), selected: (vms) => _jsx(SelectedVms, { them: vms }), act: menu, empty: "No VMs yet." }));
+export const HostedVms = ({ host }) => (_jsx(Table, { rows: all("vm").filter((vm) => vm.host === host), id: (vm) => vm.name, empty: "No VMs run on this host.", sort: "vm", columns: useColumns().filter((column) => column.title !== "Host"), act: menu }));
+/** Lists the VMs that use an image or a network. */
+export const UsedBy = ({ title, names }) => (_jsx(Section, { title: title, children: _jsx(Table, { rows: names.flatMap((name) => one("vm", name) ?? []), id: (vm) => vm.name, empty: "There are none.", sort: "vm", columns: useColumns(), act: menu }) }));
