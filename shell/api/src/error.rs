@@ -179,7 +179,7 @@ pub struct ApiError {
     /// The invalid request field, if any, such as `size` or `disks[0].bus`.
     pub field: Option<String>,
     /// API path of the affected object, or of the list in which it was not found.
-    pub see: Option<String>,
+    pub see: Option<Box<str>>,
 }
 
 /// The body of an error response.
@@ -210,7 +210,7 @@ struct Written {
     field: Option<String>,
     /// API path with more information.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    see: Option<String>,
+    see: Option<Box<str>>,
 }
 
 impl From<ApiError> for Written {
@@ -251,7 +251,7 @@ impl ApiError {
     }
     /// Adds an API path with more information.
     #[must_use]
-    pub fn see(mut self, path: impl Into<String>) -> Self {
+    pub fn see(mut self, path: impl Into<Box<str>>) -> Self {
         self.see = Some(path.into());
         self
     }
