@@ -5,6 +5,7 @@ use holdfast_cluster::TaskId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 
+/// The progress of each running task, which is `None` until the task reports any.
 #[derive(Default)]
 pub struct RunningTasks(Mutex<BTreeMap<TaskId, Option<Progress>>>);
 
