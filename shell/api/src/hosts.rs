@@ -142,7 +142,7 @@ pub struct DeclareLost {
 
 /// The result of declaring a host lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct HostLoss {
+pub struct DeclaredLost {
     /// Sentences on the copies that no other host can rebuild.
     pub losses: Vec<String>,
 }
@@ -219,7 +219,7 @@ pub const END_QUARANTINE: Endpoint<String, Empty, Empty, Empty> = Endpoint::post
     "End the quarantine of a host that was reset repeatedly",
 )
 .harmless();
-pub const LOSE_HOST: Endpoint<String, Empty, DeclareLost, HostLoss> = Endpoint::post(
+pub const LOSE_HOST: Endpoint<String, Empty, DeclareLost, DeclaredLost> = Endpoint::post(
     "/v1/hosts/{host}/lost",
     Role::Admin,
     "Declare a host that is down permanently lost, with its disks",

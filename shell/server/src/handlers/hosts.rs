@@ -3,8 +3,8 @@
 use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::hosts::{
-    CHANGE_HOST, CONFIRM_OFF, ChangeHost, DeclareLost, END_QUARANTINE, HOST, HOSTS, Host, HostDetail,
-    HostLoss, LOSE_HOST, REMOVE_HOST, RENAME_HOST, STOP_HOST,
+    CHANGE_HOST, CONFIRM_OFF, ChangeHost, DeclareLost, DeclaredLost, END_QUARANTINE, HOST, HOSTS, Host,
+    HostDetail, LOSE_HOST, REMOVE_HOST, RENAME_HOST, STOP_HOST,
 };
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
@@ -158,7 +158,7 @@ impl Context {
     }
 
     /// Declares an unreachable host and its disks permanently lost. `host` is an ID or a name.
-    async fn lose_host(self, host: String, request: DeclareLost) -> Result<HostLoss, ApiError> {
+    async fn lose_host(self, host: String, request: DeclareLost) -> Result<DeclaredLost, ApiError> {
         let (host, accept_loss) = (self.find_host(&host)?, request.accept_loss);
         let loss = self.newest_map().await.volume_needing_host(host).map(|volume| {
 format!(
@@ -166,7 +166,7 @@ format!(
 });
         self.propose(Command::Host(HostCommand::Lost { host, accept_loss })).await?;
         self.audit(ClusterAction::HostLost { host, accept_loss: request.accept_loss });
-        Ok(HostLoss { losses: loss.into_iter().collect() })
+        Ok(DeclaredLost { losses: loss.into_iter().collect() })
     }
 
     /// Permanently removes an unreachable host that holds no copies, including its disks and its control
