@@ -155,9 +155,10 @@ fn a_login_link_works_once_and_grants_only_its_role() {
 #[ignore = "needs a browser: HOLDFAST_BROWSER names it"]
 fn the_console_finds_vms_and_starts_the_selected_ones_with_one_request() {
     let cluster = Cluster::start(1);
-    // The VMs are too large for the host, so a start leaves them pending and costs nothing.
+    // The host lacks the bridge, so a start leaves the VMs pending and costs nothing.
+    cluster.run(1, "network add nowhere --bridge absent0");
     for (name, tag) in [("db", "prod"), ("mail", "production"), ("web", "prod")] {
-        cluster.run(1, &format!("vm create {name} --disk 1M --memory 3T --overcommit --tags {tag}"));
+        cluster.run(1, &format!("vm create {name} --disk 1M --memory 128M --network nowhere --tags {tag}"));
     }
     let mut browser = Browser::start();
     browser.open(&link(&cluster, 1, "operator"));

@@ -13,6 +13,7 @@ use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+/// The options that filter and sort the list.
 #[derive(Args)]
 pub struct List {
     /// List only the virtual machines that have one of these tags

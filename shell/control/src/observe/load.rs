@@ -25,6 +25,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 const MAX_AGE: Duration = Duration::from_secs(20);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A host's answer about its own load and that of its VMs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct HostLoad {
     pub host: LiveHost,
