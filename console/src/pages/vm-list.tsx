@@ -10,6 +10,7 @@ import { type Column, Table } from "../table.js";
 import type { Vm, VmSummaries, VmSummary } from "../types.js";
 
 const addresses = (vm: Vm) => vm.interfaces.flatMap((one) => one.addresses);
+const tags = (vm: Vm) => vm.tags ?? [];
 
 /** Returns a MAC address as Linux, Windows and switches write it. */
 function spellings(mac: string): string[] {
@@ -41,7 +42,7 @@ function useColumns(): Column<Vm>[] {
   return [
     {
       title: "VM", by: (vm) => vm.name, show: (vm) => <a href={`/vms/${vm.name}`} title={vm.note || vm.name}>{vm.name}</a>, short: true,
-      keywords: (vm) => [vm.note, vm.image ?? "", vm.windows ? "windows" : "", ...vm.interfaces.flatMap((one) => [one.network, ...(seeksMac ? spellings(one.mac) : [])])],
+      keywords: (vm) => [vm.note ?? "", vm.image ?? "", vm.windows ? "windows" : "", ...vm.interfaces.flatMap((one) => [one.network, ...(seeksMac ? spellings(one.mac) : [])])],
     },
     { title: "State", by: (vm) => vm.state, show: (vm) => <State of={vm.state}>{vm.migration_target ? `migrating to ${hostName(vm.migration_target)}` : undefined}</State>, pick: true, short: true },
     { title: "Host", by: (vm) => hostName(vm.host), show: (vm) => vm.host && <a href={`/hosts/${vm.host}`}>{hostName(vm.host)}</a>, short: true },
@@ -53,8 +54,8 @@ function useColumns(): Column<Vm>[] {
       show: (vm) => <span title={addresses(vm).join("\n")}>{addresses(vm)[0]}{addresses(vm).length > 1 && <small> +{addresses(vm).length - 1}</small>}</span>,
     },
     {
-      title: "Tags", by: (vm) => vm.tags.join(" "), keywords: (vm) => vm.tags.map((tag) => `tag:${tag}`), wide: true, rare: true, short: true,
-      show: (vm) => <span title={vm.tags.join(", ")}>{vm.tags.map((tag) => <a key={tag} class="tag" href={`/vms?q=tag:${encodeURIComponent(tag)}`}>{tag}</a>)}</span>,
+      title: "Tags", by: (vm) => tags(vm).join(" "), keywords: (vm) => tags(vm).map((tag) => `tag:${tag}`), wide: true, rare: true, short: true,
+      show: (vm) => <span title={tags(vm).join(", ")}>{tags(vm).map((tag) => <a key={tag} class="tag" href={`/vms?q=tag:${encodeURIComponent(tag)}`}>{tag}</a>)}</span>,
     },
     {
       title: "Backup", by: (vm) => summary(vm)?.last_backup_ms ?? 0, keywords: (vm) => [`backup:${summary(vm)?.backup ?? "unknown"}`], wide: true,
