@@ -13,7 +13,7 @@ use indicatif::ProgressBar;
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom};
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::signal::ctrl_c;
@@ -23,6 +23,7 @@ use tokio::time::{sleep, timeout};
 const PIECE_BYTES: u64 = 256 << 10;
 /// Time without progress after which a connection counts as broken.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// The exit status of a command that Ctrl-C has ended.
 const INTERRUPTED: i32 = 130;
@@ -39,33 +40,38 @@ struct Transfer<'a> {
 /// Uploads the source of `image`, and returns the task that imports it.
 pub(super) async fn run(client: &Client, image: AddImage, quiet: bool) -> Result<Task, Failure> {
     let path = PathBuf::from(image.source.clone().unwrap_or_default());
-    // The metadata of a DVD drive has no length.
-    let opened = File::open(&path).and_then(|mut file| Ok((file.seek(SeekFrom::End(0))?, Arc::new(file))));
-    let (size, file) = opened.map_err(|source| Failure::File { path: path.clone(), source })?;
+    let (size, file) = open(&path).map_err(|source| Failure::File { path: path.clone(), source })?;
     let source = path.file_name().map(|name| name.to_string_lossy().into_owned());
     let upload =
         client.send(&BEGIN_UPLOAD, (), &BeginUpload { size, image: AddImage { source, ..image } }).await?;
-    // The handler outlives the upload, because Ctrl-C cannot get its default effect back.
-    let (canceller, id) = (client.clone(), upload.id.clone());
-    tokio::spawn(async move {
+    let bar = output::progress(size, quiet).with_message("upload");
+    let mut transfer = Transfer { client, path, file, upload, progressed: Instant::now(), bar };
+    let task = tokio::select! {
+        task = transfer.complete() => task,
+        Ok(()) = ctrl_c() => Err(ApiError::new(ErrorKind::Refused, "the upload is cancelled").into()),
+    };
+    // Ctrl-C cannot get its default effect back, but must still end the wait for the task.
+    tokio::spawn(async {
         if ctrl_c().await.is_ok() {
-            cancel(&canceller, &id).await;
             std::process::exit(INTERRUPTED);
         }
     });
-    let bar = output::progress(size, quiet).with_message("upload");
-    let mut transfer = Transfer { client, path, file, upload, progressed: Instant::now(), bar };
-    let task = transfer.complete().await;
     transfer.bar.finish_and_clear();
     if task.is_err() {
-        cancel(client, &transfer.upload.id).await;
+        // If this fails, the host discards the upload later.
+        let _ = timeout(CANCEL_TIMEOUT, client.ask(&CANCEL_UPLOAD, &transfer.upload.id)).await;
     }
     task
 }
 
-/// Frees the host's space at once. If this fails, the host discards the upload later.
-async fn cancel(client: &Client, id: &str) {
-    let _ = timeout(RETRY_PAUSE, client.ask(&CANCEL_UPLOAD, id)).await;
+/// Returns the file with its length.
+fn open(path: &Path) -> io::Result<(u64, Arc<File>)> {
+    let mut file = File::open(path)?;
+    if file.metadata()?.is_dir() {
+        return Err(io::ErrorKind::IsADirectory.into());
+    }
+    // The metadata of a DVD drive has no length.
+    Ok((file.seek(SeekFrom::End(0))?, Arc::new(file)))
 }
 
 impl Transfer<'_> {
