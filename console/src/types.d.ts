@@ -204,6 +204,9 @@ export type CreateVolume = { copies?: number | null; name: string; pool?: string
 /** A request to declare a host or disk permanently lost. */
 export type DeclareLost = { accept_loss?: boolean; };
 
+/** The result of declaring a host lost. */
+export type DeclaredLost = { losses: (string)[]; };
+
 /** The result of deleting a volume, a virtual machine, an image, a snapshot or an entry of the bin. */
 export type Deleted = { bin_entry?: number | null; held_by: (Holder)[]; };
 
@@ -274,7 +277,7 @@ export type Frozen = { file_systems: number; };
 export type Guard = { approvals: (HostApproval)[]; findings: (HostFinding)[]; not_checked: (string)[]; running: boolean; total: number; witnesses: (number)[]; };
 
 /** The current state of high availability. */
-export type HaStatus = { disarmed_until_ms?: number | null; failure_loses_majority: boolean; takeover_seconds: number; unprotected_vms: (HostLoss2)[]; };
+export type HaStatus = { disarmed_until_ms?: number | null; failure_loses_majority: boolean; takeover_seconds: number; unprotected_vms: (HostLoss)[]; };
 
 /** Overall storage health of a cluster or volume. */
 export type Health = "healthy" | "degraded" | "stalled";
@@ -309,11 +312,8 @@ export type HostHardware = { below_baseline?: string | null; cpus: number; kvm: 
 /** A page of a list. */
 export type HostList = { items: (Host)[]; next?: string | null; revision: number; total: number; };
 
-/** The result of declaring a host lost. */
-export type HostLoss = { losses: (string)[]; };
-
 /** The predicted effect of a host failure. */
-export type HostLoss2 = { host: number; vms: (VmRelocation)[]; };
+export type HostLoss = { host: number; vms: (VmRelocation)[]; };
 
 /** The state of one host's networks. */
 export type HostNetworks = { host: number; name: string; networks: (NetworkResult)[]; storage: NetworkResult; };

@@ -9,6 +9,7 @@ import { param } from "../place.js";
 import { all, hostName, one } from "../store.js";
 import { Table } from "../table.js";
 const addresses = (vm) => vm.interfaces.flatMap((one) => one.addresses);
+const tags = (vm) => vm.tags ?? [];
 /** Returns a MAC address as Linux, Windows and switches write it. */
 function spellings(mac) {
     const digits = mac.replaceAll(":", "");
@@ -30,7 +31,7 @@ function useColumns() {
     return [
         {
             title: "VM", by: (vm) => vm.name, show: (vm) => _jsx("a", { href: `/vms/${vm.name}`, title: vm.note || vm.name, children: vm.name }), short: true,
-            keywords: (vm) => [vm.note, vm.image ?? "", vm.windows ? "windows" : "", ...vm.interfaces.flatMap((one) => [one.network, ...(seeksMac ? spellings(one.mac) : [])])],
+            keywords: (vm) => [vm.note ?? "", vm.image ?? "", vm.windows ? "windows" : "", ...vm.interfaces.flatMap((one) => [one.network, ...(seeksMac ? spellings(one.mac) : [])])],
         },
         { title: "State", by: (vm) => vm.state, show: (vm) => _jsx(State, { of: vm.state, children: vm.migration_target ? `migrating to ${hostName(vm.migration_target)}` : undefined }), pick: true, short: true },
         { title: "Host", by: (vm) => hostName(vm.host), show: (vm) => vm.host && _jsx("a", { href: `/hosts/${vm.host}`, children: hostName(vm.host) }), short: true },
@@ -42,8 +43,8 @@ function useColumns() {
             show: (vm) => _jsxs("span", { title: addresses(vm).join("\n"), children: [addresses(vm)[0], addresses(vm).length > 1 && _jsxs("small", { children: [" +", addresses(vm).length - 1] })] }),
         },
         {
-            title: "Tags", by: (vm) => vm.tags.join(" "), keywords: (vm) => vm.tags.map((tag) => `tag:${tag}`), wide: true, rare: true, short: true,
-            show: (vm) => _jsx("span", { title: vm.tags.join(", "), children: vm.tags.map((tag) => _jsx("a", { class: "tag", href: `/vms?q=tag:${encodeURIComponent(tag)}`, children: tag }, tag)) }),
+            title: "Tags", by: (vm) => tags(vm).join(" "), keywords: (vm) => tags(vm).map((tag) => `tag:${tag}`), wide: true, rare: true, short: true,
+            show: (vm) => _jsx("span", { title: tags(vm).join(", "), children: tags(vm).map((tag) => _jsx("a", { class: "tag", href: `/vms?q=tag:${encodeURIComponent(tag)}`, children: tag }, tag)) }),
         },
         {
             title: "Backup", by: (vm) => summary(vm)?.last_backup_ms ?? 0, keywords: (vm) => [`backup:${summary(vm)?.backup ?? "unknown"}`], wide: true,

@@ -22,6 +22,29 @@ export function Settings() {
   );
 }
 
+/** The settings that only one kind of target has. The API never returns them, except for the recipients. */
+const ownFields = ({ kind, recipients }: AlarmTarget): Field[] =>
+  kind === "mail" ? [
+    { name: "to", label: "To", kind: "lines", value: recipients?.join("\n"), required: true, hint: "one address per line" },
+    { name: "from", label: "From", isRare: true }, { name: "user", label: "User", isRare: true },
+    { name: "password", label: "Password", kind: "secret", isRare: true },
+  ] : kind === "webhook" ? [{ name: "secret", label: "Secret", kind: "secret" }] : [];
+
+const editTarget = (target: AlarmTarget) =>
+  openDialog({
+    title: `Edit target ${target.name}`, about: "An empty field keeps its present value.",
+    fields: [
+      { name: "url", label: target.kind === "mail" ? "Server" : "URL" }, ...ownFields(target),
+      { name: "min_severity", label: "Minimum severity", kind: "choice", value: target.min_severity, options: ["info", "warning", "critical"] },
+    ],
+    verb: "Save",
+    act: async (values) => {
+      const saved = await callApi<AlarmTarget>("PATCH", `/alarm-targets/${encodeURIComponent(target.name)}`, values);
+      const removed = target.recipients?.filter((address) => !saved.recipients?.includes(address)).join(", ");
+      return `Target ${target.name} is saved${removed ? `, and no longer sends to ${removed}` : ""}`;
+    },
+  });
+
 function Targets() {
   const targets = useAnswer<{ items: AlarmTarget[] }>("/alarm-targets").is?.items ?? [];
   const path = ({ name }: AlarmTarget) => `/alarm-targets/${encodeURIComponent(name)}`;
