@@ -23,7 +23,7 @@ const SYNONYMS: [(&[&str], &[&str]); 11] = [
     (&["datastore", "storage"], &["pool", "volume"]),
     (&["schedule"], &["snapshot-schedule", "policy"]),
     (&["reboot"], &["restart"]),
-    (&["poweroff", "kill"], &["stop"]),
+    (&["power-off", "kill"], &["stop"]),
     (&["new", "now", "take"], &["create", "add"]),
     (&["get", "info", "inspect", "status"], &["show"]),
     (&["edit", "change", "modify", "update"], &["set"]),

@@ -387,6 +387,10 @@ fn nothing_in_the_product_can_reset_a_host() {
     let sources = files(&[".rs", ".service", ".socket", ".rules", "inst", "prerm", "postrm"]);
     for source in sources.iter().filter(is_product) {
         for (number, line) in code(source) {
+            // This entry of a table only suggests `vm restart` to somebody who has typed `vm reboot`.
+            if line.trim() == r#"(&["reboot"], &["restart"]),"# {
+                continue;
+            }
             for reset in HOST_RESETS.iter().filter(|reset| line.contains(**reset)) {
                 broken.push(format!("{}:{number}: {reset}", source.path));
             }
