@@ -42,8 +42,10 @@ impl Asker {
         let Some(mut terminal) = terminal else {
             return match question.harm {
                 Harm::Disruptive => Ok(()),
-                Harm::Irreversible => Err(refusal(format!("{} Nothing was changed", warnings.join(" ")))
-                    .hint("add --yes to accept this")),
+                Harm::Irreversible => {
+                    Err(refusal(format!("If you confirm: {} Nothing was changed", warnings.join(" ")))
+                        .hint("add --yes to accept this"))
+                }
             };
         };
         let name = self.name.as_deref().or(question.name.as_deref()).unwrap_or("yes");

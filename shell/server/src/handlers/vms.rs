@@ -211,6 +211,13 @@ impl Context {
         if vm.run.is_some() && !force {
             return Err(rejected(CommandError::VmRuns { name: name.into() }));
         }
+        // Clients ask no question before a deletion into the bin, so it must not become a permanent one.
+        if !now && vm.spec.disks.iter().all(|disk| disk.outlives_vm) {
+            let what = format!("the bin cannot keep virtual machine {name}, which has no disk of its own");
+            return Err(ApiError::new(ErrorKind::Refused, what)
+                .hint("use `now` to delete it; its volumes stay")
+                .field("now"));
+        }
         // The only client of unfinished disks is the task that fills them.
         if !force && vm.creation_task.is_none() {
             self.check_no_clients(&map, &vm.spec.own_volumes().collect::<Vec<_>>(), "force").await?;
@@ -223,11 +230,7 @@ impl Context {
         self.propose_if_match(|map| map.vms.get(&id).map(|vm| view::revision(vm)), want).await?;
         self.wait_for_exit(id, "deleted by force").await?;
         self.propose_one(delete).await?;
-        let mut deleted = self.show_deleted(&Vec::from_iter(vm.spec.own_volumes())).await;
-        // The bin also keeps a VM that has no volume of its own.
-        let map = self.newest_map().await;
-        let kept = map.bin.iter().find(|(_, entry)| entry.vm.as_ref().is_some_and(|vm| vm.id == id));
-        deleted.bin_entry = kept.map(|(entry, _)| *entry);
+        let deleted = self.show_deleted(&Vec::from_iter(vm.spec.own_volumes())).await;
         self.audit(VmEvent::Deleted { held_by: deleted.holders() }.of(name));
         Ok(deleted)
     }
