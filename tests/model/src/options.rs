@@ -14,6 +14,7 @@ pub enum Command {
     Vm,
 }
 
+/// The search strategy.
 #[derive(Debug, Subcommand)]
 pub enum Exploration {
     /// Leave out each rule, and show what is lost then
@@ -26,6 +27,7 @@ pub enum Exploration {
     Walk(Options),
 }
 
+/// The model to explore, and the limits of the search.
 #[derive(Debug, Args)]
 pub struct Options {
     #[command(flatten)]
