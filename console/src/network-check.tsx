@@ -20,12 +20,14 @@ export function NetworkChecks() {
   const check = wrong ? undefined : is;
   return (
     <Section title="Network check">
-      <Table rows={check?.hosts ?? []} id={(host) => host.host} texts empty={wrong ? "No results: the leader does not answer." : "Waiting for the results."}
-        columns={[
-          { title: "Host", by: (host) => host.name, show: (host) => <a href={`/hosts/${host.host}`}>{host.name}</a> },
-          column("Storage network", (host) => host.storage),
-          ...(check?.networks ?? []).map((name, at) => column(name, (host) => host.networks[at])),
-        ]} />
+      <div class="sideways">
+        <Table rows={check?.hosts ?? []} id={(host) => host.host} texts empty={wrong ? "No results: the leader does not answer." : "Waiting for the results."}
+          columns={[
+            { title: "Host", by: (host) => host.name, show: (host) => <a href={`/hosts/${host.host}`}>{host.name}</a> },
+            column("Storage network", (host) => host.storage),
+            ...(check?.networks ?? []).map((name, at) => column(name, (host) => host.networks[at])),
+          ]} />
+      </div>
       {check && check.faults.length > 0 && (
         <ul class="alarms">
           {check.faults.map(({ code, subject, severity, summary, advice }) => (

@@ -12,6 +12,7 @@ use holdfast_api::images::{
 use holdfast_api::size::show;
 use std::path::PathBuf;
 
+/// The values of `--kind`.
 #[derive(Clone, Copy, ValueEnum)]
 pub enum Kind {
     Disk,

@@ -24,6 +24,6 @@ export function ImagePage({ name }) {
         return _jsx(NotFound, { what: "image", name: name, list: "/images" });
     return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: name }), state(image), _jsx(Buttons, { of: "image", it: image })] }), _jsx(Facts, { of: [
                     ["Kind", kind(image)], ["Size", bytes(image.size)], ["Volume", _jsx("a", { href: `/volumes/${image.volume}`, children: image.volume })],
-                    ["Created", _jsx(Age, { at: image.created_ms })], ["Source", image.source], ["Checksum", image.checksum ?? "not verified"],
+                    ["Created", _jsx(Age, { at: image.created_ms })], ["Source", image.source], ["Checksum", image.checksum ? _jsxs("span", { title: image.checksum, children: [image.checksum.slice(0, 17), "\u2026"] }) : "not verified"],
                 ] }), (image.kind === "iso" || image.inserted_in.length > 0) && _jsx(UsedBy, { title: "VMs that have it in a CD-ROM drive", names: image.inserted_in }), (image.kind === "disk" || image.vms.length > 0) && _jsx(UsedBy, { title: "VMs created from it", names: image.vms })] }));
 }

@@ -38,7 +38,7 @@ export function ImagePage({ name }: { name: string }) {
       </header>
       <Facts of={[
         ["Kind", kind(image)], ["Size", bytes(image.size)], ["Volume", <a href={`/volumes/${image.volume}`}>{image.volume}</a>],
-        ["Created", <Age at={image.created_ms} />], ["Source", image.source], ["Checksum", image.checksum ?? "not verified"],
+        ["Created", <Age at={image.created_ms} />], ["Source", image.source], ["Checksum", image.checksum ? <span title={image.checksum}>{image.checksum.slice(0, 17)}…</span> : "not verified"],
       ]} />
       {(image.kind === "iso" || image.inserted_in.length > 0) && <UsedBy title="VMs that have it in a CD-ROM drive" names={image.inserted_in} />}
       {(image.kind === "disk" || image.vms.length > 0) && <UsedBy title="VMs created from it" names={image.vms} />}
