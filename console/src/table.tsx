@@ -91,7 +91,7 @@ export function Table<T>(props: Props<T>) {
               onInput={(event) => setParam("q", event.currentTarget.value)} />
           </label>
           {facet && <Picker rows={found} facet={facet} picked={picked} />}
-          <span class="tools">{props.many?.(shown)}{chosen.length ? props.selected?.(chosen) : props.tools}</span>
+          <span class="tools">{props.many?.(shown)}{props.tools}</span>
         </header>
       )}
       {shown.length ? (
@@ -115,6 +115,7 @@ export function Table<T>(props: Props<T>) {
       ) : (
         <p class="empty">{rows.length ? "Nothing matches." : props.empty}</p>
       )}
+      {chosen.length > 0 && <div class="selection" role="group" aria-label="Selected rows">{props.selected?.(chosen)}</div>}
     </>
   );
 }

@@ -175,7 +175,7 @@ fn the_console_finds_vms_and_starts_the_selected_ones_with_one_request() {
         until(&format!("{words} finds {found}"), LIMIT, || browser.evaluate(names) == found);
     }
     browser.evaluate("document.querySelector('th input').click()");
-    click(&mut browser, "header.page", "Start 2…");
+    click(&mut browser, ".selection", "Start 2…");
     click(&mut browser, "dialog[open]", "Start");
     browser.wait_text(&["pending"]);
     assert_eq!(
