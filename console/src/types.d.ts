@@ -42,7 +42,7 @@ export type AlarmTarget = { kind: string; min_severity: Severity; name: string; 
 /** A page of a list. */
 export type AlarmTargetList = { items: (AlarmTarget)[]; next?: string | null; revision: number; total: number; };
 
-/** A kind of frame that a guest may send only with the operator's permission. */
+/** A kind of frame that a guest may send only with the operator's permission. - `mac-spoofing`: Frames from other MAC addresses, as nested hypervisors, bridges and VRRP send them. - `dhcp-server`: DHCP answers and relayed requests, and IPv6 router advertisements. - `spanning-tree`: Frames of the spanning tree protocols, including PVST+. */
 export type Allowance = "mac-spoofing" | "dhcp-server" | "spanning-tree";
 
 /** An API error. */
@@ -87,7 +87,7 @@ export type BackupTarget = { append_only: boolean; bytes_per_second?: number | n
 /** A page of a list. */
 export type BackupTargetList = { items: (BackupTarget)[]; next?: string | null; revision: number; total: number; };
 
-/** State of a pool's rebalancing. */
+/** State of a pool's rebalancing. - `balanced`: The disks are about equally full. - `rebalancing`: Copies are moving from fuller disks to emptier ones. - `waiting`: Copies will move when all hosts of the pool are up and all repairs have ended. - `uneven`: The disks are not equally full, but no move would help. - `paused`: An operator has paused the rebalancing. */
 export type BalanceState = "balanced" | "rebalancing" | "waiting" | "uneven" | "paused";
 
 /** A request to begin the upload of an image. Its `source` is required, and is the name of the client's file. */
@@ -99,7 +99,7 @@ export type BinEntry = { deleted_ms: number; expires_ms: number; held_by: (Holde
 /** A page of a list. */
 export type BinEntryList = { items: (BinEntry)[]; next?: string | null; revision: number; total: number; };
 
-/** A type of boot device. */
+/** A type of boot device. - `disk`: Boot from the disks, trying them in order. - `cdrom`: Boot from the CD-ROMs, trying them in order. - `network`: Boot from the network, trying the interfaces in order. */
 export type BootDevice = "disk" | "cdrom" | "network";
 
 /** The public details of an installed certificate. */
@@ -159,7 +159,7 @@ export type Code = "no-quorum" | "control-slow" | "host-rejected" | "control-sta
 /** The move of a segment's copy to an emptier disk. */
 export type CopyMove = { from: DiskFill; max_bytes: number; running: boolean; segment: number; to: DiskFill; volume: string; };
 
-/** State of a segment's copy. */
+/** State of a segment's copy. - `in-sync`: The copy is in the in-sync set, and its host is up. - `unavailable`: The copy is in the in-sync set, but its host or disk is unavailable. - `resyncing`: The copy is being resynchronised. - `behind`: The copy is out of sync, and no resync is running. */
 export type CopyState = "in-sync" | "unavailable" | "resyncing" | "behind";
 
 /** The CPU that virtual machines with the setting `cluster` get at their next start. */
@@ -225,7 +225,7 @@ export type Disarm = { seconds: number; };
 /** A disk. */
 export type Disk = { copies: number; evacuation?: Evacuation | null; free: number; host: number; id: string; incarnation: number; path: string; pool: string; size: number; smart?: Smart | null; state: DiskState; };
 
-/** The bus through which a guest sees a disk. */
+/** The bus through which a guest sees a disk. - `virtio`: Virtio: fast, but the guest needs a driver. - `sata`: SATA: supported by every guest without extra drivers. */
 export type DiskBus = "virtio" | "sata";
 
 /** The usage of a disk. */
@@ -234,13 +234,13 @@ export type DiskFill = { host: number; id: string; path: string; size: number; u
 /** A page of a list. */
 export type DiskList = { items: (Disk)[]; next?: string | null; revision: number; total: number; };
 
-/** State of a disk. */
+/** State of a disk. - `ok`: In use. - `full`: In use, but without space for new data. Overwrites and discards are still accepted. - `nearly-full`: In use, with little free space. No new volumes are placed on the disk. - `failed`: Not in use, because of a failed flush or a metadata error. - `missing`: The disk is absent, or its host is down. - `silent`: The disk is present but does not respond. - `slow`: In use, but responding too slowly. - `preparing`: The host is initialising the disk before its first use. The disk has no ID or size yet. - `evacuating`: In use, while its copies move to other disks. The disk receives no new copies. - `evacuated`: All copies have moved to other disks, so the disk can be removed. */
 export type DiskState = "ok" | "full" | "nearly-full" | "failed" | "missing" | "silent" | "slow" | "preparing" | "evacuating" | "evacuated";
 
 /** An empty query, request body or success response. */
 export type Empty = Record<string, unknown>;
 
-/** The category of an API error. */
+/** The category of an API error. - `invalid`: The request is invalid: a bad name, size or field. - `not-found`: The requested object does not exist. - `conflict`: The object already exists or is in use. - `changed`: The object has changed since the client read it: its revision no longer matches `If-Match`. - `refused`: The cluster cannot execute the request in its current state, for example for lack of space or disks. - `unauthorized`: The token is missing or invalid. - `forbidden`: The token's role does not permit this operation. - `token-used`: The join token has already been used. - `token-expired`: The join token has expired. - `unavailable`: The control plane has no quorum. The request was not executed. - `unfinished`: The host is still reading what the request needs, and has made progress. Repeat the request at once. - `unknown`: The request may or may not have been executed. Check before retrying. - `unreachable`: No daemon responds at the socket or address. - `too-many-requests`: The token has too many open requests. The request was not executed. - `internal`: An internal error in Holdfast. */
 export type ErrorKind = "invalid" | "not-found" | "conflict" | "changed" | "refused" | "unauthorized" | "forbidden" | "token-used" | "token-expired" | "unavailable" | "unfinished" | "unknown" | "unreachable" | "too-many-requests" | "internal";
 
 /** The state of a disk's evacuation. */
@@ -249,7 +249,7 @@ export type Evacuation = { available_bytes: number; unmovable_bytes: number; unm
 /** An entry in a host's event log. */
 export type Event = { actor: string; clue?: unknown; host: number; host_name?: string; kind: string; level: EventLevel; message: string; reason?: string; seq: number; subjects?: Record<string, string>; time_ms: number; };
 
-/** The severity level of an event. */
+/** The severity level of an event. - `info`: Normal operation. - `warning`: Part of the cluster is missing or degraded. - `error`: An operator must act. */
 export type EventLevel = "info" | "warning" | "error";
 
 /** Events from several hosts, oldest first. */
@@ -279,7 +279,7 @@ export type Guard = { approvals: (HostApproval)[]; findings: (HostFinding)[]; no
 /** The current state of high availability. */
 export type HaStatus = { disarmed_until_ms?: number | null; failure_loses_majority: boolean; takeover_seconds: number; unprotected_vms: (HostLoss)[]; };
 
-/** Overall storage health of a cluster or volume. */
+/** Overall storage health of a cluster or volume. - `healthy`: Everything works, with full redundancy. - `degraded`: All data is available, but redundancy or performance is reduced, or another problem is critical. - `stalled`: Some I/O is blocked, or a guest stands still. */
 export type Health = "healthy" | "degraded" | "stalled";
 
 /** Space that stays in use only because clones read it. */
@@ -291,7 +291,7 @@ export type HeldSpaceList = { items: (HeldSpace)[]; };
 /** An object that reads blocks of its origin, and so keeps them from being freed. */
 export type Holder = { name: string; type: HolderType; };
 
-/** The kind of object that holds space. It tells how to release the space. */
+/** The kind of object that holds space. It tells how to release the space. - `clone`: A clone. Flatten it, or delete it permanently. - `snapshot`: A snapshot that a clone got before it was flattened. Delete it. - `bin-entry`: A clone in the bin. Delete the entry, or let it expire. */
 export type HolderType = "clone" | "snapshot" | "bin-entry";
 
 /** A member of the cluster. */
@@ -321,7 +321,7 @@ export type HostNetworks = { host: number; name: string; networks: (NetworkResul
 /** The facts that show whether a host ran in a fork of its cluster. */
 export type HostPast = { boot_nonce: number; incarnation: number; incarnations: Record<string, unknown>; };
 
-/** State of a host. */
+/** State of a host. - `up`: The host responds. - `down`: The host does not respond. - `stopping`: The host is handing over its segments before it stops. - `stopped`: The host was stopped on request. - `expelled`: The host was expelled. It stays listed until it is removed. */
 export type HostState = "up" | "down" | "stopping" | "stopped" | "expelled";
 
 /** The size and the use of a host. */
@@ -333,13 +333,13 @@ export type HostTrust = { id: number; key?: string | null; name: string; state: 
 /** A disk image or an ISO from which virtual machines can be created. */
 export type Image = { checksum?: string | null; created_ms: number; inserted_in: (string)[]; kind: ImageKind; name: string; size: number; source: string; task?: number | null; vms: (string)[]; volume: string; };
 
-/** The kind of medium that an image holds. */
+/** The kind of medium that an image holds. - `disk`: A hard disk with an installed system. - `iso`: A CD or DVD, such as an installer. It never becomes a hard disk. */
 export type ImageKind = "disk" | "iso";
 
 /** A page of a list. */
 export type ImageList = { items: (Image)[]; next?: string | null; revision: number; total: number; };
 
-/** The network adapter model that a guest sees. */
+/** The network adapter model that a guest sees. - `virtio`: Virtio: fast, but the guest needs a driver. - `e1000e`: Intel 82574: supported by every guest without extra drivers. */
 export type InterfaceModel = "virtio" | "e1000e";
 
 /** The identity and credentials issued to a newly admitted host. */
@@ -402,7 +402,7 @@ export type NetworkList = { items: (Network)[]; next?: string | null; revision: 
 /** The result for one network on one host. */
 export type NetworkResult = { code?: Code | null; state: NetworkState; };
 
-/** The outcome of a check. */
+/** The outcome of a check. - `ok`: The probes arrive. - `checking`: More rounds are needed. - `untested`: The host does not answer, cannot send probes, or has no peer on the network. - `missing`: The host lacks the network's bridge. - `faulty`: The network has a fault on this host. */
 export type NetworkState = "ok" | "checking" | "untested" | "missing" | "faulty";
 
 /** A newly created API token. The secret is returned only once. */
@@ -411,7 +411,7 @@ export type NewApiToken = { created_ms: number; expires_ms?: number | null; last
 /** A new backup target. */
 export type NewBackupTarget = { append_only: boolean; backups: number; bytes_per_second?: number | null; check_bytes?: number | null; created: boolean; damage?: string | null; described?: BackupAttempt | null; failed_hosts: Record<string, string>; location: string; name: string; password?: string | null; password_unconfirmed?: boolean; pruned?: BackupAttempt | null; repository: string; used_bytes?: number | null; verified?: BackupAttempt | null; };
 
-/** The type of an object in the cluster. */
+/** The type of an object in the cluster. - `cluster`: The cluster itself. - `host`: A host, identified by its ID. - `disk`: A disk, identified by its ID. - `pool`: A pool, identified by its name. - `volume`: A volume, identified by its name. - `vm`: A virtual machine, identified by its name. - `image`: An image, identified by its name. - `network`: A network, identified by its name. - `task`: A task, identified by its ID. - `path`: The network path between two hosts, identified by both host IDs, such as `1-2`. - `alarm`: An alarm, identified by its ID. - `finding`: A finding of the guard, identified by its ID. - `link`: A host's network device, or its connection to a guest network, such as `2/eth1` or `2/lan`. - `snapshot`: A snapshot. Only errors name this type. - `interface`: An interface. Only errors name this type. - `api-token`: An API token. Only errors name this type. - `alarm-target`: An alarm target. Only errors name this type. - `mute`: A mute. Only errors name this type. - `backup`: A backup. Only errors name this type. - `backup-target`: A backup target. Only errors name this type. - `bin-entry`: A bin entry. Only errors name this type. - `backup-policy`: A backup policy. Only errors name this type. */
 export type ObjectType = "cluster" | "host" | "disk" | "pool" | "volume" | "vm" | "image" | "network" | "task" | "path" | "alarm" | "finding" | "link" | "snapshot" | "interface" | "api-token" | "alarm-target" | "mute" | "backup" | "backup-target" | "bin-entry" | "backup-policy";
 
 /** A moment that a diagnosis is not about. */
@@ -435,7 +435,7 @@ export type Problem = { advice: string; affected?: number; code: Code; severity:
 /** The progress of a task. */
 export type Progress = { done_bytes: number; total_bytes: number; };
 
-/** The state of a virtual machine's backups. */
+/** The state of a virtual machine's backups. - `failed`: The last attempt failed, or the target is damaged. - `overdue`: A scheduled backup is late. - `unscheduled`: No policy covers the virtual machine. - `awaited`: The first backup is scheduled. - `current`: A backup exists, and all policies are on time. - `excepted`: The virtual machine has no data to back up, or a policy excepts it. */
 export type Protection = "failed" | "overdue" | "unscheduled" | "awaited" | "current" | "excepted";
 
 /** The number of virtual machines whose backups are in one state. */
@@ -501,7 +501,7 @@ export type ResyncProgress = { done_bytes: number; kind: string; total_bytes: nu
 /** An object that an intruder may have added. */
 export type ReviewItem = { created_ms?: number | null; kind: string; name: string; };
 
-/** The permissions of a token. Each role includes the permissions of the roles listed before it. */
+/** The permissions of a token. Each role includes the permissions of the roles listed before it. - `viewer`: Read-only access. - `operator`: May also start, stop and migrate virtual machines, and respond to alarms. - `admin`: Full access. */
 export type Role = "viewer" | "operator" | "admin";
 
 /** A request to return to a snapshot. The current state is kept as a new snapshot. */
@@ -552,7 +552,7 @@ export type SetRebalancing = { paused: boolean; };
 /** A request to allow or forbid early deletion in a pool. */
 export type SetReclaim = { after_seconds?: number | null; };
 
-/** The severity of a problem, based on its impact. */
+/** The severity of a problem, based on its impact. - `info`: The condition is intentional or resolves automatically. - `warning`: Service continues, but an operator should act within days. - `critical`: Data or virtual machines are unavailable, or will be after one more fault. */
 export type Severity = "info" | "warning" | "critical";
 
 /** A virtual machine or a volume of a site. */
@@ -561,7 +561,7 @@ export type SiteObject = { backup?: string | null; backup_ms?: number | null; da
 /** The work that the restore of a site would do. */
 export type SitePlan = { adopted: boolean; cluster: string; cluster_id: string; described_ms: number; objects: (SiteObject)[]; obstacles: (string)[]; request: RestoreSite; settings: (string)[]; space: (PoolSpace)[]; warnings: (string)[]; };
 
-/** The step that the restore of a site takes for one object. */
+/** The step that the restore of a site takes for one object. - `restore`: The object is restored. - `restoring`: A task is restoring the object already. - `exists`: This cluster has the object, which stays as it is. - `differs`: This cluster has restored the object from an older backup, or from a rejected one. It stays as it is. - `excepted`: The request leaves the object out. - `no-backup`: The target has no backup of the object. - `deleted`: The site had deleted the object, which stays deleted. - `deleted-here`: This cluster has restored the object and then deleted it. */
 export type SiteStep = "restore" | "restoring" | "exists" | "differs" | "excepted" | "no-backup" | "deleted" | "deleted-here";
 
 /** A drive's report on itself (SMART). */
@@ -570,13 +570,13 @@ export type Smart = { celsius?: number | null; model: string; outdated: boolean;
 /** A read-only state of a volume, or of all disks of a virtual machine at one instant. */
 export type Snapshot = { clones: (string)[]; created_ms: number; description?: string | null; detached: (string)[]; doubtful: boolean; frozen: boolean; kind: SnapshotKind; missing: (string)[]; name: string; reads_origin: boolean; usage?: SpaceUsage | null; volumes: (string)[]; };
 
-/** The reason why a snapshot was taken. */
+/** The reason why a snapshot was taken. - `manual`: Somebody asked for the snapshot. It stays until somebody deletes it. - `scheduled`: A schedule took the snapshot. Its retention, or a lack of space, deletes it. - `rollback`: The snapshot holds the state that a rollback replaced. - `backup`: The snapshot holds the content of the last backup, so that the next one reads only the changes. */
 export type SnapshotKind = "manual" | "scheduled" | "rollback" | "backup";
 
 /** The snapshots of a volume or a virtual machine. */
 export type SnapshotList = { current?: SpaceUsage | null; items: (Snapshot)[]; schedule?: Schedule | null; };
 
-/** The source of a piece of evidence. */
+/** The source of a piece of evidence. - `event`: The event log. - `recorder`: The flight recorder. - `kernel`: Kernel messages saved by the flight recorder. - `map`: The cluster map. */
 export type Source = "event" | "recorder" | "kernel" | "map";
 
 /** The space that a state of a volume takes, for one copy. Blocks that a clone inherits count only for its origin. */
@@ -591,7 +591,7 @@ export type Status = { answered_by: number; cluster: string; control_quorum: boo
 /** The object that a problem affects. */
 export type Subject = { id: string; type: ObjectType; };
 
-/** The kind of object that has snapshots or backups. */
+/** The kind of object that has snapshots or backups. - `volume`: A single volume. - `vm`: A virtual machine with all its disks. */
 export type SubjectType = "volume" | "vm";
 
 /** The cluster's load, and the protection of its virtual machines. */
@@ -606,7 +606,7 @@ export type Task = { actor?: string | null; description: string; ended_ms?: numb
 /** A page of a list. */
 export type TaskList = { items: (Task)[]; next?: string | null; revision: number; total: number; };
 
-/** The state of a task. */
+/** The state of a task. - `running`: The task is in progress. - `done`: The task completed successfully. - `failed`: The task failed, and any object that it was creating has been removed. */
 export type TaskState = "running" | "done" | "failed";
 
 /** A request to test the cluster. */
@@ -624,28 +624,28 @@ export type Token = { command: string; expires_ms: number; token: string; };
 /** The totals of the hosts that have a current measurement. */
 export type TotalLoad = { cpus: number; hosts: number; load: Load; memory: number; };
 
-/** A phase of a trust reset. */
+/** A phase of a trust reset. - `creating-keys`: Each host creates a key. - `learning-keys`: Each host stores the fingerprints of the others. - `switching-keys`: Each host changes to its new key. - `replacing-authority`: The old keys are revoked. Each host stores the new authority and admin token. */
 export type TrustPhase = "creating-keys" | "learning-keys" | "switching-keys" | "replacing-authority";
 
 /** The state of a reset, and the work that it leaves to the operator. */
 export type TrustReport = { absent_hosts?: (string)[]; review: (ReviewItem)[]; secrets: (ExposedSecret)[]; status: TrustStatus; waiting_volumes: (string)[]; };
 
-/** A host's standing with the other hosts. */
+/** A host's standing with the other hosts. - `trusted`: The host's key is valid. - `awaited`: The reset in progress waits for the host. - `locked-out`: The host has missed a reset, and needs `holdfast trust rejoin`. - `expelled`: The host was expelled. */
 export type TrustState = "trusted" | "awaited" | "locked-out" | "expelled";
 
 /** The fingerprints that the cluster trusts, and the progress of a reset. */
 export type TrustStatus = { authority?: string | null; cluster_name: string; hosts: (HostTrust)[]; phase?: TrustPhase | null; reset_ms?: number | null; };
 
-/** The unit of a chart's data points. */
+/** The unit of a chart's data points. - `per-second`: Count per second. - `bytes-per-second`: Bytes per second. - `bytes`: Bytes. - `milliseconds`: Milliseconds. - `percent`: Percentage. */
 export type Unit = "per-second" | "bytes-per-second" | "bytes" | "milliseconds" | "percent";
 
 /** An unfinished upload. Only the host that has begun it knows it. */
 export type Upload = { id: string; idle_timeout_ms: number; received: number; size: number; };
 
-/** The outcome of a check. */
+/** The outcome of a check. - `ok`: The check passed. - `skipped`: The check could not be made. - `warning`: The cluster works, but slower or less safely than it could. - `failed`: The cluster is not ready for use. */
 export type Verdict = "ok" | "skipped" | "warning" | "failed";
 
-/** Whether a cause is known. */
+/** Whether a cause is known. - `cause-found`: The evidence shows the cause. - `nothing-conclusive`: The evidence is inconclusive. */
 export type Verdict2 = "cause-found" | "nothing-conclusive";
 
 /** A request to read a backup back. */
@@ -665,7 +665,7 @@ export type ViaWebhook = { secret?: string; url: string; };
 /** A virtual machine. */
 export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cpu?: string; cpus: number; created_ms: number; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; start_failed?: boolean; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; uefi: boolean; uuid: string; windows: boolean; };
 
-/** A power action on a virtual machine. */
+/** A power action on a virtual machine. - `start`: Start the virtual machine. - `shutdown`: Ask the guest to shut down. - `stop`: Stop immediately, like cutting the power. - `reset`: Restart immediately, like pressing the reset button. - `restart`: Ask the guest to shut down, apply the pending changes, and start again. */
 export type VmAction = "start" | "shutdown" | "stop" | "reset" | "restart";
 
 /** A virtual machine after one of its disks was detached. */
@@ -689,7 +689,7 @@ export type VmRelocation = { reason?: string | null; task?: number | null; to?: 
 /** The settings of a virtual machine. */
 export type VmSettings = { boot: (BootDevice)[]; cdroms: (string)[]; cpu?: string; cpus: number; high_availability: boolean; memory: number; physical_block_size?: number; priority: number; uefi: boolean; windows: boolean; };
 
-/** The current state of a virtual machine. */
+/** The current state of a virtual machine. - `creating`: The disks are being created. - `stopped`: The virtual machine is not running and is not scheduled to start. - `pending`: The virtual machine should run, but cannot start yet; its `reason` field gives the cause. - `starting`: The virtual machine's process is starting. - `running`: The virtual machine is running. - `paused`: The virtual CPUs are paused; the virtual machine's `reason` field gives the cause. - `frozen`: The guest stands still, because its host cannot rule out that another one starts the virtual machine. - `shutting-down`: The guest has been asked to shut down. - `restarting`: The guest has been asked to shut down, and the virtual machine starts again afterwards. - `unknown`: The host or QEMU does not respond, so the state is unknown. The virtual machine's `reason` field describes what happens next. */
 export type VmState = "creating" | "stopped" | "pending" | "starting" | "running" | "paused" | "frozen" | "shutting-down" | "restarting" | "unknown";
 
 /** The summaries of all virtual machines. They have no pages, because each request asks all hosts. */

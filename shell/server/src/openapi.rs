@@ -192,6 +192,12 @@ pub fn document(version: &str) -> Value {
         path[operation.method_name()] = operation.describe(&mut generator);
     }
     let error = generator.subschema_for::<ApiError>().to_value();
+    let mut schemas = with_named_variants(generator.take_definitions(true));
+    for schema in schemas.values_mut() {
+        if let Some(plain) = as_plain_enum(schema) {
+            *schema = plain;
+        }
+    }
     let mut document = json!({
         "openapi": "3.1.0",
         "info": {
@@ -212,11 +218,28 @@ pub fn document(version: &str) -> Value {
                 "description": "An error, with advice on how to fix it (RFC 9457)",
                 "content": {holdfast_api::error::CONTENT_TYPE: {"schema": error}},
             }},
-            "schemas": with_named_variants(generator.take_definitions(true)),
+            "schemas": schemas,
         },
     });
     fill_defaults(&mut document);
     document
+}
+
+/// Rewrites a choice between described words as one `enum`. A generated client would accept only the first word.
+fn as_plain_enum(schema: &Value) -> Option<Value> {
+    let mut description = schema["description"].as_str().unwrap_or_default().to_owned();
+    let mut words = Vec::new();
+    for variant in schema["oneOf"].as_array()? {
+        match variant["const"].as_str() {
+            Some(word) => {
+                words.push(json!(word));
+                description
+                    .extend(variant["description"].as_str().map(|text| format!("\n- `{word}`: {text}")));
+            }
+            None => words.extend_from_slice(variant["enum"].as_array()?),
+        }
+    }
+    Some(json!({"description": description, "enum": words, "type": "string"}))
 }
 
 /// Gives a name to each object inside an enum's variant, such as `ViaMail`. Generators of clients need one.
