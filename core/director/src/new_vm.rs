@@ -44,7 +44,7 @@ pub fn volume_name(vm: &str, role: DiskRole, earlier: usize) -> String {
 /// Completes `new` with its volumes: names them, orders them, and writes `first_boot` to the seed disk.
 ///
 /// Each of `disks` may have a rank in the boot order. The result also has, for each volume, its position in `disks`.
-/// That position is `None` for a seed whose content was replaced.
+/// The position is `None` for a seed whose content was replaced.
 pub fn build(
     mut new: NewVm,
     disks: Vec<(NewDisk, Option<u32>)>,
