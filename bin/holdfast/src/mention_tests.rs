@@ -49,7 +49,9 @@ fn unknown_word<'a>(mut command: &Command, arguments: &'a str) -> Option<&'a str
     while let Some(word) = words.next() {
         if let Some(option) = word.strip_prefix("--") {
             let name = option.split('=').next();
-            let Some(argument) = command.get_arguments().find(|a| a.get_long() == name) else {
+            let Some(argument) = command.get_arguments().find(|a| {
+                a.get_long_and_visible_aliases().into_iter().flatten().any(|long| Some(long) == name)
+            }) else {
                 return Some(word);
             };
             // Skip a value that would be mistaken for a subcommand.
