@@ -232,7 +232,7 @@ mod tests {
         let cookie = session("local-admin", false, now_seconds() + 60).signed(&one.session_key());
         let look = request(Method::GET, &[]);
         let caller = authenticate_cookie(&other, &cookie, &look, None).unwrap();
-        assert_eq!((caller.who.as_str(), caller.role), ("console (operator)", Role::Operator));
+        assert_eq!((caller.who.as_str(), caller.role), ("console (local-admin)", Role::Operator));
         let ended = session("local-admin", false, now_seconds()).signed(&one.session_key());
         assert_eq!(
             authenticate_cookie(&one, &ended, &look, None).unwrap_err().message,

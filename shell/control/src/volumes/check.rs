@@ -366,8 +366,8 @@ mod tests {
         let map = map(&[HostState::Up, HostState::Down, HostState::Stopped]);
         let said = [1, 2, 3, 4].map(|n| why_skipped(&map, HostId(n)));
         assert!(said[0].contains("n1") && said[0].contains("`holdfast host show n1`"), "{}", said[0]);
-        assert_eq!(said[1], "host 2 (n2) does not answer; start its daemon and check again");
-        assert_eq!(said[2], "host 3 (n3) is stopped; start its daemon and check again");
+        assert_eq!(said[1], "n2 does not answer; start its daemon and check again");
+        assert_eq!(said[2], "n3 is stopped; start its daemon and check again");
         assert_eq!(said[3], "host 4 was removed");
     }
 }

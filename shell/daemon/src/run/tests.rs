@@ -415,7 +415,7 @@ async fn a_login_link_gives_one_browser_a_session_cookie() {
 
     let cookie = format!("cookie: {}\r\n", cookie.split_once(';').unwrap().0);
     assert!(
-        ask("GET /v1/me", &cookie).await.contains("\"actor\":\"console (operator)\",\"role\":\"viewer\"")
+        ask("GET /v1/me", &cookie).await.contains("\"actor\":\"console (local-admin)\",\"role\":\"viewer\"")
     );
     assert!(ask("POST /v1/volumes", &cookie).await.contains("cross-origin request refused"));
     let from_here = format!("{cookie}origin: https://here:7402\r\n");

@@ -125,8 +125,8 @@ fn evidence_is_requested_only_if_the_bundle_lacks_it() {
     let panic = "2026-03-03T10:00:00Z n1 kernel: Kernel panic - not syncing: x\n";
     let port = "2026-03-03T10:00:00Z n1 kernel: e1000e 0000:00:1f.6 eno2: NIC Link is Down\n";
     let df = "Filesystem Size Used Avail Use% Mounted on\n/dev/sdb1 9G 9G 0 100% /srv\n";
-    let dead = r#"{"seq":1,"time_ms":1772532000000,"node":1,"level":"warning","subjects":{"liveness":"dead","node":"2"}}"#;
-    let other = r#"{"seq":1,"time_ms":1772532000000,"node":2,"level":"info","message":"x"}"#;
+    let dead = r#"{"seq":1,"time_ms":1772532000000,"host":1,"level":"warning","subjects":{"host":"2","liveness":"dead","name":"n2"}}"#;
+    let other = r#"{"seq":1,"time_ms":1772532000000,"host":2,"level":"info","message":"x"}"#;
     for (log, wish, added, suffices) in [
         (full, "df", ("commands/df", df), true),
         (link, "kern.log", ("var/log/all", "2026-03-03T09:00:00Z n1 kernel: x\n"), true),
@@ -137,7 +137,7 @@ fn evidence_is_requested_only_if_the_bundle_lacks_it() {
         (link, "switch", ("var/log/ovs-vswitchd.log", "2026-03-03T09:00:00Z n1 ovs: x\n"), false),
         (port, "counters", ("commands/ethtool_-S_eno2", "rx_packets: 4\n"), true),
         (panic, "vmcore", ("var/crash/vmcore-dmesg.txt", "[    1.000000] x\n"), true),
-        (dead, "nodes that are away", ("var/log/other.jsonl", other), true),
+        (dead, "hosts that are away", ("var/log/other.jsonl", other), true),
     ] {
         let asks = |files: &[_]| report(files).missing_evidence.iter().any(|it| it.file.contains(wish));
         let files = [("var/log/syslog", log), added];
