@@ -20,7 +20,8 @@ fn files(path: &Path, extension: &str) -> Vec<PathBuf> {
 fn mentions(text: &str, has_code_lines: bool) -> Vec<String> {
     let text = text.replace("\\\n", " ").replace("///", "").replace("//!", "");
     // The console has its own ways to quote a command.
-    let text = text.replace("<code>", "`").replace("</code>", "`").replace(['“', '”'], "`");
+    let text =
+        text.replace("\\`", "`").replace("<code>", "`").replace("</code>", "`").replace(['“', '”'], "`");
     let quoted = text.split("`holdfast").skip(1).filter(|rest| rest.starts_with([' ', '\n']));
     let mut found: Vec<String> = quoted.filter_map(|rest| rest.split('`').next()).map(String::from).collect();
     if !has_code_lines {

@@ -98,7 +98,8 @@ mod tests {
     #[test]
     fn the_help_shows_the_servers_defaults_and_no_request_has_its_own() {
         // These options configure the local program, or select what it shows.
-        let local = ["dir", "init ", "host run ", "diagnose ", "guard ", "events last", "backup files "];
+        let local =
+            ["dir", "init ", "host run ", "diagnose ", "collect ", "guard ", "events last", "backup files "];
         for (name, option) in options(&crate::grammar::tree(), "") {
             let help = option.get_help().map(ToString::to_string).unwrap_or_default();
             if local.iter().any(|start| name.starts_with(start)) {
