@@ -33,7 +33,7 @@ export function Frame({ children }: { children: ComponentChildren }) {
             <Count of={path} />
           </a>
         ))}
-        <button class="bare search" onClick={() => (palette.value = "all")}>
+        <button class="bare search" title="Go to…" onClick={() => (palette.value = "all")}>
           <Icon of="search" />
           <span>Go to…</span>
           <kbd>Ctrl K</kbd>
