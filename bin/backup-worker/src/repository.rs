@@ -58,7 +58,13 @@ pub(super) fn run(
     let result = super::locking::run(&repository, operation, execute);
     let bypassed = repository.bypassed_damage().map(|damage| damage.message.clone());
     let is_shared = repository.is_damage_shared();
-    Ok(json!(Ended { result, bypassed, is_shared, bad_packs: &repository.bad_packs.ids() - bad_packs }))
+    Ok(json!(Ended {
+        result,
+        bypassed,
+        is_shared,
+        bad_packs: &repository.bad_packs.ids() - bad_packs,
+        unlocked: repository.unlocked.clone()
+    }))
 }
 
 fn execute(repository: &Repository, operation: Operation) -> Result<Value, Error> {

@@ -12,7 +12,7 @@ mod target;
 
 pub use error::{Error, ErrorKind, Result};
 pub use records::{Backup, Disk, Findings, Manifest, Reading, Statistics};
-pub use target::{DEFAULT_CHUNK_BYTES, Location, Options, Target, check_location};
+pub use target::{DEFAULT_CHUNK_BYTES, Location, Options, Target, UnlockedKey, check_location};
 
 /// Size of the files into which a disk is cut. A change anywhere in a part makes a backup read all of it.
 pub const PART_BYTES: u64 = 4 << 20;

@@ -49,6 +49,23 @@ pub struct Options {
     pub listing_seconds: Option<u64>,
     /// The ID of the cluster that uses the repository, and the number of its adoption. A replaced one changes nothing.
     pub user: Option<(String, u64)>,
+    /// The key that an earlier job has unlocked.
+    pub unlocked: Option<UnlockedKey>,
+}
+
+/// A repository's master key. It saves a job the derivation from the password, which is slow on purpose.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnlockedKey {
+    /// The hash of the key file and the password that gave this key. A change of either demands a new derivation.
+    pub source: String,
+    /// The key in restic's JSON form.
+    pub key: String,
+}
+
+impl fmt::Debug for UnlockedKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("UnlockedKey").finish_non_exhaustive()
+    }
 }
 
 impl Options {

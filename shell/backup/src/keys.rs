@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use holdfast_backup_core::{Error, ErrorKind, Result};
+use holdfast_backup_core::{Error, ErrorKind, Result, Target, UnlockedKey};
 use rustic_core::{Credentials, FileType, Id, OpenStatus};
 
 use crate::gate::Gate;
@@ -14,13 +14,13 @@ const KEY_BYTES_MAX: u32 = 64 << 10;
 /// Limit for the product of scrypt's parameters, so that a forged key cannot exhaust the memory.
 const COST_MAX: u64 = 1 << 24;
 
-type Opened = rustic_core::Repository<OpenStatus>;
+type Opened = (rustic_core::Repository<OpenStatus>, Option<UnlockedKey>);
 
-pub(crate) fn unlock(location: &str, gate: &Arc<Gate>, password: &Credentials) -> Result<Opened> {
+pub(crate) fn unlock(location: &str, gate: &Arc<Gate>, target: &Target) -> Result<Opened> {
     let mut errors = Vec::new();
     for key in gate.list(FileType::Key)? {
         let storage = Storage::new(location.into(), Box::new(gate.clone())).with_key(key);
-        match try_key(&Arc::new(storage), key, password) {
+        match try_key(&Arc::new(storage), key, target) {
             Ok(opened) => return Ok(opened),
             Err(error) => errors.push(error),
         }
@@ -31,7 +31,7 @@ pub(crate) fn unlock(location: &str, gate: &Arc<Gate>, password: &Credentials) -
     Err(errors.into_iter().min_by_key(rank).unwrap_or_else(gone))
 }
 
-fn try_key(storage: &Arc<Storage>, (id, size): (Id, u32), password: &Credentials) -> Result<Opened> {
+fn try_key(storage: &Arc<Storage>, (id, size): (Id, u32), target: &Target) -> Result<Opened> {
     let wrong = || {
         let advice = "put a copy of that file back, or check the password";
         Error::damaged(format!(
@@ -48,8 +48,18 @@ fn try_key(storage: &Arc<Storage>, (id, size): (Id, u32), password: &Credentials
     if cost.is_none_or(|cost| !(1..=COST_MAX).contains(&cost)) {
         return Err(wrong());
     }
-    let open =
-        || closed(storage).and_then(|closed| closed.open(password)).map_err(|error| storage.explain(&error));
-    crate::repository::contain_panics(open)
-        .map_err(|error| if layout::hash(&file) == id { error } else { wrong() })
+    let open = |with: Credentials| {
+        crate::repository::contain_panics(|| {
+            closed(storage).and_then(|closed| closed.open(&with)).map_err(|error| storage.explain(&error))
+        })
+    };
+    let source = layout::hash(&[&file[..], target.password.as_bytes()].concat()).to_hex().to_string();
+    let known = target.options.unlocked.as_ref().filter(|known| known.source == source);
+    let credentials = known
+        .and_then(|known| serde_json::from_str(&known.key).ok())
+        .map_or_else(|| Credentials::password(&target.password), Credentials::Masterkey);
+    let opened =
+        open(credentials).map_err(|error| if layout::hash(&file) == id { error } else { wrong() })?;
+    let unlocked = serde_json::to_string(&opened.key()).ok().map(|key| UnlockedKey { source, key });
+    Ok((opened, unlocked))
 }

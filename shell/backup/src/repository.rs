@@ -90,6 +90,8 @@ pub struct Repository {
     pub(crate) user: Option<(String, u64)>,
     /// The master key. Deriving it from the password is slow on purpose, so that happens once.
     pub(crate) key: Credentials,
+    /// The same key for the next job. It is `None` for a repository that was just created.
+    pub unlocked: Option<holdfast_backup_core::UnlockedKey>,
     bypassed_damage: OnceLock<Error>,
     wrong_snapshot: OnceLock<Error>,
 }
@@ -139,10 +141,10 @@ impl Repository {
             return Err(Error::new(ErrorKind::NoRepository, message));
         }
         let storage = Arc::new(Storage::new(location.clone(), files));
-        let password = Credentials::password(&target.password);
-        let opened = if has_config {
-            crate::keys::unlock(location, &gate, &password)?
+        let (opened, unlocked) = if has_config {
+            crate::keys::unlock(location, &gate, target)?
         } else {
+            let password = Credentials::password(&target.password);
             let mut config = ConfigOptions::default();
             config.set_chunker = Some(Chunker::FixedSize);
             config.set_chunk_size = target
@@ -155,7 +157,7 @@ impl Repository {
             config.set_datapack_size_limit = PACK_SIZE_MAX.parse().ok();
             let created =
                 closed(&storage).and_then(|closed| closed.init(&password, &KeyOptions::default(), &config));
-            created.map_err(|error| storage.explain(&error))?
+            (created.map_err(|error| storage.explain(&error))?, None)
         };
         let id = opened.config().id.to_hex().to_string();
         if let Some(expected) = target.repository.as_ref().filter(|expected| **expected != id) {
@@ -179,6 +181,7 @@ impl Repository {
             storage,
             gate,
             key,
+            unlocked,
             bad_packs: Default::default(),
             bypassed_damage: OnceLock::new(),
             wrong_snapshot: OnceLock::new(),

@@ -52,6 +52,7 @@ pub struct Ended<T> {
     pub is_shared: bool,
     /// The packs that it has newly found to have wrong content.
     pub bad_packs: BTreeSet<String>,
+    pub unlocked: Option<holdfast_backup_core::UnlockedKey>,
 }
 
 /// The return of one volume to a snapshot.

@@ -150,3 +150,22 @@ fn backups_work_over_s3_and_object_lock_keeps_them_from_an_intruder() {
     run(rclone.env_remove("AWS_CA_BUNDLE").arg(":s3:locked/a").arg(copy.path()));
     assert_restores(&Repository::open(&in_folder(copy.path())).unwrap(), &backup, 0, &image);
 }
+
+#[test]
+fn a_remembered_key_replaces_neither_the_password_nor_the_key_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut target = in_folder(folder.path());
+    Repository::create(&target).unwrap();
+    target.options.unlocked = Repository::open(&target).unwrap().unlocked.clone();
+    assert!(target.options.unlocked.is_some() && Repository::open(&target).is_ok());
+    let refusal = |target: &Target| Repository::open(target).err().map(|error| error.kind);
+    assert_eq!(
+        refusal(&Target { password: "another password".into(), ..target.clone() }),
+        Some(ErrorKind::WrongPassword)
+    );
+    let key = Path::new(&target.location).join("keys").read_dir().unwrap().next().unwrap().unwrap().path();
+    let mut fields: serde_json::Value = serde_json::from_slice(&std::fs::read(&key).unwrap()).unwrap();
+    fields["N"] = 2.into();
+    std::fs::write(key, fields.to_string()).unwrap();
+    assert_eq!(refusal(&target), Some(ErrorKind::Damaged));
+}

@@ -61,12 +61,15 @@ impl Repository<'_> {
         is_check: bool,
         backup: Option<String>,
     ) -> Result<T, Error> {
-        let Ended { result, bypassed, is_shared, bad_packs } = ended.unwrap_or_else(|error| Ended {
-            result: Err(error),
-            bypassed: None,
-            is_shared: false,
-            bad_packs: BTreeSet::new(),
-        });
+        let Ended { result, bypassed, is_shared, bad_packs, unlocked } =
+            ended.unwrap_or_else(|error| Ended {
+                result: Err(error),
+                bypassed: None,
+                is_shared: false,
+                bad_packs: BTreeSet::new(),
+                unlocked: None,
+            });
+        self.shared.backup_program.keys.lock().extend(unlocked.map(|key| (self.name.to_owned(), key)));
         let failure = result.as_ref().err().filter(|error| error.kind == ErrorKind::Damaged);
         let reason = failure.map(|error| error.message.clone()).or(bypassed);
         let reason = reason.or_else(|| name_some("damaged packs", bad_packs.iter().cloned()));

@@ -161,6 +161,7 @@ impl<'a> Repository<'a> {
         let options = holdfast_backup_core::Options {
             is_append_only: target.is_append_only,
             bytes_per_second: target.bytes_per_second,
+            unlocked: shared.backup_program.keys.lock().get(name).cloned(),
             user: Some((shared.map().cluster.to_string(), target.adopted.number)),
             ..Default::default()
         };

@@ -89,12 +89,15 @@ pub struct BackupProgram {
     /// The file that lay beside the daemon when it started. An upgrade replaces that file before it restarts the
     /// daemon, and the new program may not understand the old daemon's jobs.
     pub(crate) at_start: Option<File>,
+    /// The key that a worker has last unlocked for each target. It is kept only in memory.
+    pub(crate) keys:
+        parking_lot::Mutex<std::collections::BTreeMap<String, holdfast_backup_core::UnlockedKey>>,
 }
 
 impl BackupProgram {
     pub fn open() -> Self {
         let path = Some(sibling_program(BACKUP_PROGRAM)).filter(|path| path.is_absolute());
-        Self { at_start: path.and_then(|path| File::open(path).ok()) }
+        Self { at_start: path.and_then(|path| File::open(path).ok()), keys: Default::default() }
     }
 }
 
