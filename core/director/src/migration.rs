@@ -139,6 +139,9 @@ pub fn check_can_leave(vm: &Vm) -> Result<(), String> {
         Some(VmStall::Unresponsive) => {
             Err(format!("its QEMU does not answer; `holdfast vm reset {}` restarts it", vm.name))
         }
+        _ if vm.wanted_of_process() == DesiredState::ShutDown => {
+            Err(format!("it waits for its guest to shut down; `holdfast vm start {}` cancels that", vm.name))
+        }
         Some(VmStall::DiskError) | None => Ok(()),
     }
 }
@@ -198,7 +201,7 @@ pub fn evacuation(map: &ClusterMap, host: HostId) -> Vec<PlannedMigration> {
         to.iter().for_each(|to| hosts.assign(*to, vm.spec.settings.memory_mib()));
         PlannedMigration { vm: vm.id, name: vm.name.clone(), to }
     };
-    here.filter(|vm| vm.wanted_of_process() == DesiredState::Running).map(plan).collect()
+    here.filter(|vm| vm.wanted_of_process() != DesiredState::Stopped).map(plan).collect()
 }
 
 impl VmScheduler {

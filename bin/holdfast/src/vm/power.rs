@@ -6,6 +6,7 @@ use crate::global::Context;
 use crate::{output, value};
 use clap::Args;
 use holdfast_api::vms::{ACT_ON_VMS, ActOnVms, Vm, VmAction, VmState, action_endpoint};
+use holdfast_api::{ApiError, ErrorKind};
 
 /// The virtual machines to which a power command applies.
 #[derive(Args)]
@@ -34,6 +35,15 @@ pub(super) fn act(context: &Context, name: &str, action: VmAction) -> Result<(),
     let mut vm = context.ask(action_endpoint(action), name)?;
     if matches!(action, VmAction::Start | VmAction::Restart) {
         vm = context.block_on(async { Ok(until_running(&context.client()?, name).await?) })?;
+    }
+    if vm.state == VmState::Restarting {
+        let what = format!(
+            "the guest of {name} has not shut down yet; the cluster completes the restart when it does"
+        );
+        let hint = format!(
+            "`holdfast vm start {name}` cancels the restart, and `holdfast vm stop {name}` cuts the power"
+        );
+        return Err(ApiError::new(ErrorKind::Unknown, what).hint(hint).into());
     }
     if context.json() { output::json(&vm) } else { print_states(&[vm]) }
 }
