@@ -5,8 +5,9 @@ set -euo pipefail
 cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")"
 [ -d node_modules ] || npm ci --no-audit --no-fund
 node types.mjs
-rm -rf dist vendor/{preact,signals,novnc,xterm}
+rm -rf dist
 node_modules/.bin/tsc -p .
+rm -rf vendor/{preact,signals,novnc,xterm}
 
 take() { local to=vendor/$1; shift; mkdir -p "$to"; cp -r "${@/#/node_modules/}" "$to/"; }
 take preact preact/{LICENSE,dist/preact.mjs,hooks/dist/hooks.mjs,jsx-runtime/dist/jsxRuntime.mjs}

@@ -186,7 +186,7 @@ fn choose(
 ) -> Result<backups::Backup, ApiError> {
     let named = all.iter().filter(|backup| by_name && has_name(backup, text)).max_by_key(|backup| {
         let has_disk = backup.disks.is_empty() || disk.is_none_or(|disk| backup.disks.contains(disk));
-        (backup.subject_type == SubjectType::Vm, has_disk, backup.sequence)
+        (backup.subject_type == SubjectType::Vm, !backup.name_reused, has_disk, backup.sequence)
     });
     let by_id = || all.iter().find(|backup| text.len() >= SHORT_ID && backup.id.starts_with(text));
     named.or_else(by_id).cloned().ok_or_else(|| ApiError::not_found(ObjectType::Backup, text))
@@ -198,7 +198,8 @@ fn has_name(backup: &backups::Backup, text: &str) -> bool {
 
 fn describe(backup: &backups::Backup) -> String {
     let (id, noun, time) = (&backup.id, backup.subject_type.object_type(), output::time(backup.created_ms));
-    output::printable(&format!("Backup {id:.SHORT_ID$} of {noun} {} from {time}", backup.name))
+    let which = if backup.name_reused { "an earlier " } else { "" };
+    output::printable(&format!("Backup {id:.SHORT_ID$} of {which}{noun} {} from {time}", backup.name))
 }
 
 fn count_text(backups: u64) -> String {
@@ -369,6 +370,6 @@ fn row(b: backups::Backup) -> [String; 8] {
         show(b.size),
         kind.into(),
         b.target,
-        b.warning.unwrap_or_default(),
+        b.warning.or(b.name_reused.then(|| "another VM has this name now".into())).unwrap_or_default(),
     ]
 }

@@ -126,6 +126,9 @@ The machine keeps its snapshots, backups and policies. The guest keeps its own h
         /// New name: 1 to 63 characters from a-z, 0-9 and inner hyphens
         #[arg(value_parser = value::name)]
         new_name: String,
+        /// Rename it even if an NBD or iSCSI client may use its volumes
+        #[arg(long)]
+        force: bool,
     },
     /// Ask the guest in a QEMU process to shut down, and wait until it has; called by the process's systemd
     /// unit, and works without the daemon
@@ -310,7 +313,7 @@ impl Vm {
             Vm::Shutdown(selection) => selection.run(context, VmAction::Shutdown),
             Vm::Stop(selection) => selection.run(context, VmAction::Stop),
             Vm::Restart(selection) => selection.run(context, VmAction::Restart),
-            Vm::Rename { name, new_name } => devices::rename(context, &name, new_name),
+            Vm::Rename { name, new_name, force } => devices::rename(context, &name, new_name, force),
             Vm::PowerButton { folder } => context.block_on(async {
                 let asked = holdfast_qemu::shut_down_guest(&folder).await;
                 asked.map_err(|source| Failure::File { path: folder, source })

@@ -1,6 +1,6 @@
 // The actions on a VM.
 import type { Action } from "../actions.js";
-import { callApi, dryRun, pathSegment } from "../api.js";
+import { type ApiRequest, callApi, dryRun, pathSegment } from "../api.js";
 import { type Field, type Values, openDialog } from "../dialog.js";
 import { splitNames } from "../format.js";
 import { Text } from "../parts.js";
@@ -26,11 +26,10 @@ const planOfTask = async (method: "POST", path: string, body: Values) => {
   return <>Planned task: <Text of={task.description} />.</>;
 };
 
-/** Returns the parts of a dialog that change a VM, and that say beforehand which backups it loses. */
+/** Returns the parts of a dialog that change a VM. */
 const change = (vm: Vm, body: (values: Values) => Values) => ({
-  plan: async (values: Values) => (await dryRun<ChangedVm>("PATCH", vmPath(vm), body(values))).warnings?.join(" "),
-  act: async (values: Values) => {
-    const changed = await callApi<ChangedVm>("PATCH", vmPath(vm), body(values));
+  request: (values: Values): ApiRequest => ["PATCH", vmPath(vm), body(values)],
+  done: (changed: ChangedVm) => {
     if (changed.name !== vm.name) leavePage(vmPath(vm), vmPath(changed));
     return changed.warnings?.join(" ");
   },
@@ -99,7 +98,7 @@ export const vmActions: Action<Vm>[] = [
     run: (vm) =>
       openDialog({
         title: `Rename ${vm.name}`, about: "Nothing restarts. The VM's volumes and backups follow the name. The guest keeps its own host name.",
-        fields: [{ name: "name", label: "Name", value: vm.name, required: true }],
+        fields: [{ name: "name", label: "Name", value: vm.name, required: true }, { name: "force", label: "Even if a client uses its volumes", kind: "check" }],
         verb: "Rename", ...change(vm, (values) => values),
       }),
   },

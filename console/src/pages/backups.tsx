@@ -33,7 +33,7 @@ export function Backups() {
 
 const shortId = (backup: Backup) => backup.id.slice(0, 8);
 const backupPath = (backup: Backup) => `${targetPath(backup.target)}/backups/${pathSegment(backup.id)}`;
-const describe = (backup: Backup) => `Backup ${shortId(backup)} of ${noun(backup.type)} ${backup.name} from ${time(backup.created_ms)}`;
+const describe = (backup: Backup) => `Backup ${shortId(backup)} of ${backup.name_reused ? "an earlier " : ""}${noun(backup.type)} ${backup.name} from ${time(backup.created_ms)}`;
 
 const networkField = (): Field => ({
   name: "network", label: "Network", kind: "choice", hint: "For a VM with one network.", options: [["", "as in the backup"], "user", ...all("network").map((network) => network.name)],
@@ -70,7 +70,7 @@ const backupActions: Action<Backup>[] = [
     label: "Restore in place…", role: "admin", isDangerous: true,
     run: (backup) =>
       openDialog({
-        title: `Overwrite ${backup.name}?`, about: `${describe(backup)} is restored. The disks must not be in use.`,
+        title: `Overwrite ${backup.name_reused ? "the VM that was once named " : ""}${backup.name}?`, about: `${describe(backup)} is restored. The disks must not be in use.`,
         fields: [...(backup.type === "vm" ? [diskField] : []), overwrittenField, lossField, forceField],
         verb: "Overwrite",
         request: (values) => ["POST", `${backupPath(backup)}/restore`, { ...values, in_place: true }],
@@ -125,7 +125,7 @@ function Stored() {
       <Table title="Backups" rows={is?.backups ?? []} id={(backup) => `${backup.target} ${backup.id}`} sort="-created" empty={empty}
         act={(backup) => <ActionButtons of={backupActions} it={backup} name={`backup ${shortId(backup)} of ${backup.name}`} />}
         columns={[
-          { title: "Name", by: (backup) => backup.name, show: ({ name, warning }) => <>{name}{warning && <div><State of="critical">{warning}</State></div>}</> },
+          { title: "Name", by: (backup) => backup.name, show: ({ name, name_reused, warning }) => <>{name}{name_reused && <small class="tag">an earlier VM</small>}{warning && <div><State of="critical">{warning}</State></div>}</> },
           { title: "Type", by: (backup) => noun(backup.type), wide: true },
           { title: "Created", by: (backup) => backup.sequence, show: (backup) => time(backup.created_ms), right: true },
           { title: "Size", by: (backup) => backup.size, show: (backup) => bytes(backup.size), right: true, wide: true },

@@ -131,9 +131,15 @@ pub fn restored_subject(before: &ClusterMap, after: &ClusterMap, target: &str) -
 
 /// Returns the targets in which the change may delete existing backups.
 pub fn targets_to_count<'a>(before: &ClusterMap, after: &'a ClusterMap) -> BTreeSet<&'a str> {
+    let tags = |vm: &VmId| Some((&after.vms.get(vm)?.labels.tags, &before.vms.get(vm)?.labels.tags));
+    let moved = BTreeSet::from_iter(
+        after.vms.keys().filter_map(tags).flat_map(|(new, old)| new.symmetric_difference(old)),
+    );
     // A new policy counts too, because it takes over the backups of a former one with its name.
     let changed = after.backup_policies.iter().filter(|(name, new)| {
-        before.backup_policies.get(*name) != Some(new) || !deletes(before, &new.target)
+        new.tags.iter().any(|tag| moved.contains(tag))
+            || before.backup_policies.get(*name) != Some(new)
+            || !deletes(before, &new.target)
     });
     changed.map(|(_, policy)| policy.target.as_str()).filter(|target| deletes(after, target)).collect()
 }
@@ -175,21 +181,16 @@ pub fn describe(
             Err(_) => {}
         }
     }
-    all.extend(left_out(before, after, before.backup_subjects()));
+    all.extend(left_out(before, after));
     all.extend(removed_targets(before, after));
     all
 }
 
-/// Says which backups a VM loses with its tags, or does not inherit with the name of a deleted VM.
-pub fn by_vm_change(before: &ClusterMap, after: &ClusterMap, vm: VmId) -> Vec<String> {
-    let Some((old, new)) = before.vms.get(&vm).zip(after.vms.get(&vm)) else { return Vec::new() };
-    let (name, mut all) = (&new.name, left_out(before, after, [Subject::Vm(vm)].into_iter()));
-    if old.name != *name && after.bin.values().any(|entry| entry.vm.is_some() && entry.name == *name) {
-        all.push(format!(
-            "The deleted virtual machine {name} stays in the bin. This one does not inherit its tags or its backup policies."
-        ));
-    }
-    all
+/// Warns a VM that takes the name of a deleted one, because it does not inherit that VM's backups.
+pub fn by_rename(map: &ClusterMap, name: &str) -> Option<String> {
+    map.bin.values().any(|entry| entry.vm.is_some() && entry.name == name).then(|| {
+        format!("The deleted virtual machine {name} stays in the bin. This one does not inherit its tags or its backup policies.")
+    })
 }
 
 fn shorter_rules(old: &Schedule, new: &Schedule) -> Vec<String> {
@@ -225,10 +226,10 @@ fn deleted(map: &ClusterMap, target: &str, counts: &[(Subject, usize)]) -> Optio
 }
 
 /// Describes the subjects and the disks that future backups lack.
-fn left_out(before: &ClusterMap, after: &ClusterMap, subjects: impl Iterator<Item = Subject>) -> Vec<String> {
+fn left_out(before: &ClusterMap, after: &ClusterMap) -> Vec<String> {
     let (mut dropped, mut disks) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::<_, Vec<_>>::new());
     let mut unprotected = Vec::new();
-    for subject in subjects {
+    for subject in before.backup_subjects() {
         let plans =
             |map| BTreeSet::from_iter(ClusterMap::backup_plans(map, subject).map(|it| (it.name, it.target)));
         let (old, new) = (plans(before), plans(after));

@@ -20,6 +20,9 @@ pub struct ChangeVm {
     /// New name. The volumes that are named after the virtual machine follow it, and so do its backups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
+    /// Rename it even if an NBD or iSCSI client may use its volumes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
     /// Tags that replace the current ones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tags: Option<Vec<String>>,
@@ -39,7 +42,10 @@ pub struct ChangeVm {
 pub struct ChangedVm {
     #[serde(flatten)]
     pub vm: Vm,
-    /// Sentences that say which backups the virtual machine loses, or does not inherit.
+    /// Sentences that say which backups the new tags delete or end. Only a dry run computes them.
+    #[serde(default)]
+    pub losses: Vec<String>,
+    /// Sentences that say what the virtual machine does not inherit with its new name.
     #[serde(default)]
     pub warnings: Vec<String>,
 }
@@ -122,7 +128,7 @@ pub const CHANGE_VM: Endpoint<String, Empty, ChangeVm, ChangedVm> =
     Endpoint::patch("/v1/vms/{vm}", Role::Admin, "Change a virtual machine's settings, name, tags or note")
         .dry_run()
         .if_match()
-        .harmless();
+        .dangerous(&[Danger::LOSSES]);
 pub const ADD_VM_DISK: Endpoint<String, Empty, AddVmDisk, Vm> = Endpoint::post(
     "/v1/vms/{vm}/disks",
     Role::Admin,

@@ -142,7 +142,10 @@ fn backups_follow_a_renamed_vm_and_a_copy_inherits_no_tags() {
     assert_eq!(cluster.vm("db")["disks"][0]["volume"], "db");
     run("backup restore erp --as erp-restored");
     assert_eq!(cluster.json(1, &["vm", "ls", "--tag", "prod"]).as_array().map(Vec::len), Some(1));
-    assert!(run("vm set erp --untag prod").contains("Policy p will no longer back up"));
+    let refused = |command: &str| cluster.refused(1, &Vec::from_iter(command.split(' ')));
+    assert!(refused("vm set erp --untag prdo").contains("has no tag"));
+    assert!(refused("vm set erp --untag prod").contains("Policy p will no longer back up"));
+    run("vm set erp --tags gold --yes");
     assert!(cluster.refused(1, &["vm", "start", "db", "--tag", "prod"]).contains("has the tag"));
     assert_eq!(cluster.json(1, &["vm", "restart", "db", "erp"])[0]["state"], "stopped");
 
@@ -151,5 +154,8 @@ fn backups_follow_a_renamed_vm_and_a_copy_inherits_no_tags() {
     assert_eq!(cluster.vm("erp")["disks"][0]["volume"], "erp");
     // The original is gone, so this restore takes its place.
     run("backup restore erp --as original");
-    assert_eq!(cluster.vm("original")["tags"], json!(["prod"]));
+    assert_eq!(cluster.vm("original")["tags"], json!(["gold"]), "the last tags count, not the backup's");
+    assert!(refused("backup restore erp --in-place").contains("an earlier virtual machine"));
+    let _client = holdfast_tests::nbd::Client::connect(cluster.address(1), "db", LIMIT).expect("a session");
+    assert!(refused("vm rename db other").contains("in use"));
 }

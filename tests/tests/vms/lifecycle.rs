@@ -321,7 +321,9 @@ fn a_vm_gets_a_cloud_init_seed_disk() {
 
     // cloud-init sets up a second interface only if it is told to.
     let address = "--ip 192.0.2.10/24 --gateway 192.0.2.1 --name-servers 192.0.2.53";
-    cluster.run(1, &format!("vm create tiny web --memory 128M --network user --network user {address}"));
+    assert!(cluster.refused(1, &["vm", "create", "tiny", "web", "--ip", "192.0.2.10/24"]).contains("NAT"));
+    cluster.run(1, "network add lan --bridge absent0");
+    cluster.run(1, &format!("vm create tiny web --memory 128M --network lan --network user {address}"));
     holdfast_tests::succeed("nbdcopy", &[&cluster.nbd(1).replace("demo", "web-seed"), &disk]);
     let network: serde_json::Value =
         serde_json::from_str(&said("network-config")).expect("it is written as JSON");

@@ -122,7 +122,13 @@ impl Restore {
             let shared = RestoreSite { networks, pool, copies, accept_loss, force, ..RestoreSite::default() };
             return self.site.run(context, client, &self.target.one(client).await?, shared).await;
         };
-        let backup = self.target.find_to_read(client, &backup, disk.as_ref()).await?;
+        let (backup, asked) = (self.target.find_to_read(client, &backup, disk.as_ref()).await?, backup);
+        if in_place && name.is_none() && backup.name_reused && super::has_name(&backup, &asked) {
+            let what = format!("the backups named {} belong to an earlier virtual machine", backup.name);
+            return Err(ApiError::new(ErrorKind::Conflict, what)
+                .hint("to overwrite that machine, give the backup's ID")
+                .into());
+        }
         let (what, is_vm) = (describe(&backup), backup.subject_type == SubjectType::Vm && disk.is_none());
         if !json {
             let disks = if is_vm && !backup.disks.is_empty() {

@@ -51,6 +51,7 @@ impl Set {
             settings: self.settings.patch(),
             upgrade_hardware: self.upgrade_hardware,
             name: None,
+            force: false,
             tags: self.tags.map(|tags| tags.into_iter().filter(|tag| !tag.is_empty()).collect()),
             add_tags: self.add_tags,
             remove_tags: self.remove_tags,
@@ -77,7 +78,7 @@ impl Set {
                         .cdroms
                         .map(|new| crate::lists::removed_text("CD-ROM drives", &old_cdroms, &new))
                         .unwrap_or_default();
-                let remarks = format!("{removed} {}", changed.warnings.join(" "));
+                let remarks = format!("{removed} {}", changed.losses.join(" "));
                 let text = format!("{}\n\n{}", super::text(&changed.vm), remarks.trim());
                 output::done(context.json(), &changed, text.trim_end())
             }
@@ -91,9 +92,9 @@ impl Set {
     }
 }
 
-pub(super) fn rename(context: &Context, name: &str, new_name: String) -> Result<(), Failure> {
+pub(super) fn rename(context: &Context, name: &str, new_name: String, force: bool) -> Result<(), Failure> {
     let changed =
-        context.send(&CHANGE_VM, name, &ChangeVm { name: Some(new_name), ..ChangeVm::default() })?;
+        context.send(&CHANGE_VM, name, &ChangeVm { name: Some(new_name), force, ..ChangeVm::default() })?;
     let disks = Vec::from_iter(changed.vm.disks.iter().map(|disk| disk.volume.as_str())).join(", ");
     let (new_name, warnings) = (&changed.vm.name, changed.warnings.join(" "));
     let text = format!("Virtual machine {name} is now {new_name}, with these disks: {disks}.\n{warnings}");

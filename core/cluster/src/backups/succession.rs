@@ -1,7 +1,12 @@
 //! The identity of disks and the backup plans, which pass from a deleted VM to the restored one with its UUID.
 
 use crate::{ClusterMap, Subject, Vm};
-use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    format,
+    string::String,
+    vec::Vec,
+};
 use holdfast_types::{VmId, VolumeId};
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +17,8 @@ const MAX_DELETED_VMS: usize = 1000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerPlans {
     uuid: u128,
+    /// The VM's last tags. Those in an older backup may select other policies.
+    tags: BTreeSet<String>,
     policies: BTreeMap<String, Membership>,
 }
 
@@ -40,6 +47,9 @@ impl ClusterMap {
     pub(crate) fn remember_backup_plans(&mut self, id: VmId) {
         let Some(vm) = self.vms.get(&id).cloned() else { return };
         let mut all = BTreeMap::<String, FormerPlans>::new();
+        if !vm.labels.tags.is_empty() || self.backup_states(Subject::Vm(id)).next().is_some() {
+            all.extend(self.backup_targets.keys().map(|target| (target.clone(), FormerPlans::default())));
+        }
         for (name, policy) in &self.backup_policies {
             let excluded = vm.spec.volumes().filter(|volume| policy.excluded_disks.contains(volume));
             let membership = Membership {
@@ -54,7 +64,7 @@ impl ClusterMap {
         for (target, plans) in all {
             let Some(target) = self.backup_targets.get_mut(&target) else { continue };
             let deleted = &mut target.make_mut().deleted_vms;
-            deleted.push(FormerPlans { uuid: vm.uuid, ..plans }.into());
+            deleted.push(FormerPlans { uuid: vm.uuid, tags: vm.labels.tags.clone(), ..plans }.into());
             deleted.drain(..deleted.len().saturating_sub(MAX_DELETED_VMS));
         }
     }
@@ -67,6 +77,9 @@ impl ClusterMap {
             if let Some(at) = target.deleted_vms.iter().position(|plans| plans.uuid == vm.uuid) {
                 all.push(target.make_mut().deleted_vms.remove(at));
             }
+        }
+        if let Some((plans, vm)) = all.first().zip(self.vms.get_mut(&id)) {
+            vm.make_mut().labels.make_mut().tags = plans.tags.clone();
         }
         for plans in all {
             for (name, was) in &plans.policies {

@@ -46,6 +46,13 @@ fn only_a_host_with_the_hardware_that_a_guest_sees_can_take_it() {
 }
 
 #[test]
+fn an_evacuation_lists_a_guest_that_has_not_shut_down_yet() {
+    let mut map = on_host_1(&["a"], 400);
+    map.vms.get_mut(&VmId(1)).unwrap().make_mut().is_restarting = true;
+    assert!(evacuation(&map, HostId(1))[0].to.as_ref().unwrap_err().contains("waits for its guest"));
+}
+
+#[test]
 fn evacuation_migrates_two_vms_at_a_time_and_predicts_unplaceable_vms() {
     let mut map = on_host_1(&["a", "b", "c", "d", "e"], 400);
     let plan = evacuation(&map, HostId(1));

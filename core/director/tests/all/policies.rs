@@ -132,7 +132,11 @@ fn a_policy_covers_a_vm_while_it_has_the_tag() {
     let overdue =
         Vec::from_iter(prod.backup_plans(Subject::Vm(vm)).map(|plan| plan.is_overdue(right(now.0))));
     assert_eq!(overdue, [false]);
-    let said = holdfast_director::backup_losses::by_vm_change(&prod, &test, vm).join(" ");
+    let mut used = [test.clone(), prod.clone()];
+    used.iter_mut()
+        .for_each(|map| map.backup_targets.get_mut("nas").expect("a target").make_mut().is_used = true);
+    assert_eq!(holdfast_director::backup_losses::targets_to_count(&used[0], &used[1]), ["nas"].into());
+    let said = holdfast_director::backup_losses::describe(&prod, &test, &Default::default()).join(" ");
     assert!(
         said.contains("Policy daily will no longer back up") && said.contains("No other policy"),
         "{said}"

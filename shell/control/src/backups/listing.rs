@@ -51,9 +51,17 @@ impl Repository<'_> {
     /// Returns all backups for an API client, including the withheld ones.
     pub async fn show_all(&self) -> Result<Vec<api::Backup>, ApiError> {
         let Listing { mut readable, withheld } = self.ask(Operation::ListReadable).await?;
-        follow_renames(&self.shared.map(), self.name, &mut readable);
+        let map = self.shared.map();
+        follow_renames(&map, self.name, &mut readable);
+        // An owner ends with the VM's UUID, whichever cluster has stored the backup.
+        let uuids = BTreeMap::from_iter(map.vms.values().map(|vm| (&vm.name, format!(".{:x}", vm.uuid))));
+        let show = |backup: Backup| api::Backup {
+            name_reused: backup.owner.starts_with(super::VM_OWNER)
+                && uuids.get(&backup.name).is_some_and(|uuid| !backup.owner.ends_with(uuid)),
+            ..self.show(backup)
+        };
         let withheld = withheld.into_iter().map(|(id, error)| self.show_withheld(id, &error));
-        Ok(withheld.chain(readable.into_iter().map(|backup| self.show(backup))).collect())
+        Ok(withheld.chain(readable.into_iter().map(show)).collect())
     }
 
     /// Returns the IDs under which a backup may be recorded, or `None` if the target lacks it.

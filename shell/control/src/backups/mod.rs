@@ -221,6 +221,7 @@ impl<'a> Repository<'a> {
         Backup {
             warning: map.backup_warning(self.name, &backup.id).or(rejection).map(String::from),
             withheld: false,
+            name_reused: false,
             id: backup.id,
             target: self.name.into(),
             subject_type: subject_type_of(&backup.owner),

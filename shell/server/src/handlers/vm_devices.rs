@@ -14,12 +14,13 @@ use holdfast_cluster::{
     AddedDisk, ClusterMap, Command, DiskBus, Interface, InterfaceChange, LabelChange, NewDisk, ObjectType,
     SingleCommand, VmChange, VmCommand, VmDevice, VmDiskChange,
 };
+use holdfast_control::backups::losses;
 use holdfast_control::rejection::unexpected_result;
 use holdfast_control::unix_seconds;
 use holdfast_control::vms::blueprint::new_mac;
 use holdfast_control::vms::view;
 use holdfast_control::volumes::defaults::pool_and_copies;
-use holdfast_director::backup_losses::by_vm_change;
+use holdfast_director::backup_losses::by_rename;
 use holdfast_events::{VmEvent, VolumeAction};
 use holdfast_settings::{PortSettings, Rate, mac_text};
 use holdfast_types::VmId;
@@ -100,10 +101,22 @@ fn parse_mac(text: &str) -> Result<[u8; 6], ApiError> {
 impl Context {
     async fn change(&self, name: &str, request: ChangeVm) -> Result<ChangedVm, ApiError> {
         let map = self.newest_map().await;
-        let ChangeVm { settings, upgrade_hardware, name: new_name, tags, add_tags, remove_tags, note } =
+        let ChangeVm { settings, upgrade_hardware, name: new_name, force, tags, add_tags, remove_tags, note } =
             request;
-        let (current, labels) =
-            (self.find_vm(&map, name)?, LabelChange { tags, add_tags, remove_tags, note }.into());
+        let current = self.find_vm(&map, name)?;
+        if let Some(tag) = remove_tags.iter().find(|tag| !current.labels.tags.contains(*tag)) {
+            let what = format!("virtual machine {name} has no tag {tag:?}");
+            return Err(ApiError::new(ErrorKind::Invalid, what)
+                .field("remove_tags")
+                .hint(format!("`holdfast vm show {name}` lists its tags")));
+        }
+        let labels = LabelChange { tags, add_tags, remove_tags, note }.into();
+        let new_name = new_name.filter(|new| *new != current.name);
+        let warnings = Vec::from_iter(new_name.as_ref().and_then(|new| by_rename(&map, new)));
+        // A client reconnects by name, and would reach the next volume with it. Only its VM writes a running VM's disks.
+        if new_name.is_some() && current.run.is_none() && !force {
+            self.check_no_clients(&map, &Vec::from_iter(current.spec.own_volumes()), "force").await?;
+        }
         if let Some(memory) = settings.memory {
             fits_a_host(&map, memory)?;
         }
@@ -125,7 +138,11 @@ impl Context {
             .await?;
         let after = self.newest_map().await;
         let changed = after.vms.get(&vm).ok_or_else(|| ApiError::not_found(ObjectType::Vm, name))?;
-        let (name, warnings) = (&changed.name, by_vm_change(&map, &after, vm));
+        let name = &changed.name;
+        let losses = match self.caller().dry_run && changed.labels.tags != current.labels.tags {
+            true => losses::between(&self.shared, &map, &after).await,
+            false => Vec::new(),
+        };
         if *name != current.name {
             self.audit(VmEvent::Renamed { from: current.name.clone() }.of(name));
         }
@@ -145,7 +162,7 @@ impl Context {
         let is_pending = |vm: &Vm| has_cdroms && (vm.changing_cdroms || vm.state == VmState::Unknown);
         let vm = self.wait_while(vm, DETACH_TIMEOUT, is_pending).await?;
         if !is_pending(&vm) || self.caller().dry_run {
-            return Ok(ChangedVm { vm, warnings });
+            return Ok(ChangedVm { vm, losses, warnings });
         }
         let why = vm.reason.map(|reason| format!(": {reason}")).unwrap_or_default();
         let what = format!("the change of the CD-ROMs is stored, but not in effect yet{why}");

@@ -116,8 +116,11 @@ impl Context {
         let copies = request.copies.unwrap_or_else(|| default_copies(&map));
         let template = NewDisk { copies, pool: pool.clone(), ..NewDisk::default() };
         let interfaces = interfaces(&request)?;
-        let first_boot =
-            request.cloud_init.clone().map(|given| first_boot(given, !interfaces.is_empty())).transpose()?;
+        let first_boot = request
+            .cloud_init
+            .clone()
+            .map(|given| first_boot(given, interfaces.first().map(|first| first.network.as_str())))
+            .transpose()?;
         let mut sources = RequestSources::new(&self.shared, &self.services.offers, self.caller());
         let mut disks = self.new_disks(&map, &request, &mut sources, &template).await?;
         disks.extend(first_boot.is_some().then_some((NewDisk { role: DiskRole::Seed, ..template }, None)));
@@ -422,7 +425,7 @@ fn does_not_run(name: &str) -> ApiError {
         .hint(format!("`holdfast vm start {name}` starts it"))
 }
 
-fn first_boot(given: CloudInit, has_interface: bool) -> Result<FirstBoot, ApiError> {
+fn first_boot(given: CloudInit, network: Option<&str>) -> Result<FirstBoot, ApiError> {
     check_cloud_init(&given)?;
     let CloudInit { user, ssh_keys, password_hash, user_data, ip, gateway, name_servers } = given;
     let invalid = |what: String, field: &str, hint: &str| {
@@ -437,8 +440,12 @@ fn first_boot(given: CloudInit, has_interface: bool) -> Result<FirstBoot, ApiErr
         (None, Some(_)) => {
             return Err(invalid("a gateway needs a static address".into(), "gateway", "add `ip`"));
         }
-        (Some(_), _) if !has_interface => {
-            return Err(invalid("a static address needs a network interface".into(), "ip", "add a network"));
+        (Some(_), _) if network.is_none_or(|name| name == USER_NETWORK) => {
+            return Err(invalid(
+                "a static address needs a first interface outside the NAT network".into(),
+                "ip",
+                "choose another network",
+            ));
         }
         (Some(text), gateway) => {
             let parts = text.split_once('/').and_then(|(address, bits)| Some((address, bits.parse().ok()?)));
