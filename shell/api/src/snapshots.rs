@@ -192,8 +192,15 @@ pub struct Endpoints {
     pub create: Endpoint<String, Empty, CreateSnapshot, Snapshot>,
     pub delete: Endpoint<(String, String), Empty, Empty, Deleted>,
     pub rollback: Endpoint<(String, String), Empty, Rollback, Task>,
-    pub schedule: Endpoint<String, Empty, Schedule, Empty>,
+    pub schedule: Endpoint<String, Empty, Schedule, ScheduleChange>,
     pub unschedule: Endpoint<String, Empty, Empty, Empty>,
+}
+
+/// The answer to a new schedule of snapshots.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ScheduleChange {
+    /// Sentences that say which existing snapshots the schedule deletes.
+    pub losses: Vec<String>,
 }
 
 macro_rules! endpoints {
@@ -225,7 +232,8 @@ macro_rules! endpoints {
                 Role::Admin,
                 concat!("Take snapshots of a ", $noun, " regularly"),
             )
-            .harmless(),
+            .dry_run()
+            .dangerous(&[Danger::LOSSES]),
             unschedule: Endpoint::delete(
                 concat!($path, "/snapshot-schedule"),
                 Role::Admin,

@@ -271,6 +271,8 @@ fn the_bin_returns_a_volume_with_its_snapshots_and_a_schedule_keeps_the_latest()
         seen.extend(kept.clone());
         seen.len() > 3 && kept.len() == 3
     });
+    let shorter = cluster.refused(1, &["volume", "snapshot-schedule", "set", "old", "--keep", "1"]);
+    assert!(shorter.contains("of the existing snapshots"), "{shorter}");
 
     cluster.run(1, "volume rm old --yes --force");
     cluster.run(1, "bin rm old --yes");

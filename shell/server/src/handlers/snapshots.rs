@@ -39,7 +39,9 @@ pub(super) fn routes(routes: Routes) -> Routes {
             .on(delete, move |ask| ask.host.delete_snapshot(of, ask.path.0, ask.path.1))
             .on(rollback, move |ask| ask.host.roll_back(of, ask.path.0, ask.path.1, ask.body))
             .on(schedule, move |ask| ask.host.schedule_snapshots(of, ask.path, Some(ask.body)))
-            .on(unschedule, move |ask| ask.host.schedule_snapshots(of, ask.path, None))
+            .on(unschedule, move |ask| async move {
+                ask.host.schedule_snapshots(of, ask.path, None).await.map(drop)
+            })
     };
     [SubjectType::Volume, SubjectType::Vm]
         .into_iter()
@@ -252,13 +254,18 @@ impl Context {
         of: SubjectType,
         name: String,
         schedule: Option<api::Schedule>,
-    ) -> Result<(), ApiError> {
-        let subject = find_subject(&*self.newest_map().await, of, &name)?;
+    ) -> Result<api::ScheduleChange, ApiError> {
+        let map = self.newest_map().await;
+        let subject = find_subject(&map, of, &name)?;
         let is_set = schedule.is_some();
         let schedule = schedule.map(cluster_schedule).transpose()?;
-        self.propose(Command::Snapshot(SnapshotCommand::SetSchedule { subject, schedule })).await?;
+        self.propose(Command::Snapshot(SnapshotCommand::SetSchedule { subject, schedule: schedule.clone() }))
+            .await?;
+        let beyond = schedule.map(|new| map.snapshots_beyond(subject, &new)).filter(|count| *count > 0);
+        let loss = beyond
+            .map(|count| format!("The schedule will delete {count} of the existing snapshots of {name}."));
         self.audit(SnapshotAction::Scheduled { of: of.named(&name), is_set });
-        Ok(())
+        Ok(api::ScheduleChange { losses: loss.into_iter().collect() })
     }
 
     pub(super) async fn begin_rollback(

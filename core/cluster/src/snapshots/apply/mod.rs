@@ -185,14 +185,25 @@ fn change(map: &mut ClusterMap, id: SnapshotId, how: impl FnOnce(&mut Snapshot))
     }
 }
 
-/// Records the latest run of a subject's schedule, and deletes the snapshots that the schedule no longer keeps.
-fn apply_retention(map: &mut ClusterMap, subject: Subject) {
+/// Returns the times and the parts of the snapshots that a subject's schedule has taken, oldest first.
+fn scheduled(map: &ClusterMap, subject: Subject) -> (Vec<Moment>, Vec<Vec<SnapshotId>>) {
     let mut all = map.snapshots_of(subject);
     all.retain(|(s, _)| {
         s.kind == SnapshotKind::Scheduled && s.group.is_empty() != matches!(subject, Subject::Vm(_))
     });
-    let times: Vec<Moment> = all.iter().map(|(snapshot, _)| Moment::of(snapshot)).collect();
-    let all: Vec<Vec<SnapshotId>> = all.into_iter().map(|(_, ids)| ids).collect();
+    all.into_iter().map(|(snapshot, ids)| (Moment::of(snapshot), ids)).unzip()
+}
+
+impl ClusterMap {
+    /// Returns the number of a subject's existing snapshots that `schedule` would not keep.
+    pub fn snapshots_beyond(&self, subject: Subject, schedule: &crate::Schedule) -> usize {
+        schedule.keeps(&scheduled(self, subject).0).into_iter().filter(|keeps| !keeps).count()
+    }
+}
+
+/// Records the latest run of a subject's schedule, and deletes the snapshots that the schedule no longer keeps.
+fn apply_retention(map: &mut ClusterMap, subject: Subject) {
+    let (times, all) = scheduled(map, subject);
     let Some(schedule) = map.snapshot_schedules.get_mut(&subject) else { return };
     schedule.make_mut().last_run = times.last().copied();
     let expired = all.into_iter().zip(schedule.keeps(&times)).filter(|(_, keeps)| !keeps);
