@@ -12,7 +12,7 @@ use core::cmp::Reverse;
 use holdfast_cluster::{
     ClusterMap, Command, CommandResult, DesiredState, NewVm, UnixSeconds, Vm, VmCommand, VmRun, apply,
 };
-use holdfast_types::HostId;
+use holdfast_types::{HostId, VolumeId};
 
 /// Predicts where the VMs of `host` would restart if it died now. None restarts unless the other `voters`
 /// keep a majority.
@@ -23,8 +23,28 @@ pub fn predict_failover(
     clock: UnixSeconds,
 ) -> Vec<PlannedMigration> {
     let vms = vms_by_host(map).remove(&host).unwrap_or_default();
-    let has_majority = has_majority_without(map, voters, host);
-    restart(HostIndex::new(map).without(host), &vms, has_majority, clock).map(planned).collect()
+    restart(HostIndex::new(map).without(host), &vms, Outage::of(map, voters, host), clock)
+        .map(planned)
+        .collect()
+}
+
+/// The things besides capacity that the cluster lacks while one host is down.
+#[derive(Default)]
+struct Outage {
+    lacks_majority: bool,
+    /// The volumes with data that only this host has.
+    lost_volumes: BTreeSet<VolumeId>,
+}
+
+impl Outage {
+    fn of(map: &ClusterMap, voters: &[HostId], host: HostId) -> Self {
+        let only_here =
+            map.segments.on_host(host).filter(|info| info.active.set.iter().all(|copy| copy.host == host));
+        Self {
+            lacks_majority: !has_majority_without(map, voters, host),
+            lost_volumes: only_here.map(|info| info.key.segment.volume).collect(),
+        }
+    }
 }
 
 /// Returns each VM that would not restart if its host died, paired with that host. Pinned VMs are excluded.
@@ -33,7 +53,7 @@ pub fn unprotected_vms(
     voters: &[HostId],
     clock: UnixSeconds,
 ) -> Vec<(HostId, PlannedMigration)> {
-    left_behind(map, |host| has_majority_without(map, voters, host), clock).collect()
+    left_behind(map, |host| Outage::of(map, voters, host), clock).collect()
 }
 
 /// Returns the part of [`unprotected_vms`] that no other host has the capacity for. Hosts are examined in ID
@@ -42,18 +62,18 @@ pub fn vms_without_capacity(
     map: &ClusterMap,
     clock: UnixSeconds,
 ) -> impl Iterator<Item = (HostId, PlannedMigration)> {
-    left_behind(map, |_| true, clock)
+    left_behind(map, |_| Outage::default(), clock)
 }
 
 fn left_behind(
     map: &ClusterMap,
-    has_majority_without: impl Fn(HostId) -> bool,
+    outage_of: impl Fn(HostId) -> Outage,
     clock: UnixSeconds,
 ) -> impl Iterator<Item = (HostId, PlannedMigration)> {
     let hosts = HostIndex::new(map);
     let is_running = |host: &HostId| map.capabilities(*host).is_some() && map.is_responsive(*host);
     vms_by_host(map).into_iter().filter(move |(host, _)| is_running(host)).flat_map(move |(host, vms)| {
-        let restarts = restart(hosts.without(host), &vms, has_majority_without(host), clock);
+        let restarts = restart(hosts.without(host), &vms, outage_of(host), clock);
         let left = restarts.filter(|(vm, to)| to.is_err() && vm.spec.settings.high_availability);
         left.map(|left| (host, planned(left))).collect::<Vec<_>>()
     })
@@ -76,12 +96,15 @@ type Restart<'a> = (&'a Vm, Result<HostId, String>);
 fn restart<'a>(
     mut hosts: HostIndex<'a>,
     vms: &[&'a Vm],
-    has_majority: bool,
+    outage: Outage,
     clock: UnixSeconds,
 ) -> impl Iterator<Item = Restart<'a>> {
     vms.iter().map(move |vm| {
-        if !has_majority {
+        if outage.lacks_majority {
             return (*vm, Err("the control plane would have no majority without this host".to_string()));
+        }
+        if vm.spec.volumes().any(|volume| outage.lost_volumes.contains(&volume)) {
+            return (*vm, Err("this host has the only copy of some of its data".to_string()));
         }
         let to = hosts.place(vm, clock).inspect(|host| hosts.start(vm, *host));
         (*vm, to.map_err(|reason| reason.describe(hosts.map)))

@@ -20,7 +20,7 @@ fn start(map: &mut ClusterMap, vm: u64, host: u16) {
 #[test]
 fn failover_simulation_finds_unplaceable_vms_and_respects_priority() {
     let mut map = cluster(3, 3, 3);
-    vms(&mut map, &["a", "b", "c", "d", "e", "f"], 400);
+    vms_with_copies(&mut map, &["a", "b", "c", "d", "e", "f"], 400, 3);
     (1..=6).for_each(|vm| start(&mut map, vm, (vm as u16 - 1) / 2 + 1));
     let goes = predict_failover(&map, &[1, 2, 3].map(HostId), HostId(1), CLOCK);
     assert_eq!(goes.len(), 2);
@@ -40,6 +40,17 @@ fn failover_simulation_finds_unplaceable_vms_and_respects_priority() {
     let goes = predict_failover(&map, &[1, 2, 3].map(HostId), HostId(1), CLOCK);
     assert_eq!((goes[0].name.as_str(), goes[0].to.clone()), ("b", Ok(HostId(3))));
     assert!(goes[1].to.is_err());
+}
+
+#[test]
+fn a_vm_whose_only_copy_is_on_its_host_is_not_protected() {
+    let mut map = cluster(3, 3, 3);
+    vms(&mut map, &["a"], 100);
+    let disk = map.vms[&VmId(1)].spec.disks[0].volume;
+    let home = map.segments_of(disk).next().unwrap().active.set.iter().next().unwrap().host;
+    start(&mut map, 1, home.0);
+    let left = unprotected_vms(&map, &[1, 2, 3].map(HostId), CLOCK);
+    assert!(left[0].1.to.as_ref().unwrap_err().contains("only copy"), "{left:?}");
 }
 
 #[test]
