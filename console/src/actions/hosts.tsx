@@ -6,7 +6,7 @@ import { Icon } from "../icons.js";
 import { Text } from "../parts.js";
 import { hostName } from "../store.js";
 import type { Expulsion, Host, Maintenance, Token } from "../types.js";
-import { giveUp } from "./shared.js";
+import { giveUp, leavePage } from "./shared.js";
 
 /** Lists the VMs that maintenance evacuates, with their destinations. */
 const evacuationPlan = ({ vms, degraded_volumes, single_copy_volumes, stop_loses_majority }: Maintenance) => (
@@ -56,7 +56,8 @@ export const hostActions: Action<Host>[] = [
       openDialog({
         title: `Rename ${host.name}`, about: "Nothing restarts. The host keeps its ID.",
         fields: [{ name: "name", label: "Name", value: host.name, required: true }],
-        verb: "Rename", act: async (values) => void (await callApi("PUT", `/hosts/${host.name}/name`, values)),
+        verb: "Rename", request: (values) => ["PUT", `/hosts/${host.name}/name`, values],
+        done: () => void leavePage(`/hosts/${host.name}`, `/hosts/${host.id}`),
       }),
   },
   {

@@ -35,6 +35,13 @@ const change = (vm: Vm, body: (values: Values) => Values) => ({
   },
 });
 
+/** Returns only what the user has edited, so that the form does not undo somebody else's change. */
+const labelChange = ({ tags: old = [], note: oldNote = "" }: Vm, tags: string[], note: string) => ({
+  add_tags: tags.filter((tag) => !old.includes(tag)),
+  remove_tags: old.filter((tag) => !tags.includes(tag)),
+  ...(note !== oldNote && { note }),
+});
+
 export const restart: Action<Vm> = {
   label: "Restart…", role: "operator", bulk: "restart", fits: (vm) => vm.state === "running",
   run: (vm) =>
@@ -90,7 +97,7 @@ export const vmActions: Action<Vm>[] = [
           { name: "tags", label: "Tags", value: vm.tags?.join(", "), hint: "separated by commas; backup policies can select VMs by tag" },
           { name: "note", label: "Note", kind: "lines", value: vm.note },
         ],
-        verb: "Save", ...change(vm, ({ tags, note }) => ({ tags: splitNames(tags), note: (note as string[]).join("\n") })),
+        verb: "Save", ...change(vm, (values) => labelChange(vm, splitNames(values.tags), (values.note as string[]).join("\n"))),
       }),
   },
   {
@@ -107,7 +114,7 @@ export const vmActions: Action<Vm>[] = [
     run: (vm) => {
       const free = all("volume").filter((volume) => !ownerOf(volume)).map((volume) => volume.name);
       openDialog({
-        title: `Add a disk to ${vm.name}`,
+        title: `Add a disk to ${vm.name}`, about: "The disk uses virtio. If the guest lacks that driver, change the disk to SATA and restart the VM.",
         fields: [
           { name: "volume", label: "Volume", kind: "choice", options: [["", "new volume"], ...free.map((name): [string, string] => [name, name])] },
           { name: "size", label: "Size of the new volume", kind: "size", hint: "like 40G" },
@@ -122,7 +129,7 @@ export const vmActions: Action<Vm>[] = [
     run: (vm) =>
       openDialog({
         title: `Add a network interface to ${vm.name}`,
-        fields: [{ name: "network", label: "Network", kind: "choice", options: ["user", ...all("network").map((network) => network.name)] }, modelField()],
+        fields: [{ name: "network", label: "Network", kind: "choice", options: ["user", ...all("network").map((network) => network.name)] }, modelField(vm.interfaces[0]?.model)],
         verb: "Add",
         act: async (values) => void (await callApi("POST", `${vmPath(vm)}/interfaces`, values)),
       }),

@@ -20,7 +20,7 @@ const Remove = ({ vm, what, path }: { vm: Vm; what: string; path: string }) =>
     <button class="bare" disabled={!!readOnlyReason.value} aria-label={`Detach ${what}`}
       onClick={() =>
         openDialog({
-          title: `Detach ${what} from ${vm.name}?`, about: "The device is detached when the guest releases it. Volumes and their data are kept.",
+          title: `Detach ${what} from ${vm.name}?`, about: "The device is detached when the guest releases it. No data is deleted.",
           verb: "Detach", request: () => ["DELETE", `/vms/${encodeURIComponent(vm.name)}/${path}`],
         })
       }>

@@ -186,10 +186,10 @@ pub fn describe(
     all
 }
 
-/// Warns a VM that takes the name of a deleted one, because it does not inherit that VM's backups.
-pub fn by_rename(map: &ClusterMap, name: &str) -> Option<String> {
-    map.bin.values().any(|entry| entry.vm.is_some() && entry.name == name).then(|| {
-        format!("The deleted virtual machine {name} stays in the bin. This one does not inherit its tags or its backup policies.")
+/// Warns if no policy covers a renamed VM. It may be a restored copy that takes the place of its original.
+pub fn by_rename(map: &ClusterMap, vm: VmId) -> Option<String> {
+    (!map.backup_policies.is_empty() && map.backup_plans(Subject::Vm(vm)).next().is_none()).then(|| {
+        "No policy backs it up. It does not inherit the tags or the policies of an earlier machine with this name.".into()
     })
 }
 

@@ -232,7 +232,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
             (Conflict, "`holdfast bin held` shows what still holds the space of an origin")
         }
         E::SalvagedMeanwhile { .. } => (Conflict, "flatten the volume again"),
-        E::BadSchedule(_) => (Invalid, "choose another interval or retention"),
+        E::BadSchedule(_) => (Invalid, "choose another interval, or say how many to keep"),
         E::BackupTargetDamaged { .. } => (Conflict, "`holdfast backup verify --all` lists the damage"),
         E::RepositoryTaken { .. } => {
             (Conflict, "use that target, or remove it first with `holdfast backup target rm`")

@@ -145,8 +145,7 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     assert!(!new.run(1, "network ls").contains("dmz"), "a repeated restore keeps its options");
     assert!(new.refused(1, &["backup", "create", "fw"]).contains("backup adopt"));
     let backup = backups_before[0]["id"].as_str().expect("an ID");
-    let deleted = new.request(1, "DELETE", &format!("/v1/backup-targets/offsite/backups/{backup}"));
-    assert!(format!("{deleted:?}").contains("still belongs"), "{deleted:?}");
+    assert!(new.refused(1, &["backup", "rm", backup, "--yes"]).contains("still belongs"));
     assert!(new.refused(1, &["backup", "prune", "--yes"]).contains("backup adopt"));
     assert_eq!(files(), files_before, "the old site may still own the target");
 

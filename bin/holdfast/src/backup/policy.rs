@@ -189,13 +189,21 @@ fn coverage(policy: &BackupPolicy) -> String {
     if parts.is_empty() { "nothing".into() } else { parts.join(" and ") + &without }
 }
 
-fn saved_text(change: &BackupChange) -> Result<String, Failure> {
+fn saved_text(context: &Context, change: &BackupChange) -> Result<String, Failure> {
     let text = |policy: &BackupPolicy| {
         let (what, when) =
             (coverage(policy), schedule::text(policy.schedule.clone()) + &plan_text(policy.rehearse));
         format!("Backup policy {} covers {what}. It stores to {} {when}.", policy.name, policy.target)
     };
-    Ok(change.policy.iter().map(text).collect())
+    let mut said: String = change.policy.iter().map(text).collect();
+    let tags = Vec::from_iter(change.policy.iter().flat_map(|policy| &policy.tags));
+    if !tags.is_empty() {
+        let vms = context
+            .block_on(async { Ok(context.client()?.all_pages(&holdfast_api::vms::VMS, ()).await?) })?;
+        let unused = tags.into_iter().filter(|tag| vms.iter().all(|vm| !vm.tags.contains(tag)));
+        said.extend(unused.map(|tag| format!(" No virtual machine has the tag {tag} now.")));
+    }
+    Ok(said)
 }
 
 fn one_target(context: &Context, option: &TargetOption) -> Result<String, Failure> {
@@ -209,7 +217,12 @@ impl Policy {
                 let schedule = Schedule::default();
                 let (consent, target) = (settings.consent, one_target(context, &settings.target)?);
                 let new = settings.applied_to(BackupPolicy { target, schedule, ..BackupPolicy::default() });
-                consent.change(context, &new.name, |to| to.send(&ADD_BACKUP_POLICY, (), &new), saved_text)
+                consent.change(
+                    context,
+                    &new.name,
+                    |to| to.send(&ADD_BACKUP_POLICY, (), &new),
+                    |done| saved_text(context, done),
+                )
             }
             Policy::Set { settings, edits } => {
                 let (consent, old) = (settings.consent, find(context, &settings.name)?);
@@ -221,7 +234,7 @@ impl Policy {
                     format!(" Until now, it covered {before}.")
                 };
                 let send = |to: &Context| to.send(&SET_BACKUP_POLICY, &new.name, &new);
-                consent.change(context, &new.name, send, |change| Ok(saved_text(change)? + &earlier))
+                consent.change(context, &new.name, send, |change| Ok(saved_text(context, change)? + &earlier))
             }
             Policy::Show { name } => {
                 let policy = find(context, &name)?;

@@ -143,7 +143,7 @@ fn down(map: &mut ClusterMap, host: HostId) {
 #[test]
 fn no_restart_is_promised_if_the_failure_would_leave_no_majority() {
     let mut map = cluster(3, 3, 3);
-    vms(&mut map, &["a"], 100);
+    vms_with_copies(&mut map, &["a"], 100, 3);
     start(&mut map, 1, 2);
     let voters = [1, 2, 3].map(HostId);
     assert!(unprotected_vms(&map, &voters, CLOCK).is_empty());

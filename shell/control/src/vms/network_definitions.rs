@@ -25,7 +25,7 @@ pub fn create_command(request: AddNetwork) -> Result<Command, ApiError> {
         _ => {
             return invalid(
                 "bridge",
-                "a network needs either an existing bridge or an uplink, but not both",
+                "a network needs either an existing bridge or an uplink, and only one of them",
                 "use `bridge` or `uplink`",
             );
         }

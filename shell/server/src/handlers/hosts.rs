@@ -161,9 +161,9 @@ impl Context {
     async fn lose_host(self, host: String, request: DeclareLost) -> Result<DeclaredLost, ApiError> {
         let (host, accept_loss) = (self.find_host(&host)?, request.accept_loss);
         let loss = self.newest_map().await.volume_needing_host(host).map(|volume| {
-format!(
-"No other host can take the copies of volume {}, so they cannot be rebuilt until you add a host.", volume.name)
-});
+            let name = &volume.name;
+            format!("Some copies cannot be rebuilt until you add a host, such as those of volume {name}.")
+        });
         self.propose(Command::Host(HostCommand::Lost { host, accept_loss })).await?;
         self.audit(ClusterAction::HostLost { host, accept_loss: request.accept_loss });
         Ok(DeclaredLost { losses: loss.into_iter().collect() })

@@ -112,7 +112,7 @@ impl Context {
         }
         let labels = LabelChange { tags, add_tags, remove_tags, note }.into();
         let new_name = new_name.filter(|new| *new != current.name);
-        let warnings = Vec::from_iter(new_name.as_ref().and_then(|new| by_rename(&map, new)));
+        let warnings = Vec::from_iter(new_name.as_ref().and_then(|_| by_rename(&map, current.id)));
         // A client reconnects by name, and would reach the next volume with it. Only its VM writes a running VM's disks.
         if new_name.is_some() && current.run.is_none() && !force {
             self.check_no_clients(&map, &Vec::from_iter(current.spec.own_volumes()), "force").await?;

@@ -19,7 +19,7 @@ const MAY_WRITE_NUMBERS: &[(&str, &str)] = &[
 /// Returns true if the word "host" precedes a placeholder that is not called a name. A missing host has no name.
 fn writes_number(line: &str) -> bool {
     let line = line.to_lowercase().replace("there is no host", "");
-    ["host {",  "host:{"].iter().flat_map(|word| line.split(word).skip(1)).any(|rest| {
+    ["host {", "host:{"].iter().flat_map(|word| line.split(word).skip(1)).any(|rest| {
         rest.split_once('}')
             .is_some_and(|(placeholder, _)| !placeholder.contains(' ') && !placeholder.contains("name"))
     })
