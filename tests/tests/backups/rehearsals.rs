@@ -61,8 +61,10 @@ fn a_policy_boots_a_backup_a_broken_one_raises_an_alarm_and_no_copy_stays() {
 
     // The guest outlives its daemon, and the next one must end it.
     let task = cluster.post(1, "/v1/backups/web/rehearsals/default", &json!({})).expect("a task");
-    until("the copy runs", LIMIT, || cluster.has_running_qemu(1));
     let copy = format!("web-rehearsal-{}", task["id"]);
+    until("the copy runs", LIMIT, || {
+        cluster.request(1, "GET", &format!("/v1/vms/{copy}")).is_some_and(|vm| vm["state"] == "running")
+    });
     for command in [vec!["backup", "create", &copy], vec!["vm", "snapshot", "create", &copy]] {
         assert!(cluster.refused(1, &command).contains("temporary copy"), "{command:?}");
     }

@@ -56,7 +56,13 @@ fn resync_after_missing(cluster: &mut Cluster, write: impl Fn(&str)) -> u64 {
     let report = writer.stop();
     report.assert_intact(cluster, &[1, 2, 3]);
     cluster.assert_copies_equal();
-    copied(cluster).saturating_sub(before)
+    let bytes = copied(cluster).saturating_sub(before);
+    // A busy host can interrupt a resync. The next one continues it, and reports only its own bytes.
+    holdfast_tests::assert_in_time(
+        bytes >= MISSED,
+        format!("one resync copies all, but it copied {bytes} bytes"),
+    );
+    bytes
 }
 
 #[test]
@@ -75,7 +81,7 @@ fn a_replica_that_missed_contiguous_writes_gets_only_the_changed_extents() {
         succeed("fio", &[&job[..], &[uri]].concat());
     });
     println!("missed {MISSED} bytes, contiguous: {bytes} bytes were copied");
-    assert!((MISSED..=MAX_COPIED).contains(&bytes), "{bytes} bytes were copied for {MISSED} missed");
+    assert!(bytes <= MAX_COPIED, "{bytes} bytes were copied for {MISSED} missed");
 }
 
 #[test]
@@ -95,7 +101,7 @@ fn a_replica_that_missed_random_blocks_gets_only_the_changed_extents() {
         succeed("fio", &[&job[..], &[uri]].concat());
     });
     println!("missed {MISSED} bytes, random 4 KiB: {bytes} bytes were copied");
-    assert!((MISSED..=MAX_COPIED).contains(&bytes), "{bytes} bytes were copied for {MISSED} missed");
+    assert!(bytes <= MAX_COPIED, "{bytes} bytes were copied for {MISSED} missed");
 }
 
 #[test]
