@@ -34,8 +34,7 @@ const MAX_SUGGESTIONS: usize = 3;
 
 /// Returns the full command tree, including the commands that separate programs implement.
 pub fn tree() -> Command {
-    let root = holdfast_grammar::with_aliases(crate::wording::with_defaults(crate::Arguments::command()))
-        .subcommands(holdfast_grammar::forwarded_subcommands());
+    let root = completed(crate::wording::with_defaults(crate::Arguments::command()));
     let mut help = String::from("{about}\n\n{usage-heading} {usage}\n");
     for (heading, names) in GROUPS {
         help += &format!("\n{heading}:\n");
@@ -44,6 +43,15 @@ pub fn tree() -> Command {
         }
     }
     root.help_template(help + "\nOptions:\n{options}{after-help}")
+}
+
+/// Returns [`tree`] without the finished texts of its help, which a valid command does not need.
+pub fn parser() -> Command {
+    completed(crate::Arguments::command())
+}
+
+fn completed(own: Command) -> Command {
+    holdfast_grammar::with_aliases(own).subcommands(holdfast_grammar::forwarded_subcommands())
 }
 
 fn visible(command: &Command) -> impl Iterator<Item = &Command> {

@@ -180,8 +180,9 @@ fn diagnose_cluster() -> Result<ExitCode, clap::Error> {
 }
 
 fn main() -> ExitCode {
-    let mut tree = grammar::tree();
-    let matches = match tree.try_get_matches_from_mut(std::env::args_os()) {
+    let mut tree = grammar::parser();
+    let parsed = tree.try_get_matches_from_mut(std::env::args_os());
+    let matches = match parsed.or_else(|_| grammar::tree().try_get_matches()) {
         Ok(matches) => matches,
         Err(error) => return failure::usage(&error),
     };
