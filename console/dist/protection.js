@@ -70,7 +70,7 @@ async function scheduleSnapshots(of) {
     openDialog({
         title: `Schedule snapshots of ${of.name}`, about: "A scheduled snapshot is deleted when no rule keeps it. A lack of space deletes snapshots only in a pool whose early deletion is turned on.",
         fields: scheduleFields(schedule), verb: "Save",
-        act: async (values) => void (await callApi("PUT", `${pathOf(of)}/snapshot-schedule`, readSchedule(values))),
+        request: (values) => ["PUT", `${pathOf(of)}/snapshot-schedule`, readSchedule(values)],
     });
 }
 async function backUp(of) {

@@ -36,6 +36,7 @@ export const DANGERS: Record<string, Danger[]> = {
   "POST /trust/reset": [{"harm":"irreversible","warning":"The old keys and tokens never work again.","when":"always"}],
   "POST /vm-actions": [{"field":"action","harm":"disruptive","value":"stop","warning":"This cuts the power of the selected guests. They lose unsaved data.","when":"field"},{"field":"action","harm":"disruptive","value":"shutdown","warning":"The selected guests shut down.","when":"field"},{"field":"action","harm":"disruptive","value":"restart","warning":"The selected guests shut down and start again.","when":"field"}],
   "DELETE /vms/{vm}": [{"field":"force","harm":"disruptive","value":"true","warning":"If {vm} runs, it stops as in a power cut.","when":"field"},{"field":"now","harm":"irreversible","value":"true","warning":"Virtual machine {vm} and its own disks are deleted permanently.","when":"field"}],
+  "PATCH /vms/{vm}": [{"harm":"irreversible","warning":"","when":"losses"}],
   "PUT /vms/{vm}/copies": [{"field":"lower","harm":"irreversible","value":"true","warning":"The surplus copies of the disks of {vm} are deleted.","when":"field"}],
   "DELETE /vms/{vm}/disks/{volume}": [{"harm":"disruptive","warning":"The guest of {vm} loses access to disk {volume}.","when":"always"}],
   "DELETE /vms/{vm}/interfaces/{mac}": [{"harm":"disruptive","warning":"The guest of {vm} loses the interface {mac}.","when":"always"}],
@@ -43,6 +44,7 @@ export const DANGERS: Record<string, Danger[]> = {
   "POST /vms/{vm}/restart": [{"harm":"disruptive","warning":"The guest of {vm} shuts down and starts again.","when":"always"}],
   "POST /vms/{vm}/shutdown": [{"harm":"disruptive","warning":"The guest of {vm} shuts down. The VM stays off until you start it.","when":"always"}],
   "DELETE /vms/{vm}/snapshot-schedule": [{"harm":"disruptive","warning":"The schedule takes no more snapshots. Existing ones stay.","when":"always"}],
+  "PUT /vms/{vm}/snapshot-schedule": [{"harm":"irreversible","warning":"","when":"losses"}],
   "DELETE /vms/{vm}/snapshots/{snapshot}": [{"harm":"irreversible","warning":"Snapshot {snapshot} is deleted permanently.","when":"always"}],
   "POST /vms/{vm}/snapshots/{snapshot}/rollback": [{"harm":"disruptive","warning":"The data returns to the state of snapshot {snapshot}.","when":"always"}],
   "POST /vms/{vm}/stop": [{"harm":"disruptive","warning":"Virtual machine {vm} stops as in a power cut, and its guest loses unsaved data.","when":"always"}],
@@ -51,6 +53,7 @@ export const DANGERS: Record<string, Danger[]> = {
   "POST /volumes/{volume}/resolve": [{"harm":"irreversible","warning":"Where the copies of volume {volume} differ, all but those on the chosen host are discarded.","when":"always"}],
   "POST /volumes/{volume}/salvage": [{"harm":"irreversible","warning":"Salvaging volume {volume} may lose acknowledged writes.","when":"always"}],
   "DELETE /volumes/{volume}/snapshot-schedule": [{"harm":"disruptive","warning":"The schedule takes no more snapshots. Existing ones stay.","when":"always"}],
+  "PUT /volumes/{volume}/snapshot-schedule": [{"harm":"irreversible","warning":"","when":"losses"}],
   "DELETE /volumes/{volume}/snapshots/{snapshot}": [{"harm":"irreversible","warning":"Snapshot {snapshot} is deleted permanently.","when":"always"}],
   "POST /volumes/{volume}/snapshots/{snapshot}/rollback": [{"harm":"disruptive","warning":"The data returns to the state of snapshot {snapshot}.","when":"always"}],
 };

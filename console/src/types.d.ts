@@ -55,7 +55,7 @@ export type ApiToken = { created_ms: number; expires_ms?: number | null; last_us
 export type ApiTokenList = { items: (ApiToken)[]; next?: string | null; revision: number; total: number; };
 
 /** A complete backup of a volume or a virtual machine. */
-export type Backup = { created_ms: number; disks?: (string)[]; id: string; name: string; scheduled: boolean; sequence: number; size: number; target: string; type: SubjectType; warning?: string | null; withheld?: boolean; };
+export type Backup = { created_ms: number; disks?: (string)[]; id: string; name: string; name_reused?: boolean; scheduled: boolean; sequence: number; size: number; target: string; type: SubjectType; warning?: string | null; withheld?: boolean; };
 
 /** The outcome of a backup, a verification or a pruning. */
 export type BackupAttempt = { ended_ms: number; error?: string | null; };
@@ -127,7 +127,7 @@ export type ChangeImage = { kind: ImageKind; };
 export type ChangeInterface = { allow?: (Allowance)[]; deny?: (Allowance)[]; down?: boolean | null; model?: InterfaceModel | null; network?: string | null; rate?: number | null; };
 
 /** A request to reconfigure a virtual machine. Omitted fields stay unchanged. */
-export type ChangeVm = { add_tags?: (string)[]; boot?: (BootDevice)[] | null; cdroms?: (string)[] | null; cpu?: string | null; cpus?: number | null; high_availability?: boolean | null; memory?: number | null; name?: string | null; note?: string | null; physical_block_size?: number | null; priority?: number | null; remove_tags?: (string)[]; tags?: (string)[] | null; uefi?: boolean | null; upgrade_hardware?: boolean; windows?: boolean | null; };
+export type ChangeVm = { add_tags?: (string)[]; boot?: (BootDevice)[] | null; cdroms?: (string)[] | null; cpu?: string | null; cpus?: number | null; force?: boolean; high_availability?: boolean | null; memory?: number | null; name?: string | null; note?: string | null; physical_block_size?: number | null; priority?: number | null; remove_tags?: (string)[]; tags?: (string)[] | null; uefi?: boolean | null; upgrade_hardware?: boolean; windows?: boolean | null; };
 
 /** A request to change a disk of a virtual machine. Omitted fields stay unchanged. */
 export type ChangeVmDisk = { boot_first?: boolean; bus?: DiskBus | null; };
@@ -139,7 +139,7 @@ export type ChangedBackupTarget = { append_only: boolean; bytes_per_second?: num
 export type ChangedCopies = { volumes: (string)[]; };
 
 /** A virtual machine after a change. */
-export type ChangedVm = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cpu?: string; cpus: number; created_ms: number; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; start_failed?: boolean; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; uefi: boolean; uuid: string; warnings?: (string)[]; windows: boolean; };
+export type ChangedVm = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cpu?: string; cpus: number; created_ms: number; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; losses?: (string)[]; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; start_failed?: boolean; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; uefi: boolean; uuid: string; warnings?: (string)[]; windows: boolean; };
 
 /** The CHAP account, without its secret. */
 export type ChapStatus = { user?: string | null; };
@@ -515,6 +515,9 @@ export type Rotation = { remaining: (ApiToken)[]; revoked: (string)[]; };
 
 /** A schedule of snapshots or backups. A result is kept if any rule keeps it. */
 export type Schedule = { every_seconds?: number; keep?: number; keep_daily?: number; keep_monthly?: number; keep_weekly?: number; keep_yearly?: number; offset_seconds?: number; zone?: string | null; };
+
+/** The answer to a new schedule of snapshots. */
+export type ScheduleChange = { losses: (string)[]; };
 
 /** A segment: a 1 GiB part of a volume, replicated as a unit. */
 export type Segment = { active_epoch: number; copies: (SegmentCopy)[]; granted_epoch: number; index: number; owner: number; };

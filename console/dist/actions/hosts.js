@@ -4,7 +4,7 @@ import { openDialog } from "../dialog.js";
 import { Icon } from "../icons.js";
 import { Text } from "../parts.js";
 import { hostName } from "../store.js";
-import { giveUp } from "./shared.js";
+import { giveUp, leavePage } from "./shared.js";
 /** Lists the VMs that maintenance evacuates, with their destinations. */
 const evacuationPlan = ({ vms, degraded_volumes, single_copy_volumes, stop_loses_majority }) => (_jsxs(_Fragment, { children: [vms.length === 0 && _jsx("p", { children: "No VMs run on this host." }), _jsx("ul", { children: vms.map(({ vm, to, reason }) => (_jsx("li", { children: to ? `${vm} migrates to ${hostName(to)}` : _jsxs(_Fragment, { children: [vm, " stays: ", _jsx(Text, { of: reason ?? "no other host can run it" })] }) }, vm))) }), !!degraded_volumes?.length && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " Do not stop this host yet. These volumes would wait for it, because too few of their other copies are in sync: ", degraded_volumes.join(", "), "."] }), !!single_copy_volumes?.length && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " These volumes have their only copy on this host, and wait while it is stopped: ", single_copy_volumes.join(", "), "."] }), stop_loses_majority && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " The control plane has no majority while this host is stopped."] })] }));
 function expulsionPlan(plan) {
@@ -29,7 +29,8 @@ export const hostActions = [
         run: (host) => openDialog({
             title: `Rename ${host.name}`, about: "Nothing restarts. The host keeps its ID.",
             fields: [{ name: "name", label: "Name", value: host.name, required: true }],
-            verb: "Rename", act: async (values) => void (await callApi("PUT", `/hosts/${host.name}/name`, values)),
+            verb: "Rename", request: (values) => ["PUT", `/hosts/${host.name}/name`, values],
+            done: () => void leavePage(`/hosts/${host.name}`, `/hosts/${host.id}`),
         }),
     },
     {

@@ -19,15 +19,20 @@ const planOfTask = async (method, path, body) => {
     const task = await dryRun(method, path, body);
     return _jsxs(_Fragment, { children: ["Planned task: ", _jsx(Text, { of: task.description }), "."] });
 };
-/** Returns the parts of a dialog that change a VM, and that say beforehand which backups it loses. */
+/** Returns the parts of a dialog that change a VM. */
 const change = (vm, body) => ({
-    plan: async (values) => (await dryRun("PATCH", vmPath(vm), body(values))).warnings?.join(" "),
-    act: async (values) => {
-        const changed = await callApi("PATCH", vmPath(vm), body(values));
+    request: (values) => ["PATCH", vmPath(vm), body(values)],
+    done: (changed) => {
         if (changed.name !== vm.name)
             leavePage(vmPath(vm), vmPath(changed));
         return changed.warnings?.join(" ");
     },
+});
+/** Returns only what the user has edited, so that the form does not undo somebody else's change. */
+const labelChange = ({ tags: old = [], note: oldNote = "" }, tags, note) => ({
+    add_tags: tags.filter((tag) => !old.includes(tag)),
+    remove_tags: old.filter((tag) => !tags.includes(tag)),
+    ...(note !== oldNote && { note }),
 });
 export const restart = {
     label: "Restart…", role: "operator", bulk: "restart", fits: (vm) => vm.state === "running",
@@ -79,14 +84,14 @@ export const vmActions = [
                 { name: "tags", label: "Tags", value: vm.tags?.join(", "), hint: "separated by commas; backup policies can select VMs by tag" },
                 { name: "note", label: "Note", kind: "lines", value: vm.note },
             ],
-            verb: "Save", ...change(vm, ({ tags, note }) => ({ tags: splitNames(tags), note: note.join("\n") })),
+            verb: "Save", ...change(vm, (values) => labelChange(vm, splitNames(values.tags), values.note.join("\n"))),
         }),
     },
     {
         label: "Rename…", role: "admin", fits: (vm) => vm.state !== "creating",
         run: (vm) => openDialog({
             title: `Rename ${vm.name}`, about: "Nothing restarts. The VM's volumes and backups follow the name. The guest keeps its own host name.",
-            fields: [{ name: "name", label: "Name", value: vm.name, required: true }],
+            fields: [{ name: "name", label: "Name", value: vm.name, required: true }, { name: "force", label: "Even if a client uses its volumes", kind: "check" }],
             verb: "Rename", ...change(vm, (values) => values),
         }),
     },
@@ -95,7 +100,7 @@ export const vmActions = [
         run: (vm) => {
             const free = all("volume").filter((volume) => !ownerOf(volume)).map((volume) => volume.name);
             openDialog({
-                title: `Add a disk to ${vm.name}`,
+                title: `Add a disk to ${vm.name}`, about: "The disk uses virtio. If the guest lacks that driver, change the disk to SATA and restart the VM.",
                 fields: [
                     { name: "volume", label: "Volume", kind: "choice", options: [["", "new volume"], ...free.map((name) => [name, name])] },
                     { name: "size", label: "Size of the new volume", kind: "size", hint: "like 40G" },
@@ -109,7 +114,7 @@ export const vmActions = [
         label: "Add interface…", role: "admin", part: "networks", fits: (vm) => vm.state !== "creating",
         run: (vm) => openDialog({
             title: `Add a network interface to ${vm.name}`,
-            fields: [{ name: "network", label: "Network", kind: "choice", options: ["user", ...all("network").map((network) => network.name)] }, modelField()],
+            fields: [{ name: "network", label: "Network", kind: "choice", options: ["user", ...all("network").map((network) => network.name)] }, modelField(vm.interfaces[0]?.model)],
             verb: "Add",
             act: async (values) => void (await callApi("POST", `${vmPath(vm)}/interfaces`, values)),
         }),

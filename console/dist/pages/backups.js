@@ -27,7 +27,7 @@ export function Backups() {
 }
 const shortId = (backup) => backup.id.slice(0, 8);
 const backupPath = (backup) => `${targetPath(backup.target)}/backups/${pathSegment(backup.id)}`;
-const describe = (backup) => `Backup ${shortId(backup)} of ${noun(backup.type)} ${backup.name} from ${time(backup.created_ms)}`;
+const describe = (backup) => `Backup ${shortId(backup)} of ${backup.name_reused ? "an earlier " : ""}${noun(backup.type)} ${backup.name} from ${time(backup.created_ms)}`;
 const networkField = () => ({
     name: "network", label: "Network", kind: "choice", hint: "For a VM with one network.", options: [["", "as in the backup"], "user", ...all("network").map((network) => network.name)],
 });
@@ -59,7 +59,7 @@ const backupActions = [
     {
         label: "Restore in place…", role: "admin", isDangerous: true,
         run: (backup) => openDialog({
-            title: `Overwrite ${backup.name}?`, about: `${describe(backup)} is restored. The disks must not be in use.`,
+            title: `Overwrite ${backup.name_reused ? "the VM that was once named " : ""}${backup.name}?`, about: `${describe(backup)} is restored. The disks must not be in use.`,
             fields: [...(backup.type === "vm" ? [diskField] : []), overwrittenField, lossField, forceField],
             verb: "Overwrite",
             request: (values) => ["POST", `${backupPath(backup)}/restore`, { ...values, in_place: true }],
@@ -106,7 +106,7 @@ function Stored() {
             : is.hasTargets ? "No backups yet. Start one on the page of a VM or a volume."
                 : _jsxs(_Fragment, { children: ["No backups yet. To store one, first ", _jsx("a", { href: "/backups?tab=targets", children: "add a target" }), "."] });
     return (_jsxs(_Fragment, { children: [is?.failures.map((failure) => _jsxs("p", { class: "wrong", role: "alert", children: [_jsx(Icon, { of: "critical" }), _jsx("span", { children: _jsx(Text, { of: failure }) })] }, failure)), awaited.length > 0 && _jsxs("p", { class: "dim", children: ["Waiting for ", awaited.join(", "), "\u2026"] }), _jsx(Table, { title: "Backups", rows: is?.backups ?? [], id: (backup) => `${backup.target} ${backup.id}`, sort: "-created", empty: empty, act: (backup) => _jsx(ActionButtons, { of: backupActions, it: backup, name: `backup ${shortId(backup)} of ${backup.name}` }), columns: [
-                    { title: "Name", by: (backup) => backup.name, show: ({ name, warning }) => _jsxs(_Fragment, { children: [name, warning && _jsx("div", { children: _jsx(State, { of: "critical", children: warning }) })] }) },
+                    { title: "Name", by: (backup) => backup.name, show: ({ name, name_reused, warning }) => _jsxs(_Fragment, { children: [name, name_reused && _jsx("small", { class: "tag", children: "an earlier VM" }), warning && _jsx("div", { children: _jsx(State, { of: "critical", children: warning }) })] }) },
                     { title: "Type", by: (backup) => noun(backup.type), wide: true },
                     { title: "Created", by: (backup) => backup.sequence, show: (backup) => time(backup.created_ms), right: true },
                     { title: "Size", by: (backup) => backup.size, show: (backup) => bytes(backup.size), right: true, wide: true },

@@ -15,7 +15,7 @@ import { Table } from "../table.js";
 import { busField, modelField, pendingText, settingFacts } from "../vm-settings.js";
 /** Button that detaches a disk or an interface once the guest releases it. */
 const Remove = ({ vm, what, path }) => may("admin") && (_jsx("button", { class: "bare", disabled: !!readOnlyReason.value, "aria-label": `Detach ${what}`, onClick: () => openDialog({
-        title: `Detach ${what} from ${vm.name}?`, about: "The device is detached when the guest releases it. Volumes and their data are kept.",
+        title: `Detach ${what} from ${vm.name}?`, about: "The device is detached when the guest releases it. No data is deleted.",
         verb: "Detach", request: () => ["DELETE", `/vms/${encodeURIComponent(vm.name)}/${path}`],
     }), children: _jsx(Icon, { of: "close" }) }));
 /** Button that changes a disk's bus, or makes it the boot disk. */
