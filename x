@@ -610,7 +610,7 @@ EOT
 EOT
     say "" "Open the web console (the browser warns once about the self-signed certificate):"
     holdfast 1 web-console | sed 's/^/  /'
-    say "  Another link: $cli console"
+    say "  Another link: $cli web-console"
     say ""
 }
 

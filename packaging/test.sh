@@ -33,9 +33,9 @@ nothing_else_is_left() { diff "$work/before" <(files); }
 
 a_page_for_each_command() {
     local page pages
-    pages=$(inside holdfast --help | awk '/^Commands:/ { on = 1; next } /^$/ { on = 0 } on && /^  [a-z]/ { print "holdfast-" $1 }')
+    pages=$(inside holdfast --help | awk '/^Options:/ { done = 1 } !done && /^  [a-z]/ { print "holdfast-" $1 }')
     [ -n "$pages" ] || return 1
-    for page in holdfast $pages holdfast-daemon-run; do
+    for page in holdfast $pages holdfast-host-run; do
         inside man "$page" | grep SYNOPSIS || { echo "no page $page"; return 1; }
     done
 }

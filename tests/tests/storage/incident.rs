@@ -30,7 +30,7 @@ fn connect(guest: &mut Guest, host: usize) {
     let manual = config_from_manual("/etc/iscsi/iscsid.conf");
     let target = format!("-T iqn.2026-11.io.holdfast:{VOLUME} -p 10.0.2.2");
     guest.run(&format!(
-        "mkdir -p /run/lock /var/lib/iscsi /etc/iscsi/hosts /etc/iscsi/send_targets
+        "mkdir -p /run/lock /var/lib/iscsi /etc/iscsi/nodes /etc/iscsi/send_targets
          echo InitiatorName=iqn.2026-11.test:host{host} >/etc/iscsi/initiatorname.iscsi
          cat >/etc/iscsi/iscsid.conf <<'END'
 {manual}node.session.err_timeo.abort_timeout = 1
