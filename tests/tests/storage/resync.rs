@@ -58,7 +58,7 @@ fn resync_after_missing(cluster: &mut Cluster, write: impl Fn(&str)) -> u64 {
     cluster.assert_copies_equal();
     let bytes = copied(cluster).saturating_sub(before);
     // A busy host can interrupt a resync. The next one continues it, and reports only its own bytes.
-    holdfast_tests::assert_in_time(
+    holdfast_tests::wait::assert_in_time(
         bytes >= MISSED,
         format!("one resync copies all, but it copied {bytes} bytes"),
     );
