@@ -31,7 +31,8 @@ fn each_network_fault_is_one_alarm_that_names_its_host_and_device() {
         let said = cluster.refused(2, &["network", "check", "--no-wait"]);
         println!("{said}");
         let table = Vec::from_iter(said.split_whitespace()).join(" ");
-        for cells in ["STORAGE dmz edge lan", "ok ok network-unreachable ok 3", "ok ok ok mtu-mismatch"] {
+        for cells in ["STORAGE dmz edge lan", "ok ok network-unreachable ok host-3", "ok ok ok mtu-mismatch"]
+        {
             assert!(table.contains(cells), "{said}");
         }
 
