@@ -47,7 +47,7 @@ fn a_vm_whose_only_copy_is_on_its_host_is_not_protected() {
     let mut map = cluster(3, 3, 3);
     vms(&mut map, &["a"], 100);
     let disk = map.vms[&VmId(1)].spec.disks[0].volume;
-    let home = map.segments_of(disk).next().unwrap().active.set.iter().next().unwrap().host;
+    let home = map.segments_of(disk).next().unwrap().active.set[0].host;
     start(&mut map, 1, home.0);
     let left = unprotected_vms(&map, &[1, 2, 3].map(HostId), CLOCK);
     assert!(left[0].1.to.as_ref().unwrap_err().contains("only copy"), "{left:?}");
