@@ -134,9 +134,9 @@ async fn a_host_cannot_keep_a_daemon_out_by_saying_that_it_runs_already() {
     let asker = tokio::time::timeout(LIMIT, listener.accept()).await.expect("[timeout] the daemon connects");
     let (read, write) = asker.stream.into_split();
     let question = FrameReader::new(read).read().await.ok().flatten().expect("[timeout] the daemon asks");
-    assert_in_time(question.payload.starts_with(br#"{"Reach""#), "the daemon gave up its first question");
+    assert_in_time(question.payload.starts_with(b"Reach "), "the daemon gave up its first question");
     let mut writer = FrameWriter::new(write);
-    writer.queue(question.header.slice(..8), vec![r#"{"Reached":true}"#.into()]).expect("a small frame");
+    writer.queue(question.header.slice(..8), vec!["true".into()]).expect("a small frame");
     writer.flush().await.expect("[timeout] the daemon waits for the answer");
     drop(listener);
     cluster.wait_responsive(2);
