@@ -75,7 +75,7 @@ fn idle_initiators_do_not_exhaust_the_file_descriptors() {
 }
 
 #[test]
-fn deleting_a_volume_in_use_requires_disconnect() {
+fn deleting_a_volume_in_use_requires_force() {
     let cluster = Cluster::start(2);
     let mut client = Client::connect(cluster.address(2), VOLUME, LIMIT).expect("the export opens");
     client.write(0, &[1; 4096]).expect("a write");
