@@ -22,7 +22,7 @@ pub fn for_cluster(command: Command) -> Command {
     command
         .mut_arg("dir", |dir| dir.value_parser(value_parser!(PathBuf)))
         .mut_arg("token_file", |file| file.value_parser(value_parser!(PathBuf)))
-        .mut_arg("host", |host| host.value_parser(Remote::parse))
+        .mut_arg("connect", |address| address.value_parser(Remote::parse))
         .mut_arg("at", |at| at.value_parser(value::time))
         .mut_arg("since", |since| since.value_parser(time_or_day))
         .mut_arg("until", |until| until.value_parser(time_or_day))

@@ -30,7 +30,7 @@ const SCRUB_EVERY_SECONDS: u64 = 7 * 24 * 3600;
 /// Run, stop, remove and inspect hosts
 #[derive(Subcommand)]
 pub enum Host {
-    /// Run the daemon of this host's daemon, in the foreground
+    /// Run this host's daemon, in the foreground
     #[command(after_help = "Examples:
   holdfast host run
   holdfast host run --dir ./one
