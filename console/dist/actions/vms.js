@@ -73,7 +73,7 @@ export const vmActions = [
             about: isOff(vm) ? undefined : "CD-ROMs, priority and the restart on another host change at once. The rest takes effect at the next start.",
             fields: settingFields(vm.pending_config ?? vm),
             verb: "Change",
-            act: async (values) => void (await callApi("PATCH", vmPath(vm), changedSettings(vm.pending_config ?? vm, values))),
+            request: (values) => ["PATCH", vmPath(vm), changedSettings(vm.pending_config ?? vm, values)],
         }),
     },
     {

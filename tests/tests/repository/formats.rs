@@ -408,8 +408,10 @@ fn the_files_of_a_data_folder_are_as_documented() {
     let disks = disks.split("dir.path().join(\"").skip(1);
     let copies = source("../../journal/src/copy.rs");
     let copies = copies.split("COPIES: &str = \"").skip(1);
+    let charts = source("../../recorder/src/archive.rs");
+    let charts = charts.split("_FILE: &str = \"").skip(1);
     let mut coded: Vec<&str> =
-        folder.chain(disks).chain(copies).filter_map(|rest| rest.split('"').next()).collect();
+        folder.chain(disks).chain(copies).chain(charts).filter_map(|rest| rest.split('"').next()).collect();
     let rows = table(&section(&document(), "## In the data folder"), 0);
     let mut drawn: Vec<&str> = rows
         .iter()
