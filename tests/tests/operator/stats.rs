@@ -6,9 +6,16 @@ use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 use serde_json::Value;
 
+/// Returns the first answer for which the host has read its recorder in time. A busy host may be late.
+fn charts(cluster: &Cluster, command: &[&str]) -> Value {
+    holdfast_tests::wait_for("the host reads its recorder", LIMIT, || {
+        Some(cluster.json(1, command)).filter(|stats| stats["unreachable_hosts"][0].is_null())
+    })
+}
+
 /// Returns the known points of a chart line as (timestamp in milliseconds, value).
 fn points(cluster: &Cluster, object: &str, title: &str, line: &str) -> Vec<(u64, f64)> {
-    let stats = cluster.json(1, &["stats", object]);
+    let stats = charts(cluster, &["stats", object]);
     let named = |list: &Value, field: &str, name: &str| {
         list.as_array().expect("a list").iter().find(|it| it[field] == name).expect("it is there").clone()
     };
@@ -34,7 +41,7 @@ fn volume_statistics_survive_a_daemon_crash() {
     let before = points(&cluster, &volume, "Data", "written");
     assert!(!points(&cluster, "host:1", "CPU", "busy").is_empty());
     let is_archived = |cluster: &Cluster| {
-        let year = cluster.json(1, &["stats", &volume, "--days", "365"]);
+        let year = charts(cluster, &["stats", &volume, "--days", "365"]);
         let written = year["charts"][1]["lines"][1]["points"].as_array().expect("a list");
         written.len() == 365 && written.iter().any(|point| point.as_f64() > Some(0.0))
     };
