@@ -472,7 +472,7 @@ impl Cluster {
         until(&format!("host {host} owns"), LIMIT, || {
             // Send enough reads to trigger a handover of ownership. The pause between polls gives the current
             // owner time to evaluate its request counts.
-            (0..10).for_each(|_| _ = client.read(last, BLOCK).expect("a read"));
+            (0..40).for_each(|_| _ = client.read(last, BLOCK).expect("a read"));
             self.owner(0) == host
         });
     }

@@ -32,7 +32,7 @@ fn own_all(cluster: &Cluster, host: usize) {
     let mut client = Client::connect(cluster.address(host), VOLUME, LIMIT).expect("the export opens");
     until("the host owns every segment", LIMIT, || {
         for at in (0..SEGMENTS).map(|segment| segment * GIB) {
-            (0..10).for_each(|_| _ = client.read(at, 4096).expect("a read"));
+            (0..40).for_each(|_| _ = client.read(at, 4096).expect("a read"));
         }
         (0..SEGMENTS as usize).all(|segment| cluster.owner(segment) == host)
     });
