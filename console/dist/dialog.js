@@ -140,7 +140,7 @@ function Input({ field, wrong }) {
     const id = `field-${name}`;
     const common = { id, name, required, "aria-invalid": !!wrong, "aria-describedby": wrong ? "wrong" : undefined };
     if (kind === "check") {
-        return (_jsxs("div", { class: "field check", children: [_jsx("input", { type: "checkbox", ...common, defaultChecked: !!value }), _jsx("label", { for: id, children: label }), wrong] }));
+        return (_jsxs("div", { class: "field check", children: [_jsx("input", { type: "checkbox", ...common, defaultChecked: !!value }), _jsx("label", { for: id, children: label }), hint && _jsx("small", { children: hint }), wrong] }));
     }
     if (kind === "several" || kind === "one") {
         return (_jsxs("fieldset", { class: "field", children: [_jsx("legend", { children: label }), choices.map(([option, text]) => (_jsxs("label", { class: "check", children: [_jsx("input", { type: kind === "one" ? "radio" : "checkbox", name: name, value: option, defaultChecked: [value].flat().includes(option) }), text] }, option))), hint && _jsx("small", { children: hint }), wrong] }));

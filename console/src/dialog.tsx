@@ -213,6 +213,7 @@ function Input({ field, wrong }: { field: Field; wrong?: ComponentChildren }) {
       <div class="field check">
         <input type="checkbox" {...common} defaultChecked={!!value} />
         <label for={id}>{label}</label>
+        {hint && <small>{hint}</small>}
         {wrong}
       </div>
     );

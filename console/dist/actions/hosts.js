@@ -85,6 +85,7 @@ export const hostActions = [
         run: (host) => openDialog({
             title: `Remove ${host.name}?`, verb: "Remove",
             request: () => ["DELETE", `/hosts/${host.name}`],
+            done: () => [host.id, host.name].forEach((key) => leavePage(`/hosts/${key}`, "/hosts")),
         }),
     },
 ];

@@ -118,6 +118,7 @@ export const hostActions: Action<Host>[] = [
       openDialog({
         title: `Remove ${host.name}?`, verb: "Remove",
         request: () => ["DELETE", `/hosts/${host.name}`],
+        done: () => [host.id, host.name].forEach((key) => leavePage(`/hosts/${key}`, "/hosts")),
       }),
   },
 ];
