@@ -218,7 +218,6 @@ macro_rules! endpoints {
                 Role::Admin,
                 concat!("Delete a snapshot of a ", $noun, "; its clones stay"),
             )
-            .dangerous(&[Danger::disruptive("The schedule takes no more snapshots. Existing ones stay.")])
             .dangerous(&[Danger::irreversible("Snapshot {snapshot} is deleted permanently.")]),
             rollback: Endpoint::post(
                 concat!($path, "/snapshots/{snapshot}/rollback"),

@@ -69,7 +69,7 @@ impl RefusalReason {
                 "if a data directory was copied from another host, join that host again with an empty one"
             }
             RefusalReason::NotAMember => {
-                "`holdfast host ls` lists the members; if that host's daemon was removed, stop its daemon"
+                "`holdfast host ls` lists the members; if that host was removed, stop its daemon"
             }
             RefusalReason::OtherKey => {
                 "the certificate was issued with the cluster's CA key, which every current or former \
