@@ -1,17 +1,20 @@
 //! A model checker for the rules that keep data safe. `segment` models the replication of one segment as
-//! described in `docs/replication.md`. `vm` models the fencing of a VM's disk. This crate is independent of
-//! the rest of the project.
+//! described in `docs/replication.md`. `vm` models the fencing of a VM's disk, and `reservations` that of SCSI
+//! initiators. This crate is independent of the rest of the project.
 //!
 //! Exit codes:
 //! - 0: all results are as expected.
 //! - 1: the rules allow data loss, or omitting a rule causes none.
 //! - 2: the command line is invalid.
 
+mod explore;
 mod options;
+mod reservations;
 mod segment;
 mod vm;
 
 use clap::Parser;
+use explore::Explored;
 use options::{Command, Exploration, Options};
 use segment::mutants::MUTANTS;
 use segment::search::{self, End};
@@ -26,7 +29,10 @@ fn main() -> ExitCode {
         Command::Segment(Exploration::Suite) => suite(&mut out),
         Command::Segment(Exploration::Dfs(options)) => every_state(&options, &mut out),
         Command::Segment(Exploration::Walk(options)) => walks(&options, &mut out),
-        Command::Vm => vm(&mut out),
+        Command::Vm => each_rule(&vm::RULES, vm::explore, &mut out),
+        Command::Reservations { changes } => {
+            each_rule(&reservations::RULES, |rule| reservations::explore(changes, rule), &mut out)
+        }
     };
     match is_good {
         Ok(true) => ExitCode::SUCCESS,
@@ -92,17 +98,21 @@ fn walks(options: &Options, out: &mut impl Write) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Explores the model of VM disk fencing, first with all rules and then with each rule omitted.
-fn vm(out: &mut impl Write) -> io::Result<bool> {
-    let all = vm::explore(None);
+/// Explores a model, first with all rules and then with each rule omitted.
+fn each_rule<Rule: Copy, Step: Display, Fault: Display>(
+    rules: &[(Rule, &str)],
+    explore: impl Fn(Option<Rule>) -> Explored<Step, Fault>,
+    out: &mut impl Write,
+) -> io::Result<bool> {
+    let all = explore(None);
     writeln!(out, "all rules: {} states", all.states)?;
     let mut is_good = all.fault.is_none();
     if let Some((steps, fault)) = &all.fault {
         print_counterexample(out, steps, fault)?;
     }
-    for (rule, without) in vm::RULES {
+    for &(rule, without) in rules {
         writeln!(out, "{without}:")?;
-        match vm::explore(Some(rule)).fault {
+        match explore(Some(rule)).fault {
             Some((steps, fault)) => print_counterexample(out, &steps, &fault)?,
             None => {
                 is_good = false;

@@ -1,8 +1,9 @@
 //! Command-line parsing: the commands and their options.
 
+use crate::reservations::MAX_CHANGES;
 use crate::segment::mutants::MUTANTS;
 use crate::segment::rules::{Bounds, Mutation, Rules};
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand, value_parser};
 
 /// Explores models of the rules that keep data safe (docs/replication.md)
 #[derive(Debug, Parser)]
@@ -12,6 +13,12 @@ pub enum Command {
     Segment(Exploration),
     /// Explore who may write to a VM's disk, with all rules and without each
     Vm,
+    /// Explore how reservations fence an initiator, with all rules and without each
+    Reservations {
+        /// The number of changes to the cluster map
+        #[arg(long, default_value_t = 4, value_parser = value_parser!(u8).range(3..=MAX_CHANGES as i64))]
+        changes: u8,
+    },
 }
 
 /// The search strategy.

@@ -14,7 +14,7 @@
 //! Omitting any [`Rule`] violates one of them. Not modelled: multiple disks, changes of segment owner (see
 //! the segment model) and control plane faults.
 
-use std::collections::{HashSet, VecDeque};
+use crate::explore::{Explored, breadth_first};
 use std::fmt;
 
 const SEGMENTS: usize = 2;
@@ -124,43 +124,9 @@ pub enum Fault {
     InconsistentBoot { newest: [u8; SEGMENTS], acknowledged: u8 },
 }
 
-/// The result of an exploration.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Explored {
-    pub states: usize,
-    /// The shortest history that violates an invariant.
-    pub fault: Option<(Vec<Step>, Fault)>,
-}
-
-/// Visits every state breadth first, optionally with one rule omitted.
-pub fn explore(left_out: Option<Rule>) -> Explored {
-    let start = State::start();
-    let mut seen = HashSet::from([start]);
-    let mut open = VecDeque::from([(start, None)]);
-    // For each state: the trail index of its predecessor and the step that led to the state.
-    let mut trail: Vec<(Option<usize>, Step)> = Vec::new();
-    while let Some((state, reached)) = open.pop_front() {
-        for (step, result) in state.next(left_out) {
-            match result {
-                Ok(next) => {
-                    if seen.insert(next) {
-                        trail.push((reached, step));
-                        open.push_back((next, Some(trail.len() - 1)));
-                    }
-                }
-                Err(fault) => {
-                    let (mut steps, mut before) = (vec![step], reached);
-                    while let Some(place) = before {
-                        steps.push(trail[place].1);
-                        before = trail[place].0;
-                    }
-                    steps.reverse();
-                    return Explored { states: seen.len(), fault: Some((steps, fault)) };
-                }
-            }
-        }
-    }
-    Explored { states: seen.len(), fault: None }
+/// Visits every state, optionally with one rule omitted.
+pub fn explore(left_out: Option<Rule>) -> Explored<Step, Fault> {
+    breadth_first(State::start(), |state| state.next(left_out))
 }
 
 type Next = Vec<(Step, Result<State, Fault>)>;
