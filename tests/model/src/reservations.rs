@@ -14,7 +14,7 @@
 //! - A gateway refuses no request by a map older than the reported one, unless the reply has skipped that gateway.
 //! - A snapshot contains no write that follows a write which it lacks (N2).
 //!
-//! Omitting any [`Rule`] violates one of them. Not modelled: the other types, unit attentions, and repeated proposals (P6).
+//! Omitting any [`Rule`] violates one of them. Not modelled: the other types, and repeated proposals (P6).
 //! The simulator covers these.
 
 use crate::explore::{Explored, breadth_first};

@@ -110,10 +110,10 @@ impl World {
 
     /// Applies a call if the caller has a majority, and schedules the reply. A retry is dropped if its daemon
     /// has died.
-    pub(crate) fn handle_call(&mut self, call: Call) {
+    pub(crate) fn handle_call(&mut self, call: Call) -> Result<(), Failure> {
         let lives = self.hosts[&call.host].run == call.process && self.hosts[&call.host].process.is_some();
         if call.is_retry && !lives {
-            return;
+            return Ok(());
         }
         let mut answer = CallReply::Unknown;
         let is_of_procedure = matches!(call.then, OnReply::Procedure(_));
@@ -127,6 +127,11 @@ impl World {
             if let (Command::Snapshot(command), Ok(result)) = (&call.command, &result) {
                 self.watch_snapshot(command, result);
             }
+            if let Command::Reservation(command) = &call.command
+                && self.control.map.version != before
+            {
+                self.watch_reservations(command)?;
+            }
             answer = CallReply::Result(result);
             if self.control.flaky && self.rng.one_in(4) || is_of_procedure && self.loses_message() {
                 answer = CallReply::Unknown;
@@ -134,6 +139,7 @@ impl World {
         }
         let delay = Duration::from_micros(300 + self.rng.below(5000));
         self.queue.after(delay, Event::Answer(call, answer));
+        Ok(())
     }
 
     /// Delivers a control plane reply to the caller.
@@ -194,6 +200,7 @@ impl World {
         }
         self.input(host, Input::Started(run))?;
         self.end_abandoned_sessions(host);
+        self.settle_orphans(host);
         let disks: Vec<DiskId> = self.hosts[&host].disks.keys().copied().collect();
         disks.into_iter().try_for_each(|disk| self.attach(host, disk))
     }
@@ -265,7 +272,7 @@ impl World {
         let late = if self.control.flaky { 1500 } else { 30 };
         let again = Duration::from_millis(2 + self.rng.below(late));
         self.queue.after(again, Event::PollMap { host, process });
-        if self.machine.is_lagging(self.queue.now(), host) {
+        if self.machine.is_lagging(self.queue.now(), host) || self.host_behind() == Some(host) {
             return Ok(());
         }
         let map = self.control.map.clone();

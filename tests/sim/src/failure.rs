@@ -40,6 +40,8 @@ pub enum Checker {
     Snapshots,
     /// A rollback that succeeds leaves its volume equal to the snapshot.
     Rollbacks,
+    /// Reservations behave as on a single machine, and no request takes effect after it has lost its right.
+    Reservations,
     /// After every input, each disk's free space covers the worst-case need of its records.
     Space,
     /// After all faults have healed, each disk writes back all committed records although nothing is deleted.
@@ -56,6 +58,7 @@ impl fmt::Display for Checker {
             Checker::Progress => "progress",
             Checker::Snapshots => "snapshots",
             Checker::Rollbacks => "rollbacks",
+            Checker::Reservations => "reservations",
             Checker::Space => "space",
             Checker::Settling => "settling",
             Checker::EqualCopies => "equal copies",

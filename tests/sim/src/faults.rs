@@ -213,6 +213,7 @@ impl World {
             }
             FaultKind::Snapshots => self.clone_some_snapshot(),
             FaultKind::Rollbacks => self.begin_rollback(),
+            FaultKind::Reservations => self.disturb_members(lasts),
             FaultKind::Vms => self.reassign_vm(),
             FaultKind::Away => self.leave_during_burst(lasts),
             FaultKind::NoSpace => self.fill_file_systems(lasts),

@@ -70,6 +70,7 @@ impl World {
             self.run_for(RELOCATED_WITHIN)?;
             self.run_until(COMPLETE_WITHIN, COMPLETE, complete)?;
         }
+        self.end_reservations()?;
         self.read_everything()?;
         self.read_every_snapshot()?;
         self.check_history()?;

@@ -187,6 +187,11 @@ impl History {
         operation.map(|o| o.superseded = Some(now)).is_some()
     }
 
+    /// Undoes [`History::superseded`].
+    pub(crate) fn resumed(&mut self, ticket: Ticket) {
+        self.operation(ticket).into_iter().for_each(|o| o.superseded = None);
+    }
+
     /// Records that an operation was rejected.
     pub fn refused(&mut self, ticket: Ticket) {
         self.operation(ticket).into_iter().for_each(|o| o.refused = true);

@@ -1,10 +1,11 @@
 //! A minimal iSCSI initiator that performs no I/O itself. It logs in to one target without digests, and
-//! supports reads, writes, single-sector COMPARE AND WRITE, and aborts.
+//! supports reads, writes, single-sector COMPARE AND WRITE, reservations, and aborts.
 //!
 //! Source: RFC 7143 11 (PDUs), SBC-4 5.3 (COMPARE AND WRITE), SPC-4 4.5 (sense data).
 
 use crate::client::{NO_SPACE, NOT_PERMITTED};
 use crate::nbd::ServerMessage;
+use crate::reservations::unit::{Change, Query};
 use bytes::{Buf, Bytes, BytesMut};
 use holdfast_types::SECTOR_BYTES;
 use std::collections::BTreeMap;
@@ -13,6 +14,12 @@ use std::collections::BTreeMap;
 pub const MISCOMPARE: u32 = u32::MAX;
 /// Error code for a command that the target rejected without starting it.
 pub const NOT_BEGUN: u32 = u32::MAX - 1;
+/// Error codes for the status RESERVATION CONFLICT, the status TASK ABORTED, and the sense key ILLEGAL REQUEST.
+pub(crate) const CONFLICT: u32 = OTHER_STATUS + 0x18;
+pub(crate) const TASK_ABORTED: u32 = OTHER_STATUS + 0x40;
+pub(crate) const ILLEGAL_REQUEST: u32 = OTHER_STATUS + CHECK_CONDITION as u32 + (5 << 16);
+/// Base of the error codes that contain a status and a sense key.
+const OTHER_STATUS: u32 = 0x1000;
 
 const HEADER_LEN: usize = 48;
 const NO_TAG: u32 = u32::MAX;
@@ -36,6 +43,10 @@ const DATA_IN: u8 = 0x25;
 const NOP_IN: u8 = 0x20;
 const TASK_MANAGEMENT_RESPONSE: u8 = 0x22;
 const ASYNC_MESSAGE: u8 = 0x32;
+const RESERVE_6: u8 = 0x16;
+const RELEASE_6: u8 = 0x17;
+const PERSISTENT_RESERVE_IN: u8 = 0x5e;
+const PERSISTENT_RESERVE_OUT: u8 = 0x5f;
 const READ_16: u8 = 0x88;
 const COMPARE_AND_WRITE: u8 = 0x89;
 const WRITE_16: u8 = 0x8a;
@@ -55,11 +66,11 @@ pub struct Iscsi {
 
 impl Iscsi {
     /// Creates a connection and returns its login request. The session replaces any earlier one with the same
-    /// `port`.
-    pub fn login(target: &str, port: u64) -> (Self, Bytes) {
+    /// `name` and `port`.
+    pub fn login(name: &str, target: &str, port: u64) -> (Self, Bytes) {
         let mut this =
             Self { input: BytesMut::new(), command_sn: 1, last_stat_sn: 0, reads: BTreeMap::new() };
-        let text = format!("InitiatorName=iqn.2026-11.sim:a\0TargetName={target}\0SessionType=Normal\0");
+        let text = format!("InitiatorName=iqn.2026-11.sim:{name}\0TargetName={target}\0SessionType=Normal\0");
         let mut header = [0; HEADER_LEN];
         (header[0], header[1]) = (LOGIN, LOGIN_FLAGS);
         header[8] = 0x80;
@@ -108,6 +119,30 @@ impl Iscsi {
         cdb[2..10].copy_from_slice(&(offset / SECTOR_BYTES as u64).to_be_bytes());
         let data = [compare, write].concat();
         self.command(tag as u32, WRITES, &cdb, data.len() as u32, &data)
+    }
+
+    /// Encodes a PERSISTENT RESERVE IN.
+    pub(crate) fn query(&mut self, tag: u64, query: Query) -> Bytes {
+        self.reads.insert(tag as u32, BytesMut::new());
+        let cdb = [PERSISTENT_RESERVE_IN, query as u8, 0, 0, 0, 0, 0, 0, u8::MAX];
+        self.command(tag as u32, READS, &cdb, u8::MAX.into(), &[])
+    }
+
+    /// Encodes a PERSISTENT RESERVE OUT, a RESERVE (6) or a RELEASE (6).
+    pub(crate) fn change(&mut self, tag: u64, change: Change) -> Bytes {
+        let (action, kind, key, action_key) = match change {
+            Change::Register { key: Some(key), new_key } => (0, 0, key, new_key),
+            Change::Reserve { key, kind } => (1, kind, key, 0),
+            Change::Release { key, kind } => (2, kind, key, 0),
+            Change::Clear { key } => (3, 0, key, 0),
+            Change::Preempt { key, victim, kind, abort } => (4 + u8::from(abort), kind, key, victim),
+            Change::Register { key: None, new_key } => (6, 0, 0, new_key),
+            Change::Reserve6 => return self.command(tag as u32, 0, &[RESERVE_6], 0, &[]),
+            Change::Release6 => return self.command(tag as u32, 0, &[RELEASE_6], 0, &[]),
+        };
+        let list = [key, action_key, 0].map(u64::to_be_bytes).concat();
+        let cdb = [PERSISTENT_RESERVE_OUT, action, kind, 0, 0, 0, 0, 0, list.len() as u8];
+        self.command(tag as u32, WRITES, &cdb, list.len() as u32, &list)
     }
 
     /// Encodes an ABORT TASK.
@@ -185,10 +220,15 @@ impl Iscsi {
             (CHECK_CONDITION, [0x70 | 0xf0, _, 7, _, _, _, _, _, _, _, _, _, 0x27, 0x00, ..]) => {
                 NOT_PERMITTED
             }
-            _ => 0x1000 + u32::from(status) + sense.get(2).map_or(0, |k| u32::from(*k) << 16),
+            _ => OTHER_STATUS + u32::from(status) + sense.get(2).map_or(0, |k| u32::from(*k) << 16),
         };
         ServerMessage::Reply { cookie: tag.into(), error, data: if error == 0 { data } else { Bytes::new() } }
     }
+}
+
+/// Returns the tag if the bytes are a SCSI command.
+pub(crate) fn command_tag(bytes: &[u8]) -> Option<u64> {
+    bytes.get(16..20).filter(|_| bytes[0] == SCSI_COMMAND).map(|mut tag| tag.get_u32().into())
 }
 
 fn cdb_16(code: u8, offset: u64, len: u32) -> [u8; 16] {

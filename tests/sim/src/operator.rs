@@ -218,7 +218,7 @@ impl World {
     /// Returns true if the client has a usable volume and can therefore expect replies.
     pub(crate) fn has_volume(&self, client: &Client) -> bool {
         match client.role() {
-            ClientRole::User | ClientRole::Bystander => true,
+            ClientRole::User | ClientRole::Bystander | ClientRole::Member => true,
             ClientRole::OfOperator => self.operator.volume().is_some(),
             ClientRole::Process(process) => self.is_current_process(process),
             ClientRole::Ended => false,

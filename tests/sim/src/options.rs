@@ -76,6 +76,8 @@ pub enum FaultKind {
     DroppedWrite,
     /// An operator raises or lowers the number of copies of a volume.
     Copies,
+    /// Initiators share a further volume, and fence each other with SCSI reservations. Hosts miss maps for a while.
+    Reservations,
 }
 
 /// Parameters of a simulation run.
@@ -105,6 +107,9 @@ pub struct Options {
     /// True if disks report unflushed data as durable, which the checkers must detect.
     #[arg(long)]
     pub disks_lie: bool,
+    /// True if the fences of reservations are confirmed but never sent, which the checkers must detect.
+    #[arg(long)]
+    pub skips_fences: bool,
     /// True if disks hold fewer extents than the clients use, so that some writes of new data fail.
     #[arg(long)]
     pub small_disks: bool,
@@ -158,6 +163,9 @@ impl Options {
         options
             .faults
             .extend((!may_lose_data && !loses_a_disk && later.one_in(3)).then_some(FaultKind::Copies));
+        // The seeds in failed_seeds.txt that have room for a further volume lack these remainders, and keep their runs.
+        let shares = takes_flood && [0, 2, 3].contains(&(seed % 5));
+        options.faults.extend(shares.then_some(FaultKind::Reservations));
         if rng.one_in(5) {
             return options;
         }
@@ -192,6 +200,7 @@ impl Options {
             FaultKind::Flood,
             FaultKind::DroppedWrite,
             FaultKind::Copies,
+            FaultKind::Reservations,
         ];
         let harmless = harmless.filter(|kind| !undrawn.contains(kind));
         let mut faults: BTreeSet<FaultKind> = harmless.filter(|_| rng.one_in(4)).collect();
@@ -240,6 +249,7 @@ impl Default for Options {
             shards: 1,
             faults,
             disks_lie: false,
+            skips_fences: false,
             small_disks: false,
             discards: false,
             wide: false,

@@ -3,6 +3,7 @@
 use crate::client::{Client, ClientRole};
 use crate::failure::{Checker, Failure, Report};
 use crate::options::Options;
+use crate::reservations::ReservationCounts;
 use crate::shards::ShardCounts;
 use crate::world::World;
 use holdfast_engine::FrontEndKind;
@@ -80,6 +81,7 @@ pub struct Summary {
     /// Copies that fit on no disk at the end of the run.
     pub without_room: u64,
     pub shards: ShardCounts,
+    pub reservations: ReservationCounts,
     /// Simulated time, in milliseconds.
     pub simulated_ms: u64,
 }
@@ -110,8 +112,8 @@ impl fmt::Display for Summary {
             "{answered} answers, {refused} refused, {activations} activations, {resyncs} resyncs, {swapped} compared and \
              written, {checks} checks, {superseded} superseded, {aborted} aborted, {stopped} stopped, {vms_taken_over} machines taken over, {kept_out} writes kept out of them, {volumes} volumes, {snapshots_read} snapshots read, {clones} clones, {rollbacks} rollbacks, {waited_for_space} waits for space, {said_lost} taken for \
              lost, {damaged} blocks damaged, {added} disks added, {replaced} placed anew, {moved_for_room} of them for room, \
-             {without_room} without room in {} ms, {:?}",
-            self.simulated_ms, self.shards
+             {without_room} without room in {} ms, {:?}, {:?}",
+            self.simulated_ms, self.shards, self.reservations
         )
     }
 }
@@ -178,6 +180,7 @@ impl World {
             moved_for_room: self.watch.moved_for_room,
             without_room: self.count_unplaceable_copies() as u64,
             shards: self.watch.shards,
+            reservations: self.shared.oracle.counts,
             simulated_ms: self.queue.now().0 / 1_000_000,
         }
     }

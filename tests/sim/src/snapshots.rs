@@ -11,6 +11,7 @@ use crate::machine::DISK_NUMBER;
 use crate::nbd::ServerMessage;
 use crate::options::FaultKind;
 use crate::procedures::{Acted, Caller, ProcedureId};
+use crate::reservations::SHARED_NUMBER;
 use crate::session::Session;
 use crate::world::{VOLUME, World};
 use holdfast_cluster::{Command, CommandResult, NewSnapshot, SnapshotCommand, Subject, UnixSeconds};
@@ -129,7 +130,7 @@ impl World {
     pub(crate) fn any_rollback_target(&mut self) -> Option<(SnapshotId, u64, Vec<Value>)> {
         let (id, values) = self.any_known_snapshot()?;
         let number = (self.snapshots.kept[&id].first_cell / self.layout.len()) as u64;
-        (number != DISK_NUMBER).then_some((id, number, values))
+        (number != DISK_NUMBER && number != SHARED_NUMBER).then_some((id, number, values))
     }
 
     /// Returns a snapshot's values. If they are not known yet, reads them as soon as the operator is free to.
@@ -160,6 +161,7 @@ impl World {
             Vec::from_iter(self.map().volume_named(VOLUME).map(|v| (0, Subject::Volume(v.id))));
         subjects.extend(self.operator.current.map(|(number, volume)| (number, Subject::Volume(volume))));
         subjects.extend(self.machine.vm.map(|(vm, _)| (DISK_NUMBER, Subject::Vm(vm))));
+        subjects.extend(self.shared.volume.map(|volume| (SHARED_NUMBER, Subject::Volume(volume))));
         let (number, subject) = subjects[self.rng.below(subjects.len() as u64) as usize];
         let asked = HostId(1 + self.rng.below(self.hosts.len() as u64) as u16);
         let host = responsible_host(&self.local_map(asked), subject).unwrap_or(asked);

@@ -22,6 +22,7 @@ impl World {
     /// Processes one event.
     pub(crate) fn handle_event(&mut self, event: Event) -> Result<(), Failure> {
         self.watch.event(self.queue.now())?;
+        self.show_map_to_oracle();
         let Some(event) = self.hold_if_paused(event) else { return Ok(()) };
         match event {
             Event::Frame { from, to, generation, header, payload } => {
@@ -51,10 +52,7 @@ impl World {
             Event::Timer { at, number } => self.timer(at, number),
             Event::PollMap { host, process } => self.poll_map(host, process),
             Event::FetchMap { at, process } => self.fetch_latest_map(at, process),
-            Event::Call(call) => {
-                self.handle_call(call);
-                Ok(())
-            }
+            Event::Call(call) => self.handle_call(call),
             Event::Answer(call, answer) => self.handle_call_reply(call, answer),
             Event::Procedure(event) => self.handle_procedure_event(event),
             Event::Attach { disk, process } if self.hosts[&host_of(disk)].run == process => {
@@ -290,6 +288,7 @@ impl World {
                 self.register_session(host, connection, &registration)?
             }
             Output::EndSession(registration) => self.end_session(host, &registration),
+            Output::ServeReservations { from, request } => self.serve_reservations(host, from, request),
             Output::SnapshotsQueried { number, answer } => self.rollbacks.listed(number, answer),
             Output::Rewritten { .. } => {}
             Output::SessionFenced { number, done } => self.fence_answered(host, number, done),

@@ -15,6 +15,7 @@ use crate::net::Net;
 use crate::operator::Operator;
 use crate::options::{FaultKind, Options};
 use crate::procedures::ControlThread;
+use crate::reservations::SharedVolume;
 use crate::rollbacks::Rollbacks;
 use crate::shards::{Shard, ShardRef};
 use crate::snapshots::Snapshots;
@@ -79,6 +80,7 @@ pub struct World {
     pub(crate) machine: SimVm,
     pub(crate) snapshots: Snapshots,
     pub(crate) rollbacks: Rollbacks,
+    pub(crate) shared: SharedVolume,
     pub(crate) flood: Flood,
     pub(crate) next_connection: u64,
     pub(crate) timers: u64,
@@ -111,6 +113,7 @@ impl World {
             machine: SimVm::default(),
             snapshots: Snapshots::default(),
             rollbacks: Rollbacks::default(),
+            shared: SharedVolume::default(),
             flood: Flood::default(),
             next_connection: 1,
             timers: 0,
@@ -256,6 +259,9 @@ impl World {
         }
         self.add_operators_clients();
         self.create_vm();
+        if self.options.faults.contains(&FaultKind::Reservations) {
+            self.create_shared_volume(copies);
+        }
         if self.options.faults.contains(&FaultKind::Snapshots) {
             self.queue.after(Duration::ZERO, Event::SnapshotTurn);
         }

@@ -11,6 +11,7 @@
 //!
 //! See [`crate::machine`] for the clients of a VM's disk.
 
+mod members;
 mod replies;
 
 pub(crate) use replies::{content_of, value_of};
@@ -61,7 +62,7 @@ const GUEST_RATE_FACTOR: u64 = 20;
 /// acts.
 const GUEST_ENDS_ONE_IN: u64 = 400;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Request {
     tickets: Vec<Ticket>,
     sent: Time,
@@ -89,6 +90,8 @@ pub(crate) enum ClientRole {
     Process(ProcessId),
     /// A client that uses the VM's disk without identifying itself as a VM process.
     Bystander,
+    /// A client of the volume that is shared under reservations.
+    Member,
     /// A VM process that has exited.
     Ended,
 }
@@ -265,7 +268,7 @@ impl World {
             self.end_process(client);
             return Ok(());
         }
-        if self.clients[client].port.is_some() {
+        if self.clients[client].port.is_some() && self.options.faults.contains(&FaultKind::Move) {
             let patience = FAILOVER_TIMEOUT + Duration(self.rng.below(FAILOVER_TIMEOUT.0));
             if self.clients[client].waited(self.queue.now()) > patience {
                 self.client_moves(client);
@@ -298,7 +301,9 @@ impl World {
                             Some(InitiatorPort::Fixed(port)) => port,
                             Some(InitiatorPort::PerLogin) | None => FIRST_PER_LOGIN_PORT + connection.0,
                         };
-                        let (iscsi, login) = Iscsi::login(&target, port);
+                        let name =
+                            if this.role == ClientRole::Member { &format!("member{client}") } else { "a" };
+                        let (iscsi, login) = Iscsi::login(name, &target, port);
                         this.protocol = Protocol::Iscsi(iscsi);
                         self.send_to_server(connection, login);
                     }
@@ -337,7 +342,7 @@ impl World {
     fn export(&self, client: usize) -> String {
         let this = &self.clients[client];
         match this.role {
-            ClientRole::User | ClientRole::OfOperator => operator::name(this.volume),
+            ClientRole::User | ClientRole::OfOperator | ClientRole::Member => operator::name(this.volume),
             role => self.export_of_machine(role),
         }
     }
@@ -349,6 +354,9 @@ impl World {
     }
 
     fn random_request(&mut self, client: usize) {
+        if self.clients[client].role == ClientRole::Member {
+            return self.member_request(client);
+        }
         let first = self.rng.below(self.layout.len() as u64) as usize;
         if self.clients[client].kind == FrontEndKind::Iscsi {
             if self.clients[client].port.is_some() && self.rng.one_in(2) {
@@ -425,13 +433,13 @@ impl World {
             Protocol::Iscsi(iscsi) if verb == Verb::Write => iscsi.write(cookie, offset, &data),
             Protocol::Iscsi(iscsi) => iscsi.read(cookie, offset, len),
         };
-        let request = Request { tickets, sent, whole, size, cell, writes, bytes: bytes.clone(), stake };
+        let request = Request { tickets, sent, whole, size, cell, writes, bytes, stake };
         this.requests.insert(cookie, request);
         let value = self.watch.values;
         self.note(|| {
             format!("client {client} sends {cookie}: {verb:?} cells {first}+{count} (value to {value})")
         });
-        self.send_to_server(connection, bytes);
+        self.send_io(client, connection, cookie);
     }
 
     /// Aborts the most recent request of an iSCSI client.
@@ -523,12 +531,10 @@ impl World {
         let action = Action::CompareAndWrite { expect, write, done: None };
         let tickets = vec![self.history.sent(client, named, action, false)];
         let (whole, cell_and_value, writes, stake) = (true, Some((cell, Some(write))), true, None);
-        let bytes_sent = bytes.clone();
-        let request =
-            Request { tickets, sent, whole, size, cell: cell_and_value, writes, bytes: bytes_sent, stake };
+        let request = Request { tickets, sent, whole, size, cell: cell_and_value, writes, bytes, stake };
         this.requests.insert(cookie, request);
         self.note(|| format!("client {client} sends {cookie}: cell {cell} from {expect} to {write}"));
-        self.send_to_server(connection, bytes);
+        self.send_io(client, connection, cookie);
     }
 
     fn byte_time(&mut self, connection: ConnectionId, send_to_client: bool) -> Time {
@@ -569,7 +575,10 @@ impl World {
                 }
                 ServerMessage::NoExport => self.client_leaves(client),
                 ServerMessage::Reply { cookie, error, data } => self.replied(client, cookie, error, &data)?,
-                ServerMessage::Aborted(cookie) => self.aborted(client, cookie),
+                ServerMessage::Aborted(cookie) => {
+                    self.shared.oracle.withdrawn((connection, cookie));
+                    self.aborted(client, cookie)
+                }
                 ServerMessage::ProtocolError => {
                     let detail = format!("host {host} does not speak client {client}'s protocol");
                     return Err(Failure::new(Checker::NoError, detail));

@@ -46,6 +46,9 @@ impl World {
         let Some(request) = self.clients[client].requests.remove(&cookie) else {
             return Err(fail("answered twice, or never sent".into()));
         };
+        if self.member_replied(client, cookie, &request, (error, data))? {
+            return Ok(());
+        }
         if let Some((cell, Some(write))) = request.cell
             && (error == 0 || error == MISCOMPARE)
         {

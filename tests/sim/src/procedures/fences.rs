@@ -28,6 +28,11 @@ impl World {
         segment: SegmentKey,
         target: FenceTarget,
     ) {
+        let pending = self.control.map.pending_reservation_fence(segment.segment.volume);
+        if self.options.skips_fences && pending.is_some_and(|generation| generation.fence() == target.gateway)
+        {
+            return self.answer(caller, true);
+        }
         let most = if self.rng.one_in(2) { MAX_DELAY_US } else { 2000 };
         let delay = Duration::from_micros(300 + self.rng.below(most));
         self.queue.after(delay, Event::Procedure(ProcedureEvent::Fence { caller, owner, segment, target }));

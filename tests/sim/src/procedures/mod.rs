@@ -5,6 +5,7 @@
 
 mod disks;
 mod fences;
+mod reservations;
 mod sessions;
 mod stop;
 
@@ -15,6 +16,7 @@ use crate::faults::Healing;
 use crate::options::FaultKind;
 use crate::world::World;
 use holdfast_cluster::{ClusterMap, FenceTarget};
+use holdfast_procedures::reservation::Notice;
 use holdfast_procedures::session::SessionProcedures;
 use holdfast_procedures::{Answer, Order, Output, Procedure, Reply, Running};
 use holdfast_store::testing::Cut;
@@ -52,6 +54,12 @@ pub enum ProcedureEvent {
         segment: SegmentKey,
         target: FenceTarget,
     },
+    /// A notice of changed reservations arrives at a gateway, or has waited there for its map.
+    Notice {
+        caller: Caller<bool>,
+        to: HostId,
+        notice: Notice,
+    },
     /// A stopping daemon checks whether its data is written back.
     PollWriteback(Caller),
 }
@@ -63,6 +71,7 @@ impl ProcedureEvent {
             Self::Wake(id) | Self::Answer(id, _) => id.host,
             Self::ReadMap((id, _)) | Self::Map((id, _), _) | Self::PollWriteback((id, _)) => id.host,
             Self::Fence { owner, .. } => *owner,
+            Self::Notice { to, .. } => *to,
         }
     }
 }
@@ -160,7 +169,9 @@ impl World {
             ProcedureEvent::Wake(id) => self.advance_procedure(id, None)?,
             ProcedureEvent::Answer(id, answer) => self.deliver(id, answer)?,
             ProcedureEvent::ReadMap(caller) => {
-                match self.reaches_control(caller.0.host) && !self.loses_message() {
+                let host = caller.0.host;
+                match self.reaches_control(host) && self.host_behind() != Some(host) && !self.loses_message()
+                {
                     true => self.soon(ProcedureEvent::Map(caller, self.map())),
                     false => self.answer(caller, None),
                 }
@@ -174,6 +185,7 @@ impl World {
             ProcedureEvent::Fence { caller, owner, segment, target } => {
                 self.begin_fence(caller, owner, segment, target)?
             }
+            ProcedureEvent::Notice { caller, to, notice } => self.take_notice(caller, to, notice)?,
             ProcedureEvent::PollWriteback(caller) => self.poll_writeback(caller)?,
         }
         Ok(())

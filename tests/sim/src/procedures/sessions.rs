@@ -20,8 +20,10 @@ impl World {
         registration: &Registration,
     ) -> Result<(), Failure> {
         let procedure = RegisterSession::new(self.local_time(host), connection, registration.clone());
-        let id =
-            self.spawn(host, procedure, World::act_for_session, move |world, input| world.input(host, input));
+        let id = self.spawn(host, procedure, World::act_for_session, move |world, input| {
+            world.input(host, Input::Map(world.local_map(host)))?;
+            world.input(host, input)
+        });
         self.replace_session_procedure(registration, id);
         // A login that is answered before its registration is the harder case, so most do not wait for the delay.
         if self.rng.one_in(4) { Ok(()) } else { self.input(host, Input::RegistrationDelayed(connection)) }

@@ -61,10 +61,11 @@ impl World {
                 continue;
             }
             let (Some(input), version) = (socket.unread.pop_front(), shard.map) else { break };
-            if let (Input::SessionBytes { bytes, .. }, Some(&(client, _))) =
-                (&input, self.connections.get(&connection))
-            {
-                self.reaches_gateway(client, version, bytes);
+            if let Input::SessionBytes { bytes, .. } = &input {
+                self.show_arrival_to_oracle(connection, version, bytes);
+                if let Some(&(client, _)) = self.connections.get(&connection) {
+                    self.reaches_gateway(client, version, bytes);
+                }
             }
             self.run_engine(at, input)?;
         }

@@ -3,6 +3,7 @@
 mod agents;
 mod common;
 mod disks;
+mod reservations;
 mod seeds;
 mod self_repair;
 mod shards;
