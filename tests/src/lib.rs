@@ -26,6 +26,7 @@ pub mod preload;
 pub mod process;
 pub mod qemu_io;
 pub mod record;
+pub mod reservations;
 pub mod small_fs;
 pub mod snapshots;
 pub mod socket;

@@ -1,5 +1,5 @@
 //! A load generator based on libiscsi. It keeps a given number of READ(16) or WRITE(16) commands in flight
-//! and measures their latency.
+//! and measures their latency. It also sends single commands of any kind.
 //!
 //! The declarations match iscsi.h (package libiscsi-dev), version 1.18 and later. Each context is used by one
 //! thread only.
@@ -37,6 +37,20 @@ unsafe extern "C" {
         callback: Callback,
         private: *mut c_void,
     ) -> c_int;
+    fn iscsi_task_mgmt_lun_reset_async(
+        iscsi: *mut c_void,
+        lun: u32,
+        callback: Callback,
+        private: *mut c_void,
+    ) -> c_int;
+    fn iscsi_scsi_command_async(
+        iscsi: *mut c_void,
+        lun: c_int,
+        task: *mut c_void,
+        callback: Callback,
+        data: *mut c_void,
+        private: *mut c_void,
+    ) -> c_int;
     fn iscsi_get_error(iscsi: *mut c_void) -> *const c_char;
     fn iscsi_get_fd(iscsi: *mut c_void) -> c_int;
     fn iscsi_which_events(iscsi: *mut c_void) -> c_int;
@@ -72,6 +86,8 @@ unsafe extern "C" {
     ) -> *mut c_void;
     fn iscsi_scsi_cancel_task(iscsi: *mut c_void, task: *mut c_void) -> c_int;
     fn scsi_task_add_data_in_buffer(task: *mut c_void, len: c_int, buffer: *mut c_uchar) -> c_int;
+    fn scsi_task_add_data_out_buffer(task: *mut c_void, len: c_int, buffer: *mut c_uchar) -> c_int;
+    fn scsi_create_task(cdb_len: c_int, cdb: *const c_uchar, direction: c_int, len: c_int) -> *mut c_void;
     fn scsi_free_scsi_task(task: *mut c_void);
 }
 
@@ -113,12 +129,41 @@ pub struct Session {
 #[derive(Clone, Copy, Debug)]
 pub struct Task(*mut c_void);
 
+/// The data of a command.
+pub(crate) enum Transfer {
+    None,
+    /// The number of bytes to receive at most.
+    In(usize),
+    Out(Vec<u8>),
+}
+
+/// The beginning of `struct scsi_task`.
+#[repr(C)]
+struct TaskHead {
+    _command: [c_int; 9],
+    _residual: usize,
+    _sense_format: c_uchar,
+    sense_key: c_int,
+    sense_code: c_int,
+}
+
+/// The outcome of a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Status {
+    Good,
+    Conflict,
+    /// A unit attention with its additional sense code and qualifier.
+    Attention(c_int),
+    /// Any other status of SCSI or of libiscsi, with the sense key and the additional sense code.
+    Other(c_int, (c_int, c_int)),
+}
+
 /// State of one request, updated by its completion callback.
 #[derive(Clone, Copy)]
 enum Slot {
     Idle,
     InFlight { start: Instant },
-    Done { status: c_int, took: Duration },
+    Done { status: c_int, sense: (c_int, c_int), took: Duration },
 }
 
 extern "C" fn on_command_done(_: *mut c_void, status: c_int, task: *mut c_void, slot: *mut c_void) {
@@ -127,7 +172,10 @@ extern "C" fn on_command_done(_: *mut c_void, status: c_int, task: *mut c_void, 
     // to it during libiscsi calls.
     let slot = unsafe { &mut *slot.cast::<Slot>() };
     if let Slot::InFlight { start } = *slot {
-        *slot = Slot::Done { status, took: start.elapsed() };
+        // SAFETY: a task that is not null is a valid `struct scsi_task` until it is freed below.
+        let head = unsafe { task.cast::<TaskHead>().as_ref() };
+        let sense = head.map_or((0, 0), |head| (head.sense_key, head.sense_code));
+        *slot = Slot::Done { status, sense, took: start.elapsed() };
     }
     if !task.is_null() {
         // SAFETY: libiscsi hands the finished task over to its callback, which frees it once.
@@ -216,7 +264,7 @@ impl Session {
             let going = Instant::now() < end;
             let mut flying = 0;
             for i in 0..self.slots.len() {
-                if let Slot::Done { status, took } = self.slots[i] {
+                if let Slot::Done { status, took, .. } = self.slots[i] {
                     if status != 0 {
                         return Err(format!("SCSI status {status:#x}: {}", self.error()));
                     }
@@ -277,6 +325,61 @@ impl Session {
         let task = self.submit(load, offset / SECTOR, 0)?;
         self.send_queued()?;
         Ok(task)
+    }
+
+    /// Sends any command without waiting for the response.
+    pub(crate) fn begin_command(&mut self, cdb: &[u8], transfer: Transfer) -> Result<(), String> {
+        assert!(cdb.len() <= 16, "a task has no room for this command");
+        self.allocate_slots(1)?;
+        let direction;
+        (direction, self.data) = match transfer {
+            Transfer::None => (0, Vec::new()),
+            Transfer::In(len) => (1, vec![0; len]),
+            Transfer::Out(data) => (2, data),
+        };
+        let add_buffer =
+            if direction == 1 { scsi_task_add_data_in_buffer } else { scsi_task_add_data_out_buffer };
+        self.slots[0] = Slot::InFlight { start: Instant::now() };
+        let (slot, len) = (self.slots.as_mut_ptr().cast(), self.data.len() as c_int);
+        // SAFETY: libiscsi copies the command. The session owns the data and the slot, which do not move until the
+        // task completes.
+        let failed = unsafe {
+            let task = scsi_create_task(cdb.len() as c_int, cdb.as_ptr(), direction, len);
+            task.is_null()
+                || len > 0 && add_buffer(task, len, self.data.as_mut_ptr()) != 0
+                || iscsi_scsi_command_async(
+                    self.context,
+                    0,
+                    task,
+                    on_command_done,
+                    std::ptr::null_mut(),
+                    slot,
+                ) != 0
+        };
+        if failed { Err(self.error()) } else { self.send_queued() }
+    }
+
+    /// Waits for the single command in flight, and returns its status and buffer. The session stays usable after
+    /// any status.
+    pub fn wait_status(&mut self, limit: Duration) -> Result<(Status, Vec<u8>), String> {
+        let failure = self.wait_response(limit).err();
+        let status = match (failure, &self.slots[..]) {
+            (None, _) => Status::Good,
+            (_, [Slot::Done { status: 0x18, .. }]) => Status::Conflict,
+            (_, [Slot::Done { status: 2, sense: (6, code), .. }]) => Status::Attention(*code),
+            (_, [Slot::Done { status, sense, .. }]) => Status::Other(*status, *sense),
+            (Some(failure), _) => return Err(failure),
+        };
+        self.slots.clear();
+        Ok((status, std::mem::take(&mut self.data)))
+    }
+
+    /// Resets the logical unit and waits for the target's confirmation.
+    pub fn reset(&mut self, limit: Duration) -> Result<(), String> {
+        // SAFETY: the context is not null.
+        self.request(limit, |context, answer| unsafe {
+            iscsi_task_mgmt_lun_reset_async(context, 0, on_task_management_response, answer)
+        })
     }
 
     /// Aborts a write started by `begin_write` and waits for the target's confirmation.

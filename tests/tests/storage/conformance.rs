@@ -1,4 +1,7 @@
 //! Runs libiscsi's conformance suite against a cluster, using two hosts as two paths to one volume.
+//!
+//! The tests of reservations use the second path for their second initiator. Only `Reserve6.LUNReset` stays on the
+//! first host, so `reservations.rs` repeats it across hosts.
 
 use holdfast_tests::cluster::Cluster;
 use holdfast_tests::output_of;
@@ -12,8 +15,9 @@ const KNOWN_FAILURES: [(&str, &str); 3] = [
          it begins where was asked (SBC-4 5.6)",
     ),
     (
-        "MultipathIO, Reset",
-        "expects a unit attention on the other path: a reset is told to the initiators of its own host only",
+        "WriteSame10, UnmapUntilEnd",
+        "sends a block of 0xFF with the UNMAP bit, and expects to read zeros: only a block of zeros may be unmapped, and \
+         any other must be written",
     ),
     (
         "WriteSame16, Unmap",
@@ -23,26 +27,16 @@ const KNOWN_FAILURES: [(&str, &str); 3] = [
 ];
 
 /// Expected skip messages, for commands and device properties that a volume does not support.
-const KNOWN_SKIPS: [&str; 19] = [
+const KNOWN_SKIPS: [&str; 9] = [
     "--allow-sanitize flag is not set. Skipping test.",
     "EXTENDEDCOPY is not implemented.",
     "Logical unit is not removable. Skipping test.",
     "Logical unit is not write-protected. Skipping test.",
     "Media is not removable.",
     "ORWRITE is not implemented.",
-    "PERSISTENT RESERVE IN is not implemented.",
-    "PREFETCH10 is not implemented.",
-    "PREFETCH16 is not implemented.",
-    "PROUT Not Supported",
-    "READDEFECTDATA10 is not implemented.",
-    "READDEFECTDATA12 is not implemented.",
     "RECEIVECOPYRESULT is not implemented.",
     "RECEIVE_COPY_RESULTS is not implemented.",
-    "RESERVE6 is not implemented on target",
-    "RESERVE6 is not implemented.",
     "WRITEATOMIC16 is not implemented.",
-    "WRITESAME10 does not support 0-blocks.",
-    "WRITESAME16 does not support 0-blocks.",
 ];
 
 /// Returns the suite and name of each failed test.
@@ -69,7 +63,7 @@ fn the_conformance_suite_of_libiscsi_fails_only_where_it_is_known_to() {
     }
     let known: BTreeSet<String> =
         KNOWN_FAILURES.iter().map(|(test, _)| test.replace(", ", ", Test ")).collect();
-    assert_eq!(failures(&text), known.iter().map(String::as_str).collect());
+    assert_eq!(failures(&text), known.iter().map(String::as_str).collect(), "{text}");
     assert_eq!(skips(&text), KNOWN_SKIPS.into());
     cluster.assert_copies_equal();
 }

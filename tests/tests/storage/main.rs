@@ -21,6 +21,7 @@ mod power;
 mod quorum_reads;
 mod random_histories;
 mod replace;
+mod reservations;
 mod resync;
 mod resync_resume;
 mod salvage;
