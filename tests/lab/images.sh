@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Builds the lab's two systems from Debian's packages: server.img with its kernel, and the guest debian.img.
+# It also unpacks Pacemaker's fence agents.
 #
 # usage: images.sh FOLDER
 set -euo pipefail
 here=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")") out=$(readlink -m "${1:?the folder to make them in}")
 readonly COMMON=systemd,systemd-sysv,udev,kmod,iproute2,openssh-server
 # The package's dependencies and recommendations come with the system, because a server has no mirror.
-readonly SERVER=$COMMON,linux-image-amd64,dbus,systemd-timesyncd,procps,iputils-ping,curl,qemu-system-x86,qemu-utils,ovmf,swtpm,nftables,ethtool,smartmontools,openvswitch-switch,open-iscsi,multipath-tools
+readonly SERVER=$COMMON,linux-image-amd64,dbus,systemd-timesyncd,procps,iputils-ping,curl,qemu-system-x86,qemu-utils,ovmf,swtpm,nftables,ethtool,smartmontools,openvswitch-switch,open-iscsi,multipath-tools,sg3-utils,python3-pexpect,python3-pycurl
 readonly GUEST=$COMMON,linux-image-cloud-amd64,tiny-initramfs,cloud-init,sudo
 mkdir -p "$out"
 root=$out/root
@@ -85,5 +86,17 @@ END
     mv "$out/part" "$out/debian.img"
 }
 
+# An installation would bring the clients of several clouds. Since Debian 13, each agent has a package of its own.
+unpack_fence_agents() (
+    rm -rf --one-file-system "$root" "$out/fence-agents"
+    mkdir "$root"
+    cd "$root"
+    apt-cache pkgnames fence-agents | grep -xE 'fence-agents(-base|-common|-scsi|-mpath)?' |
+        xargs apt-get download -q -o APT::Sandbox::User=root >/dev/null
+    for package in *.deb; do dpkg -x "$package" .; done
+    install -D -t "$out/fence-agents" usr/sbin/fence_{scsi,mpath} usr/share/fence/fencing.py
+)
+
+is_current fence-agents || unpack_fence_agents
 is_current server.img || make_server
 is_current debian.img || make_guest

@@ -226,9 +226,10 @@ def shutdown():
     ALPHA.run("holdfast rule rm tiers --yes; for vm in app db; do holdfast vm rm $vm --force --now --yes; done")
 
 
-def multipath():
-    """open-iscsi and multipathd keep a volume through the loss of each of two paths."""
-    manual(ALPHA, "holdfast volume create demo --size 40G", {"40G": "64M"})
+def set_up_iscsi():
+    """Makes alpha and beta targets, and beta and gamma initiators, unless an earlier step has."""
+    if "chap-secret" in ALPHA.run("ls"):
+        return
     manual(ALPHA, "(umask 077; od -An -N8 -tx8 /dev/urandom | tr -d ' ' >chap-secret)")
     manual(ALPHA, "holdfast chap set --user vmhost --secret-file chap-secret")
     for server in ALPHA, BETA:
@@ -237,20 +238,110 @@ def multipath():
         manual(server, "systemctl restart holdfast")
         wait_until_healthy()
     chap = manual_file("node.session.auth.authmethod").replace("SECRET", ALPHA.run("cat chap-secret").strip())
-    GAMMA.run("cat >>/etc/iscsi/iscsid.conf", manual_file("# /etc/iscsi/iscsid.conf").replace("= -1", "= 5") + chap)
-    GAMMA.run("cat >/etc/multipath.conf", manual_file("# /etc/multipath.conf"))
-    manual(GAMMA, "ln -s /dev/null /etc/udev/rules.d/60-holdfast.rules")
-    manual(GAMMA, "systemctl restart multipathd")
-    for portal in {}, {"192.0.2.1": "192.0.2.2"}:
-        manual(GAMMA, "iscsiadm -m discovery -t sendtargets -p 192.0.2.1", portal)
-        manual(GAMMA, "iscsiadm -m node -T iqn.2026-11.io.holdfast:demo -p 192.0.2.1 --login", portal)
+    for client in BETA, GAMMA:
+        # The servers are copies of one image, so they begin with the same initiator name.
+        client.run(f"sed -i 's/=.*/=iqn.2026-11.lab:{client.name}/' /etc/iscsi/initiatorname.iscsi; systemctl try-restart iscsid")
+        client.run("cat >>/etc/iscsi/iscsid.conf", manual_file("# /etc/iscsi/iscsid.conf").replace("= -1", "= 5") + chap)
+        key = "defaults {\n" + manual_file("reservation_key 0x1").replace("0x1", hex(client.number))
+        client.run("cat >/etc/multipath.conf", manual_file("# /etc/multipath.conf").replace("defaults {", key))
+        manual(client, "ln -s /dev/null /etc/udev/rules.d/60-holdfast.rules")
+        manual(client, "systemctl restart multipathd")
+
+
+def log_in(client, volume, *targets):
+    """Returns the volume's device, which is a multipath device if there are several targets."""
+    for target in targets:
+        portal = {"192.0.2.1": f"192.0.2.{target.number}"}
+        manual(client, "iscsiadm -m discovery -t sendtargets -p 192.0.2.1", portal)
+        manual(client, "iscsiadm -m node -T iqn.2026-11.io.holdfast:demo -p 192.0.2.1 --login", portal | {"demo": volume})
+    if len(targets) == 1:
+        return until("the disk is there", lambda: client.run(f"readlink -e /dev/disk/by-path/*:{volume}-lun-0").strip())
+    wait_for_paths(client)
+    return "/dev/dm-0"
+
+
+def wait_for_paths(client):
+    until("both paths work", lambda: client.run("multipath -ll").count("active ready running") == 2)
+
+
+def log_out(client):
+    client.run("udevadm settle; multipath -F; iscsiadm -m node --logout; iscsiadm -m node -o delete")
+
+
+def multipath():
+    """open-iscsi and multipathd keep a volume through the loss of each of two paths."""
+    manual(ALPHA, "holdfast volume create demo --size 40G", {"40G": "64M"})
+    set_up_iscsi()
+    log_in(GAMMA, "demo", ALPHA, BETA)
     for server in ALPHA, BETA:
-        until("both paths work", lambda: GAMMA.run("multipath -ll").count("active ready running") == 2)
+        wait_for_paths(GAMMA)
         server.run("nft 'add table inet cut; add chain inet cut in { type filter hook input priority 0; }; add rule inet cut in tcp dport 3260 drop'")
         GAMMA.run("head -c 1M /dev/urandom >data; dd if=data of=/dev/dm-0 bs=64K oflag=direct; dd if=/dev/dm-0 bs=1M count=1 iflag=direct | cmp - data")
         until("multipathd has noticed", lambda: "failed" in GAMMA.run("multipath -ll"))
         server.run("nft delete table inet cut")
-    GAMMA.run("multipath -F; iscsiadm -m node --logout; iscsiadm -m node -o delete")
+    log_out(GAMMA)
+
+
+def cut_off(agent, paths):
+    """Lets beta fence gamma, which holds the reservation and writes. `paths` has the targets of each."""
+    def command(client, action, subject):
+        line = f"/mnt/lab/fence-agents/{agent} --action={action} --key={subject.number} --devices={devices[client]}"
+        print(f"  {client.name}# {line}", flush=True)
+        return line
+
+    def outcomes():
+        return GAMMA.run("cat writer.log").split()
+
+    def wait_for_more(outcome):
+        def check():
+            now = outcomes()
+            require(now.count(outcome) >= before + 20, f"its last words are {now[-30:]}")
+            return now
+
+        before = outcomes().count(outcome)
+        return until(f"the writer says `{outcome}` 20 more times", check, 300)
+
+    set_up_iscsi()
+    volume = agent.replace("_", "-")
+    ALPHA.run(f"holdfast volume create {volume} --size 64M")
+    devices = {client: log_in(client, volume, *targets) for client, targets in paths.items()}
+    read = f"dd if={devices[BETA]} bs=1M count=1 iflag=direct status=none | tr -d ' \\0'"
+    for client in GAMMA, BETA:
+        client.run(command(client, "on", client))
+    print(manual(ALPHA, "holdfast volume show demo", {"demo": volume}))
+    GAMMA.run("cat >writer.py; : >writer.log", Path(__file__).with_name("writer.py").read_text())
+    writer = GAMMA.run(f"python3 writer.py {devices[GAMMA]} >>writer.log 2>&1 </dev/null & echo $!").strip()
+    require(set(wait_for_more("ok")) == {"ok"}, "a write has failed before the fence")
+
+    at_fence = BETA.run(f"{command(BETA, 'off', GAMMA)} >&2; {read}")
+    said = wait_for_more("conflict")
+    written, found = said.count("ok"), max(map(int, at_fence.split()))
+    require(set(said[written:]) == {"conflict"}, f"the writer was not refused from one write on: {said}")
+    # The write that the fence has aborted may have landed before it.
+    require(found in (written, written + 1), f"write {written} was the last good one, but the volume has write {found}")
+    require(BETA.run(read) == at_fence, "the volume has changed after the fence")
+    print(f"  {written} writes succeeded, and {len(said) - written} were refused. The newest on the volume is {found}.", flush=True)
+    BETA.run(f"dd if=/dev/urandom of={devices[BETA]} bs=4K seek=256 count=1 oflag=direct")
+    left = [it["key"] for it in ALPHA.ask(f"volume show {volume}")["reservations"]["initiators"]]
+    require(left == [hex(BETA.number)] * len(paths[BETA]), f"the keys are {left}")
+
+    GAMMA.run(command(GAMMA, "on", GAMMA))
+    wait_for_more("ok")
+    require(BETA.run(read) != at_fence, "beta does not see gamma's writes")
+    GAMMA.run(f"kill {writer}; tail --pid={writer} -f /dev/null")
+    manual(ALPHA, "holdfast volume unreserve demo", {"demo": f"{volume} --yes"})
+    for client in paths:
+        log_out(client)
+
+
+def fence_scsi():
+    """fence_scsi cuts off a server that writes through another host, and none of its later writes is found."""
+    cut_off("fence_scsi", {BETA: [ALPHA], GAMMA: [BETA]})
+
+
+def fence_mpath():
+    """fence_mpath cuts off a server that has two paths, and none of its later writes is found."""
+    cut_off("fence_mpath", {BETA: [ALPHA, BETA], GAMMA: [BETA, ALPHA]})
 
 
 def debian_guest():
@@ -340,4 +431,5 @@ def removal():
 
 
 INSTALLATION = [install, configure]
-TWO_DAYS = [prove, cables, upgrade, maintenance, power_cut, blackout, backup, shutdown, multipath, debian_guest, secure_boot, failing_disk, removal]
+TWO_DAYS = [prove, cables, upgrade, maintenance, power_cut, blackout, backup, shutdown, multipath, fence_scsi, fence_mpath,
+            debian_guest, secure_boot, failing_disk, removal]
