@@ -3,8 +3,8 @@
 use holdfast_powercut::PowerCut;
 use holdfast_tests::guard::{GuardedTree, lineage};
 use holdfast_tests::namespaces::isolated;
-use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
+use holdfast_tests::{succeed, until};
 
 const PROGRAM: &str = "/usr/bin/tool";
 
@@ -44,7 +44,7 @@ fn an_upgrade_is_one_line_of_history_and_a_changed_program_has_an_author() {
     until("the upgrade is recorded", LIMIT, || !tree.changes("/var/lib/dpkg/status").is_empty());
     let changes = tree.json(&["changes"])["changes"].take();
     assert!(changes[0]["text"] == "upgraded tool 2" && changes[1].is_null(), "{changes:#}");
-    assert_eq!((found(&tree), tree.log().lines().count()), (Vec::new(), 1), "{}", tree.log());
+    assert_eq!((found(&tree), tree.log().lines().count()), (Vec::new(), 2), "{}", tree.log());
 
     tree.shell("sed -i s/2/3/ usr/bin/tool");
     assert!(lineage(&tree.wait_finding("program-changed", PROGRAM)["author"]).starts_with("sed < sh"));
@@ -209,6 +209,19 @@ fn a_database_that_has_stalled_is_read_again() {
         });
         drop(hung);
         until("the upgrade is recorded", LIMIT, || !tree.changes("/var/lib/dpkg/status").is_empty());
+
+        // A change has an author although the starting guard has no database yet.
+        tree.signal("TERM");
+        let (hung, log, program) = (power.hang(), tree.folder().join("guard.log"), tree.path(PROGRAM));
+        std::thread::scope(|scope| {
+            scope.spawn(|| tree.watch());
+            until("the next guard reads", LIMIT, || {
+                std::fs::read_to_string(&log).is_ok_and(|log| log.matches("reading the package").count() == 2)
+            });
+            succeed("sed", &["-i", "s/1/3/", &program.to_string_lossy()]);
+            drop(hung);
+        });
+        assert!(lineage(&tree.wait_finding("program-changed", PROGRAM)["author"]).starts_with("sed <"));
     });
 }
 

@@ -88,6 +88,12 @@ impl Options<'_> {
     }
 
     fn host(&self, state: Option<&State>) -> Result<Host, Error> {
+        let mut host = self.host_without_packages(state)?;
+        host.refresh_packages();
+        Ok(host)
+    }
+
+    fn host_without_packages(&self, state: Option<&State>) -> Result<Host, Error> {
         // The default history is this host's, even if it was begun on a mounted disk.
         let is_open = self.path("root").is_none() && self.chosen_state().is_some();
         let recorded = state.filter(|_| is_open).map(State::root).transpose()?.flatten();
@@ -96,7 +102,7 @@ impl Options<'_> {
 
     fn host_to_record(&self) -> Result<(Host, State), Error> {
         let state = self.state().ok_or(Error::StateNeeded)?;
-        let host = self.host(Some(&state))?;
+        let host = self.host_without_packages(Some(&state))?;
         state.create()?;
         Ok((host, state))
     }
@@ -128,6 +134,7 @@ fn finding_by_id<'a>(findings: &'a [Finding], id: &str) -> Result<&'a Finding, E
 
 fn baseline(options: &Options<'_>) -> Result<(), Error> {
     let (mut host, state) = options.host_to_record()?;
+    host.refresh_packages();
     let suspects = survey(&mut host);
     let _lock = state.lock().map_err(|error| state.error(error))?;
     host.record_all(suspects);

@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 const MAX_INSTALL_TIME: Duration = Duration::from_secs(3600);
 /// Time for which the guard waits for the database to be read, before it continues with other work.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// Time for which the sensors' events wait during the first reading.
+const MOMENT: Duration = Duration::from_millis(100);
 
 /// The progress of keeping the database current.
 #[derive(Default)]
@@ -54,6 +56,12 @@ impl Host {
             || self.refresh.is_reading() && is_recent(self.refresh.reading_since)
     }
 
+    /// Waits a moment for the reading that [`Host::poll_packages`] has begun. Returns true if it is over.
+    pub fn advance_packages(&mut self) -> bool {
+        self.take_reading(MOMENT);
+        !self.refresh.is_reading()
+    }
+
     /// Makes the next refresh read the package database, although its status file is the same.
     pub fn distrust_packages(&mut self) {
         self.refresh.stamp = None;
@@ -62,9 +70,7 @@ impl Host {
     /// Reads the package database again if it has changed and dpkg has ended, and waits for that.
     pub fn refresh_packages(&mut self) {
         self.poll_packages();
-        while self.refresh.is_reading() {
-            self.take_reading(PATIENCE);
-        }
+        while !self.advance_packages() {}
     }
 
     /// Reads a changed package database again, but leaves the result of a long reading to a later call. Returns true if

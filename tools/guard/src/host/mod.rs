@@ -87,6 +87,7 @@ pub struct Host {
 }
 
 impl Host {
+    /// Opens a tree. The caller must read the package database before it examines a file.
     pub fn open(root: &Path, state: Option<State>) -> Result<Host, Error> {
         let tree = Tree::open(root).map_err(|source| Error::Root { root: root.into(), source })?;
         let is_new = state.as_ref().map(State::has_baseline).transpose()? != Some(true);
@@ -122,7 +123,6 @@ impl Host {
         host.inventory.memory = host.load("the last inventory", State::inventory).unwrap_or_default();
         host.exposure.memory = host.load("the last logins", State::exposure).unwrap_or_default();
         host.refresh_accepted();
-        host.refresh_packages();
         host.refresh_accounts();
         Ok(host)
     }

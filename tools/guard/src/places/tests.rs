@@ -199,6 +199,7 @@ fn findings_after(path: &str, text: &str) -> Vec<Finding> {
 
     state.create().unwrap();
     let mut host = Host::open(&root, Some(state.clone())).unwrap();
+    host.refresh_packages();
     let suspects = host.survey(|| {});
     host.record_all(suspects);
     host.save(|| true).unwrap();
@@ -206,6 +207,7 @@ fn findings_after(path: &str, text: &str) -> Vec<Finding> {
 
     append(&root, path, text);
     let mut host = Host::open(&root, Some(state)).unwrap();
+    host.refresh_packages();
     let suspects = host.survey(|| {});
     host.examine_all(suspects);
     host.findings().into_iter().filter(|finding| finding.fact.level > Level::Note).collect()

@@ -200,9 +200,20 @@ impl Watch {
         }
         watch.files = watch.available("the authors of file changes (fanotify)", FileSensor::open());
         watch.links = watch.available("interfaces (rtnetlink)", LinkSensor::open());
-        watch.search(&HostPath::new("/"));
+        let files = watch.search(&HostPath::new("/"));
+        // Every verdict needs the database, which can take a minute. The sensors collect the authors meanwhile.
+        output::log("reading the package database");
+        watch.host.poll_packages();
+        while !watch.host.advance_packages() {
+            watch.read_events();
+        }
         let lock = watch.state.lock();
-        watch.host.record_all(BTreeSet::new());
+        watch.read_events();
+        let settled = clock() + TICK_INTERVAL;
+        for path in watch.pending.due(settled) {
+            watch.record_file(settled, &HostPath::new(path));
+        }
+        watch.host.record_all(files);
         // The first look has shown which files exist, and which of them the jobs run.
         for path in watch.search(&HostPath::new("/")) {
             watch.mark(&path, Role::File);
