@@ -206,7 +206,9 @@ fn a_vmdk_that_would_be_a_wrong_disk_is_refused() {
     assert!(
         site.passes_dry_run("plain.raw", Some("raw")) && !site.passes_dry_run("esx-flat.vmdk", Some("raw"))
     );
-    site.shell("cp plain.raw ../secret; ln -s ../secret link");
+    site.shell("cp plain.raw ../secret; ln -s ../secret link; ln -s gone unreadable.vmdk");
+    site.assert_refused("esx-000002.vmdk", "unreadable.vmdk");
+    site.shell("rm unreadable.vmdk");
     for (edit, file, words) in [
         ("s/^CID=.*/CID=77/", "esx", "has changed since its snapshot"),
         ("s/RW 6152/RW 6144/", "esx", "expects"),

@@ -152,10 +152,14 @@ pub(super) fn unreadable(name: &str, error: impl std::fmt::Display) -> ApiError 
     ApiError::new(ErrorKind::Invalid, format!("cannot read {name}: {error}"))
 }
 
+/// The code of [`refused`], which tells a verdict on a file from a failure to read it.
+pub(crate) const DISK_REFUSED: &str = "disk-refused";
+
 /// Returns the refusal of the disk file `name`.
 pub(crate) fn refused(name: &str, error: DiskError) -> ApiError {
     ApiError::new(ErrorKind::Invalid, holdfast_import::printable(&format!("{name} {error}")))
         .hint(error.hint())
+        .code(DISK_REFUSED)
 }
 
 pub(super) fn read_at(file: &File, offset: u64, length: usize) -> io::Result<Vec<u8>> {

@@ -1,7 +1,7 @@
 //! Follows a descriptor to its extents and parents. It reads only files that the folder lists.
 
 use super::extent::{Content, Extent, Sparse};
-use crate::system::path_job::refused;
+use crate::system::path_job::{DISK_REFUSED, refused};
 use crate::vms::folder::{Entry, Folder, MAX_READ_BYTES};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_import::FileName;
@@ -148,7 +148,8 @@ impl Files {
                 continue;
             }
             let descriptor = match self.descriptor(other).await {
-                Err(error) if error.kind == ErrorKind::Invalid => continue,
+                // A file that cannot be read may be the descriptor of a snapshot.
+                Err(error) if &*error.code == DISK_REFUSED => continue,
                 descriptor => descriptor?,
             };
             if descriptor.extents.iter().any(|extent| extent.file == name) {
