@@ -37,13 +37,6 @@ pub(crate) fn key(headers: &HeaderMap, who: &str) -> Result<Option<[u8; 32]>, Ap
     Ok(Some(sha256(&[who.as_bytes(), b"\0", given.as_bytes()].concat())))
 }
 
-/// Hashes the path, query and body of a request. The key is not stored, so it hides a password in the body from guessing.
-pub(crate) fn request_hash(headers: &HeaderMap, path_and_query: &str, body: &[u8]) -> u64 {
-    let key = headers.get(KEY).map_or(&[][..], |key| key.as_bytes());
-    let hash = sha256(&[key, path_and_query.as_bytes(), b"\0", body].concat());
-    u64::from_le_bytes(std::array::from_fn(|i| hash[i]))
-}
-
 /// Rebuilds a stored response and marks it as replayed.
 pub(crate) fn replay_response(status: u16, body: Vec<u8>) -> Response {
     let status = StatusCode::from_u16(status).unwrap_or(StatusCode::OK);

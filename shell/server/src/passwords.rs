@@ -18,6 +18,8 @@ const JUDGED_CHARS: usize = 32;
 static VERIFIERS: Semaphore = Semaphore::const_new(2);
 /// The same for new passwords. An admin's reset thus never waits behind a flood of logins.
 static HASHERS: Semaphore = Semaphore::const_new(1);
+/// The same for requests with an idempotency key.
+static REQUEST_HASHERS: Semaphore = Semaphore::const_new(1);
 
 /// Returns the hash of a new password, unless it is weak. `names` are words that an attacker would try first.
 pub(crate) async fn accept(password: String, names: [&str; 2]) -> Result<PasswordHash, ApiError> {
@@ -42,6 +44,16 @@ pub(crate) async fn verify(password: String, stored: Option<PasswordHash>) -> Re
         }
     })
     .await
+}
+
+/// Hashes a request as slowly as a password. It may contain one, and its idempotency key may be easy to guess.
+pub(crate) async fn request_hash(key: [u8; 32], request: Vec<u8>) -> Result<u64, ApiError> {
+    in_turn(&REQUEST_HASHERS, move || {
+        let mut hash = [0; 8];
+        Argon2::default().hash_password_into(&request, &key, &mut hash).map_err(failed)?;
+        Ok(u64::from_le_bytes(hash))
+    })
+    .await?
 }
 
 fn weakness(password: &str, names: &[&str]) -> Option<String> {
@@ -81,6 +93,11 @@ fn failed(error: impl std::fmt::Display) -> ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_request_gets_the_hash_of_the_reference_implementation_of_argon2id() {
+        assert_eq!(request_hash([7; 32], b"request".into()).await.unwrap(), 0x5617_3890_50c8_42ee);
+    }
 
     #[tokio::test]
     async fn weak_passwords_are_refused_and_others_get_a_salted_hash() {

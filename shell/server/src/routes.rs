@@ -199,7 +199,9 @@ async fn serve(
             let work = request.admit(operation, prepare(host.clone(), &request))?;
             let work = request.audit_unknown_outcome(&host, work);
             let reply = match request.idempotency_key(operation)? {
-                Some(key) => return execute_once(operation, &host, key, request.hash(), work, ticket).await,
+                Some(key) => {
+                    return execute_once(operation, &host, key, request.identity(), work, ticket).await;
+                }
                 None if needs_turn => ticket.run(work, Duration::ZERO).await?,
                 None => work.await?,
             };
@@ -320,13 +322,14 @@ impl RawRequest {
         }
     }
 
-    fn hash(&self) -> u64 {
+    /// Returns the bytes that a retry must repeat.
+    fn identity(&self) -> Vec<u8> {
         // A caller whose rights were cut, or who has the name of a removed one, must not get an earlier response.
         let (rights, path) =
             (&self.caller.rights, self.head.uri.path_and_query().map_or("", |text| text.as_str()));
         let tags = String::from_iter(rights.tags().iter().map(|(tag, role)| format!(" {tag}={role}")));
         let role = rights.cluster_role().map(|role| role.to_string()).unwrap_or_default();
-        idempotency::request_hash(&self.head.headers, &format!("{path} {role}{tags}"), &self.body)
+        [format!("{path} {role}{tags}\0").as_bytes(), &self.body[..]].concat()
     }
 
     /// Completes when the caller's token or session is no longer valid. Keeps the ticket until then.
@@ -378,12 +381,13 @@ async fn execute_once(
     operation: &Operation,
     host: &Context,
     key: [u8; 32],
-    hash: u64,
+    request: Vec<u8>,
     work: Work<Reply>,
     ticket: Ticket,
 ) -> Result<Response, ApiError> {
     // The record of the key must not count as the request's first change.
     let host = host.with_caller(host.caller().clone());
+    let hash = crate::passwords::request_hash(key, request).await?;
     let attempt = match host.begin_request(key, hash).await? {
         IdempotencyLookup::Answered { status, body } => {
             return Ok(idempotency::replay_response(status, body));
