@@ -39,7 +39,7 @@ const showRecoveryCodes = (name: string, codes: string) =>
     title: "Store your recovery codes",
     about: (
       <>
-        The second factor is on. If you lose the app, each of these codes replaces it once. They are not shown again.
+        The second factor is on, and your other sessions have ended. If you lose the app, each of these codes replaces it once. They are not shown again.
         <code class="secret">{codes}</code>
         <a href={`data:text/plain,${encodeURIComponent(`${codes}\n`)}`} download={`holdfast-${name}-recovery-codes.txt`}>Download them as a file</a>
       </>

@@ -149,6 +149,7 @@ fn authenticate(
         }
         Holder::Person { person, held, is_read_only } => {
             let people = accepted.people()?;
+            let person = people.person_in_session(&person, id);
             let Some(held) = people.held_by(&person).filter(|_| people.still_holds(&person, held)) else {
                 return over("this session has ended, because your password, roles or account have changed");
             };

@@ -37,6 +37,8 @@ pub struct User {
     pub totp: Option<Totp>,
     /// A number that rises whenever the user's sessions must end.
     pub generation: u64,
+    /// The ID of the session that turned the second factor on, and the generation in which it therefore stays valid.
+    pub spared_session: Option<(u64, u64)>,
 }
 
 /// A salted hash in the PHC string format.
@@ -112,6 +114,14 @@ impl People {
     pub fn user_of(&self, person: &Person) -> Option<&User> {
         let Person::Local { id, generation, .. } = person else { return None };
         self.users.get(id).map(|user| &**user).filter(|user| user.generation == *generation)
+    }
+
+    /// Returns the person for whom a session acts now. Only a spared session outlives the generation of its login.
+    pub fn person_in_session(&self, person: &Person, session: u64) -> Person {
+        let Person::Local { id, .. } = person else { return person.clone() };
+        let spared =
+            self.users.get(id).filter(|user| user.spared_session == Some((session, user.generation)));
+        spared.map_or_else(|| person.clone(), |user| user.person())
     }
 
     /// Returns the grants that apply to `person` now, oldest first.

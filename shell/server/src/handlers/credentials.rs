@@ -185,8 +185,8 @@ impl Context {
     }
 
     async fn set_totp(&self, user: User, totp: Option<Totp>) -> Result<(), ApiError> {
-        let is_on = totp.is_some();
-        self.change_people(PeopleCommand::SetTotp { user: user.person(), totp }).await?;
+        let (is_on, session) = (totp.is_some(), self.caller().session_id);
+        self.change_people(PeopleCommand::SetTotp { user: user.person(), session, totp }).await?;
         self.shared.events.audit_login(self.caller(), PeopleAction::TotpSet { user: user.name, is_on });
         Ok(())
     }

@@ -37,8 +37,10 @@ pub enum PeopleCommand {
         password: Option<PasswordHash>,
         remove_totp: bool,
     },
+    /// Sets or removes the second factor. A new one ends all of the user's sessions except `session`.
     SetTotp {
         user: Person,
+        session: Option<u64>,
         totp: Option<Totp>,
     },
     /// Spends a code. Fails if it was spent before.
@@ -67,7 +69,15 @@ impl PeopleCommand {
                 for (role, tag) in roles {
                     add_grant(&mut people, Grant { grantee: Grantee::User(id), role, tag, created: now })?;
                 }
-                let user = User { id, name, created: now, password, totp: None, generation: 0 };
+                let user = User {
+                    id,
+                    name,
+                    created: now,
+                    password,
+                    totp: None,
+                    generation: 0,
+                    spared_session: None,
+                };
                 people.users.insert(id, user.into());
                 map.people = people.into();
             }
@@ -84,7 +94,14 @@ impl PeopleCommand {
                 user.totp.take_if(|_| remove_totp);
                 user.generation += 1;
             }
-            Self::SetTotp { user, totp } => find(map, &user)?.totp = totp,
+            Self::SetTotp { user, session, totp } => {
+                let user = find(map, &user)?;
+                if totp.is_some() {
+                    user.generation += 1;
+                    user.spared_session = session.map(|id| (id, user.generation));
+                }
+                user.totp = totp;
+            }
             Self::UseCode { user, code } => use_code(find(map, &user)?, code)?,
             Self::AddGrant(grant) => {
                 check_grantee(map, &grant.grantee)?;

@@ -18,7 +18,9 @@ fn with_bob() -> (ClusterMap, Person) {
     ok(&mut map, add("bob", "lab"));
     let bob = map.people.user_named("bob").unwrap().person();
     let totp = Totp { secret: vec![1], used_steps: vec![], recovery_codes: [TokenHash([1; 32])].into() };
-    ok(&mut map, people(PeopleCommand::SetTotp { user: bob.clone(), totp: Some(totp) }));
+    ok(&mut map, people(PeopleCommand::SetTotp { user: bob.clone(), session: Some(7), totp: Some(totp) }));
+    assert_eq!(map.people.held_by(&map.people.person_in_session(&bob, 8)), None);
+    let bob = map.people.person_in_session(&bob, 7);
     (map, bob)
 }
 
@@ -69,7 +71,7 @@ fn shutting_an_intruder_out_removes_all_secrets_and_a_late_change_restores_none(
     for shut_out in ways {
         let (mut map, user) = with_bob();
         shut_out(&mut map);
-        assert_eq!(map.people.held_by(&user), None);
+        assert_eq!(map.people.held_by(&map.people.person_in_session(&user, 7)), None);
         let password = Some(PasswordHash("other".into()));
         refused(&mut map, people(PeopleCommand::ResetUser { user, password, remove_totp: false }));
         assert!(map.people.users.values().all(|it| it.password.is_none() && it.totp.is_none()));
