@@ -7,8 +7,9 @@ import { all, hostName } from "./store.js";
 import { Table } from "./table.js";
 import type { HaStatus, ProtectionCount, Restarts, Summary } from "./types.js";
 
-function Failover({ of: { disarmed_until_ms, failure_loses_majority, unprotected_vms } }: { of: HaStatus }) {
+function Failover({ of: { disarmed_until_ms, failure_loses_majority, is_shut_down, unprotected_vms } }: { of: HaStatus }) {
   if (disarmed_until_ms) return <><State of="warning">disarmed</State><small>No VM restarts elsewhere until {time(disarmed_until_ms)}.</small></>;
+  if (is_shut_down) return <><State of="warning">none</State><small>No VM restarts until the cluster resumes.</small></>;
   if (failure_loses_majority) return <><State of="warning">none</State><small>Too few hosts would be left after a failure.</small></>;
   const [worst] = [...unprotected_vms].sort((a, b) => b.vms.length - a.vms.length);
   if (!worst) return <><State of="ok">ready</State><small>Any one host may fail.</small></>;

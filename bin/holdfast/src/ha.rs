@@ -96,7 +96,9 @@ fn text(status: &HaStatus, names: &HostNames) -> String {
             .into(),
     }];
     lines.push(format!("The takeover time is {} s.", status.takeover_seconds));
-    if status.failure_loses_majority {
+    if status.is_shut_down {
+        lines.push("No VM restarts until the cluster resumes after its shutdown.".into());
+    } else if status.failure_loses_majority {
         lines.push("If a host fails now, the control plane has no majority, and no VM restarts.".into());
     } else if status.unprotected_vms.is_empty() {
         lines.push("There is capacity to restart the VMs of any one host.".into());

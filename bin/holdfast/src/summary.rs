@@ -48,6 +48,7 @@ fn failover_text(ha: &HaStatus) -> String {
     let stranded: usize = ha.unprotected_vms.iter().map(|loss| loss.vms.len()).sum();
     match ha.disarmed_until_ms {
         Some(until) => format!("disarmed until {}", output::time(until)),
+        None if ha.is_shut_down => "none; no VM restarts until the cluster resumes".into(),
         None if ha.failure_loses_majority => "none; too few hosts would be left after a failure".into(),
         None if stranded > 0 => format!("{stranded} of the VMs could not restart; see `holdfast ha show`"),
         None => "ready; the VMs of any one host can restart on the others".into(),

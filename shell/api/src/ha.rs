@@ -18,6 +18,9 @@ pub struct HaStatus {
     /// True if the control plane has no majority, or would lose it with one more host. No virtual machine
     /// restarts without a majority.
     pub failure_loses_majority: bool,
+    /// True while the cluster shuts down, or waits for its hosts. No virtual machine restarts meanwhile.
+    #[serde(default)]
+    pub is_shut_down: bool,
 }
 
 /// The predicted effect of a host failure.

@@ -48,6 +48,8 @@ fn code(secret: &Value, seconds: u64) -> String {
 fn add_with_totp(cluster: &Cluster, name: &str) -> (Value, String) {
     add(cluster, name, "admin");
     let user = session(cluster, 2, log_in(cluster, 1, name, ""));
+    let other = session(cluster, 2, log_in(cluster, 1, name, ""));
+    let mut watch = other.watch();
     let secret = user.send("POST", "/v1/me/totp-secret", json!({}))["secret"].take();
     let enable = |password: &str, code: String| {
         user.send("POST", "/v1/me/totp/enable", json!({"password": password, "secret": secret, "code": code}))
@@ -55,6 +57,9 @@ fn add_with_totp(cluster: &Cluster, name: &str) -> (Value, String) {
     assert_eq!(enable(PASSWORD, code(&secret, 3600))["field"], "code");
     assert_eq!(enable("wrong", code(&secret, 0))["field"], "password");
     let recovery = enable(PASSWORD, code(&secret, 0))["recovery_codes"][0].as_str().expect("a code").into();
+    watch.wait_closed();
+    assert_eq!(other.send("GET", "/v1/me", json!({}))["status"], 401);
+    assert_eq!(user.send("GET", "/v1/me", json!({}))["user"]["has_totp"], true);
     // Host 1 catches up, because this command needs the newest map.
     cluster.cli(1, &["trust", "show"]);
     (secret, recovery)
@@ -178,6 +183,7 @@ fn a_code_works_once_on_all_hosts_and_a_login_without_a_majority_only_reads() {
     until("the host knows the user", LIMIT, || log_in(&cluster, 1, "carol", "")["code"] == "code-required");
     let code = code(&secret, 30);
     let carol = session(&cluster, 1, log_in(&cluster, 1, "carol", &code));
+    assert_eq!(carol.send("GET", "/v1/ha", json!({}))["failure_loses_majority"], true);
     assert_eq!(carol.send("GET", "/v1/volumes", json!({}))["total"], 1);
     assert!(carol.send("POST", "/v1/pools", json!({"name": "fast"})).to_string().contains("at the login"));
     assert_eq!(log_in(&cluster, 1, "carol", &code)["field"], "code");

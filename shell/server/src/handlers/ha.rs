@@ -6,11 +6,10 @@ use crate::routes::Routes;
 use holdfast_api::ApiError;
 use holdfast_api::ha::{CHANGE_HA, ChangeHa, DISARM, Disarm, HA, HaStatus, HostLoss, WHAT_IF};
 use holdfast_cluster::{ClusterMap, Command, UnixSeconds, VmCommand};
-use holdfast_control::{unix_seconds, view};
+use holdfast_control::{Shared, unix_seconds, view};
 use holdfast_director::ha;
 use holdfast_director::outage::has_majority_without;
 use holdfast_events::ClusterAction;
-use holdfast_types::HostId;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
@@ -20,8 +19,8 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&DISARM, |ask| ask.host.disarm(ask.body))
 }
 
-pub(super) fn status(map: &ClusterMap, voters: &[HostId]) -> HaStatus {
-    let now = unix_seconds();
+pub(super) fn status(shared: &Shared, map: &ClusterMap) -> HaStatus {
+    let (now, voters) = (unix_seconds(), &shared.control.metrics().voters);
     let mut losses: Vec<HostLoss> = Vec::new();
     for (host, leaves) in ha::unprotected_vms(map, voters, now) {
         match losses.last_mut().filter(|loss| loss.host == host.0) {
@@ -33,14 +32,17 @@ pub(super) fn status(map: &ClusterMap, voters: &[HostId]) -> HaStatus {
         disarmed_until_ms: Some(map.disarmed_until.as_millis()).filter(|_| map.disarmed_until > now),
         takeover_seconds: map.takeover_time().as_millis() / 1000,
         unprotected_vms: losses,
-        failure_loses_majority: voters.iter().any(|host| !has_majority_without(map, voters, *host)),
+        is_shut_down: map.is_shut_down(),
+        // A daemon that has never heard a majority has a map in which the other hosts are still up.
+        failure_loses_majority: !view::Connectivity::now(shared).hears_majority()
+            || voters.iter().any(|host| !has_majority_without(map, voters, *host)),
     }
 }
 
 impl Context {
     /// Reports whether all VMs could be restarted after the failure of any one host.
     async fn ha(self) -> Result<HaStatus, ApiError> {
-        Ok(status(&view::observed_map(&self.shared), &self.shared.control.metrics().voters))
+        Ok(status(&self.shared, &view::observed_map(&self.shared)))
     }
 
     /// Predicts what would happen to the VMs of a host if it failed. `host` is an ID or a name.
@@ -53,7 +55,7 @@ impl Context {
     async fn change_ha(self, ChangeHa { takeover_seconds: seconds }: ChangeHa) -> Result<HaStatus, ApiError> {
         self.propose(Command::Vm(VmCommand::SetTakeoverTime { seconds })).await?;
         self.audit(ClusterAction::TakeoverTimeSet { seconds });
-        Ok(status(&*self.newest_map().await, &self.shared.control.metrics().voters))
+        Ok(status(&self.shared, &*self.newest_map().await))
     }
 
     /// Disarms high availability temporarily, or arms it again.
@@ -64,7 +66,6 @@ impl Context {
         };
         self.propose(Command::Vm(VmCommand::DisarmHa { until })).await?;
         self.audit(ClusterAction::HaDisarmed { seconds: request.seconds });
-        let voters = self.shared.control.metrics().voters;
-        Ok(status(&*self.newest_map().await, &voters))
+        Ok(status(&self.shared, &*self.newest_map().await))
     }
 }

@@ -35,7 +35,7 @@ impl Context {
         Ok(Summary {
             total: total(&hosts),
             hosts,
-            ha: super::ha::status(&map, &self.shared.control.metrics().voters),
+            ha: super::ha::status(&self.shared, &map),
             backups: backups.into_iter().map(|(state, vms)| ProtectionCount { state, vms }).collect(),
             restarts: restarts(&map, now),
         })
