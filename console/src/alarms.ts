@@ -7,6 +7,8 @@ import { type Alarm, all, cluster, one } from "./store.js";
 const ORDER: Severity[] = ["critical", "warning", "info"];
 const same = (a: Alarm, b: Alarm) => a.code === b.code && a.subject.type === b.subject.type && a.subject.id === b.subject.id;
 
+export const isShutDown = () => !!cluster.value?.problems.some(({ code }) => code === "cluster-shutdown");
+
 export const isMuted = (alarm: Alarm) => (alarm.muted_until_ms ?? 0) > now.peek();
 
 /** Active alarms, and problems that have not become alarms yet. */

@@ -3,7 +3,7 @@ import { effect } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
 import { Buttons, notifyFinishedTasks } from "./actions.js";
-import { urgentAlarms } from "./alarms.js";
+import { isShutDown, urgentAlarms } from "./alarms.js";
 import { Dialog, Notes } from "./dialog.js";
 import { count, now, span } from "./format.js";
 import { Icon } from "./icons.js";
@@ -44,6 +44,7 @@ export function Frame({ children }: { children: ComponentChildren }) {
       </nav>
       <main>
         <Banner />
+        {isShutDown() && sectionOf(place.value.path) !== "" && <p class="banner" role="status">The cluster shuts down, or waits for its hosts. No VM starts meanwhile.</p>}
         {isIncomplete.value && <p class="banner" role="alert">The host did not send all pages and forms. Reload the console when the host answers.</p>}
         {children}
       </main>

@@ -13,7 +13,9 @@ export interface Needs<T> {
 }
 
 /** Returns true if the user has the role on a VM, through one of its tags or in the whole cluster. */
-export const mayOn = (role: Role, vm = "") => may(role) || !!one("vm", vm)?.tags?.some((tag) => includesRole(me.value?.tag_roles[tag], role));
+export const mayOn = (role: Role, vm = "") => mayOnTags(role, one("vm", vm)?.tags);
+
+export const mayOnTags = (role: Role, tags: string[] = []) => may(role) || tags.some((tag) => includesRole(me.value?.tag_roles[tag], role));
 
 export const permits = <T>({ role, route, vm }: Needs<T>, it: T) =>
   may(role) || (!!route && includesRole(me.value?.role, role) && (!vm || mayOn(role, vm(it))));

@@ -6,16 +6,18 @@ import { openDialog } from "../dialog.js";
 import { bytes, minute, time } from "../format.js";
 import { Age, Section, Text } from "../parts.js";
 import { freedNote, holderText, noun, pathOf } from "../protection.js";
-import { permittedFields } from "../rights.js";
+import { mayOnTags, permittedFields } from "../rights.js";
 import { all, lastTaskEnd, may } from "../store.js";
 import { Table } from "../table.js";
 import type { BinEntry, Deleted, HeldSpaceList, Holder } from "../types.js";
 
 const holdersText = (holders: Holder[]) => holders.map(holderText).join(", ");
 
+const fits = ({ tags }: BinEntry) => mayOnTags("admin", tags);
+
 const entryActions: Action<BinEntry>[] = [
   {
-    label: "Restore…", role: "admin", route: "POST /bin/{entry}/restore",
+    label: "Restore…", role: "admin", route: "POST /bin/{entry}/restore", fits,
     run: ({ id, type, name }) =>
       openDialog({
         title: `Restore ${name}`,
@@ -33,7 +35,7 @@ const entryActions: Action<BinEntry>[] = [
       }),
   },
   {
-    label: "Delete permanently…", role: "admin", route: "DELETE /bin/{entry}", isDangerous: true,
+    label: "Delete permanently…", role: "admin", route: "DELETE /bin/{entry}", fits, isDangerous: true,
     run: ({ id, name, held_by }) =>
       openDialog({
         title: `Delete ${name} permanently?`,

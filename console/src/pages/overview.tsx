@@ -1,7 +1,7 @@
 // The start page: overall health, then alarms, then load and protection, then the inventory.
 import { ActionMenu, Creations } from "../actions.js";
 import { AlarmList } from "../alarm.js";
-import { alarms, isMuted, urgentAlarms } from "../alarms.js";
+import { alarms, isMuted, isShutDown, urgentAlarms } from "../alarms.js";
 import { useList } from "../answer.js";
 import { Charts } from "../charts.js";
 import { bytes, count, minute, now, span } from "../format.js";
@@ -17,7 +17,6 @@ import { Table } from "../table.js";
 import type { Pool, Summary } from "../types.js";
 
 const shutdownView = lazy(() => import("../shutdown.js"));
-const isShutDown = () => !!cluster.value?.problems.some(({ code }) => code === "cluster-shutdown");
 
 /** Summarises the cluster's health in one line. The health is unknown while the connection is lost. */
 function verdict(): [Shape, string, string] {

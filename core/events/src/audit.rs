@@ -179,9 +179,10 @@ impl ClusterAction {
 pub enum VolumeAction {
     Created { name: String, size: u64 },
     Cloned { name: String, origin: String },
-    Resized { name: String, size: u64 },
+    Resized { name: String, size: u64, vm: Option<String> },
     Deleted { name: String, held_by: Option<String> },
     Salvaged { name: String },
+    Unreserved { name: String },
     CopiesSet { name: String, copies: u8 },
     Resolved { name: String, host: HostId },
     Flattening { name: String },
@@ -201,8 +202,9 @@ impl VolumeAction {
                 info("volume-created", format!("volume {name} created as a clone of {origin}"))
                     .about("volume", name)
             }
-            Self::Resized { name, size } => {
+            Self::Resized { name, size, vm } => {
                 info("volume-resized", format!("volume {name} was resized to {}", Size(size)))
+                    .of(vm.map(Object::Vm))
                     .about("volume", name)
             }
             Self::Deleted { name, held_by } => info("volume-deleted", format!("volume {name} deleted"))
@@ -212,6 +214,11 @@ impl VolumeAction {
                 info("volume-salvaged", format!("volume {name} was salvaged from its remaining copies"))
                     .about("volume", name)
             }
+            Self::Unreserved { name } => warning(
+                "volume-unreserved",
+                format!("the reservation and all keys of volume {name} were removed"),
+            )
+            .about("volume", name),
             Self::CopiesSet { name, copies } => info(
                 "volume-copies-set",
                 format!("the number of copies of volume {name} was set to {copies}"),

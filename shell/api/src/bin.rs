@@ -20,6 +20,9 @@ pub struct BinEntry {
     pub subject_type: SubjectType,
     /// The object's name.
     pub name: String,
+    /// The tags of a virtual machine.
+    #[serde(default)]
+    pub tags: Vec<String>,
     /// Sum of the sizes of its volumes, in bytes.
     pub size: u64,
     /// Deletion time.

@@ -46,6 +46,11 @@ pub struct Task {
     pub ended_ms: Option<u64>,
     /// The user who started the task; null if the cluster started it automatically.
     pub actor: Option<String>,
+    /// True if an admin started the task. Only an admin may then cancel it.
+    #[serde(default)]
+    pub is_by_admin: bool,
+    /// The virtual machine that the task works on; null if there is none, or if the task has ended.
+    pub vm: Option<String>,
     /// The task's result, if it has one. A volume check returns a `CheckReport`, a backup a `BackupReport`, and a
     /// verification a `VerifyReport`.
     pub result: Option<serde_json::Value>,

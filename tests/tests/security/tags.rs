@@ -197,6 +197,8 @@ fn an_admin_of_one_tag_reaches_nothing_else_through_any_operation() {
     lose_the_tag(&cluster, &user, &own);
     mix_roles(&cluster);
     use_the_command_line(&cluster, &token);
+    user.send("POST", &format!("/v1/volumes/{}/resize", own.disk), json!({"size": 6 << 20}));
+    assert!(user.curl("/v1/events", &[]).contains("volume-resized"));
     // The user's own alarm has ended by now.
     let is_for_vms = |it: &&Operation| !["cluster", "open", "alarm"].contains(&&*text(&it.about["x-scope"]));
     operations(&document)
@@ -302,6 +304,7 @@ fn mix_roles(cluster: &Cluster) {
     let start =
         |client: &Client, vm: &str| call(client, "POST", &format!("/v1/vms/{vm}/start"), &json!({})).0;
     assert_eq!((start(&desk, "mine"), start(&desk, FOREIGN)), (200, 404));
+    assert_eq!(desk.send("GET", "/v1/bin", json!({}))["items"][0]["tags"], json!(["office"]));
     assert_eq!(call(&desk, "PATCH", "/v1/vms/mine", &json!({"cpus": 2})).0, 403);
 
     let bob = json!({"name": "bob", "password": PASSWORD, "role": "admin", "tag": "office"});
@@ -366,6 +369,7 @@ fn work(cluster: &Cluster, user: &Client, operation: &Operation, own: &Objects) 
     if status == 202 {
         let task: Value = serde_json::from_str(&answer).expect("a task");
         if path.contains("rehearsals") {
+            assert!(task["vm"] == "mine" && task["is_by_admin"] == true, "{task}");
             assert_eq!(
                 user.send("DELETE", &format!("/v1/tasks/{}", task["id"]), json!({}))["cancelled"],
                 true

@@ -3,8 +3,8 @@
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::namespaces::isolated;
 use holdfast_tests::systemd::SystemdHost;
-use holdfast_tests::until;
 use holdfast_tests::wait::{LIMIT, assert_in_time};
+use holdfast_tests::{run, until};
 use serde_json::Value;
 
 /// A boot sector that powers off when the power button is pressed. It uses the ACPI ports that SeaBIOS sets up.
@@ -60,6 +60,7 @@ fn the_vms_that_ran_return_to_their_hosts_although_these_boot_one_by_one() {
         homes(&cluster) == [last; 2]
             || cluster.try_cli(1, &["vm", "migrate", "app", "--to", &last.to_string()]).is_ok()
     });
+    assert!(!list(&cluster, 1, &["task", "ls"], "", "actor").contains(&Value::Null));
     assert_eq!(list(&cluster, 1, &["cluster", "shutdown", "--dry-run"], "/vms", "name"), ["app", "db"]);
 
     std::thread::scope(|scope| {
@@ -96,10 +97,18 @@ fn a_shutdown_can_be_cancelled_reports_what_went_wrong_and_needs_no_majority() {
     add_images(&cluster);
     cluster.run(1, "vm run polite web --memory 128M");
     cluster.run(1, "vm run deaf old --memory 128M");
+    let limited = cluster.json(1, &["api-token", "create", "desk", "--tag", "office"]);
     let [_, lost] = ["web", "old"].map(|name| cluster.wait_vm_runs(name, None));
     std::thread::scope(|scope| {
         let command = scope.spawn(|| cluster.refused(1, &["cluster", "shutdown"]));
         until("a guest is off", LIMIT, || cluster.vm("web")["ended"]["cause"] == "cluster-shutdown");
+        assert!(cluster.run(1, "status").contains("none; no VM restarts"));
+        let bearer = format!("Authorization: Bearer {}", limited["token"].as_str().expect("a token"));
+        let url = format!("https://{}:7402/v1/watch", cluster.address(1));
+        until("a role on a tag sees the shutdown", LIMIT, || {
+            let script = r#"curl -skN -m 2 -H "$0" "$1" | grep -q cluster-shutdown"#;
+            run("sh", &["-c", script, &bearer, &url]).is_ok()
+        });
         cluster.run(2, "cluster resume");
         assert!(command.join().unwrap().contains("was cancelled"));
     });

@@ -50,21 +50,30 @@ pub struct VolumeWriter {
     pub process: Option<ProcessId>,
     /// The target process of a migration. It may already read, but its writes wait.
     pub next: Option<ProcessId>,
-    /// The generation under which `process` got the volume. Later ones belong to snapshots. Zero until the
-    /// volume's first snapshot.
+    /// The generation under which `process` got the volume. Later ones belong to snapshots and reservations.
     pub since: Generation,
 }
 
 impl ClusterMap {
+    /// Returns the generation that the current command starts for a volume.
+    pub(crate) fn next_generation(&self, volume: VolumeId) -> Generation {
+        let snapshot = self.lineages.get(&volume).map(|lineage| lineage.last).unwrap_or_default();
+        Generation::new(self.version + 1, snapshot)
+    }
+
     pub fn volume_named(&self, name: &str) -> Option<&Volume> {
         self.volumes.values().find(|v| v.name == name && !v.is_hidden())
+    }
+
+    /// Returns the VM that has the volume as a disk.
+    pub fn vm_with_disk(&self, volume: VolumeId) -> Option<&Growing<Vm>> {
+        self.vms.values().find(|vm| vm.spec.volumes().any(|its| its == volume))
     }
 
     /// Describes the VM or image that uses the volume, for error messages. Returns `None` for a standalone
     /// volume.
     pub fn used_by(&self, volume: VolumeId) -> Option<String> {
-        let is_disk = |vm: &&Growing<Vm>| vm.spec.volumes().any(|its| its == volume);
-        let vm = self.vms.values().find(is_disk).map(|vm| format!("the disk of virtual machine {}", vm.name));
+        let vm = self.vm_with_disk(volume).map(|vm| format!("the disk of virtual machine {}", vm.name));
         let image = self.images.values().find(|image| image.volume == volume);
         let restore = || self.restoring(volume).map(|task| format!("being restored by task {}", task.0));
         vm.or_else(|| image.map(|image| format!("the image {}", image.name))).or_else(restore)

@@ -59,8 +59,7 @@ pub fn vm(
         reason,
         host: vm.run.map(|run| run.host.0),
         host_name: vm.run.map(|run| map.host_name(run.host)),
-        generation: writer
-            .map_or(0, |writer| if writer.since.0 > 0 { writer.since } else { writer.generation }.version()),
+        generation: writer.map_or(0, |writer| writer.since.version()),
         generation_id: uuid_text(vm.generation_id),
         tags: vm.labels.tags.iter().cloned().collect(),
         note: vm.labels.note.clone(),
@@ -359,12 +358,16 @@ fn network(map: &ClusterMap, network: &holdfast_cluster::Network, vms: Vec<Strin
     }
 }
 
-pub fn task(task: &holdfast_cluster::Task, progress: Option<Progress>) -> Task {
+pub fn task(map: &ClusterMap, task: &holdfast_cluster::Task, progress: Option<Progress>) -> Task {
     let state = match (task.ended, task.error.is_none()) {
         (None, _) => TaskState::Running,
         (Some(_), true) => TaskState::Done,
         (Some(_), false) => TaskState::Failed,
     };
+    let vm = task.work.subject().filter(|_| task.ended.is_none()).and_then(|subject| match subject {
+        holdfast_cluster::Subject::Vm(id) => map.vms.get(&id),
+        holdfast_cluster::Subject::Volume(id) => map.vm_with_disk(id),
+    });
     Task {
         is_import: matches!(task.work, holdfast_cluster::TaskWork::Import { .. }),
         id: task.id.0,
@@ -377,6 +380,8 @@ pub fn task(task: &holdfast_cluster::Task, progress: Option<Progress>) -> Task {
         started_ms: task.started.as_millis(),
         ended_ms: task.ended.map(|at| at.as_millis()),
         actor: task.actor.clone(),
+        is_by_admin: task.is_by_admin,
+        vm: vm.map(|vm| vm.name.clone()),
         result: task.result.as_ref().and_then(|result| serde_json::from_str(result).ok()),
     }
 }

@@ -37,6 +37,7 @@ fn entries(host: &Context, map: &ClusterMap) -> impl Iterator<Item = BinEntry> {
         id: *id,
         subject_type: if entry.vm.is_some() { SubjectType::Vm } else { SubjectType::Volume },
         name: entry.name.clone(),
+        tags: entry.vm.iter().flat_map(|vm| vm.labels.tags.iter().cloned()).collect(),
         size: entry
             .volumes
             .iter()

@@ -42,7 +42,7 @@ impl Context {
     /// Returns the API representation of a task that was just created.
     pub(super) async fn show_new_task(&self, id: TaskId) -> Result<Task, ApiError> {
         let map = self.newest_map().await;
-        map.tasks.get(&id).map(|task| view::task(task, None)).ok_or_else(unexpected_result)
+        map.tasks.get(&id).map(|task| view::task(&map, task, None)).ok_or_else(unexpected_result)
     }
 
     /// Returns the task of a VM that was just created. It may have ended already, because an empty disk is created
@@ -51,7 +51,7 @@ impl Context {
         let CommandResult::Vm(vm) = created else { return Err(unexpected_result()) };
         let map = self.newest_map().await;
         let task = map.tasks.values().rfind(|task| task.work == TaskWork::CreateVm(vm));
-        task.map(|task| view::task(task, None)).ok_or_else(unexpected_result)
+        task.map(|task| view::task(&map, task, None)).ok_or_else(unexpected_result)
     }
 
     /// Waits until a task has ended, and returns its error.
@@ -77,15 +77,16 @@ impl Context {
             Some(_) => None,
             None => self.fetch_vm_reports(&map).await.1.get(&id).copied(),
         };
-        Ok(view::task(task, progress))
+        Ok(view::task(&map, task, progress))
     }
 
     /// Lists running and recently finished tasks, sorted by ID.
     async fn tasks(self, query: ListQuery) -> Result<List<Task>, ApiError> {
         let map = cluster_view::observed_map(&self.shared);
         let (_, progress) = self.fetch_vm_reports(&map).await;
-        let task =
-            |task: &Growing<holdfast_cluster::Task>| view::task(task, progress.get(&task.id.0).copied());
+        let task = |task: &Growing<holdfast_cluster::Task>| {
+            view::task(&map, task, progress.get(&task.id.0).copied())
+        };
         let visible = self.visible(&map);
         let all = map.tasks.values().filter(|task| visible.has_task(task.id.0)).map(task).collect();
         query.page(all, map.version, |task| key(task.id))

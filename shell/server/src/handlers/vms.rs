@@ -23,6 +23,7 @@ use holdfast_control::defaults::NewHardware;
 use holdfast_control::imports::Prepared;
 use holdfast_control::observe::report::ask_for_reports;
 use holdfast_control::rejection::{rejected, unexpected_result};
+use holdfast_control::tasks::local_task;
 use holdfast_control::vms::blueprint::new_uuid;
 use holdfast_control::vms::guest_agent::{Freeze, MAX_FREEZE, Thaw};
 use holdfast_control::vms::sources::{RequestSources, disk_key};
@@ -418,8 +419,11 @@ impl Context {
         }
         let mut tasks = Vec::new();
         for vm in group {
-            let command =
+            let mut command =
                 migration::command(&map, vm, to, unix_seconds()).ok_or_else(|| does_not_run(&vm.name))?;
+            if let Command::Vm(VmCommand::Migrate { task, .. }) = &mut command {
+                *task = local_task(task.host, Some(self.caller()), &map, task.description.clone()).into();
+            }
             tasks.push(self.propose(command).await?);
             self.audit(VmEvent::MigrationRequested { to }.of(&vm.name));
         }

@@ -41,7 +41,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
 }
 
 impl Context {
-    fn find_volume(&self, name: &str) -> Result<holdfast_cluster::Volume, ApiError> {
+    pub(super) fn find_volume(&self, name: &str) -> Result<holdfast_cluster::Volume, ApiError> {
         let volume = self.find_stored_volume(name)?;
         let deleted = || {
             ApiError::new(ErrorKind::Conflict, format!("volume {name} is already deleted"))
@@ -141,6 +141,7 @@ impl Context {
             urls: view::urls(&map, &name, self.shared.config.ports),
             segments,
             sessions,
+            reservations: super::reservations::show(&map, volume.id),
         })
     }
 
@@ -169,7 +170,8 @@ impl Context {
             SingleCommand::Volume(VolumeCommand::Resize { volume, size: request.size }),
         )
         .await?;
-        self.audit(VolumeAction::Resized { name, size: request.size });
+        let vm = self.shared.map().vm_with_disk(volume).map(|vm| vm.name.clone());
+        self.audit(VolumeAction::Resized { name, size: request.size, vm });
         let map = self.newest_map().await;
         map.volumes.get(&volume).map(|v| view::volume(&map, v)).ok_or_else(unexpected_result)
     }

@@ -8,7 +8,7 @@ use crate::routes::Routes;
 use futures::stream::{self, StreamExt};
 use holdfast_alarm::{Alarm, AlarmRegistry};
 use holdfast_api::ApiError;
-use holdfast_api::cluster::Cluster;
+use holdfast_api::cluster::{Cluster, Code, Problem};
 use holdfast_api::tasks::Progress;
 use holdfast_api::watch::{Object, Objects, WATCH, WatchEvent, WatchEventStream};
 use holdfast_cluster::{ClusterMap, ObjectType, Reach, Task, UnixSeconds};
@@ -86,7 +86,7 @@ impl WatchedState<'_> {
         let Self { map, segments, summary, leader, voters, reports, progress, clock } = self;
         let (hosts, has_majority) = (HostIndex::new(map), summary.control_quorum);
         let vm = |vm| vm_view::vm(map, &hosts, vm, reports, clock, has_majority);
-        let task = |task: &Task| vm_view::task(task, progress.get(&task.id.0).copied());
+        let task = |task: &Task| vm_view::task(map, task, progress.get(&task.id.0).copied());
         let alarms = map.alarms.iter().flat_map(|book| {
             let causes = holdfast_alarm::Causes::new(book);
             recent_alarms(book, clock)
@@ -165,8 +165,7 @@ fn limited(object: &Object, visible: &Reach) -> Option<Object> {
     let is_visible = match object {
         Object::Cluster(whole) => {
             let Cluster { answered_by, control_quorum, map_age_ms, health, .. } = **whole;
-            let problems =
-                whole.problems.iter().filter(|it| visible.is_concerned_by(&it.subject)).cloned().collect();
+            let problems = whole.problems.iter().filter_map(|it| limited_problem(it, visible)).collect();
             let (name, version) = (whole.name.clone(), whole.version.clone());
             let part = Cluster {
                 name,
@@ -188,6 +187,15 @@ fn limited(object: &Object, visible: &Reach) -> Option<Object> {
         _ => false,
     };
     is_visible.then(|| object.clone())
+}
+
+/// Returns what such a role sees of a problem. A shutdown concerns everybody, but its details are for other roles.
+fn limited_problem(problem: &Problem, visible: &Reach) -> Option<Problem> {
+    if problem.code == Code::ClusterShutdown {
+        let summary = "the cluster shuts down, or waits for its hosts".into();
+        return Some(Problem { summary, advice: String::new(), ..problem.clone() });
+    }
+    visible.is_concerned_by(&problem.subject).then(|| problem.clone())
 }
 
 /// A subscriber and the last snapshot that was sent to it.
