@@ -90,6 +90,7 @@ pub enum CommandOf<B> {
     Alarm(Growing<holdfast_alarm::AlarmChange>),
     Placement(crate::PlacementCommand),
     Shutdown(crate::ShutdownCommand),
+    Reservation(crate::ReservationCommand),
 }
 
 impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
@@ -100,6 +101,7 @@ impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
             CommandOf::AtVersion { .. } | CommandOf::Image(_) | CommandOf::Network(_) => false,
             CommandOf::Disk(command) => command.is_idempotent(),
             CommandOf::Placement(command) => !matches!(command, crate::PlacementCommand::RemoveRule { .. }),
+            CommandOf::Reservation(command) => !matches!(command, crate::ReservationCommand::Clear { .. }),
             CommandOf::Pool(command) => command.is_idempotent(),
             CommandOf::Volume(command) => command.is_idempotent(),
             CommandOf::Vm(command) => command.is_idempotent(),

@@ -129,6 +129,8 @@ pub enum CommandError {
     StaleVm { name: String },
     #[error("volume '{name}' is {used_by}")]
     VolumeUsed { name: String, used_by: String },
+    #[error("volume '{name}' has a SCSI reservation or registered keys")]
+    VolumeReserved { name: String },
     #[error("a virtual machine has {min} to {max} {what}, not {given}")]
     BadVm { what: VmResource, given: u64, min: u64, max: u64 },
     #[error("there is no task {}", .0.0)]

@@ -128,6 +128,8 @@ pub struct ClusterMap {
     pub rules: BTreeMap<String, Growing<crate::Rule>>,
     pub vm_balancing: Growing<crate::VmBalancing>,
     pub shutdown: Growing<crate::Shutdown>,
+    /// The SCSI reservations of each volume that has or had any.
+    pub reservations: BTreeMap<VolumeId, Growing<crate::VolumeReservations>>,
 }
 
 /// Encodes each record of a table as a [`Growing`] one, so that it can gain fields.

@@ -9,14 +9,14 @@ use crate::route::sessions::SessionTransfer;
 use crate::shards::{Layout, ShardId, ShardMessage};
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
-use holdfast_cluster::ClusterMap;
+use holdfast_cluster::{ClusterMap, Requester, SessionKey};
 use holdfast_replication::wire::Frame;
 use holdfast_replication::{CheckReport, ReplicationEvent};
 use holdfast_store::{DiskIdentity, OpenError, OpenReport, StoreEvent};
 use holdfast_types::{
     BlockError, BlockRange, CloseReason, ConnectionId, DiskDone, DiskId, DiskOrder, Duration, GatewayId,
-    HostId, ProcessId, ProcessIncarnation, SegmentCommand, SegmentCommandResult, SegmentId, SegmentKey,
-    SessionId, SnapshotAnswer, SnapshotNumber, VolumeId,
+    HostId, ProcessId, ProcessIncarnation, ReservationError, ReservationRequest, SegmentCommand,
+    SegmentCommandResult, SegmentId, SegmentKey, SessionId, SnapshotAnswer, SnapshotNumber, VolumeId,
 };
 
 /// A protocol that initiators speak.
@@ -123,6 +123,10 @@ pub enum Input {
     SessionMoved(ConnectionId),
     /// The session's registration takes long, so its login is answered without it.
     RegistrationDelayed(ConnectionId),
+    /// The response to an [`Output::ServeReservations`]. The engine already has the resulting map.
+    ReservationsServed { connection: ConnectionId, tag: u64, result: Result<(), ReservationError> },
+    /// A session on any host has reset its volume. A cold reset ends the volume's other iSCSI sessions.
+    UnitReset { sender: SessionKey, cold: bool },
     /// Appends a fence against a session to the log of a segment that this host owns.
     FenceSession {
         /// Number that is returned in [`Output::SessionFenced`].
@@ -270,6 +274,9 @@ pub enum Output {
     RegisterSession { connection: ConnectionId, registration: Registration },
     /// The session ended with no request in flight, so the control plane may forget it.
     EndSession(Registration),
+    /// Reads or changes a volume's reservations. The response is [`Input::ReservationsServed`] or
+    /// [`Input::SessionMoved`].
+    ServeReservations { from: Requester, request: ReservationRequest },
     /// The response to an [`Input::FenceSession`].
     SessionFenced {
         /// The number from [`Input::FenceSession`].

@@ -105,8 +105,8 @@ enum Work {
     Message(Message),
     /// A session's initiator has failed over to another gateway.
     Moved(SessionId),
-    /// A write was rejected because of a generation that may be a snapshot's.
-    ReviewWrites,
+    /// A request was rejected because of a later generation.
+    ReviewSuperseded,
     /// A session's request has completed.
     Complete { session: SessionId, tag: u64, result: BlockResult },
 }
@@ -180,6 +180,10 @@ impl Engine {
             Input::FenceSession { number, segment, gateway, session } => {
                 self.fence_session(now, number, segment, (gateway, session), out);
             }
+            Input::ReservationsServed { connection, tag, result } => {
+                self.reservations_served(connection, tag, result, out)
+            }
+            Input::UnitReset { sender, cold } => self.unit_reset(now, &sender, cold, out),
             Input::HandOver => self.hand_over(now, out),
             Input::Check { number, segment, pace } => self.check(now, number, segment, pace, out),
             Input::QuerySnapshots { number, segment, query } => {
@@ -230,7 +234,7 @@ impl Engine {
             match work {
                 Work::Message(message) => self.deliver(now, self.config.host, message, out),
                 Work::Moved(session) => self.session_moved(now, ConnectionId(session.0), out),
-                Work::ReviewWrites => self.review_writes(now, out),
+                Work::ReviewSuperseded => self.review_superseded(now, out),
                 Work::Complete { session: gateway::OWN_SESSION, tag, result } => {
                     out.push(Output::Rewritten { number: tag, result: result.map(drop) })
                 }

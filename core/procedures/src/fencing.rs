@@ -1,4 +1,4 @@
-//! Logs fences in many segments (replication.md H13, W2). Sessions, snapshots and migrations share this step.
+//! Logs fences in many segments (replication.md H13, W2). Sessions, reservations, snapshots and migrations share this step.
 
 use crate::{Context, Order};
 use alloc::{collections::VecDeque, vec::Vec};

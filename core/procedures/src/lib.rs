@@ -13,6 +13,7 @@ pub mod disk;
 mod fencing;
 pub mod migration;
 mod order;
+pub mod reservation;
 pub mod rollback;
 mod running;
 pub mod session;

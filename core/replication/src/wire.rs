@@ -294,7 +294,8 @@ fn result_head(result: &SegmentResult, payload: &mut Vec<Bytes>) -> ResultHead {
             BlockError::Unreadable => ResultHead::Unreadable,
             BlockError::Gone => ResultHead::Gone,
             BlockError::Fenced => ResultHead::FencedInitiator,
-            BlockError::InUse => ResultHead::InUse,
+            // Only gateways know of reservations, so no owner sends their errors.
+            BlockError::InUse | BlockError::Reservation(_) => ResultHead::InUse,
             BlockError::Invalid => ResultHead::Invalid,
         },
         SegmentResult::NotOwner => ResultHead::NotOwner,

@@ -8,7 +8,8 @@ use crate::{GatewayId, HostId, ProcessIncarnation, SnapshotNumber};
 use serde::{Deserialize, Serialize};
 
 /// A number that identifies a period in which a volume's writer does not change. The control plane allocates
-/// a higher generation whenever the volume's VM is started, migrated or stopped, and for each snapshot.
+/// a higher generation whenever the volume's VM is started, migrated or stopped, for each snapshot, and when a
+/// reservation takes a right away.
 ///
 /// A generation also names the volume's last snapshot, so that its fence is that snapshot's boundary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -20,6 +21,9 @@ const HAS_SNAPSHOT: u64 = 1 << 63;
 impl Generation {
     /// The generation of clients that are not subject to VM fences.
     pub const NONE: Generation = Generation(0);
+    /// The generation of reads from a volume that has none yet. It needs no fence, but every fence supersedes it. The
+    /// control plane never assigns it, because the first map has no volumes.
+    pub const INITIAL: Generation = Generation(1);
 
     /// Returns the generation that the map version `version` starts, for a volume whose last snapshot is
     /// `snapshot`.

@@ -25,7 +25,7 @@ use holdfast_control::membership::raft_group;
 use holdfast_control::observe::{alarms, guard, health, network_check, recorder, usage};
 use holdfast_control::rpc::peers::OwnRequest;
 use holdfast_control::services::Services;
-use holdfast_control::volumes::{proposals, scrub, sessions};
+use holdfast_control::volumes::{proposals, reservations, scrub, sessions};
 use holdfast_control::{Shared, snapshots, vms};
 use holdfast_data::{Report, boot_time};
 use holdfast_director::{ACTIVATION_TIMEOUT, BALANCE_PAUSE, LeaderTimeouts};
@@ -194,7 +194,11 @@ async fn start_up(services: Arc<Services>, liveness: Liveness, had_forgotten: bo
             services.vms.shutdown.has_opened_disks.store(true, Ordering::Relaxed);
             services.is_new.store(false, Ordering::Relaxed);
         };
-        tokio::join!(opened, sessions::end_abandoned_sessions(shared.clone()));
+        tokio::join!(
+            opened,
+            sessions::end_abandoned_sessions(shared.clone()),
+            reservations::settle_orphans(shared.clone())
+        );
         Ok(())
     };
     // Other hosts expect heartbeats from now on, however long the disks take.

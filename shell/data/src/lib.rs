@@ -21,12 +21,15 @@ pub use polling::MAX_BUSY_POLL;
 
 use crate::mail::Mailboxes;
 use crate::quota::Quota;
+use holdfast_cluster::Requester;
 use holdfast_disk::Backend;
 use holdfast_engine::shards::{Dispatcher, ShardId};
 use holdfast_engine::{EngineConfig, EngineEvent, FrontEndKind, Registration};
 use holdfast_net::{Identity, Listener, LocalUsers, Refusals};
 use holdfast_store::{OpenError, OpenReport};
-use holdfast_types::{ConnectionId, DiskId, Duration, ProcessIncarnation, SegmentCommand, SegmentKey};
+use holdfast_types::{
+    ConnectionId, DiskId, Duration, ProcessIncarnation, ReservationRequest, SegmentCommand, SegmentKey,
+};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -48,6 +51,8 @@ pub enum Report {
     RegisterSession { connection: ConnectionId, registration: Registration },
     /// A session ended with no requests outstanding.
     EndSession(Registration),
+    /// A session reads or changes reservations. The reply is [`Input::ReservationsServed`] or [`Input::SessionMoved`].
+    ServeReservations { from: Requester, request: ReservationRequest },
     /// The reply to [`Input::FenceSession`].
     SessionFenced {
         /// The request ID.

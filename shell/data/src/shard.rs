@@ -356,6 +356,7 @@ impl Shard {
                 Report::RegisterSession { connection, registration }
             }
             Output::EndSession(registration) => Report::EndSession(registration),
+            Output::ServeReservations { from, request } => Report::ServeReservations { from, request },
             Output::SessionFenced { number, done } => Report::SessionFenced { number, done },
             Output::Freed { segment, disk, map_version } => Report::Freed { segment, disk, map_version },
             Output::DiskOpened { disk, report } => Report::DiskOpened { disk, report },

@@ -9,7 +9,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 /// Version of the protocol between hosts, including the frames.
-pub const WIRE_VERSION: u16 = 7;
+pub const WIRE_VERSION: u16 = 8;
 const HELLO_MAGIC: [u8; 4] = *b"HFhi";
 const ANSWER_MAGIC: [u8; 4] = *b"HFok";
 /// Offset of a host's data port from its main port.

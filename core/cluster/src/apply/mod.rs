@@ -75,6 +75,7 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
         CommandOf::Volume(command) => command.apply(map),
         CommandOf::Copy(command) => command.apply(map),
         CommandOf::Session(command) => command.apply(map),
+        CommandOf::Reservation(command) => command.apply(map),
         CommandOf::Vm(command) => command.apply(map),
         CommandOf::Image(command) => command.apply(map),
         CommandOf::Network(command) => command.apply(map),

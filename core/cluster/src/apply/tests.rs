@@ -11,6 +11,7 @@ mod devices;
 mod migration;
 mod networks;
 mod people;
+mod reservation_changes;
 mod sessions;
 mod vm_snapshots;
 mod vms;

@@ -164,6 +164,12 @@ impl ClusterMap {
         self.hosts.get(&host).is_some_and(|host| host.state.is_responsive())
     }
 
+    /// Returns true if a gateway incarnation is no longer valid, because its host was declared down or has a
+    /// later incarnation.
+    pub fn is_gateway_dead(&self, gateway: holdfast_types::GatewayId) -> bool {
+        self.hosts.get(&gateway.host).is_none_or(|host| gateway.incarnation.0 < host.highest_incarnation)
+    }
+
     pub fn maintenance_since(&self, host: HostId) -> Option<UnixSeconds> {
         self.hosts.get(&host)?.maintenance_since
     }

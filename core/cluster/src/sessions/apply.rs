@@ -2,6 +2,7 @@
 //! write through an earlier gateway can be fenced (replication.md H13).
 
 use crate::apply::{Changed, Outcome, check_limit, check_text};
+use crate::reservations::apply::session_lost;
 use crate::{
     CHAP_SECRET_BYTES, Chap, ClusterMap, CommandError, FenceTarget, MAX_ENDED_SESSIONS, MAX_NEXUS_BYTES,
     MAX_SESSIONS, Session, SessionKey, SingleResult,
@@ -29,8 +30,10 @@ pub(crate) fn register(map: &mut ClusterMap, key: SessionKey, me: FenceTarget, s
             return Err(superseded);
         }
         check_limit("initiator sessions", map.sessions.len(), MAX_SESSIONS)?;
-        map.sessions
-            .insert(key, Session { gateway, session, registered, ended: false, unfenced: Vec::new() });
+        map.sessions.insert(
+            key,
+            Session { gateway, session, registered, ended: false, unfenced: Vec::new(), last_change: None },
+        );
         return Ok((SingleResult::Fence(Vec::new()), Changed::Yes));
     };
     let before = FenceTarget { gateway: have.gateway, session: have.session };
@@ -47,7 +50,10 @@ pub(crate) fn register(map: &mut ClusterMap, key: SessionKey, me: FenceTarget, s
         have.unfenced.push(before);
     }
     (have.gateway, have.session, have.registered, have.ended) = (gateway, session, registered, false);
-    Ok((SingleResult::Fence(have.unfenced.clone()), Changed::Yes))
+    have.last_change = None;
+    let unfenced = have.unfenced.clone();
+    session_lost(map, &key);
+    Ok((SingleResult::Fence(unfenced), Changed::Yes))
 }
 
 /// Moves a session to its gateway's new incarnation, unless the initiator may have failed over in the
@@ -127,10 +133,12 @@ pub(crate) fn end(
     // fences them.
     let own =
         |s: &&mut Session| s.gateway == gateway && s.session == session && s.unfenced.is_empty() && !s.ended;
-    let Some(have) = map.sessions.get_mut(&SessionKey { nexus, volume }).filter(own) else {
+    let key = SessionKey { nexus, volume };
+    let Some(have) = map.sessions.get_mut(&key).filter(own) else {
         return Ok((SingleResult::Done, Changed::No));
     };
     have.ended = true;
+    session_lost(map, &key);
     forget_old_ended(map);
     Ok((SingleResult::Done, Changed::Yes))
 }

@@ -17,8 +17,12 @@ pub struct SessionKey {
 impl SessionKey {
     /// Returns the initiator name: the `NAME` part of the nexus `NAME,i,0xISID` (RFC 7143 4.2.7.1).
     pub fn initiator(&self) -> &str {
-        self.nexus.rsplit_once(",i,").map_or(&self.nexus, |(name, _)| name)
+        initiator_of(&self.nexus)
     }
+}
+
+pub(crate) fn initiator_of(nexus: &str) -> &str {
+    nexus.rsplit_once(",i,").map_or(nexus, |(name, _)| name)
 }
 
 /// The current session of a nexus, and its predecessors that are not fenced yet (replication.md H13).
@@ -34,6 +38,8 @@ pub struct Session {
     pub ended: bool,
     /// Earlier sessions that must be fenced in a segment's log before this session writes to that segment.
     pub unfenced: Vec<crate::FenceTarget>,
+    /// The tag of the last request with which this session changed the reservations (replication.md P6).
+    pub last_change: Option<u64>,
 }
 
 /// The CHAP account of the cluster. Its secret is never printed.

@@ -73,7 +73,7 @@ pub enum GatewayOutput {
     /// The session's initiator has failed over to another gateway, and its remaining requests here are
     /// fenced.
     Moved(SessionId),
-    /// A write waits for [`Gateway::review_superseded`].
+    /// A request waits for [`Gateway::review_superseded`].
     Review,
     /// Delivers a result to the session.
     Complete {
@@ -161,7 +161,7 @@ struct Part {
     /// True for a write that its initiator abandoned. The write is sent again only if an owner may already
     /// have it.
     abandoned: bool,
-    /// The generation that superseded this write. The write waits until the cluster map has that generation.
+    /// The generation that superseded this part. The part waits until the cluster map has that generation.
     superseded_by: Option<Generation>,
 }
 
@@ -405,19 +405,12 @@ impl Gateway {
                         queue.requeue(reply.id);
                         return self.send(now, reply.segment, out);
                     }
-                    Some(part) if part.op.is_read() => {
-                        // The VM has started meanwhile. Other clients may still read, as observers.
-                        part.generation = Generation::NONE;
-                        queue.requeue(reply.id);
-                        return self.send(now, reply.segment, out);
-                    }
-                    Some(part) if by.snapshot().0 > 0 => {
+                    Some(part) => {
                         part.superseded_by = Some(by);
                         queue.requeue(reply.id);
                         self.superseded.insert(reply.segment);
                         return out.push(GatewayOutput::Review);
                     }
-                    Some(_) => Ok(Err(BlockError::InUse)),
                 }
             }
             SegmentResult::NotOwner | SegmentResult::Busy => Err(now + RETRY_AFTER),

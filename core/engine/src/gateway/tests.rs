@@ -3,6 +3,8 @@
 use super::*;
 use alloc::vec;
 use bytes::Bytes;
+use holdfast_cluster::{ClusterMap, VolumeWriter};
+use holdfast_scsi::Access;
 use holdfast_types::{BlockReply, SegmentIncarnation};
 
 const VOLUME: VolumeId = VolumeId(1);
@@ -430,25 +432,42 @@ fn a_refusal_that_comes_after_the_disks_were_given_back_is_ignored() {
     assert!(matches!(done[..], [GatewayOutput::Complete { tag: 1, result: Ok(_), .. }]));
 }
 
-#[test]
-fn a_superseded_write_from_a_non_vm_client_fails_with_in_use() {
-    let mut gateway = started();
-    gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
+/// Lets generation 8 supersede a client's write and read, and reviews them with a map of the given version. Returns the
+/// generations of the resent requests, and the errors of the failed ones.
+fn review(version: u64, writer: VolumeWriter, denied: &[Access]) -> (Vec<u64>, Vec<BlockError>) {
+    let (mut gateway, mut out) = (started(), Vec::new());
+    gateway.route(Time(0), key(0), route(2, 1), &mut out);
     write(&mut gateway, 1);
-    let done = answer(&mut gateway, 1, SegmentResult::Superseded { by: Generation(8) });
-    assert!(matches!(done[..], [GatewayOutput::Complete { result: Err(BlockError::InUse), .. }]), "{done:?}");
+    submit(&mut gateway, 2, BlockRequest::Read { offset: 0, len: 512 });
+    for seq in [1, READ_SEQ_BASE + 1] {
+        let actions = answer(&mut gateway, seq, SegmentResult::Superseded { by: Generation(8) });
+        assert!(matches!(actions[..], [GatewayOutput::Review]));
+    }
+    let map = ClusterMap { version, writers: [(VOLUME, writer.into())].into(), ..ClusterMap::default() };
+    let check = |_, _, access| if denied.contains(&access) { Err(CONFLICT) } else { Ok(()) };
+    gateway.review_superseded(Time(1), &map, check, &mut out);
+    let error = |action: &GatewayOutput| match action {
+        GatewayOutput::Complete { result: Err(error), .. } => Some(*error),
+        _ => None,
+    };
+    (generations(&out), out.iter().filter_map(error).collect())
 }
 
+const CONFLICT: BlockError = BlockError::Reservation(holdfast_types::ReservationError::Conflict);
+
 #[test]
-fn a_superseded_read_from_a_non_vm_client_is_repeated_without_a_generation() {
-    let (mut gateway, mut out) = (started(), Vec::new());
-    gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
-    let from = Origin { generation: Generation(5), ..origin(SESSION, 1) };
-    let read = BlockRequest::Read { offset: 0, len: 512 };
-    gateway.submit(Time(0), from, (VOLUME, Some(1 << 31)), read, |s| Some(key(s.index)), &mut out);
-    assert_eq!(generations(&out), [5]);
-    let superseded = SegmentResult::Superseded { by: Generation(8) };
-    assert_eq!(generations(&answer(&mut gateway, READ_SEQ_BASE + 1, superseded)), [0]);
+fn a_clients_superseded_requests_are_judged_by_the_map_that_has_the_generation() {
+    let old = VolumeWriter::default();
+    assert_eq!(review(7, old, &[]), (vec![], vec![]), "the map is too old");
+    assert_eq!(review(8, old, &[]), (vec![8], vec![]), "only the write waits for a pending snapshot");
+    let new = VolumeWriter { generation: Generation(8), ..old };
+    assert_eq!(review(8, new, &[]), (vec![8, 8], vec![]));
+    assert_eq!(review(8, new, &[Access::Write]), (vec![8], vec![CONFLICT]));
+    assert_eq!(review(8, new, &[Access::Write, Access::Read]), (vec![], vec![CONFLICT; 2]));
+    let stopped_vm = VolumeWriter { since: Generation(8), ..new };
+    assert_eq!(review(8, stopped_vm, &[]), (vec![8], vec![BlockError::InUse]));
+    let running_vm = VolumeWriter { process: Some(holdfast_types::ProcessId(8)), ..stopped_vm };
+    assert_eq!(review(8, running_vm, &[]), (vec![0], vec![BlockError::InUse]));
 }
 
 #[test]

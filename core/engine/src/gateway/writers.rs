@@ -1,10 +1,11 @@
-//! Moves requests to a later writer generation, when a VM's process gets its disks or a snapshot is taken
-//! (replication.md §4 and §5).
+//! Moves requests to a later writer generation, when a VM's process gets its disks, a snapshot is taken or a
+//! reservation changes (replication.md §4 to §6).
 
 use super::{Gateway, GatewayOutput, Part};
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use holdfast_cluster::VolumeWriter;
+use holdfast_cluster::ClusterMap;
+use holdfast_scsi::Access;
 use holdfast_types::{
     BlockError, Generation, SegmentId, SegmentIncarnation, SegmentKey, SessionId, Time, VolumeId,
 };
@@ -55,32 +56,55 @@ impl Gateway {
         volumes.into_iter().flat_map(of_volume).collect()
     }
 
-    /// Decides about the writes of ordinary clients that a later generation has superseded, once the cluster map
-    /// has that generation. They continue if only snapshots were taken in between, and fail if a VM ran.
+    /// Decides about the requests of ordinary clients that a later generation has superseded, once `map` has that
+    /// generation. `check_access` applies the reservations of `map`.
     pub fn review_superseded(
         &mut self,
         now: Time,
-        writer_of: impl Fn(VolumeId) -> VolumeWriter,
+        map: &ClusterMap,
+        check_access: impl Fn(SessionId, VolumeId, Access) -> Result<(), BlockError>,
         out: &mut Vec<GatewayOutput>,
     ) {
         for key in core::mem::take(&mut self.superseded) {
             let Some(queue) = self.queues.get_mut(&key) else { continue };
-            let writer = writer_of(key.segment.volume);
-            let is_known = |part: &Part| part.superseded_by.is_some_and(|by| by <= writer.generation);
-            let fails =
-                |part: &Part| is_known(part) && (writer.process.is_some() || part.generation < writer.since);
-            let (failed, waiting): (VecDeque<Part>, _) = queue.waiting.drain(..).partition(fails);
-            queue.waiting = waiting;
-            for part in queue.waiting.iter_mut().filter(|part| is_known(part)) {
-                (part.generation, part.superseded_by) = (writer.generation, None);
-            }
+            let (volume, mut failed) = (key.segment.volume, Vec::new());
+            queue.waiting.retain_mut(|part| {
+                let Some(next) = part.next_generation(map, volume) else { return true };
+                let access = if part.op.is_read() { Access::Read } else { Access::Write };
+                let verdict = check_access(part.session, volume, access).and(next);
+                match verdict {
+                    Ok(generation) => (part.generation, part.superseded_by) = (generation, None),
+                    Err(error) => failed.push((part.request, part.index, error)),
+                }
+                verdict.is_ok()
+            });
             if queue.waiting.iter().any(|part| part.superseded_by.is_some()) {
                 self.superseded.insert(key);
             }
-            for part in failed {
-                self.part_done(now, part.request, part.index, Err(BlockError::InUse), out);
+            for (request, index, error) in failed {
+                self.part_done(now, request, index, Err(error), out);
             }
             self.send(now, key, out);
+        }
+    }
+}
+
+impl Part {
+    /// Returns the generation under which a superseded part may continue, or `None` if nothing can be decided. A write
+    /// fails if a VM ran in between.
+    fn next_generation(&self, map: &ClusterMap, volume: VolumeId) -> Option<Result<Generation, BlockError>> {
+        let by = self.superseded_by.filter(|by| by.version() <= map.version)?;
+        let writer = map.writers.get(&volume)?;
+        match self.op.is_read() {
+            // The VM has started meanwhile. Other clients may still read, as observers.
+            true if writer.process.is_some() => Some(Ok(Generation::NONE)),
+            // A read need not wait for a pending snapshot, because its segment already has the boundary.
+            true => Some(Ok(writer.generation.max(by))),
+            false if writer.generation < by => None,
+            false if writer.process.is_some() || self.generation < writer.since => {
+                Some(Err(BlockError::InUse))
+            }
+            false => Some(Ok(writer.generation)),
         }
     }
 }

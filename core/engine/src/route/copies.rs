@@ -278,7 +278,7 @@ impl Engine {
                     out.push(Output::RenewGateway { ended: self.gateway.id().0.incarnation })
                 }
                 GatewayOutput::Moved(session) => self.work.push_back(Work::Moved(session)),
-                GatewayOutput::Review => self.work.push_back(Work::ReviewWrites),
+                GatewayOutput::Review => self.work.push_back(Work::ReviewSuperseded),
                 GatewayOutput::Send { to, request } => self.send(to, Message::Request(request), out),
                 GatewayOutput::Complete { session, tag, result } => {
                     self.work.push_back(Work::Complete { session, tag, result });

@@ -46,6 +46,10 @@ impl Engine {
             return;
         }
         let before = core::mem::replace(&mut self.map, map);
+        // Aborts come first, before any request can get this map's generation (replication.md P4).
+        if before.reservations != self.map.reservations {
+            self.reservations_changed(now, out);
+        }
         let exports = self.map.exports();
         if exports != self.exports {
             self.exports = exports;
@@ -57,6 +61,7 @@ impl Engine {
         if before.writers != self.map.writers {
             self.writers_changed(now, out);
         }
+        self.review_superseded(now, out);
         let changed = MapDiff::since(&before, &self.map, self.config.host);
         self.reconcile(now, &changed, out);
         self.close_removed_disks(now, &before, out);
@@ -88,7 +93,7 @@ impl Engine {
         self.leave_slow_disks(now, out);
         self.fence_dead_gateways(now, &map, out);
         let (own, _) = self.gateway.id();
-        if own.incarnation.0 > 0 && gateway_is_dead(&map, own) {
+        if own.incarnation.0 > 0 && map.is_gateway_dead(own) {
             self.with_gateway(out, |gateway, o| gateway.end_incarnation(o));
         }
     }
@@ -218,7 +223,7 @@ impl Engine {
     /// Fences dead gateways in all owned segments, so that their unlogged writes never enter the log
     /// (replication.md R9).
     fn fence_dead_gateways(&mut self, now: Time, map: &ClusterMap, out: &mut Outputs) {
-        let dead = |gateway| gateway_is_dead(map, gateway);
+        let dead = |gateway| map.is_gateway_dead(gateway);
         let owned = self.copies.owners.iter().flat_map(|(segment, owned)| {
             owned.owner.unfenced(dead).into_iter().map(|gateway| (*segment, gateway))
         });
@@ -249,10 +254,4 @@ impl Engine {
         let is_other = move |n: &HostId| *n != self.config.host && up(n) && self.links.contains(n);
         info.granted.set.iter().filter(|r| self.map.reachable(r)).map(|r| r.host).filter(is_other)
     }
-}
-
-/// Returns true if a gateway incarnation is no longer valid, because its host was declared down or has a
-/// later incarnation.
-pub(crate) fn gateway_is_dead(map: &ClusterMap, gateway: GatewayId) -> bool {
-    map.hosts.get(&gateway.host).is_none_or(|host| gateway.incarnation.0 < host.highest_incarnation)
 }

@@ -1,7 +1,6 @@
 //! Exchanges frames with peers, tracks links, and dispatches messages to local components.
 
 use crate::io::{EngineEvent, Lane, Output, Outputs, PeerConnection};
-use crate::route::map::gateway_is_dead;
 use crate::shards::Content;
 use crate::{Engine, Work};
 use alloc::string::ToString;
@@ -101,7 +100,7 @@ impl Engine {
         }
         // If a write comes from a dead gateway incarnation, fence that incarnation first, so that the owner
         // rejects the stale write.
-        if !request.op.is_read() && gateway_is_dead(&self.map, request.id.gateway) {
+        if !request.op.is_read() && self.map.is_gateway_dead(request.id.gateway) {
             self.fence_gateway(now, request.segment, request.id.gateway, out);
         }
         // A rewrite must not draw the segment away from its client.

@@ -65,6 +65,10 @@ impl Dispatcher {
             Input::PingInitiator(id) => return self.to_all(|| Input::PingInitiator(*id)),
             Input::SessionMoved(id) => return self.to_all(|| Input::SessionMoved(*id)),
             Input::RegistrationDelayed(id) => return self.to_all(|| Input::RegistrationDelayed(*id)),
+            &Input::ReservationsServed { connection, tag, result } => {
+                return self.to_all(|| Input::ReservationsServed { connection, tag, result });
+            }
+            Input::UnitReset { sender, .. } => self.layout.of_volume(sender.volume),
             Input::SessionRegistered { connection, registration } => {
                 match self.layout.of_volume(registration.volume) {
                     // The volume was deleted, but its session still waits for an answer.

@@ -27,6 +27,7 @@ impl Owner {
             // A reader without a generation is only an observer, so it needs no fencing.
             return Admission::Now;
         }
+        let generation = if generation == Generation::INITIAL { Generation::NONE } else { generation };
         let none = LatestWriter { generation: Generation::NONE, lsn: Lsn(0) };
         let latest = self.dedup.latest_writer().unwrap_or(none);
         if generation > latest.generation {

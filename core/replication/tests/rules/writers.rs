@@ -24,6 +24,17 @@ fn fences(script: &Script) -> Vec<Generation> {
     script.records(2).iter().filter_map(of).collect()
 }
 
+/// The first reservation of a volume must stop the reads of a gateway that does not know it (replication.md P1).
+#[test]
+fn a_read_of_the_initial_generation_logs_no_fence_and_obeys_every_fence() {
+    let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
+    script.request(by(Generation::INITIAL, read(1)));
+    script.request(by(NEW, write(2, 7)));
+    assert_eq!(fences(&script), [NEW]);
+    script.request(by(Generation::INITIAL, read(3)));
+    assert_eq!(script.replies.last(), Some(&superseded(3)));
+}
+
 /// Once a VM boots from a disk, its previous process can no longer write to that disk (replication.md W1,
 /// W3).
 #[test]

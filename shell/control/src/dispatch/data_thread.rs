@@ -2,7 +2,7 @@
 
 use crate::disks::{self, disk_failed, reports};
 use crate::services::Services;
-use crate::volumes::{check, proposals, sessions};
+use crate::volumes::{check, proposals, reservations, sessions};
 use crate::{RETRY_DELAY, Shared};
 use anyhow::Context;
 use holdfast_cluster::{ClusterMap, Command, CommandResult, CopyCommand, HostCommand};
@@ -66,6 +66,9 @@ pub async fn handle_reports(
                 registrations.begin(shared, connection, registration);
             }
             Report::EndSession(registration) => registrations.end(shared, registration),
+            Report::ServeReservations { from, request } => {
+                tokio::spawn(reservations::serve(shared.clone(), from, request));
+            }
             Report::SessionFenced { number, done } => {
                 shared.replies.fences.complete(number, done);
             }

@@ -11,7 +11,7 @@ use crate::rpc::{HostRequest, fences};
 use crate::services::Services;
 use crate::snapshots;
 use crate::vms::{self, guest_agent, shutdown};
-use crate::volumes::{check, sessions};
+use crate::volumes::{check, reservations, sessions};
 use bytes::Bytes;
 use holdfast_net::Purpose;
 use holdfast_types::Duration;
@@ -99,6 +99,7 @@ async fn handle_request(services: &Services, request: Bytes) -> Option<Bytes> {
         login_links::OpenLoginLink { proof } => services.links.open(&proof),
         check::CheckSegment { segment } => check::check_local(shared, segment, Duration::ZERO).await,
         sessions::AskInitiator { target } => sessions::is_initiator_alive(shared, target).await,
+        reservations::NotifyGateway { notice } => reservations::take_notice(shared, notice).await,
         shutdown::ExchangeShutdown { from, report } => vms.shutdown.exchange(shared, from, report),
         shutdown::GetClientVolumes {} => shutdown::client_volumes(shared).await,
         vms::ResetVm { process } => vms.reset(process).await,

@@ -1,7 +1,8 @@
-//! The services of volumes: sessions, checks, scrubs, and the proposals of segment owners.
+//! The services of volumes: sessions, reservations, checks, scrubs, and the proposals of segment owners.
 
 pub mod check;
 pub mod defaults;
 pub mod proposals;
+pub mod reservations;
 pub mod scrub;
 pub mod sessions;

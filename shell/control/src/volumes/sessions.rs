@@ -35,7 +35,10 @@ impl Registrations {
         let (shared, procedure) =
             (shared.clone(), RegisterSession::new(boot_time(), connection, registration.clone()));
         self.spawn(&registration, async move {
-            shared.data.input(drive(&shared, procedure, |action| Box::pin(act(&shared, action))).await);
+            let outcome = drive(&shared, procedure, |action| Box::pin(act(&shared, action))).await;
+            // This host was not told of the reservations that changed before it had a session (replication.md P8).
+            shared.data.input(Input::Map(shared.map()));
+            shared.data.input(outcome);
         });
     }
 

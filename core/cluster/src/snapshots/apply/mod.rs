@@ -103,9 +103,6 @@ fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
         };
         lineage.snapshots.push(snapshot.into());
         let writer = map.writers.entry(volume).or_default().make_mut();
-        if writer.generation.snapshot() == SnapshotNumber::NONE {
-            writer.since = writer.generation;
-        }
         if writer.process.is_some() {
             writer.generation = generation;
         }

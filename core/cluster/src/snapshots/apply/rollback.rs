@@ -8,7 +8,7 @@ use crate::apply::{Changed, Outcome};
 use crate::vms::{self, set_writer};
 use crate::{
     ClusterMap, CommandError, DiskBus, NewTask, Rollback, SingleResult, Subject, TaskId, TaskWork,
-    UnixSeconds, snapshots, tasks,
+    UnixSeconds, snapshots, tasks, volumes,
 };
 use alloc::{format, string::String, vec::Vec};
 use holdfast_types::{ProcessId, SnapshotId, VmId, VolumeId};
@@ -64,7 +64,7 @@ pub(crate) fn begin(
     Ok((SingleResult::Task(task), Changed::Yes))
 }
 
-/// Fails if a process or a task holds the volume.
+/// Fails if a process, a task or a SCSI reservation holds the volume.
 pub(crate) fn check_free(map: &ClusterMap, volume: VolumeId, name: String) -> Result<(), CommandError> {
     let has_process = map.writers.get(&volume).is_some_and(|writer| writer.process.is_some());
     match map.rollbacks.get(&volume) {
@@ -75,7 +75,7 @@ pub(crate) fn check_free(map: &ClusterMap, volume: VolumeId, name: String) -> Re
         }
         _ => {}
     }
-    Ok(())
+    volumes::check_unreserved(map, volume)
 }
 
 /// Fails if a VM has lost a disk of the snapshot, or if an unfinished rollback would remain on another disk.

@@ -332,10 +332,8 @@ pub(crate) fn reserve_for_task(map: &mut ClusterMap, volume: VolumeId) {
 
 /// Assigns write access to the volume under a new generation. `None` lets any client write.
 pub(crate) fn set_writer(map: &mut ClusterMap, volume: VolumeId, process: Option<ProcessId>) {
-    let snapshot = map.lineages.get(&volume).map(|lineage| lineage.last).unwrap_or_default();
-    let generation = Generation::new(map.version + 1, snapshot);
-    let since = if snapshot.0 > 0 { generation } else { Generation::NONE };
-    map.writers.insert(volume, VolumeWriter { generation, process, next: None, since }.into());
+    let generation = map.next_generation(volume);
+    map.writers.insert(volume, VolumeWriter { generation, process, next: None, since: generation }.into());
 }
 
 /// Assigns write access to all of the VM's disks under a new generation. Returns that generation as it

@@ -95,10 +95,18 @@ pub(crate) fn delete(map: &mut ClusterMap, volume: VolumeId) -> Outcome {
     delete_unused(map, volume)
 }
 
-/// Fails if a VM or an image uses the volume.
+/// Fails if a VM or an image uses the volume, or if initiators have reserved it.
 pub(crate) fn check_unattached(map: &ClusterMap, volume: VolumeId) -> Result<(), CommandError> {
     match map.used_by(volume).zip(map.volumes.get(&volume)) {
         Some((used_by, v)) => Err(CommandError::VolumeUsed { name: v.name.clone(), used_by }),
+        None => check_unreserved(map, volume),
+    }
+}
+
+/// Fails if the volume has a SCSI reservation or keys. Their owners rely on the volume even while they are logged out.
+pub(crate) fn check_unreserved(map: &ClusterMap, volume: VolumeId) -> Result<(), CommandError> {
+    match map.volumes.get(&volume).filter(|_| map.is_reserved(volume)) {
+        Some(v) => Err(CommandError::VolumeReserved { name: v.name.clone() }),
         None => Ok(()),
     }
 }
@@ -146,6 +154,7 @@ pub(crate) fn drop_if_unneeded(map: &mut ClusterMap, volume: VolumeId) {
         info.members.iter().for_each(|copy| map.add_tombstone(info.key, *copy));
     }
     map.writers.remove(&volume);
+    map.reservations.remove(&volume);
     let origin = map.lineages.remove(&volume).and_then(|lineage| lineage.origin);
     snapshots::delete_if_nameless(map, origin);
 }

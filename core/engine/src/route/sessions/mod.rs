@@ -3,18 +3,20 @@
 //!
 //! A session survives any loss of peers or quorum; its requests wait at the gateway.
 
+mod reservations;
 mod transfer;
 
 pub use transfer::SessionTransfer;
 
 use crate::io::{ClientKind, ConnectionInfo, EngineEvent, FrontEndKind, Output, Outputs, Registration};
 use crate::timers::TimerKey;
-use crate::{Engine, gateway};
+use crate::{Engine, Work, gateway};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use holdfast_cluster::SessionKey;
+use holdfast_scsi::Access;
 use holdfast_types::{
     BlockError, BlockRequest, BlockResult, CloseReason, ConnectionId, Exports, GatewayId, Generation,
     ProcessId, SegmentKey, SessionId, SessionLogin, SessionOutput, SnapshotId, Time, VolumeId,
@@ -52,6 +54,7 @@ struct Session {
     /// The gateway incarnation under which the control plane confirmed the registration.
     registered: Option<GatewayId>,
     requests: u64,
+    changes: reservations::Changes,
 }
 
 /// The state machine of a protocol. Both protocols have the same interface to the engine.
@@ -186,6 +189,7 @@ impl Engine {
                 registration: None,
                 registered: None,
                 requests: 0,
+                changes: reservations::Changes::default(),
             },
         );
         self.with_session(now, connection, out, |front, _, o| front.start(o));
@@ -326,6 +330,9 @@ impl Engine {
                 SessionOutput::Submit { tag, volume, request } => {
                     self.submit(now, connection, tag, volume, request, out);
                 }
+                SessionOutput::Reservations { tag, volume, request } => {
+                    self.request_reservations(now, connection, tag, volume, request, out);
+                }
                 SessionOutput::Abandon { tag } => {
                     self.with_gateway(out, |gateway, o| {
                         gateway.abandon(now, SessionId(connection.0), tag, o)
@@ -364,14 +371,13 @@ impl Engine {
         out: &mut Outputs,
     ) {
         let map = self.map.clone();
-        let is_read = matches!(request, BlockRequest::Read { .. } | BlockRequest::Status { .. });
-        // While no process holds the volume, a client may write back what it has read. Its reads must then
-        // fence the previous process too (replication.md W1).
-        let writer = map.writers.get(&volume).filter(|writer| !is_read || writer.process.is_none());
+        let access = Access::of_request(&request);
+        let is_read = access == Access::Read;
+        let writer = map.writers.get(&volume).map(|writer| **writer).unwrap_or_default();
         if let Some(session) = self.sessions.open.get_mut(&connection) {
             session.requests += 1;
             let is_bystander = session.login.as_ref().is_none_or(|login| login.process.is_none());
-            if is_bystander && writer.is_some_and(|w| w.process.is_some()) && request != BlockRequest::Flush {
+            if is_bystander && writer.process.is_some() && access == Access::Write {
                 return self.session_completed(
                     now,
                     SessionId(connection.0),
@@ -386,8 +392,18 @@ impl Engine {
         }
         let size = map.volumes.get(&volume).filter(|_| self.is_gateway_of(volume)).map(|v| v.size);
         let key = |segment| map.segments.get(&segment).map(|info| -> SegmentKey { info.key });
-        let generation = writer.map(|w| w.generation).unwrap_or_default();
-        let from = gateway::Origin { session: SessionId(connection.0), tag, generation };
+        let session = SessionId(connection.0);
+        if let Err(conflict) = self.sessions.check_access(&map, session, volume, access) {
+            return self.work.push_back(Work::Complete { session, tag, result: Err(conflict) });
+        }
+        let generation = match (writer.process, is_read) {
+            (Some(_), true) => Generation::NONE,
+            // A client may write back what it has read, so its reads must fence the previous process too
+            // (replication.md W1). A reservation must be able to fence them in turn (P1).
+            (None, true) => writer.generation.max(Generation::INITIAL),
+            (_, false) => writer.generation,
+        };
+        let from = gateway::Origin { session, tag, generation };
         self.with_gateway(out, |gateway: &mut gateway::Gateway, o| {
             gateway.submit(now, from, (volume, size), request, key, o);
         });
@@ -427,6 +443,7 @@ impl Engine {
         session.held_output = Some(Vec::new());
         session.login = Some(login);
         session.seen = seen;
+        self.show_reservations(now, connection, out);
         self.admit_process(now, connection, out);
         self.register(connection, out);
         // The response waits for the registration, so that the initiator's next login is registered after this one.
@@ -450,13 +467,14 @@ impl Engine {
         for connection in self.sessions.open.keys().copied().collect::<Vec<_>>() {
             self.admit_process(now, connection, out);
         }
-        self.review_writes(now, out);
     }
 
-    pub(crate) fn review_writes(&mut self, now: Time, out: &mut Outputs) {
-        let map = self.map.clone();
-        let writer_of = |volume| map.writers.get(&volume).map(|writer| **writer).unwrap_or_default();
-        self.with_gateway(out, |gateway, o| gateway.review_superseded(now, writer_of, o));
+    /// Judges the requests again that a later generation has superseded (replication.md P3).
+    pub(crate) fn review_superseded(&mut self, now: Time, out: &mut Outputs) {
+        let mut actions = Vec::new();
+        let check = |session, volume, access| self.sessions.check_access(&self.map, session, volume, access);
+        self.gateway.review_superseded(now, &self.map, check, &mut actions);
+        self.with_gateway(out, |_, o| o.extend(actions));
     }
 
     /// Serves a VM process while the control plane lists it as the volume's writer. A migration target may
@@ -545,6 +563,7 @@ impl Engine {
             let Registration { nexus, volume, .. } = registration;
             self.sessions.unanswered.remove(&SessionKey { nexus, volume });
             self.with_gateway(out, |gateway, o| gateway.release(now, SessionId(connection.0), o));
+            self.start_change(connection, out);
         }
     }
 

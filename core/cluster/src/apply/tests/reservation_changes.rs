@@ -1,0 +1,129 @@
+//! Tests the ordering and fencing of changes to reservations (replication.md P2 to P7).
+
+use super::*;
+use ReservationChange::{Preempt, Reserve6};
+
+const VOLUME: VolumeId = VolumeId(1);
+const PREEMPT: ReservationChange =
+    Preempt { key: ReservationKey(1), victim: ReservationKey(2), kind: None, abort: true };
+
+fn register(key: u64) -> ReservationChange {
+    ReservationChange::Register { key: None, new_key: ReservationKey(key), all_ports: false, persist: false }
+}
+
+fn log_in(map: &mut ClusterMap, nexus: &str, host: u16) -> Requester {
+    let gateway = GatewayId { host: HostId(host), incarnation: map.hosts[&HostId(host)].incarnation };
+    let (session, seen, volume) = (SessionId(1), map.version, VOLUME);
+    ok(
+        map,
+        Command::Session(SessionCommand::Register { nexus: nexus.into(), gateway, session, volume, seen }),
+    );
+    Requester { key: SessionKey { nexus: nexus.into(), volume }, gateway, session, tag: 0, seen: 0 }
+}
+
+fn two_sessions() -> (ClusterMap, Requester, Requester) {
+    let mut map = cluster(2);
+    ok(&mut map, create("demo", 1 << 30, 2));
+    let (a, b) = (log_in(&mut map, "a,i,0x1", 1), log_in(&mut map, "b,i,0x1", 2));
+    (map, a, b)
+}
+
+fn proposal(map: &ClusterMap, from: &Requester, change: ReservationChange) -> Command {
+    let version = map.reservations_version(VOLUME);
+    Command::Reservation(ReservationCommand::Change { from: from.clone(), change, version })
+}
+
+/// Applies a change, and returns its proposal.
+fn send(map: &mut ClusterMap, from: &Requester, change: ReservationChange) -> Command {
+    let from = Requester { tag: map.version, ..from.clone() };
+    let command = proposal(map, &from, change);
+    ok(map, command.clone());
+    assert_eq!(map.judge_change(&from, change), ChangeVerdict::AlreadyApplied);
+    command
+}
+
+fn assert_ignored(map: &ClusterMap, command: Command) {
+    let mut after = map.clone();
+    ok(&mut after, command);
+    assert_eq!(after, *map);
+}
+
+fn settle(fence: Generation) -> Command {
+    Command::Reservation(ReservationCommand::Settle { volume: VOLUME, fence })
+}
+
+#[test]
+fn only_the_victim_learns_of_a_preemption_before_it_is_settled() {
+    let (mut map, a, b) = two_sessions();
+    send(&mut map, &a, register(1));
+    send(&mut map, &b, register(2));
+    assert!(map.writers.is_empty(), "a new key needs no fence");
+    send(&mut map, &a, PREEMPT);
+    let keys = |map: &ClusterMap| {
+        ["a,i,0x1", "b,i,0x1", "b,i,0x2"]
+            .map(|nexus| map.reservations[&VOLUME].shown_to(nexus).registrations().len())
+    };
+    assert_eq!(keys(&map), [2, 1, 1]);
+    assert_eq!(map.judge_change(&a, PREEMPT), ChangeVerdict::Unsettled);
+
+    let fence = map.writers[&VOLUME].generation;
+    assert_ignored(&map, settle(Generation(fence.0 - 1)));
+    ok(&mut map, settle(fence));
+    assert_eq!(keys(&map), [1, 1, 1]);
+    assert_eq!(map.judge_change(&b, register(2)), ChangeVerdict::Refused(ReservationError::Conflict));
+    let told = Requester { seen: map.reservations_version(VOLUME), ..b };
+    send(&mut map, &told, register(2));
+}
+
+#[test]
+fn a_late_proposal_changes_nothing() {
+    let (mut map, a, b) = two_sessions();
+    let duplicate = send(&mut map, &a, register(1));
+    send(&mut map, &a, register(3));
+    assert_ignored(&map, duplicate);
+
+    ok(
+        &mut map,
+        Command::Host(HostCommand::GatewayRenewed { host: HostId(2), incarnation: b.gateway.incarnation }),
+    );
+    assert_eq!(map.judge_change(&b, register(2)), ChangeVerdict::Later);
+    ok(&mut map, started(2, 999));
+    log_in(&mut map, &b.key.nexus, 2);
+    assert_ignored(&map, proposal(&map, &b, register(2)));
+    log_in(&mut map, &a.key.nexus, 2);
+    assert_ignored(&map, proposal(&map, &a, register(1)));
+}
+
+#[test]
+fn a_pending_snapshot_delays_only_the_changes_that_fence() {
+    let (mut map, a, _) = two_sessions();
+    let (subject, kind) = (Subject::Volume(VOLUME), SnapshotKind::default());
+    let new = NewSnapshot { subject, name: "s".into(), description: None, kind, now: UnixSeconds(9) };
+    ok(&mut map, Command::Snapshot(SnapshotCommand::Begin(new.into())));
+    assert_eq!(map.judge_change(&a, Reserve6), ChangeVerdict::Later);
+    send(&mut map, &a, register(1));
+}
+
+#[test]
+fn the_end_of_its_session_or_a_clearing_ends_reserve_6_and_keeps_the_fence() {
+    let (mut map, a, _) = two_sessions();
+    send(&mut map, &a, Reserve6);
+    log_in(&mut map, "b,i,0x1", 1);
+    assert!(map.is_reserved(VOLUME));
+    let Requester { key: SessionKey { nexus, volume }, gateway, session, .. } = a;
+    for command in [
+        Command::Session(SessionCommand::End { nexus: nexus.clone(), gateway, session, volume }),
+        Command::Session(SessionCommand::Register {
+            nexus,
+            gateway,
+            session: SessionId(2),
+            volume,
+            seen: map.version,
+        }),
+        Command::Reservation(ReservationCommand::Clear { volume }),
+    ] {
+        let mut map = map.clone();
+        ok(&mut map, command);
+        assert!(!map.is_reserved(VOLUME) && map.pending_reservation_fence(VOLUME).is_some());
+    }
+}

@@ -1,0 +1,136 @@
+//! Decides whether a change of reservations may happen now, and applies it.
+
+use super::record::{PendingChange, VolumeReservations};
+use crate::apply::{Changed, Outcome, set};
+use crate::sessions::record::initiator_of;
+use crate::{ClusterMap, CommandError, Requester, Session, SessionKey, SingleResult};
+use alloc::{string::String, sync::Arc};
+use holdfast_scsi::Reservations;
+use holdfast_types::{Generation, ReservationChange, ReservationError, VolumeId};
+
+/// The map's decision about an initiator's change.
+#[derive(Debug, PartialEq, Eq)]
+pub enum ChangeVerdict {
+    /// The change is possible, and would lead to this state.
+    Accepted(Reservations, holdfast_scsi::Outcome),
+    Refused(ReservationError),
+    AlreadyApplied,
+    /// The session has ended or was replaced.
+    SessionGone,
+    /// An earlier change must be settled first.
+    Unsettled,
+    /// The change must wait for a snapshot, or for the renewal of its session.
+    Later,
+}
+
+impl ClusterMap {
+    /// Returns the record of the requester's session, unless that has ended or was replaced.
+    pub fn session_of(&self, from: &Requester) -> Option<&Session> {
+        let (host, session) = (self.hosts.get(&from.gateway.host)?, self.sessions.get(&from.key)?);
+        // A new daemon reuses the IDs of sessions.
+        let is_same_daemon = session.gateway.host == host.id
+            && session.gateway.incarnation.min(from.gateway.incarnation) >= host.incarnation;
+        (is_same_daemon && session.session == from.session && !session.ended).then_some(session)
+    }
+
+    /// Returns true for a reset that has no RESERVE (6) to end. It needs no control plane (docs/decisions/0135).
+    pub fn is_plain_reset(&self, volume: VolumeId, change: ReservationChange) -> bool {
+        matches!(change, ReservationChange::Reset { .. })
+            && self.reservations_of(volume).and_then(Reservations::reserve6_holder).is_none()
+    }
+
+    /// Decides about an initiator's change (replication.md P4 to P7).
+    pub fn judge_change(&self, from: &Requester, change: ReservationChange) -> ChangeVerdict {
+        let (nexus, volume) = (&from.key.nexus, from.key.volume);
+        let Some(session) = self.session_of(from) else { return ChangeVerdict::SessionGone };
+        if session.last_change == Some(from.tag) {
+            return ChangeVerdict::AlreadyApplied;
+        }
+        if self.is_gateway_dead(session.gateway) {
+            return ChangeVerdict::Later;
+        }
+        if self.pending_reservation_fence(volume).is_some() {
+            return ChangeVerdict::Unsettled;
+        }
+        let has_process = self.writers.get(&volume).is_some_and(|writer| writer.process.is_some());
+        if has_process || self.used_by(volume).is_some() || self.rollbacks.contains_key(&volume) {
+            return ChangeVerdict::Refused(ReservationError::Unsupported);
+        }
+        let mut state = self.reservations_of(volume).cloned().unwrap_or_default();
+        // A victim's waiting REGISTER would undo its fencing. Resets and logouts are no commands, and go on.
+        let is_command = !matches!(change, ReservationChange::Reset { .. } | ReservationChange::NexusLoss);
+        if is_command && state.aborted_since(nexus, from.seen) {
+            return ChangeVerdict::Refused(ReservationError::Conflict);
+        }
+        let takes_snapshot = self.lineages.get(&volume).is_some_and(|lineage| lineage.pending().is_some());
+        match state.apply(self.version + 1, nexus, change) {
+            Ok(outcome) if outcome.needs_fence && takes_snapshot => ChangeVerdict::Later,
+            Ok(outcome) => ChangeVerdict::Accepted(state, outcome),
+            Err(error) => ChangeVerdict::Refused(error),
+        }
+    }
+}
+
+pub(super) fn change(
+    map: &mut ClusterMap,
+    from: &Requester,
+    change: ReservationChange,
+    version: u64,
+) -> Outcome {
+    let volume = from.key.volume;
+    let (state, outcome) = match map.judge_change(from, change) {
+        ChangeVerdict::Accepted(state, outcome) if map.reservations_version(volume) == version => {
+            (state, outcome)
+        }
+        _ => return Ok((SingleResult::Done, Changed::No)),
+    };
+    let pending = outcome.needs_fence.then(|| {
+        let fence = map.next_generation(volume);
+        map.writers.entry(volume).or_default().make_mut().generation = fence;
+        let shown = map.reservations.get(&volume).map(|record| record.state.clone()).unwrap_or_default();
+        let losers = outcome.removed.iter().map(|(nexus, _)| initiator_of(nexus));
+        let victims = losers.filter(|name| *name != from.key.initiator()).map(String::from).collect();
+        PendingChange { fence, shown, victims }
+    });
+    map.reservations.insert(volume, VolumeReservations { state: Arc::new(state), pending }.into());
+    if let Some(session) = map.sessions.get_mut(&from.key) {
+        session.last_change = Some(from.tag);
+    }
+    Ok((SingleResult::Done, Changed::Yes))
+}
+
+pub(super) fn settle(map: &mut ClusterMap, volume: VolumeId, fence: Generation) -> Outcome {
+    let is_pending = map.pending_reservation_fence(volume) == Some(fence);
+    match map.reservations.get_mut(&volume) {
+        Some(record) if is_pending => set(&mut record.make_mut().pending, None),
+        _ => Ok((SingleResult::Done, Changed::No)),
+    }
+}
+
+pub(super) fn clear(map: &mut ClusterMap, volume: VolumeId) -> Outcome {
+    if !map.volumes.contains_key(&volume) {
+        return Err(CommandError::NoSuchVolume(volume));
+    }
+    Ok((SingleResult::Done, open_to_all(map, volume, "", ReservationChange::ForceClear)))
+}
+
+/// Ends the RESERVE (6) of a session that has ended or was replaced.
+pub(crate) fn session_lost(map: &mut ClusterMap, key: &SessionKey) {
+    if map.reservations_of(key.volume).and_then(Reservations::reserve6_holder) == Some(&key.nexus) {
+        open_to_all(map, key.volume, &key.nexus, ReservationChange::NexusLoss);
+    }
+}
+
+/// Applies a change that leaves no key and no reservation. It may overtake a pending change, because that state
+/// promises nothing.
+fn open_to_all(map: &mut ClusterMap, volume: VolumeId, nexus: &str, change: ReservationChange) -> Changed {
+    let Some(record) = map.reservations.get_mut(&volume) else { return Changed::No };
+    let record = record.make_mut();
+    if Arc::make_mut(&mut record.state).apply(map.version + 1, nexus, change).is_err() {
+        return Changed::No;
+    }
+    if let Some(pending) = &mut record.pending {
+        pending.shown = record.state.clone();
+    }
+    Changed::Yes
+}

@@ -1,0 +1,155 @@
+//! Enforces the map's SCSI reservations on this gateway's sessions, and passes their changes to the control plane
+//! (replication.md P1 to P8).
+
+use super::{FrontEnd, Session, Sessions};
+use crate::io::{Output, Outputs};
+use crate::{Engine, Work};
+use alloc::{collections::VecDeque, vec::Vec};
+use holdfast_cluster::{ClusterMap, Requester, SessionKey};
+use holdfast_scsi::Access;
+use holdfast_types::{
+    BlockError, BlockReply, CloseReason, ConnectionId, ReservationChange, ReservationError,
+    ReservationRequest, SessionId, SnapshotId, Time, VolumeId,
+};
+
+/// Maximum number of a session's changes that wait. Only resets can reach it, because no command window limits them.
+const MAX_WAITING_CHANGES: usize = 1024;
+
+/// A session's unanswered changes. They run one at a time, because the map remembers only the last one (P6).
+#[derive(Default)]
+pub(super) struct Changes {
+    /// The tag of the change in progress.
+    running: Option<u64>,
+    waiting: VecDeque<(Requester, ReservationChange)>,
+}
+
+impl Session {
+    fn nexus(&self) -> &str {
+        self.login.as_ref().map_or("", |login| &login.nexus)
+    }
+
+    fn volume(&self) -> Option<VolumeId> {
+        self.login.as_ref()?.volume
+    }
+}
+
+impl Sessions {
+    /// Fails if the volume's reservations deny a session this access (P1).
+    pub(super) fn check_access(
+        &self,
+        map: &ClusterMap,
+        session: SessionId,
+        volume: VolumeId,
+        access: Access,
+    ) -> Result<(), BlockError> {
+        let Some(state) = map.reservations_of(volume) else { return Ok(()) };
+        let nexus = self.open.get(&ConnectionId(session.0)).map_or("", Session::nexus);
+        if state.allows(nexus, access) {
+            Ok(())
+        } else {
+            Err(BlockError::Reservation(ReservationError::Conflict))
+        }
+    }
+}
+
+impl Engine {
+    /// Lets the sessions raise their unit attentions, and abort the commands of victims (P4).
+    pub(crate) fn reservations_changed(&mut self, now: Time, out: &mut Outputs) {
+        for connection in Vec::from_iter(self.sessions.open.keys().copied()) {
+            self.show_reservations(now, connection, out);
+        }
+    }
+
+    pub(super) fn show_reservations(&mut self, now: Time, connection: ConnectionId, out: &mut Outputs) {
+        let shown = |s: &Session| Some(self.map.reservations.get(&s.volume()?)?.shown_to(s.nexus()).clone());
+        let Some(state) = self.sessions.open.get(&connection).and_then(shown) else { return };
+        self.with_session(now, connection, out, |front, exports, o| {
+            if let FrontEnd::Iscsi(session) = front {
+                session.reservations_changed(&state, exports, o);
+            }
+        });
+    }
+
+    pub(super) fn request_reservations(
+        &mut self,
+        now: Time,
+        connection: ConnectionId,
+        tag: u64,
+        volume: VolumeId,
+        request: ReservationRequest,
+        out: &mut Outputs,
+    ) {
+        if SnapshotId::from_export_id(volume).is_some() {
+            let result = match request {
+                ReservationRequest::Refresh | ReservationRequest::Change(ReservationChange::Reset { .. }) => {
+                    Ok(())
+                }
+                ReservationRequest::Change(_) => Err(ReservationError::Unsupported),
+            };
+            return self.reservations_served(connection, tag, result, out);
+        }
+        let Some(session) = self.sessions.open.get_mut(&connection) else { return };
+        session.requests += 1;
+        let from = Requester {
+            key: SessionKey { nexus: session.nexus().into(), volume },
+            gateway: self.gateway.id().0,
+            session: SessionId(connection.0),
+            tag,
+            seen: self.map.reservations_version(volume),
+        };
+        match request {
+            ReservationRequest::Refresh => out.push(Output::ServeReservations { from, request }),
+            ReservationRequest::Change(change) if session.changes.waiting.len() < MAX_WAITING_CHANGES => {
+                session.changes.waiting.push_back((from, change));
+                self.start_change(connection, out);
+            }
+            ReservationRequest::Change(_) => {
+                self.session_closed(now, connection, out);
+                let reason = CloseReason::Protocol("too many resets are unanswered");
+                out.push(Output::SessionClose { connection, reason });
+            }
+        }
+    }
+
+    /// Starts the session's next change. Like a write, it waits until the initiator's earlier sessions are fenced.
+    pub(super) fn start_change(&mut self, connection: ConnectionId, out: &mut Outputs) {
+        let Some(Session { changes, registered, .. }) = self.sessions.open.get_mut(&connection) else {
+            return;
+        };
+        let Some((next, change)) = changes.waiting.front() else { return };
+        if changes.running.is_none()
+            && (registered.is_some() || self.map.is_plain_reset(next.key.volume, *change))
+            && let Some((from, change)) = changes.waiting.pop_front()
+        {
+            changes.running = Some(from.tag);
+            out.push(Output::ServeReservations { from, request: ReservationRequest::Change(change) });
+        }
+    }
+
+    pub(crate) fn reservations_served(
+        &mut self,
+        connection: ConnectionId,
+        tag: u64,
+        result: Result<(), ReservationError>,
+        out: &mut Outputs,
+    ) {
+        let Some(session) = self.sessions.open.get_mut(&connection) else { return };
+        session.changes.running.take_if(|running| *running == tag);
+        let result = result.map(|()| BlockReply::Done).map_err(BlockError::Reservation);
+        self.work.push_back(Work::Complete { session: SessionId(connection.0), tag, result });
+        self.start_change(connection, out);
+    }
+
+    /// Tells the volume's other sessions of a reset.
+    pub(crate) fn unit_reset(&mut self, now: Time, sender: &SessionKey, cold: bool, out: &mut Outputs) {
+        let is_other = |s: &Session| s.volume() == Some(sender.volume) && s.nexus() != sender.nexus;
+        let others = self.sessions.open.iter().filter(|(_, session)| is_other(session));
+        for connection in Vec::from_iter(others.map(|(connection, _)| *connection)) {
+            self.with_session(now, connection, out, |front, _, o| {
+                if let FrontEnd::Iscsi(session) = front {
+                    session.unit_reset(cold, o);
+                }
+            });
+        }
+    }
+}
