@@ -28,8 +28,10 @@ use alloc::{
 };
 use bytes::Bytes;
 use core::ops::RangeInclusive;
-use holdfast_scsi::{Cdb, Lun, Response, RunningTask, Sense, SenseCode, SenseKey, Step, execute};
-use holdfast_types::{BlockRequest, BlockResult, Exports, SessionOutput};
+use holdfast_scsi::{Access, Cdb, Lun, Response, RunningTask, Sense, SenseCode, SenseKey, Step, execute};
+use holdfast_types::{
+    BlockRequest, BlockResult, Exports, ReservationChange, ReservationRequest, SessionOutput,
+};
 
 /// Number of immediate commands allowed in addition to the command window.
 const IMMEDIATE_COMMANDS: usize = 16;
@@ -53,12 +55,19 @@ pub(crate) struct CommandInfo {
     pub(crate) r2ts: u32,
 }
 
+/// The content of a request to the volume.
+#[derive(Debug)]
+pub(crate) enum Work {
+    Block(BlockRequest),
+    Reservations(ReservationRequest),
+}
+
 #[derive(Debug)]
 pub(crate) enum State {
     /// Waiting for data from the initiator.
     Receiving(Receiving),
     /// Waiting until the request fits within [`MAX_IN_FLIGHT_BYTES`].
-    Ready { request: BlockRequest, task: RunningTask },
+    Ready { request: Work, task: RunningTask },
     /// Waiting for the volume.
     Running { tag: u64, task: RunningTask },
 }
@@ -74,9 +83,12 @@ pub(crate) struct Task {
 /// A request that was submitted to the volume and has not completed.
 #[derive(Debug)]
 struct Request {
-    task_tag: u32,
-    /// True if the request's command was aborted.
+    /// The tag of the request's command, or `None` for the request of a reset or a logout.
+    task_tag: Option<u32>,
+    /// True if the initiator has aborted the request's command.
     aborted: bool,
+    /// True for a block request that has not been abandoned yet.
+    abandonable: bool,
     writes: bool,
     bytes: usize,
 }
@@ -90,7 +102,7 @@ pub(crate) struct Tasks {
     requests: BTreeMap<u64, Request>,
     /// Tags of in-flight requests whose command was aborted. The volume has not been told of these aborts
     /// yet.
-    pub(crate) aborted: Vec<u64>,
+    aborted: Vec<u64>,
     last_tag: u64,
     /// Number of commands that are receiving solicited data.
     pub(crate) soliciting: usize,
@@ -134,7 +146,7 @@ impl Tasks {
     /// Returns the latest in-flight request of an aborted command with `task_tag`.
     pub(crate) fn aborted_request(&self, task_tag: u32) -> Option<u64> {
         let mut latest = self.requests.iter().rev();
-        latest.find(|(_, request)| request.aborted && request.task_tag == task_tag).map(|(tag, _)| *tag)
+        latest.find(|(_, request)| request.aborted && request.task_tag == Some(task_tag)).map(|(tag, _)| *tag)
     }
     pub(crate) fn wait(&mut self, tag: u32) {
         self.waiting.push_back(tag);
@@ -150,8 +162,8 @@ impl Tasks {
             State::Running { tag, .. } => {
                 if let Some(request) = self.requests.get_mut(&tag) {
                     request.aborted = true;
-                    self.aborted.push(tag);
                 }
+                self.abandon(tag);
             }
             State::Receiving(receiving) if receiving.is_soliciting() => self.soliciting -= 1,
             State::Receiving(_) | State::Ready { .. } => {}
@@ -164,17 +176,55 @@ impl Tasks {
         let tags: Vec<u32> = self.table.keys().copied().collect();
         tags.into_iter().filter_map(|tag| Some((tag, self.remove(tag)?))).collect()
     }
+
+    /// Aborts the commands for PREEMPT AND ABORT. Removes and returns those that have no request in flight. A
+    /// reservation request in flight keeps its result, because it may be the cause of the abort.
+    pub(crate) fn preempt(&mut self) -> Vec<(u32, CommandInfo)> {
+        let mut removed = Vec::new();
+        for task_tag in Vec::from_iter(self.table.keys().copied()) {
+            let State::Running { tag, .. } = self.table[&task_tag].state else {
+                removed.extend(self.remove(task_tag).map(|about| (task_tag, about)));
+                continue;
+            };
+            if self.abandon(tag)
+                && let Some(task) = self.table.get_mut(&task_tag)
+            {
+                task.state = State::Running { tag, task: RunningTask::Aborted };
+            }
+        }
+        removed
+    }
+
+    /// Abandons a request. Returns false if it is no block request, or was abandoned before.
+    fn abandon(&mut self, tag: u64) -> bool {
+        let abandons =
+            self.requests.get_mut(&tag).is_some_and(|request| core::mem::take(&mut request.abandonable));
+        self.aborted.extend(abandons.then_some(tag));
+        abandons
+    }
+
+    /// Tells the volume which requests have been abandoned.
+    pub(crate) fn report_aborts(&mut self, out: &mut Vec<SessionOutput>) {
+        out.extend(self.aborted.drain(..).map(|tag| SessionOutput::Abandon { tag }));
+    }
+
+    /// Returns the number of requests in flight that belong to no command.
+    pub(crate) fn management_requests(&self) -> usize {
+        self.requests.values().filter(|request| request.task_tag.is_none()).count()
+    }
 }
 
-fn writes(request: &BlockRequest) -> bool {
+fn writes(request: &Work) -> bool {
     match request {
-        BlockRequest::Write { .. } | BlockRequest::CompareAndWrite { .. } | BlockRequest::Zero { .. } => true,
-        BlockRequest::Read { .. } | BlockRequest::Flush | BlockRequest::Status { .. } => false,
+        Work::Block(request) => Access::of_request(request) == Access::Write,
+        Work::Reservations(request) => *request != ReservationRequest::Refresh,
     }
 }
 
 /// Returns the number of bytes that a request counts against the in-flight limit.
-fn cost(request: &BlockRequest) -> usize {
+fn cost(request: &Work) -> usize {
+    // The response to PERSISTENT RESERVE IN has a length of 16 bits.
+    let Work::Block(request) = request else { return usize::from(u16::MAX) };
     let bytes = match request {
         BlockRequest::Read { len, .. } => *len as usize,
         BlockRequest::Write { data, .. } => data.iter().map(Bytes::len).sum(),
@@ -268,39 +318,75 @@ impl FullFeature {
                 self.receive(tag, about, receiving, Vec::new(), exports, out);
             }
             Step::Submit { request, task } => {
-                let more = cost(&request).saturating_sub(reserved);
-                let mut entry = Task { about, state: State::Ready { request, task }, reserved };
-                // A command that has already reserved memory bypasses the in-flight limit, because making it
-                // wait would free nothing.
-                let admitted = reserved > 0 || self.tasks.admits(more);
-                if admitted {
-                    self.tasks.reserve(&mut entry, more);
-                }
-                self.tasks.table.insert(tag, entry);
-                if admitted {
-                    self.submit(tag, out);
-                } else {
-                    self.tasks.wait(tag);
-                }
+                self.enqueue(tag, about, reserved, Work::Block(request), task, out)
             }
+            Step::Reservations { request, task } => {
+                self.enqueue(tag, about, reserved, Work::Reservations(request), task, out)
+            }
+        }
+    }
+
+    /// Submits a command's request, or queues it until it fits within the in-flight limit.
+    fn enqueue(
+        &mut self,
+        tag: u32,
+        about: CommandInfo,
+        reserved: usize,
+        request: Work,
+        task: RunningTask,
+        out: &mut Vec<SessionOutput>,
+    ) {
+        let more = cost(&request).saturating_sub(reserved);
+        let mut entry = Task { about, state: State::Ready { request, task }, reserved };
+        // A command that has already reserved memory bypasses the in-flight limit, because making it
+        // wait would free nothing.
+        let admitted = reserved > 0 || self.tasks.admits(more);
+        if admitted {
+            self.tasks.reserve(&mut entry, more);
+        }
+        self.tasks.table.insert(tag, entry);
+        if admitted {
+            self.submit(tag, out);
+        } else {
+            self.tasks.wait(tag);
         }
     }
 
     /// Submits a ready task's request to the volume.
     fn submit(&mut self, tag: u32, out: &mut Vec<SessionOutput>) {
-        let Some(target) = &self.target else { return };
         let Some(Task { about, state: State::Ready { request, task }, reserved }) =
             self.tasks.table.remove(&tag)
         else {
             return;
         };
-        self.tasks.last_tag += 1;
-        let request_tag = self.tasks.last_tag;
-        let at_volume = Request { task_tag: tag, aborted: false, writes: writes(&request), bytes: reserved };
-        self.tasks.requests.insert(request_tag, at_volume);
-        let state = State::Running { tag: request_tag, task };
+        self.send_request(Some(tag), request, reserved, out);
+        let state = State::Running { tag: self.tasks.last_tag, task };
         self.tasks.table.insert(tag, Task { about, state, reserved: 0 });
-        out.push(SessionOutput::Submit { tag: request_tag, volume: target.volume, request });
+    }
+
+    /// Submits the change of reservations that a reset or a logout causes.
+    pub(crate) fn submit_change(&mut self, change: ReservationChange, out: &mut Vec<SessionOutput>) {
+        self.send_request(None, Work::Reservations(ReservationRequest::Change(change)), 0, out);
+    }
+
+    fn send_request(
+        &mut self,
+        task_tag: Option<u32>,
+        work: Work,
+        bytes: usize,
+        out: &mut Vec<SessionOutput>,
+    ) {
+        let Some(target) = &self.target else { return };
+        self.tasks.last_tag += 1;
+        let (tag, volume) = (self.tasks.last_tag, target.volume);
+        let abandonable = matches!(work, Work::Block(_));
+        self.tasks
+            .requests
+            .insert(tag, Request { task_tag, aborted: false, abandonable, writes: writes(&work), bytes });
+        out.push(match work {
+            Work::Block(request) => SessionOutput::Submit { tag, volume, request },
+            Work::Reservations(request) => SessionOutput::Reservations { tag, volume, request },
+        });
     }
 
     /// Starts queued commands while there is capacity.
@@ -347,13 +433,14 @@ impl FullFeature {
         out: &mut Vec<SessionOutput>,
     ) {
         let Some(request) = self.tasks.requests.remove(&request_tag) else { return };
-        let tag = request.task_tag;
-        let task = if request.aborted { None } else { self.tasks.table.remove(&tag) };
-        match task {
-            Some(Task { about, state: State::Running { task, .. }, .. }) => {
+        let Some(target) = &self.target else { return };
+        let tag = request.task_tag.filter(|_| !request.aborted);
+        match tag.and_then(|tag| self.tasks.table.remove_entry(&tag)) {
+            Some((tag, Task { about, state: State::Running { task, .. }, .. })) => {
+                let step = task.completed(result, &target.reservations);
                 // Pass the memory reserved for this request (`request.bytes`) on to the command's next step.
                 // The final step releases it.
-                self.step(tag, about, request.bytes, task.completed(result), exports, out);
+                self.step(tag, about, request.bytes, step, exports, out);
             }
             _ => self.tasks.release(request.bytes),
         }

@@ -10,10 +10,10 @@ use crate::{
     sequence::{Arrival, QUEUE_DEPTH, Sequence},
     task_management::PendingManagement,
 };
-use alloc::{string::String, vec, vec::Vec};
+use alloc::{string::String, sync::Arc, vec, vec::Vec};
 use bytes::Bytes;
-use holdfast_scsi::{Attentions, LogicalUnit, Response, Sense, SenseCode};
-use holdfast_types::{CloseReason, Export, Exports, SessionOutput, Time, VolumeId};
+use holdfast_scsi::{Attentions, LogicalUnit, Reservations, Response, Sense, SenseCode};
+use holdfast_types::{CloseReason, Export, Exports, ReservationChange, SessionOutput, Time, VolumeId};
 
 const _: () = assert!(DIGEST_BYTES == 4, "digests fill whole words");
 
@@ -38,6 +38,9 @@ pub(crate) struct Target {
     /// The last known volume size in bytes, used to detect a resize.
     size: u64,
     pub(crate) attentions: Attentions,
+    /// The name of the initiator port.
+    pub(crate) nexus: String,
+    pub(crate) reservations: Arc<Reservations>,
 }
 
 impl Target {
@@ -58,8 +61,10 @@ pub(crate) struct FullFeature {
     pub(crate) max_receive_bytes: u32,
     pub(crate) target: Option<Target>,
     pub(crate) tasks: Tasks,
-    /// Task management requests that have not been answered yet.
+    /// Task management requests and logouts that have not been answered yet.
     pub(crate) pending_management: Vec<PendingManagement>,
+    /// The reason to close the session once `pending_management` is answered. Until then, only pings are handled.
+    pub(crate) closing: Option<CloseReason>,
     /// The partially received text request. `text_out` is the unsent rest of the text response.
     pub(crate) text_in: Vec<u8>,
     pub(crate) text_out: Bytes,
@@ -74,6 +79,8 @@ impl FullFeature {
             volume,
             size: exports.by_id(volume).map_or(0, |e| e.size),
             attentions: Attentions::power_on(),
+            nexus: established.login.nexus,
+            reservations: Arc::default(),
         });
         Self {
             params: established.params,
@@ -83,6 +90,7 @@ impl FullFeature {
             target,
             tasks: Tasks::default(),
             pending_management: Vec::new(),
+            closing: None,
             text_in: Vec::new(),
             text_out: Bytes::new(),
             last_received: now,
@@ -128,16 +136,22 @@ impl FullFeature {
         }
         match opcode {
             request::NOP_OUT => self.nop_out(pdu, out),
+            _ if self.closing.is_some() => {}
             request::SCSI_COMMAND => self.command(pdu, exports, out),
             request::TASK_MANAGEMENT => self.task_management(&pdu, exports, out),
             request::TEXT => self.text(&pdu, portal, exports, out),
             request::DATA_OUT => self.data_out(pdu, exports, out),
-            request::LOGOUT => return self.logout(&pdu, out),
+            request::LOGOUT => self.logout(&pdu, out),
             request::SNACK => self.reject(&pdu.header, RejectReason::Snack, out),
             request::LOGIN => self.reject(&pdu.header, RejectReason::Protocol, out),
             _ => self.reject(&pdu.header, RejectReason::NotSupported, out),
         }
-        None
+        self.finished()
+    }
+
+    /// Returns a reason if the session has sent its last response and must close.
+    pub(crate) fn finished(&self) -> Option<CloseReason> {
+        self.closing.filter(|_| self.pending_management.is_empty())
     }
 
     //= RFC 7143 7.8
@@ -178,22 +192,35 @@ impl FullFeature {
     }
 
     //= RFC 7143 11.14, 11.15
-    fn logout(&mut self, pdu: &Pdu, out: &mut Vec<SessionOutput>) -> Option<CloseReason> {
+    fn logout(&mut self, pdu: &Pdu, out: &mut Vec<SessionOutput>) {
         const REMOVE_FOR_RECOVERY: u8 = 2;
         const RECOVERY_NOT_SUPPORTED: u8 = 2;
         let reason = pdu.header.flags() & 0x7f;
         if reason > REMOVE_FOR_RECOVERY {
-            self.reject(&pdu.header, RejectReason::InvalidField, out);
-            return None;
+            return self.reject(&pdu.header, RejectReason::InvalidField, out);
         }
         let mut header = Header::new(response::LOGOUT);
         header.set(16, &pdu.header.0[16..20]);
         if reason == REMOVE_FOR_RECOVERY {
             header.0[2] = RECOVERY_NOT_SUPPORTED;
+            return self.send_response(header, out);
         }
-        self.sequence.stamp(&mut header);
-        self.send(header, Vec::new(), out);
-        (reason != REMOVE_FOR_RECOVERY).then_some(CloseReason::Logout)
+        // The end of the session ends its commands, and nothing may follow the response.
+        self.tasks.drain();
+        self.pending_management.clear();
+        self.closing = Some(CloseReason::Logout);
+        if self
+            .target
+            .as_ref()
+            .is_none_or(|target| target.reservations.reserve6_holder() != Some(&target.nexus))
+        {
+            return self.send_response(header, out);
+        }
+        // Another initiator may reserve the volume as soon as this one has its response.
+        self.tasks.report_aborts(out);
+        self.submit_change(ReservationChange::NexusLoss, out);
+        let release = self.tasks.last_request();
+        self.answer_after(header, release..=release, true, out);
     }
 
     /// Returns the current logical unit, or `None` if the volume was deleted.
@@ -202,7 +229,13 @@ impl FullFeature {
         exports: &Exports,
     ) -> Option<(LogicalUnit<'a>, &'a mut Attentions)> {
         let export = target.export(exports)?;
-        let unit = LogicalUnit { export, target_name: &target.name, port: crate::PORTAL_GROUP };
+        let unit = LogicalUnit {
+            export,
+            target_name: &target.name,
+            port: crate::PORTAL_GROUP,
+            nexus: &target.nexus,
+            reservations: &target.reservations,
+        };
         Some((unit, &mut target.attentions))
     }
 

@@ -18,6 +18,7 @@ mod login;
 mod nop;
 mod params;
 mod pdu;
+mod reservations;
 mod sequence;
 pub mod session;
 mod task_management;
@@ -37,7 +38,7 @@ fn find_target(name: &str, exports: &Exports) -> Option<(String, VolumeId)> {
     let volume = exports.named(name.strip_prefix(IQN_PREFIX)?)?.volume;
     Some((name, volume))
 }
-/// The tag of a gateway's only portal group.
+/// The tag of the only portal group. All gateways belong to it, so they form one SCSI target port.
 pub(crate) const PORTAL_GROUP: u16 = 1;
 
 #[cfg(test)]

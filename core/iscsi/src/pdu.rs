@@ -45,7 +45,7 @@ pub(crate) mod response {
 pub(crate) const FINAL: u8 = 0x80;
 
 /// A basic header segment.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Header(pub(crate) [u8; BHS_BYTES]);
 
 impl Header {

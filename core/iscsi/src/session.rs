@@ -14,9 +14,10 @@ use crate::{
     params::LOGIN_RECEIVE_BYTES,
     pdu::{Digests, Pdu, encode, request},
 };
-use alloc::{boxed::Box, string::String, vec, vec::Vec};
+use alloc::{boxed::Box, string::String, sync::Arc, vec, vec::Vec};
 use bytes::Bytes;
 use core::fmt;
+use holdfast_scsi::Reservations;
 use holdfast_types::{
     BlockResult, CloseReason, Duration, ExportQuery, Exports, SessionId, SessionOutput, Time,
 };
@@ -141,8 +142,32 @@ impl Session {
         exports: &Exports,
         out: &mut Vec<SessionOutput>,
     ) {
+        let Phase::FullFeature(full) = &mut self.phase else { return };
+        full.completed(tag, result, exports, out);
+        if let Some(reason) = full.finished() {
+            self.close(reason, out);
+        }
+    }
+
+    /// Sets the reservations by which new commands are judged. Applies the unit attentions and aborts of all changes
+    /// since the last call.
+    pub fn reservations_changed(
+        &mut self,
+        state: &Arc<Reservations>,
+        exports: &Exports,
+        out: &mut Vec<SessionOutput>,
+    ) {
         if let Phase::FullFeature(full) = &mut self.phase {
-            full.completed(tag, result, exports, out);
+            full.reservations_changed(state, exports, out);
+        }
+    }
+
+    /// Handles a reset that another session of the volume has received.
+    pub fn unit_reset(&mut self, cold: bool, out: &mut Vec<SessionOutput>) {
+        let Phase::FullFeature(full) = &mut self.phase else { return };
+        full.raise_reset();
+        if cold && full.closing.is_none() {
+            self.close(CloseReason::ColdReset, out);
         }
     }
 

@@ -10,7 +10,9 @@
 //! An initiator whose abort or reset gets no response instead logs in again, for as long as necessary
 //! (docs/decisions/0033).
 //!
-//! A reset affects only the commands of this session, and not initiators on other gateways.
+//! A reset ends RESERVE (6), and gives the volume's initiators on all gateways a unit attention. Their commands run
+//! to completion, because aborting them would use up their retries during an outage. A cold reset also closes all
+//! sessions of the volume.
 //!
 //! Source: RFC 7143 11.5, 11.6; SAM-5 7.
 
@@ -22,8 +24,8 @@ use crate::{
 };
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
-use holdfast_scsi::{Lun, SenseCode};
-use holdfast_types::{Exports, SessionOutput};
+use holdfast_scsi::Lun;
+use holdfast_types::{CloseReason, Exports, ReservationChange, SessionOutput};
 
 //= RFC 7143 11.5.1
 const ABORT_TASK: u8 = 1;
@@ -31,18 +33,21 @@ const ABORT_TASK_SET: u8 = 2;
 const CLEAR_TASK_SET: u8 = 4;
 const LOGICAL_UNIT_RESET: u8 = 5;
 const TARGET_WARM_RESET: u8 = 6;
+const TARGET_COLD_RESET: u8 = 7;
 const TASK_REASSIGN: u8 = 8;
 /// Maximum number of pending task management requests. Beyond it, the oldest is dropped without a response.
 const MAX_PENDING_MANAGEMENT: usize = 2 * QUEUE_DEPTH as usize;
+/// Maximum number of resets that are on their way to the other gateways. Further ones are rejected.
+const MAX_RESETS: usize = 16;
 
-/// An abort or reset whose response is delayed until the volume requests with tags in `requests` have
-/// completed.
+/// An abort, reset or logout whose response is delayed until the volume requests with tags in `requests`
+/// have completed.
 #[derive(Debug)]
 pub(crate) struct PendingManagement {
     requests: RangeInclusive<u64>,
     /// True if the response waits for reads as well as writes. Resets do, and aborts do not.
     reads: bool,
-    task_tag: u32,
+    response: Header,
 }
 
 //= RFC 7143 11.6.1
@@ -53,6 +58,7 @@ enum Outcome {
     NoSuchUnit = 2,
     ReassignNotSupported = 4,
     NotSupported = 5,
+    Rejected = 255,
 }
 
 impl FullFeature {
@@ -60,30 +66,40 @@ impl FullFeature {
         if self.kind == SessionKind::Discovery {
             return self.reject(&pdu.header, RejectReason::NotSupported, out);
         }
-        let (outcome, requests) = self.manage(&pdu.header);
-        out.extend(self.tasks.aborted.drain(..).map(|tag| SessionOutput::Abandon { tag }));
+        let (outcome, requests) = self.manage(&pdu.header, out);
+        self.tasks.report_aborts(out);
         self.open_window();
+        let mut header = Header::new(response::TASK_MANAGEMENT);
+        header.0[2] = outcome as u8;
+        header.set_u32(16, pdu.header.task_tag());
         if outcome == Outcome::Complete {
-            let reads = matches!(pdu.header.flags() & 0x7f, LOGICAL_UNIT_RESET | TARGET_WARM_RESET);
-            self.pending_management.push(PendingManagement {
-                requests,
-                reads,
-                task_tag: pdu.header.task_tag(),
-            });
-            if self.pending_management.len() > MAX_PENDING_MANAGEMENT {
-                self.pending_management.remove(0);
-            }
-            self.complete_pending_management(out);
+            let reads = matches!(
+                pdu.header.flags() & 0x7f,
+                LOGICAL_UNIT_RESET | TARGET_WARM_RESET | TARGET_COLD_RESET
+            );
+            self.answer_after(header, requests, reads, out);
         } else {
-            self.answer_task_management(pdu.header.task_tag(), outcome, out);
+            self.send_response(header, out);
         }
         self.start_queued(exports, out);
     }
 
-    fn answer_task_management(&mut self, task_tag: u32, outcome: Outcome, out: &mut Vec<SessionOutput>) {
-        let mut header = Header::new(response::TASK_MANAGEMENT);
-        header.0[2] = outcome as u8;
-        header.set_u32(16, task_tag);
+    /// Sends `response` as soon as `requests` have completed.
+    pub(crate) fn answer_after(
+        &mut self,
+        response: Header,
+        requests: RangeInclusive<u64>,
+        reads: bool,
+        out: &mut Vec<SessionOutput>,
+    ) {
+        self.pending_management.push(PendingManagement { requests, reads, response });
+        if self.pending_management.len() > MAX_PENDING_MANAGEMENT {
+            self.pending_management.remove(0);
+        }
+        self.complete_pending_management(out);
+    }
+
+    pub(crate) fn send_response(&mut self, mut header: Header, out: &mut Vec<SessionOutput>) {
         self.sequence.stamp(&mut header);
         self.send(header, Vec::new(), out);
     }
@@ -93,13 +109,13 @@ impl FullFeature {
         let tasks = &self.tasks;
         let done = self.pending_management.extract_if(.., |m| !tasks.any_in_flight(&m.requests, m.reads));
         for managed in done.collect::<Vec<_>>() {
-            self.answer_task_management(managed.task_tag, Outcome::Complete, out);
+            self.send_response(managed.response, out);
         }
     }
 
     /// Executes a task management function. Returns its outcome and the volume requests that must complete
     /// before the response is sent.
-    fn manage(&mut self, header: &Header) -> (Outcome, RangeInclusive<u64>) {
+    fn manage(&mut self, header: &Header, out: &mut Vec<SessionOutput>) -> (Outcome, RangeInclusive<u64>) {
         let function = header.flags() & 0x7f;
         let of_a_unit = matches!(function, ABORT_TASK_SET | CLEAR_TASK_SET | LOGICAL_UNIT_RESET);
         if of_a_unit && Lun::from_bytes(header.lun()) != Lun::Zero {
@@ -124,17 +140,24 @@ impl FullFeature {
                 self.tasks.drain();
                 Outcome::Complete
             }
-            LOGICAL_UNIT_RESET | TARGET_WARM_RESET => {
-                self.tasks.drain();
-                //= SAM-5 6.3.3
-                if let Some(target) = &mut self.target {
-                    target.attentions.raise(SenseCode::DEVICE_RESET);
-                }
-                Outcome::Complete
+            LOGICAL_UNIT_RESET | TARGET_WARM_RESET | TARGET_COLD_RESET => {
+                self.reset(function == TARGET_COLD_RESET, out)
             }
             TASK_REASSIGN => Outcome::ReassignNotSupported,
             _ => Outcome::NotSupported,
         };
         (outcome, 0..=self.tasks.last_request())
+    }
+
+    fn reset(&mut self, cold: bool, out: &mut Vec<SessionOutput>) -> Outcome {
+        if self.tasks.management_requests() >= MAX_RESETS {
+            return Outcome::Rejected;
+        }
+        self.tasks.drain();
+        self.tasks.report_aborts(out);
+        self.raise_reset();
+        self.closing = cold.then_some(CloseReason::ColdReset);
+        self.submit_change(ReservationChange::Reset { cold }, out);
+        Outcome::Complete
     }
 }

@@ -127,3 +127,16 @@ fn with_chap_only_the_secret_opens_the_volume() {
     assert!(!inquire("bob%correct-horse-1@").0);
     assert!(!inquire("").0);
 }
+
+/// Runs the tests that need no cluster to find a fault in the rules, and that do not sleep.
+#[test]
+fn the_reservation_tests_of_libiscsi_pass_over_two_sessions() {
+    let url = Server::start(16 * MIB, None).url();
+    let tests =
+        "SCSI.Prin*,SCSI.Prout*,SCSI.Reserve6.2Initiators,SCSI.Reserve6.Logout,SCSI.MultipathIO.Reset";
+    let text = run("libiscsi-bin", "iscsi-test-cu", &["-d", "-n", "-t", tests, &url, &url]);
+    assert!(
+        text.contains("Run Summary") && !text.contains("had failures") && !text.contains("SKIPPED"),
+        "{text}"
+    );
+}

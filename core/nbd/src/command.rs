@@ -252,7 +252,7 @@ fn error_value(error: BlockError, kind: u16) -> NbdError {
         BlockError::OutOfRange => out_of_range(kind),
         BlockError::Unreadable => NbdError::Io,
         BlockError::Gone | BlockError::Fenced => NbdError::Shutdown,
-        BlockError::InUse => NbdError::Permission,
+        BlockError::InUse | BlockError::Reservation(_) => NbdError::Permission,
         BlockError::Invalid | BlockError::Miscompare { .. } => NbdError::Invalid,
     }
 }

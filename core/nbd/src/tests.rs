@@ -64,7 +64,9 @@ impl Client {
                     assert_eq!(Some(volume), self.logged_in);
                     self.submitted.push((tag, request));
                 }
-                SessionOutput::Abandon { .. } => panic!("NBD has no word for it"),
+                SessionOutput::Abandon { .. } | SessionOutput::Reservations { .. } => {
+                    panic!("NBD has no word for it")
+                }
                 SessionOutput::LoggedIn(login) => self.logged_in = login.volume,
                 SessionOutput::Close(reason) => self.closed = Some(reason),
             }
@@ -484,6 +486,7 @@ fn block_errors_become_the_protocols_errors() {
         (BlockError::Unreadable, 5),
         (BlockError::Gone, 108),
         (BlockError::InUse, 1),
+        (BlockError::Reservation(holdfast_types::ReservationError::Conflict), 1),
         (BlockError::Invalid, 22),
     ] {
         let mut client = Client::on_demo(true);

@@ -80,7 +80,9 @@ fn serve(mut stream: TcpStream, memory: &Mutex<Memory>, exports: &Exports) -> st
                     SessionOutput::RefreshExports => {
                         session.lookup_finished(Time(0), true, exports, &mut next)
                     }
-                    SessionOutput::LoggedIn(_) | SessionOutput::Abandon { .. } => {}
+                    SessionOutput::LoggedIn(_)
+                    | SessionOutput::Abandon { .. }
+                    | SessionOutput::Reservations { .. } => {}
                     SessionOutput::Close(_) => return Ok(()),
                 }
             }

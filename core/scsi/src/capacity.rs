@@ -1,5 +1,5 @@
-//! READ CAPACITY, REPORT LUNS, TEST UNIT READY and REQUEST SENSE. Also START STOP UNIT and PREVENT ALLOW
-//! MEDIUM REMOVAL, which have no effect on a volume.
+//! READ CAPACITY, READ DEFECT DATA, REPORT LUNS, TEST UNIT READY and REQUEST SENSE. Also START STOP UNIT and
+//! PREVENT ALLOW MEDIUM REMOVAL, which have no effect on a volume.
 //!
 //! Source: SBC-4 5.19, 5.20, 5.31; SPC-4 6.33, 6.39, 6.47.
 
@@ -29,6 +29,15 @@ pub(crate) fn read_capacity_16(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     Ok(Step::data(data, cdb.u32(10) as usize))
 }
 
+/// Handles READ DEFECT DATA (10). The requested lists are valid and empty in every format.
+pub(crate) fn read_defect_data_10(cdb: &Cdb, _cx: &mut Context<'_>) -> StepResult {
+    Ok(Step::data(vec![0, cdb.byte(2) & 0x1f, 0, 0], usize::from(cdb.u16(7))))
+}
+
+pub(crate) fn read_defect_data_12(cdb: &Cdb, _cx: &mut Context<'_>) -> StepResult {
+    Ok(Step::data(vec![0, cdb.byte(1) & 0x1f, 0, 0, 0, 0, 0, 0], cdb.u32(6) as usize))
+}
+
 pub(crate) fn test_unit_ready(_cdb: &Cdb, _cx: &mut Context<'_>) -> StepResult {
     Ok(Step::good())
 }
@@ -47,7 +56,7 @@ pub(crate) fn report_luns(cdb: &Cdb, _cx: &mut Context<'_>) -> StepResult {
     Ok(Step::data(data, cdb.u32(6) as usize))
 }
 
-/// Handles REQUEST SENSE, which reports and clears the oldest pending unit attention.
+/// Handles REQUEST SENSE, which reports and clears the next pending unit attention.
 pub(crate) fn request_sense(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     let sense = cx.attentions.take().unwrap_or(Sense::NONE);
     Ok(sense_data(cdb, sense))

@@ -22,7 +22,7 @@ pub struct CompareAndWrite {
 pub(crate) fn compare_and_write(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     cdb.reject_if_set(1, 0xe0)?;
     let blocks = cdb.byte(13);
-    let extent = Extent::checked(&cx.unit, cdb.u64(2), u64::from(blocks))?;
+    let extent = Extent::checked(cx.unit.blocks(), cdb.u64(2), u64::from(blocks))?;
     if blocks > MAX_COMPARE_AND_WRITE_BLOCKS {
         return Err(Sense::cdb_field(13, None));
     }

@@ -1,6 +1,6 @@
 //! Ranges of logical blocks from a CDB, checked against the size of the unit.
 
-use crate::{LogicalUnit, Sense, SenseCode, unit::LOGICAL_BLOCK_BYTES};
+use crate::{Sense, SenseCode, unit::LOGICAL_BLOCK_BYTES};
 
 /// A range of logical blocks within the unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,10 +11,10 @@ pub struct Extent {
 
 impl Extent {
     //= SBC-4 4.26
-    /// Returns the range, or LBA OUT OF RANGE if it extends beyond the unit.
-    pub fn checked(unit: &LogicalUnit<'_>, lba: u64, blocks: u64) -> Result<Extent, Sense> {
+    /// Returns the range, or LBA OUT OF RANGE if it extends beyond a unit of `capacity` blocks.
+    pub fn checked(capacity: u64, lba: u64, blocks: u64) -> Result<Extent, Sense> {
         let end = lba.checked_add(blocks);
-        if end.is_none_or(|end| end > unit.blocks()) {
+        if end.is_none_or(|end| end > capacity) {
             return Err(Sense::illegal(SenseCode::LBA_OUT_OF_RANGE));
         }
         Ok(Extent { lba, blocks })

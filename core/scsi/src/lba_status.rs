@@ -28,7 +28,7 @@ pub struct LbaStatus {
 pub(crate) fn get_lba_status(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     let lba = cdb.u64(2);
     // The starting block must exist.
-    Extent::checked(&cx.unit, lba, 1).map_err(|_| Sense::illegal(SenseCode::LBA_OUT_OF_RANGE))?;
+    Extent::checked(cx.unit.blocks(), lba, 1).map_err(|_| Sense::illegal(SenseCode::LBA_OUT_OF_RANGE))?;
     let extent = Extent { lba, blocks: (cx.unit.blocks() - lba).min(MAX_BLOCKS) };
     let request = BlockRequest::Status { offset: extent.offset(), len: extent.bytes() };
     let task = RunningTask::LbaStatus(LbaStatus { extent, allocation: cdb.u32(10) as usize });

@@ -19,6 +19,7 @@ pub mod lba_status;
 pub mod mode;
 mod opcodes;
 pub mod read_write;
+pub mod reservations;
 pub mod response;
 pub mod sense;
 pub mod task;
@@ -29,9 +30,10 @@ mod vpd;
 pub mod write_same;
 
 pub use cdb::Cdb;
+pub use reservations::{Access, Outcome, Registration, Reservations};
 pub use response::{Response, Status, Step, StepResult};
 pub use sense::{FieldPointer, Sense, SenseCode, SenseKey};
-pub use task::{DataTask, RunningTask, sense_of};
+pub use task::{DataTask, RunningTask};
 pub use unit::{Attentions, LogicalUnit};
 
 /// The context in which a command executes.
@@ -83,6 +85,12 @@ fn dispatch(cdb: &Cdb, lun: Lun, cx: &mut Context<'_>) -> StepResult {
         _ => return Err(Sense::illegal(SenseCode::LOGICAL_UNIT_NOT_SUPPORTED)),
     }
     let command = opcodes::find(cdb);
+    let conflicts =
+        command.is_ok_and(|command| !cx.unit.reservations.allows(cx.unit.nexus, command.access(cdb)));
+    //= SAM-5 5.3.3
+    if conflicts && !cx.attentions.has_reset() {
+        return Ok(Step::status(Status::ReservationConflict));
+    }
     //= SAM-5 5.14
     let reports_attention = !matches!(cdb.opcode(), INQUIRY | REPORT_LUNS | REQUEST_SENSE);
     if reports_attention && let Some(attention) = cx.attentions.take() {

@@ -41,6 +41,7 @@ fn page(code: u8, control: u8) -> Vec<u8> {
     page.resize(2 + usize::from(page[1]), 0);
     if code == CONTROL && control != CHANGEABLE {
         page[3] = 0x10; // QUEUE ALGORITHM MODIFIER: reordering is not restricted
+        page[5] = 0x40; // TAS: commands that another initiator aborts end with TASK ABORTED
         page[8] = 0xff; // BUSY TIMEOUT PERIOD: unlimited
         page[9] = 0xff;
     }

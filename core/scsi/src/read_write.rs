@@ -1,5 +1,5 @@
-//! READ, WRITE, WRITE AND VERIFY and SYNCHRONIZE CACHE. FUA and DPO are accepted and change nothing: every
-//! completed write is on stable storage.
+//! READ, WRITE, WRITE AND VERIFY, PRE-FETCH and SYNCHRONIZE CACHE. FUA and DPO are accepted and change nothing:
+//! every completed write is on stable storage.
 //!
 //! Source: SBC-4 5.15 to 5.18 (READ), 5.40 to 5.43 (WRITE), 5.44 to 5.47 (WRITE AND VERIFY), 5.33.
 
@@ -58,7 +58,7 @@ impl CdbLayout {
 /// Returns the bounds-checked block range of a CDB of any size.
 pub(crate) fn extent(cdb: &Cdb, cx: &Context<'_>) -> Result<Extent, Sense> {
     let (lba, blocks) = CdbLayout::from_cdb(cdb).fields(cdb);
-    Extent::checked(&cx.unit, lba, blocks)
+    Extent::checked(cx.unit.blocks(), lba, blocks)
 }
 
 /// Returns the block range of a command that transfers the blocks. Rejects protection information, which is
@@ -147,6 +147,12 @@ impl Write {
         };
         Ok(Step::Submit { request: BlockRequest::Write { offset: self.extent.offset(), data }, task })
     }
+}
+
+/// Handles PRE-FETCH (10) and (16). A gateway has no cache, and GOOD says that the blocks did not fit into one.
+pub(crate) fn pre_fetch(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
+    extent(cdb, cx)?;
+    Ok(Step::good())
 }
 
 //= SBC-4 5.33

@@ -3,7 +3,7 @@
 use crate::{DataTask, RunningTask, Sense};
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
-use holdfast_types::BlockRequest;
+use holdfast_types::{BlockRequest, ReservationRequest};
 
 /// A status code (SAM-5 5.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,8 +11,11 @@ pub enum Status {
     Good = 0x00,
     /// The command failed, and the sense data gives the reason.
     CheckCondition = 0x02,
+    ReservationConflict = 0x18,
     /// The target cannot queue another command at the moment.
     TaskSetFull = 0x28,
+    /// Another initiator has aborted the command, which may have taken effect in part.
+    TaskAborted = 0x40,
 }
 
 /// The final result of a command.
@@ -26,9 +29,9 @@ pub struct Response {
 }
 
 impl Response {
-    /// Returns a GOOD response without data.
-    pub fn good() -> Self {
-        Self { status: Status::Good, data: Vec::new(), sense: None }
+    /// Returns a response without data or sense.
+    pub fn status(status: Status) -> Self {
+        Self { status, data: Vec::new(), sense: None }
     }
     /// Returns a GOOD response with the given chunks of data.
     pub fn pieces(data: Vec<Bytes>) -> Self {
@@ -62,6 +65,8 @@ pub enum Step {
     },
     /// Submit a request to the volume, then call [`RunningTask::completed`].
     Submit { request: BlockRequest, task: RunningTask },
+    /// Read or change the volume's reservations, then call [`RunningTask::completed`].
+    Reservations { request: ReservationRequest, task: RunningTask },
 }
 
 impl Step {
@@ -75,7 +80,11 @@ impl Step {
     }
     /// Completes the command with GOOD and no data.
     pub fn good() -> Step {
-        Step::Respond(Response::good())
+        Step::status(Status::Good)
+    }
+    /// Completes the command with `status` alone.
+    pub fn status(status: Status) -> Step {
+        Step::Respond(Response::status(status))
     }
 }
 

@@ -50,17 +50,23 @@ impl SenseCode {
     pub const INVALID_FIELD_IN_CDB: SenseCode = SenseCode(0x24, 0x00);
     pub const LOGICAL_UNIT_NOT_SUPPORTED: SenseCode = SenseCode(0x25, 0x00);
     pub const INVALID_FIELD_IN_PARAMETER_LIST: SenseCode = SenseCode(0x26, 0x00);
+    /// INVALID RELEASE OF PERSISTENT RESERVATION
+    pub const INVALID_RELEASE: SenseCode = SenseCode(0x26, 0x04);
     /// SPACE ALLOCATION FAILED WRITE PROTECT
     pub const SPACE_ALLOCATION_FAILED: SenseCode = SenseCode(0x27, 0x07);
     /// POWER ON, RESET, OR BUS DEVICE RESET OCCURRED
     pub const POWER_ON: SenseCode = SenseCode(0x29, 0x00);
     /// BUS DEVICE RESET FUNCTION OCCURRED
     pub const DEVICE_RESET: SenseCode = SenseCode(0x29, 0x03);
+    pub const RESERVATIONS_PREEMPTED: SenseCode = SenseCode(0x2a, 0x03);
+    pub const RESERVATIONS_RELEASED: SenseCode = SenseCode(0x2a, 0x04);
+    pub const REGISTRATIONS_PREEMPTED: SenseCode = SenseCode(0x2a, 0x05);
     /// CAPACITY DATA HAS CHANGED
     pub const CAPACITY_CHANGED: SenseCode = SenseCode(0x2a, 0x09);
     pub const SAVING_NOT_SUPPORTED: SenseCode = SenseCode(0x39, 0x00);
     pub const INTERNAL_TARGET_FAILURE: SenseCode = SenseCode(0x44, 0x00);
     pub const PROTOCOL_SERVICE_CRC_ERROR: SenseCode = SenseCode(0x47, 0x05);
+    pub const INSUFFICIENT_REGISTRATION_RESOURCES: SenseCode = SenseCode(0x55, 0x04);
 }
 
 /// The location of an invalid field in the CDB or parameter list (SPC-4 4.5.2.4.2).

@@ -4,11 +4,15 @@
 //! A task has at most one volume request in flight.
 
 use crate::{
-    Response, Sense, SenseCode, SenseKey, Step,
+    Reservations, Response, Sense, SenseCode, SenseKey, Status, Step,
     compare_and_write::CompareAndWrite,
     lba_status::LbaStatus,
     mode::ModeSelect,
     read_write::Write,
+    reservations::{
+        commands::{INVALID_TYPE, ReserveOut},
+        reports::Report,
+    },
     unit::LOGICAL_BLOCK_BYTES,
     unmap::{Unmap, UnmapList},
     verify::Verify,
@@ -16,7 +20,7 @@ use crate::{
 };
 use alloc::vec::Vec;
 use bytes::Bytes;
-use holdfast_types::{BlockError, BlockReply, BlockResult};
+use holdfast_types::{BlockError, BlockReply, BlockResult, ReservationError};
 
 /// A command that is waiting for data from the initiator.
 #[derive(Debug)]
@@ -29,6 +33,8 @@ pub enum DataTask {
     Unmap(UnmapList),
     CompareAndWrite(CompareAndWrite),
     ModeSelect(ModeSelect),
+    /// PERSISTENT RESERVE OUT
+    ReserveOut(ReserveOut),
 }
 
 impl DataTask {
@@ -50,6 +56,7 @@ impl DataTask {
             DataTask::WriteSame(task) => task.data(data),
             DataTask::Unmap(task) => task.data(data),
             DataTask::CompareAndWrite(task) => task.data(data),
+            DataTask::ReserveOut(task) => task.data(data),
             DataTask::ModeSelect(task) => task.data(data),
         };
         step.unwrap_or_else(Step::check)
@@ -71,14 +78,19 @@ pub enum RunningTask {
     Unmap(Unmap),
     /// GET LBA STATUS
     LbaStatus(LbaStatus),
+    /// PERSISTENT RESERVE IN
+    Report(Report),
+    /// Any command that another initiator has aborted. It takes no further step.
+    Aborted,
 }
 
 impl RunningTask {
-    /// Continues the command with the result of its volume request.
-    pub fn completed(self, result: BlockResult) -> Step {
+    /// Continues the command with the result of its volume request. PERSISTENT RESERVE IN reports `reservations`.
+    pub fn completed(self, result: BlockResult, reservations: &Reservations) -> Step {
         let reply = match result {
+            _ if matches!(self, RunningTask::Aborted) => return Step::status(Status::TaskAborted),
             Ok(reply) => reply,
-            Err(error) => return Step::check(sense_of(error)),
+            Err(error) => return failed(error),
         };
         let step = match (self, reply) {
             (RunningTask::Read(bytes), BlockReply::Data(data)) if total(&data) == bytes => {
@@ -90,6 +102,7 @@ impl RunningTask {
             (RunningTask::Fill(task), BlockReply::Done) => Ok(task.next()),
             (RunningTask::Unmap(task), BlockReply::Done) => Ok(task.next()),
             (RunningTask::LbaStatus(task), BlockReply::Status(runs)) => Ok(task.status(&runs)),
+            (RunningTask::Report(task), BlockReply::Done) => Ok(task.answer(reservations)),
             // The reply does not match the request. Report this internal error instead of hiding it.
             _ => Err(Sense::new(SenseKey::HardwareError, SenseCode::INTERNAL_TARGET_FAILURE)),
         };
@@ -102,9 +115,9 @@ pub(crate) fn total(pieces: &[Bytes]) -> u64 {
     pieces.iter().map(|piece| piece.len() as u64).sum()
 }
 
-/// Maps a volume error to sense data.
-pub fn sense_of(error: BlockError) -> Sense {
-    match error {
+/// Ends a command with the status and sense of a volume error.
+fn failed(error: BlockError) -> Step {
+    Step::check(match error {
         //= SBC-4 5.3
         BlockError::Miscompare { at } => {
             Sense::new(SenseKey::Miscompare, SenseCode::MISCOMPARE_DURING_VERIFY)
@@ -120,5 +133,13 @@ pub fn sense_of(error: BlockError) -> Sense {
             Sense::new(SenseKey::AbortedCommand, SenseCode::COMMANDS_CLEARED_BY_DEVICE_SERVER)
         }
         BlockError::Invalid => Sense::new(SenseKey::HardwareError, SenseCode::INTERNAL_TARGET_FAILURE),
-    }
+        BlockError::Reservation(error) => match error {
+            ReservationError::Conflict => return Step::status(Status::ReservationConflict),
+            ReservationError::InvalidRelease => Sense::illegal(SenseCode::INVALID_RELEASE),
+            ReservationError::InvalidType => INVALID_TYPE,
+            ReservationError::NoVictim => Sense::parameter_field(8),
+            ReservationError::TooManyKeys => Sense::illegal(SenseCode::INSUFFICIENT_REGISTRATION_RESOURCES),
+            ReservationError::Unsupported => Sense::illegal(SenseCode::INVALID_OPERATION_CODE),
+        },
+    })
 }

@@ -1,6 +1,6 @@
 //! A target's logical unit, its limits, and the unit attentions pending for an initiator port.
 
-use crate::{Sense, SenseCode, SenseKey};
+use crate::{Reservations, Sense, SenseCode, SenseKey};
 use alloc::collections::VecDeque;
 use holdfast_types::{BLOCK_BYTES, Export, SECTOR_BYTES};
 
@@ -26,7 +26,7 @@ pub const MAX_COMPARE_AND_WRITE_BLOCKS: u8 = 1;
 /// Number of logical blocks that VERIFY and WRITE SAME process per request (1 MiB).
 pub const STEP_BLOCKS: u64 = 2048;
 
-/// Logical unit 0 of a target.
+/// Logical unit 0 of a target, as one session sees it.
 #[derive(Clone, Copy, Debug)]
 pub struct LogicalUnit<'a> {
     /// The volume that backs the unit.
@@ -35,6 +35,9 @@ pub struct LogicalUnit<'a> {
     pub target_name: &'a str,
     /// The target port's relative identifier, which is the iSCSI portal group's tag.
     pub port: u16,
+    /// The name of the session's initiator port.
+    pub nexus: &'a str,
+    pub reservations: &'a Reservations,
 }
 
 impl LogicalUnit<'_> {
@@ -44,9 +47,15 @@ impl LogicalUnit<'_> {
     }
 }
 
-/// Maximum number of pending unit attentions. Further ones are dropped, because the pending ones already
-/// alert the initiator.
-const MAX_ATTENTIONS: usize = 8;
+/// The unit attentions that tell an initiator to check its reservations, by precedence. Only the highest stays
+/// pending, because `fence_scsi` clears one attention before a command and fails on a second.
+const RANKED: [SenseCode; 5] = [
+    SenseCode::POWER_ON,
+    SenseCode::DEVICE_RESET,
+    SenseCode::REGISTRATIONS_PREEMPTED,
+    SenseCode::RESERVATIONS_PREEMPTED,
+    SenseCode::RESERVATIONS_RELEASED,
+];
 
 //= SAM-5 5.14
 /// The unit attention conditions pending for an initiator port. Each is reported once.
@@ -60,13 +69,21 @@ impl Attentions {
     pub fn power_on() -> Self {
         Self { waiting: VecDeque::from([SenseCode::POWER_ON]) }
     }
-    /// Queues a unit attention, unless it is already pending.
+    /// Queues a unit attention, unless it is already pending or outranked.
     pub fn raise(&mut self, code: SenseCode) {
-        if self.waiting.len() < MAX_ATTENTIONS && !self.waiting.contains(&code) {
+        if !self.waiting.contains(&code) {
             self.waiting.push_back(code);
         }
+        if let Some(highest) = RANKED.into_iter().find(|ranked| self.waiting.contains(ranked)) {
+            self.waiting.retain(|waiting| !RANKED.contains(waiting));
+            self.waiting.push_front(highest);
+        }
     }
-    /// Removes and returns the oldest unit attention.
+    /// Returns true if the next unit attention reports a power-on or a reset.
+    pub(crate) fn has_reset(&self) -> bool {
+        matches!(self.waiting.front(), Some(&(SenseCode::POWER_ON | SenseCode::DEVICE_RESET)))
+    }
+    /// Removes and returns the next unit attention.
     pub fn take(&mut self) -> Option<Sense> {
         self.waiting.pop_front().map(|code| Sense::new(SenseKey::UnitAttention, code))
     }

@@ -6,11 +6,11 @@ use crate::{
     Cdb, Context, Sense, SenseCode, Step, StepResult,
     extent::Extent,
     task::{DataTask, RunningTask, total},
-    unit::{LogicalUnit, MAX_UNMAP_BLOCKS, MAX_UNMAP_DESCRIPTORS},
+    unit::{MAX_UNMAP_BLOCKS, MAX_UNMAP_DESCRIPTORS},
 };
 use alloc::{collections::VecDeque, vec::Vec};
 use bytes::Bytes;
-use holdfast_types::{BlockRequest, Export};
+use holdfast_types::BlockRequest;
 
 const HEADER_BYTES: usize = 8;
 const DESCRIPTOR_BYTES: usize = 16;
@@ -19,7 +19,8 @@ const DESCRIPTOR_BYTES: usize = 16;
 #[derive(Debug)]
 pub struct UnmapList {
     bytes: usize,
-    export: Export,
+    /// The size of the unit in logical blocks.
+    capacity: u64,
 }
 
 pub(crate) fn unmap(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
@@ -32,7 +33,7 @@ pub(crate) fn unmap(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     if usize::from(bytes) < HEADER_BYTES {
         return Err(Sense::illegal(SenseCode::PARAMETER_LIST_LENGTH_ERROR));
     }
-    let task = UnmapList { bytes: usize::from(bytes), export: cx.unit.export };
+    let task = UnmapList { bytes: usize::from(bytes), capacity: cx.unit.blocks() };
     Ok(Step::NeedData { bytes: u32::from(bytes), task: DataTask::Unmap(task) })
 }
 
@@ -42,13 +43,12 @@ impl UnmapList {
             return Err(Sense::wrong_length());
         }
         let list = data.concat();
-        let unit = LogicalUnit { export: self.export, target_name: "", port: 0 };
-        Ok(Unmap { ranges: parse(&list, &unit)? }.next())
+        Ok(Unmap { ranges: parse(&list, self.capacity)? }.next())
     }
 }
 
 /// Parses the ranges of a parameter list. All are validated before any is unmapped.
-fn parse(list: &[u8], unit: &LogicalUnit<'_>) -> Result<VecDeque<Extent>, Sense> {
+fn parse(list: &[u8], capacity: u64) -> Result<VecDeque<Extent>, Sense> {
     // The indexing cannot panic: `unmap` has checked that the list is long enough for the header.
     let named = usize::from(u16::from_be_bytes([list[2], list[3]]));
     let descriptors = named / DESCRIPTOR_BYTES;
@@ -63,7 +63,7 @@ fn parse(list: &[u8], unit: &LogicalUnit<'_>) -> Result<VecDeque<Extent>, Sense>
     for (index, entry) in list[HEADER_BYTES..].chunks_exact(DESCRIPTOR_BYTES).take(descriptors).enumerate() {
         let lba = entry[..8].iter().fold(0u64, |n, byte| (n << 8) | u64::from(*byte));
         let blocks = entry[8..12].iter().fold(0u64, |n, byte| (n << 8) | u64::from(*byte));
-        let extent = Extent::checked(unit, lba, blocks)?;
+        let extent = Extent::checked(capacity, lba, blocks)?;
         blocks_total += blocks;
         if blocks_total > u64::from(MAX_UNMAP_BLOCKS) {
             return Err(Sense::parameter_field((HEADER_BYTES + index * DESCRIPTOR_BYTES + 8) as u16));

@@ -75,7 +75,7 @@ fn designator(code_set: u8, association: Association, kind: u8, body: &[u8]) -> 
 }
 
 /// Encodes a SCSI name string, null-terminated and padded to a multiple of four bytes.
-fn name_string(name: &str) -> Vec<u8> {
+pub(crate) fn name_string(name: &str) -> Vec<u8> {
     let mut bytes = name.as_bytes().to_vec();
     // Truncate the name so that the designator length fits in one byte. Valid iSCSI names are not affected,
     // because they have at most 223 bytes.
@@ -106,7 +106,6 @@ fn identification(unit: &LogicalUnit<'_>) -> Vec<u8> {
 //= SBC-4 6.6.4
 fn block_limits() -> Vec<u8> {
     let mut body = vec![0; 0x3c];
-    body[0] = 0x01; // WSNZ: WRITE SAME needs a non-zero block count
     body[1] = MAX_COMPARE_AND_WRITE_BLOCKS;
     body[2..4].copy_from_slice(&PHYSICAL_BLOCK_LENGTH.to_be_bytes());
     body[4..8].copy_from_slice(&MAX_TRANSFER_BLOCKS.to_be_bytes());

@@ -34,11 +34,13 @@ pub(crate) fn write_same(cdb: &Cdb, cx: &mut Context<'_>) -> StepResult {
     if !sixteen {
         cdb.reject_if_set(1, 0x01)?;
     }
-    let extent = read_write::extent(cdb, cx)?;
+    let mut extent = read_write::extent(cdb, cx)?;
     //= SBC-4 6.6.4
-    // Reject a block count of zero. This target sets WSNZ in its block limits page, so zero does not mean "to
-    // the end of the unit".
-    if extent.blocks == 0 || extent.blocks > u64::from(MAX_WRITE_SAME_BLOCKS) {
+    // A block count of zero means "to the end of the unit". The first block must exist.
+    if extent.blocks == 0 {
+        extent = Extent::checked(cx.unit.blocks(), extent.lba, (cx.unit.blocks() - extent.lba).max(1))?;
+    }
+    if extent.blocks > u64::from(MAX_WRITE_SAME_BLOCKS) {
         return Err(Sense::cdb_field(if sixteen { 10 } else { 7 }, None));
     }
     let no_data = sixteen && cdb.bits(1, 0x01);

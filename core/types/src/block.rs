@@ -1,6 +1,7 @@
 //! Block requests that a front end (iSCSI, NBD) sends to a volume, and their replies. Offsets and lengths are
 //! in bytes and are multiples of the sector size.
 
+use crate::ReservationError;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use thiserror::Error;
@@ -88,6 +89,8 @@ pub enum BlockError {
     InUse,
     #[error("the request is not valid")]
     Invalid,
+    #[error(transparent)]
+    Reservation(ReservationError),
 }
 
 pub type BlockResult = Result<BlockReply, BlockError>;

@@ -4,7 +4,7 @@
 //! A session gives each request a tag that is unique within the session. The engine returns the result with
 //! that tag exactly once, with no time limit.
 
-use crate::{BlockRequest, ProcessId, VolumeId};
+use crate::{BlockRequest, ProcessId, ReservationRequest, VolumeId};
 use alloc::string::String;
 use bytes::Bytes;
 use core::fmt;
@@ -21,6 +21,9 @@ pub enum SessionOutput {
         volume: VolumeId,
         request: BlockRequest,
     },
+    /// Reads or changes the reservations of a volume. The result is returned like that of a `Submit`, after the
+    /// session has been given the resulting reservations. The request is never abandoned. iSCSI only.
+    Reservations { tag: u64, volume: VolumeId, request: ReservationRequest },
     /// The peer abandoned a request and may retry it over another path. Any part of a write that has not
     /// reached the volume yet must never reach it. The result is still delivered once the volume is
     /// available.
@@ -69,6 +72,8 @@ pub enum CloseReason {
     VolumeGone,
     /// The peer closed the connection.
     PeerClosed,
+    /// An initiator of the volume sent TARGET COLD RESET.
+    ColdReset,
 }
 
 impl fmt::Display for CloseReason {
@@ -82,6 +87,7 @@ impl fmt::Display for CloseReason {
             CloseReason::NotReady => f.write_str("this host does not know the volumes yet"),
             CloseReason::Timeout => f.write_str("login timed out"),
             CloseReason::VolumeGone => f.write_str("the volume was deleted"),
+            CloseReason::ColdReset => f.write_str("an initiator reset the target"),
             CloseReason::PeerClosed => f.write_str("the peer closed the connection"),
         }
     }

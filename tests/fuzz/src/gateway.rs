@@ -5,18 +5,20 @@
 //!
 //! - Only a client that has logged in reaches a volume, and only the volume that it opened.
 //! - Every block request is aligned, lies within the volume and has a new tag.
+//! - A refused change leaves the reservations as they were, and a reservation always has a holder.
 //! - A closed session emits nothing.
 //! - The output does not depend on how the input is split into chunks.
 
 use crate::script::{Script, steps, take};
 use bytes::Bytes;
+use holdfast_scsi::{Access, Reservations};
 use holdfast_types::{
     BLOCK_BYTES, BlockError, BlockReply, BlockRequest, BlockResult, ChapSecret, Duration, Export, Exports,
-    SECTOR_BYTES, SessionOutput, StatusRange, Time, VolumeId,
+    ReservationChange, ReservationRequest, SECTOR_BYTES, SessionOutput, StatusRange, Time, VolumeId,
 };
 use std::borrow::Cow;
 use std::collections::VecDeque;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 // Actions. Those from `FIRST_OF_PROTOCOL` up are defined by the client.
 pub(crate) const RAW: u8 = 0;
@@ -77,6 +79,15 @@ pub(crate) use deliver;
 pub(crate) trait Client: Sized {
     fn connect(settings: u8) -> Self;
     fn deliver(&mut self, now: Time, input: Input, exports: &Exports, out: &mut Vec<SessionOutput>);
+    /// Tells an iSCSI session the reservations, and whether another initiator has reset the unit (true if cold).
+    fn share(
+        &mut self,
+        _: &Arc<Reservations>,
+        _reset: Option<bool>,
+        _: &Exports,
+        _: &mut Vec<SessionOutput>,
+    ) {
+    }
     fn wants_input(&self) -> bool;
     fn next_timer(&self) -> Option<Time>;
     /// Returns the bytes to send for a step. `round` counts the repetitions of that step.
@@ -86,6 +97,11 @@ pub(crate) trait Client: Sized {
     fn check_replies(&mut self, bytes: &[u8], logged_in: bool);
     /// Checks an open session after the script has ended and all block requests have completed.
     fn check_idle(gateway: &mut Gateway<Self>);
+}
+
+enum Request {
+    Block(BlockRequest),
+    Reservations(ReservationRequest),
 }
 
 /// The state of one run.
@@ -101,7 +117,9 @@ pub(crate) struct Gateway<C> {
     volume: Option<VolumeId>,
     closed: bool,
     lookup_pending: bool,
-    pending: VecDeque<(u64, BlockRequest)>,
+    pending: VecDeque<(u64, Request)>,
+    nexus: String,
+    reservations: Arc<Reservations>,
     last_tag: u64,
     submitted: usize,
     budget: usize,
@@ -167,6 +185,8 @@ impl<C: Client> Gateway<C> {
             closed: false,
             lookup_pending: false,
             pending: VecDeque::new(),
+            nexus: String::new(),
+            reservations: Arc::default(),
             last_tag: 0,
             submitted: 0,
             budget: BUDGET_BYTES,
@@ -253,7 +273,7 @@ impl<C: Client> Gateway<C> {
         self.deliver(Input::ExportsChanged);
     }
 
-    fn complete_all(&mut self) {
+    pub(crate) fn complete_all(&mut self) {
         while !self.pending.is_empty() {
             self.complete(0, 0);
         }
@@ -265,6 +285,16 @@ impl<C: Client> Gateway<C> {
         const ERRORS: [BlockError; 8] =
             [Miscompare { at: 7 }, OutOfRange, NoSpace, Unreadable, Gone, Fenced, InUse, Invalid];
         let Some((tag, request)) = self.pending.remove(index % self.pending.len().max(1)) else { return };
+        let request = match request {
+            Request::Block(request) => request,
+            Request::Reservations(request) => {
+                let result = match request {
+                    ReservationRequest::Refresh => Ok(BlockReply::Done),
+                    ReservationRequest::Change(change) => self.change(change, outcome),
+                };
+                return self.deliver(Input::Completed(tag, result));
+            }
+        };
         let cost = STEP_COST
             + match &request {
                 BlockRequest::Read { len, .. } => *len as usize,
@@ -291,21 +321,54 @@ impl<C: Client> Gateway<C> {
         self.deliver(Input::Completed(tag, result));
     }
 
+    /// Applies a change. A `sender` other than zero attributes it to another initiator, so one session can play several.
+    fn change(&mut self, change: ReservationChange, sender: u8) -> BlockResult {
+        let nexus = if sender == 0 { self.nexus.clone() } else { format!("other-{}", sender % 4) };
+        let before = self.reservations.clone();
+        let state = Arc::make_mut(&mut self.reservations);
+        let result = state.apply(before.version() + 1, &nexus, change);
+        assert!(result.is_ok() || *state == *before, "the refused {change:?} had an effect");
+        assert_eq!(state.kind().is_some(), state.registrations().keys().any(|nexus| state.is_holder(nexus)));
+        assert!(state.reserve6_holder().is_none() || state.registrations().is_empty());
+        if before.allows(&self.nexus, Access::Write) && !state.allows(&self.nexus, Access::Write) {
+            assert!(result.as_ref().is_ok_and(|outcome| outcome.needs_fence), "{change:?} needs a fence");
+        }
+        let reset = match change {
+            ReservationChange::Reset { cold } if sender != 0 => Some(cold),
+            _ => None,
+        };
+        let mut out = Vec::new();
+        self.client.share(&self.reservations, reset, &self.exports, &mut out);
+        self.check_outputs(out);
+        result.map(|_| BlockReply::Done).map_err(BlockError::Reservation)
+    }
+
+    fn submit(&mut self, tag: u64, volume: VolumeId, request: Request) {
+        assert_eq!(Some(volume), self.volume, "the client has not opened this volume");
+        assert!(tag > self.last_tag, "the tag {tag} is not new");
+        self.last_tag = tag;
+        self.pending.push_back((tag, request));
+    }
+
     fn deliver(&mut self, input: Input) {
         let mut out = Vec::new();
         self.client.deliver(self.now, input, &self.exports, &mut out);
+        self.check_outputs(out);
+    }
+
+    fn check_outputs(&mut self, out: Vec<SessionOutput>) {
         let mut checked = self.sent.len();
         for output in out {
             assert!(!self.closed, "a closed session emitted {output:?}");
             match output {
                 SessionOutput::Send(bytes) => self.sent.extend_from_slice(&bytes),
                 SessionOutput::Submit { tag, volume, request } => {
-                    assert_eq!(Some(volume), self.volume, "the client has not opened this volume");
-                    assert!(tag > self.last_tag, "the tag {tag} is not new");
                     check_request(&request, self.largest_size);
-                    self.last_tag = tag;
                     self.submitted += 1;
-                    self.pending.push_back((tag, request));
+                    self.submit(tag, volume, Request::Block(request));
+                }
+                SessionOutput::Reservations { tag, volume, request } => {
+                    self.submit(tag, volume, Request::Reservations(request))
                 }
                 SessionOutput::Abandon { tag } => assert!(self.pending.iter().any(|(t, _)| *t == tag)),
                 SessionOutput::RefreshExports => self.lookup_pending = true,
@@ -313,6 +376,7 @@ impl<C: Client> Gateway<C> {
                     assert!(!self.logged_in && !self.exports.not_joined);
                     self.client.check_replies(&self.sent[checked..], false);
                     (checked, self.logged_in, self.volume) = (self.sent.len(), true, login.volume);
+                    self.nexus = login.nexus;
                 }
                 SessionOutput::Close(_) => self.closed = true,
             }

@@ -1,4 +1,4 @@
-//! The iSCSI target: login with CHAP, text requests, SCSI commands with their data, and task management.
+//! The iSCSI target: login with CHAP, text requests, SCSI commands with their data, reservations, and task management.
 //!
 //! These rules are checked besides those in `gateway.rs`:
 //!
@@ -14,9 +14,11 @@ use crate::script::{Script, repeat, take};
 use holdfast_checksum::crc32c;
 use holdfast_iscsi::session::MAX_HELD_BYTES;
 use holdfast_iscsi::{Session, SessionConfig};
+use holdfast_scsi::Reservations;
 use holdfast_types::{Exports, SessionId, SessionOutput, Time};
 use md5::{Digest, Md5};
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// Sends a PDU: its header, then its data. The header's CmdSN is relative to the next one. A data segment
 /// length other than zero repeats the data up to that length.
@@ -142,6 +144,18 @@ impl Client for Iscsi {
         let held = self.session.held_bytes();
         assert!(held <= MAX_HELD_BYTES + DATA_BYTES_MAX, "the session holds {held} bytes");
     }
+    fn share(
+        &mut self,
+        state: &Arc<Reservations>,
+        reset: Option<bool>,
+        exports: &Exports,
+        out: &mut Vec<SessionOutput>,
+    ) {
+        self.session.reservations_changed(state, exports, out);
+        if let Some(cold) = reset {
+            self.session.unit_reset(cold, out);
+        }
+    }
     fn wants_input(&self) -> bool {
         self.session.wants_input()
     }
@@ -197,6 +211,7 @@ impl Client for Iscsi {
         for (opcode, flags) in [(0x02, FINAL | 6), (0x04, FINAL)] {
             let before = gateway.client.stat_sn;
             gateway.send(gateway.client.frame(header(IMMEDIATE | opcode, flags, 1, NO_TAG), &[]));
+            gateway.complete_all();
             assert_eq!(gateway.client.stat_sn, before + 1, "the request {opcode} got no response");
         }
         assert_eq!(gateway.client.session.held_bytes(), 0, "memory is still reserved after a reset");
@@ -222,6 +237,37 @@ impl Script {
         header[32..32 + cdb.len()].copy_from_slice(cdb);
         self.pdu(header, &[])
     }
+    /// Sends PERSISTENT RESERVE OUT with the two `keys`, ALL_TG_PT and APTPL.
+    fn reserve_out(self, action: u8, kind: u8, keys: [u64; 2]) -> Self {
+        let list = [keys[0], keys[1], 5 << 24].map(u64::to_be_bytes).concat();
+        self.scsi(7, WRITES, 24, &[0x5f, action, kind, 0, 0, 0, 0, 0, 24]).step(ANSWER_R2T, &list)
+    }
+    /// Completes the oldest request. A change of reservations counts as that of the initiator `sender`.
+    fn sent_by(self, sender: u8) -> Self {
+        self.step(gateway::COMPLETE_ONE, &[0, sender])
+    }
+}
+
+/// Returns conversations in which another initiator changes the reservations while commands are in flight.
+fn reservation_seeds(ready: &Script, write: &[u8]) -> Vec<Script> {
+    let registered = ready.clone().reserve_out(0, 0, [0, 1]).sent_by(0).reserve_out(6, 0, [0, 2]).sent_by(1);
+    let mut seeds = Vec::new();
+    for (action, kind, victim) in [(0, 1, 0), (2, 8, 0), (3, 3, 0), (4, 7, 0), (4, 6, 1), (5, 5, 1)] {
+        let changing =
+            registered.clone().reserve_out(1, kind, [1, 0]).sent_by(0).reserve_out(action, kind, [2, victim]);
+        let busy = changing.scsi(1, WRITES, 2048, write).step(ANSWER_R2T, b"a").scsi(2, WRITES, 2048, write);
+        let changed = busy.sent_by(1).scsi(3, WRITES, 2048, write).scsi(4, FINAL, 0, &[]);
+        let report = |script: Script, action: u8| {
+            script.scsi(10 + u32::from(action), READS, 255, &[0x5e, action, 0, 0, 0, 0, 0, 0, 255])
+        };
+        seeds.push((0..4).fold(changed, report));
+    }
+    for sender in [0, 1] {
+        let reserved = ready.clone().scsi(1, FINAL, 0, &[0x16]).sent_by(sender).scsi(2, WRITES, 2048, write);
+        seeds.push(reserved.clone().scsi(3, FINAL, 0, &[0x17]));
+        seeds.push(reserved.pdu(header(0x06, FINAL, 3, 0), &[]));
+    }
+    seeds
 }
 
 /// Returns valid conversations.
@@ -232,7 +278,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let ready =
         |keys: &str| start(0, 0).login(TO_FULL_FEATURE, &[NAMES, keys].concat()).scsi(0, FINAL, 0, &[]);
     let (read, write) = ([0x28, 0, 0, 0, 0, 8, 0, 0, 4], [0x2a, 0, 0, 0, 0, 8, 0, 0, 4]);
-    let mut seeds = Vec::new();
+    let mut seeds = reservation_seeds(&ready(""), &write);
 
     let challenge = Md5::digest(ENTROPY);
     let proof = Md5::digest([&ENTROPY[..1], CHAP_SECRET.as_bytes(), &challenge].concat());
@@ -267,8 +313,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
     seeds.push(busy.pdu(header(0x00, FINAL, 9, NO_TAG), b"ping"));
 
     let unmap = [&[0, 22, 0, 16, 0, 0, 0, 0][..], &[0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 1, 0, 0, 0, 0, 0]].concat();
-    let control_page = [0, 0, 0, 0, 0x0a, 0x0a, 0, 0x10, 0, 0, 0, 0, 0xff, 0xff, 0, 0];
-    let commands: [(u8, u32, &[u8], &[u8]); 24] = [
+    let control_page = [0, 0, 0, 0, 0x0a, 0x0a, 0, 0x10, 0, 0x40, 0, 0, 0xff, 0xff, 0, 0];
+    let commands: [(u8, u32, &[u8], &[u8]); 27] = [
         (READS, 255, &[0x03, 0, 0, 0, 255], &[]),
         (READS, 512, &[0x08, 0, 0, 8, 1], &[]),
         (READS, 255, &[0x12, 0, 0, 0, 255], &[]),
@@ -280,7 +326,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
         (READS, 8, &[0x25], &[]),
         (WRITES, 512, &[0x2e, 2, 0, 0, 0, 8, 0, 0, 1], &[]),
         (WRITES, 512, &[0x2f, 2, 0, 0, 0, 8, 0, 0, 1], &[]),
+        (FINAL, 0, &[0x34], &[]),
         (FINAL, 0, &[0x35], &[]),
+        (READS, 4, &[0x37, 0, 0x18, 0, 0, 0, 0, 0, 4], &[]),
         (WRITES, 512, &[0x41, 0, 0, 0, 0, 8, 0, 0, 9], b"a"),
         (WRITES, 24, &[0x42, 0, 0, 0, 0, 0, 0, 0, 24], &unmap),
         (WRITES, 20, &[0x55, 0x10, 0, 0, 0, 0, 0, 0, 20], &[0, 0, 0, 0, 0, 0, 0, 0, 0x1c, 0x0a]),
@@ -293,6 +341,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         (READS, 255, &[0xa0, 0, 0, 0, 0, 0, 0, 0, 0, 255], &[]),
         (READS, 255, &[0xa3, 0x0c, 1, 0x28, 0, 0, 0, 0, 0, 255], &[]),
         (READS, 16, &[0xa3, 0x0d, 0x80, 0, 0, 0, 0, 0, 0, 16], &[]),
+        (READS, 8, &[0xb7, 0x18, 0, 0, 0, 0, 0, 0, 0, 8], &[]),
     ];
     for (flags, expected, cdb, data) in commands {
         seeds.push(ready("").scsi(1, flags, expected, cdb).step(ANSWER_R2T, data).step(COMPLETE_ALL, &[]));

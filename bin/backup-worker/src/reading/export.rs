@@ -39,7 +39,9 @@ pub(super) fn serve(disks: &Disks<'_>, mut client: &UnixStream) -> io::Result<()
                 }
                 SessionOutput::RefreshExports => session.lookup_finished(now, true, &exports, &mut out),
                 SessionOutput::Close(_) => return Ok(()),
-                SessionOutput::Abandon { .. } | SessionOutput::LoggedIn(_) => {}
+                SessionOutput::Abandon { .. }
+                | SessionOutput::Reservations { .. }
+                | SessionOutput::LoggedIn(_) => {}
             }
         }
         if out.is_empty() {

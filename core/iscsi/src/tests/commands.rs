@@ -6,16 +6,16 @@ use crate::session::{MAX_HELD_BYTES, MAX_IN_FLIGHT_BYTES};
 use alloc::{format, string::ToString};
 use holdfast_types::{BlockError, BlockReply, BlockRequest};
 
-const ABORT_TASK: u8 = 1;
+pub(super) const ABORT_TASK: u8 = 1;
 const ABORT_TASK_SET: u8 = 2;
-const LUN_RESET: u8 = 5;
+pub(super) const LUN_RESET: u8 = 5;
 
 fn manage(client: &mut Client, function: u8, referenced: u32) -> u8 {
     ask_to_manage(client, function, referenced);
     managed(client)
 }
 
-fn ask_to_manage(client: &mut Client, function: u8, referenced: u32) {
+pub(super) fn ask_to_manage(client: &mut Client, function: u8, referenced: u32) {
     let edit = |header: &mut Header| {
         header.0[0] |= 0x40;
         header.0[1] = FINAL | function;
@@ -24,14 +24,14 @@ fn ask_to_manage(client: &mut Client, function: u8, referenced: u32) {
     client.numbered(request::TASK_MANAGEMENT, 0x99, edit, &[]);
 }
 
-fn managed(client: &mut Client) -> u8 {
+pub(super) fn managed(client: &mut Client) -> u8 {
     let answer = client.next_pdu();
     assert_eq!((answer.header.opcode(), answer.header.task_tag()), (response::TASK_MANAGEMENT, 0x99));
     answer.header.0[2]
 }
 
 /// Returns the sense key, code and qualifier of a response.
-fn sense(pdu: &Pdu) -> (u8, u8, u8) {
+pub(super) fn sense(pdu: &Pdu) -> (u8, u8, u8) {
     assert_eq!((pdu.header.opcode(), pdu.header.0[3]), (response::SCSI_RESPONSE, 2));
     let text = pdu.text();
     (text[4] & 0xf, text[14], text[15])
@@ -104,6 +104,7 @@ fn a_reset_aborts_every_command_and_is_reported_once() {
     client.command(3, &write(0, 8), W, 4096, &[]);
     assert_eq!(client.next_pdu().header.opcode(), response::R2T);
     ask_to_manage(&mut client, LUN_RESET, NO_TAG);
+    client.finish_change(holdfast_types::ReservationChange::Reset { cold: false });
     let before: Vec<u64> = client.submitted.drain(..).map(|(tag, _)| tag).collect();
     assert_eq!(client.given_up, before);
     client.command(4, &[0; 6], 0, 0, &[]);

@@ -9,7 +9,7 @@ fn feed(client: &mut Client, bytes: &[u8]) {
     client.session.received(client.now, Bytes::copy_from_slice(bytes), &client.exports, &mut out);
     for output in out {
         match output {
-            SessionOutput::Submit { tag, .. } => {
+            SessionOutput::Submit { tag, .. } | SessionOutput::Reservations { tag, .. } => {
                 client.submitted.push_back((tag, holdfast_types::BlockRequest::Flush))
             }
             SessionOutput::Close(reason) => client.closed = Some(reason),

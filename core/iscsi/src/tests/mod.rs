@@ -3,6 +3,7 @@
 mod commands;
 mod garbage;
 mod logins;
+mod reservations;
 
 use crate::{
     Session, SessionConfig,
@@ -11,8 +12,8 @@ use crate::{
 use alloc::{collections::VecDeque, string::String, vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{
-    BlockResult, CloseReason, Duration, Export, Exports, SessionId, SessionLogin, SessionOutput, Time,
-    VolumeId,
+    BlockResult, CloseReason, Duration, Export, Exports, ReservationRequest, SessionId, SessionLogin,
+    SessionOutput, Time, VolumeId,
 };
 
 const TARGET: &str = "TargetName=iqn.2026-11.io.holdfast:demo\0";
@@ -36,6 +37,7 @@ struct Client {
     /// PDUs from the target that the test has not consumed yet.
     heard: VecDeque<Pdu>,
     submitted: VecDeque<(u64, holdfast_types::BlockRequest)>,
+    reservation_requests: VecDeque<(u64, ReservationRequest)>,
     given_up: Vec<u64>,
     login: Option<SessionLogin>,
     closed: Option<CloseReason>,
@@ -61,6 +63,7 @@ impl Client {
             command_sn: 1,
             heard: VecDeque::new(),
             submitted: VecDeque::new(),
+            reservation_requests: VecDeque::new(),
             given_up: Vec::new(),
             login: None,
             closed: None,
@@ -100,6 +103,9 @@ impl Client {
                 }
                 SessionOutput::Send(bytes) => self.bytes.extend_from_slice(&bytes),
                 SessionOutput::Submit { tag, request, .. } => self.submitted.push_back((tag, request)),
+                SessionOutput::Reservations { tag, request, .. } => {
+                    self.reservation_requests.push_back((tag, request))
+                }
                 SessionOutput::Abandon { tag } => self.given_up.push(tag),
                 SessionOutput::LoggedIn(login) => self.login = Some(login),
                 SessionOutput::Close(reason) => self.closed = Some(reason),

@@ -3,9 +3,10 @@
 
 use bytes::Bytes;
 use holdfast_iscsi::{Session, SessionConfig};
+use holdfast_scsi::Reservations;
 use holdfast_types::{
-    BLOCK_BYTES, BlockError, BlockReply, BlockRequest, BlockResult, ChapSecret, Export, Exports, SessionId,
-    SessionOutput, StatusRange, Time, VolumeId,
+    BLOCK_BYTES, BlockError, BlockReply, BlockRequest, BlockResult, ChapSecret, Export, Exports,
+    ReservationChange, ReservationRequest, SessionId, SessionOutput, StatusRange, Time, VolumeId,
 };
 use std::{
     io::{Read, Write},
@@ -18,11 +19,30 @@ use std::{
 pub struct Memory {
     bytes: Vec<u8>,
     allocated: Vec<bool>,
+    reservations: Arc<Reservations>,
+    /// The session that sent each reset, and whether it was cold.
+    resets: Vec<(u64, bool)>,
 }
 
 impl Memory {
     fn new(size: usize) -> Self {
-        Self { bytes: vec![0; size], allocated: vec![false; size / BLOCK_BYTES] }
+        Self {
+            bytes: vec![0; size],
+            allocated: vec![false; size / BLOCK_BYTES],
+            reservations: Arc::default(),
+            resets: Vec::new(),
+        }
+    }
+    fn change(&mut self, session: u64, nexus: &str, request: ReservationRequest) -> BlockResult {
+        let ReservationRequest::Change(change) = request else { return Ok(BlockReply::Done) };
+        if let ReservationChange::Reset { cold } = change {
+            self.resets.push((session, cold));
+        }
+        let state = Arc::make_mut(&mut self.reservations);
+        state
+            .apply(state.version() + 1, nexus, change)
+            .map(|_| BlockReply::Done)
+            .map_err(BlockError::Reservation)
     }
     fn range(&self, offset: u64, len: u64) -> Result<std::ops::Range<usize>, BlockError> {
         let end = offset.checked_add(len).filter(|end| *end <= self.bytes.len() as u64);
@@ -120,12 +140,19 @@ fn serve(mut socket: TcpStream, id: u64, exports: &Exports, memory: &Mutex<Memor
         SessionConfig { portal: address.to_string(), needs_chap: false, entropy: [id as u8 + 1; 32] };
     let mut session = Session::new(now(), SessionId(id), config);
     let mut buffer = vec![0; 64 << 10];
+    let (mut nexus, mut resets_seen) = (String::new(), 0);
     loop {
         let len = match socket.read(&mut buffer) {
-            Ok(0) | Err(_) => return,
+            Ok(0) | Err(_) => break,
             Ok(len) => len,
         };
         let mut out = Vec::new();
+        let mut volume = memory.lock().expect("no panic holds it");
+        session.reservations_changed(&volume.reservations, exports, &mut out);
+        for (_, cold) in volume.resets[resets_seen..].iter().filter(|(sender, _)| *sender != id) {
+            session.unit_reset(*cold, &mut out);
+        }
+        resets_seen = volume.resets.len();
         session.received(now(), Bytes::copy_from_slice(&buffer[..len]), exports, &mut out);
         let mut bytes = Vec::new();
         let mut closing = false;
@@ -134,17 +161,26 @@ fn serve(mut socket: TcpStream, id: u64, exports: &Exports, memory: &Mutex<Memor
                 match output {
                     SessionOutput::Send(piece) => bytes.extend_from_slice(&piece),
                     SessionOutput::Submit { tag, request, .. } => {
-                        let result = memory.lock().expect("no panic holds it").execute(request);
+                        let result = volume.execute(request);
                         session.completed(now(), tag, result, exports, &mut out);
                     }
                     SessionOutput::RefreshExports => session.lookup_finished(now(), true, exports, &mut out),
-                    SessionOutput::LoggedIn(_) | SessionOutput::Abandon { .. } => {}
+                    SessionOutput::Reservations { tag, request, .. } => {
+                        let result = volume.change(id, &nexus, request);
+                        session.reservations_changed(&volume.reservations, exports, &mut out);
+                        session.completed(now(), tag, result, exports, &mut out);
+                    }
+                    SessionOutput::LoggedIn(login) => nexus = login.nexus,
+                    SessionOutput::Abandon { .. } => {}
                     SessionOutput::Close(_) => closing = true,
                 }
             }
         }
+        drop(volume);
         if socket.write_all(&bytes).is_err() || closing {
-            return;
+            break;
         }
     }
+    let lost = ReservationRequest::Change(ReservationChange::NexusLoss);
+    memory.lock().expect("no panic holds it").change(id, &nexus, lost).expect("it is never refused");
 }

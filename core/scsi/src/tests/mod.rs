@@ -2,7 +2,7 @@
 
 mod stepwise;
 
-use crate::{Attentions, Cdb, LogicalUnit, Lun, Response, Step, execute};
+use crate::{Attentions, Cdb, LogicalUnit, Lun, Reservations, Response, Status, Step, execute};
 use alloc::{
     format,
     string::{String, ToString},
@@ -19,10 +19,21 @@ fn export() -> Export {
 
 /// Starts a command on a unit of 131072 blocks.
 fn begin(cdb: &[u8], lun: Lun, attentions: &mut Attentions) -> Step {
+    begin_as("a", &Reservations::default(), cdb, lun, attentions)
+}
+
+pub(crate) fn begin_as(
+    nexus: &str,
+    reservations: &Reservations,
+    cdb: &[u8],
+    lun: Lun,
+    attentions: &mut Attentions,
+) -> Step {
     let mut bytes = [0; 16];
     bytes[..cdb.len()].copy_from_slice(cdb);
     let export = export();
-    let unit = LogicalUnit { export, target_name: "iqn.2026-11.io.holdfast:demo", port: 1 };
+    let unit =
+        LogicalUnit { export, target_name: "iqn.2026-11.io.holdfast:demo", port: 1, nexus, reservations };
     execute(&Cdb(bytes), lun, unit, attentions)
 }
 
@@ -44,6 +55,7 @@ fn describe_response(response: &Response) -> String {
             let information = sense.information.map_or(String::new(), |i| format!(" information {i}"));
             format!("{:?} {:02x}/{:02x}{field}{information}", sense.key, sense.code.0, sense.code.1)
         }
+        None if response.status != Status::Good => format!("{:?}", response.status),
         None if response.data.is_empty() => "good".to_string(),
         None => format!("good, {}", hex(&response.data.concat())),
     }
@@ -59,11 +71,12 @@ fn describe_request(request: &BlockRequest) -> String {
     }
 }
 
-fn describe(step: &Step) -> String {
+pub(crate) fn describe(step: &Step) -> String {
     match step {
         Step::Respond(response) => describe_response(response),
         Step::NeedData { bytes, .. } => format!("needs {bytes} bytes"),
         Step::Submit { request, .. } => describe_request(request),
+        Step::Reservations { request, .. } => format!("{request:?}"),
     }
 }
 
@@ -119,7 +132,7 @@ fn identification_commands_match_their_snapshot() {
         ("the same of GET LBA STATUS", cdb(12, &[(0, &[0xa3, 0x0c, 2, 0x9e, 0, 0x12]), (9, &[0xff])])),
         ("the same, an action without one", cdb(12, &[(0, &[0xa3, 0x0c, 2, 0x42]), (9, &[0xff])])),
         ("the same, one without its action", cdb(12, &[(0, &[0xa3, 0x0c, 1, 0x9e]), (9, &[0xff])])),
-        ("the same of one that is not there", cdb(12, &[(0, &[0xa3, 0x0c, 1, 0x5f]), (9, &[0xff])])),
+        ("the same of one that is not there", cdb(12, &[(0, &[0xa3, 0x0c, 1, 0x83]), (9, &[0xff])])),
         ("REPORT SUPPORTED TASK MANAGEMENT", cdb(12, &[(0, &[0xa3, 0x0d, 0x80]), (9, &[0xff])])),
     ]));
 }
@@ -155,7 +168,8 @@ fn data_transfer_commands_match_their_snapshot() {
         ("WRITE SAME (10)", cdb(10, &[(0, &[0x41, 0x08]), (8, &[8])])),
         ("WRITE SAME (10) without data", cdb(10, &[(0, &[0x41, 0x01]), (8, &[8])])),
         ("WRITE SAME (16) without data", cdb(16, &[(0, &[0x93, 0x09]), (13, &[8])])),
-        ("WRITE SAME (16), no blocks", cdb(16, &[(0, &[0x93])])),
+        ("WRITE SAME (16), to the end", cdb(16, &[(0, &[0x93, 0x01]), (9, &[8])])),
+        ("WRITE SAME (16), from the end to the end", cdb(16, &[(0, &[0x93]), (6, &beyond)])),
         ("WRITE SAME (16) with ANCHOR", cdb(16, &[(0, &[0x93, 0x10]), (13, &[8])])),
         ("UNMAP", cdb(10, &[(0, &[0x42]), (8, &[24])])),
         ("UNMAP of nothing", cdb(10, &[(0, &[0x42])])),
@@ -170,6 +184,10 @@ fn data_transfer_commands_match_their_snapshot() {
         ("PREVENT ALLOW MEDIUM REMOVAL", cdb(6, &[(0, &[0x1e, 0, 0, 0, 1])])),
         ("MODE SELECT (6)", cdb(6, &[(0, &[0x15, 0x10, 0, 0, 24])])),
         ("MODE SELECT (6), to be saved", cdb(6, &[(0, &[0x15, 0x11, 0, 0, 24])])),
+        ("PRE-FETCH (10)", cdb(10, &[(0, &[0x34]), (2, &last), (8, &[1])])),
+        ("PRE-FETCH (16), beyond the end", cdb(16, &[(0, &[0x90]), (6, &last), (13, &[2])])),
+        ("READ DEFECT DATA (10)", cdb(10, &[(0, &[0x37, 0, 0x0c]), (8, &[32])])),
+        ("READ DEFECT DATA (12)", cdb(12, &[(0, &[0xb7, 0x18]), (9, &[32])])),
         ("PERSISTENT RESERVE IN", cdb(10, &[(0, &[0x5e])])),
         ("PERSISTENT RESERVE OUT", cdb(10, &[(0, &[0x5f])])),
         ("SERVICE ACTION IN (16), odd action", cdb(16, &[(0, &[0x9e, 0x11])])),
@@ -216,12 +234,12 @@ proptest! {
         let mut step = start(&cdb);
         for _ in 0..64 {
             step = match step {
-                Step::Respond(_) => return Ok(()),
+                Step::Respond(_) | Step::Reservations { .. } => return Ok(()),
                 Step::NeedData { bytes, task } => {
                     let given = data.iter().copied().cycle().take((bytes as usize).min(data.len())).collect::<Vec<_>>();
                     task.data(alloc::vec![given.into()])
                 }
-                Step::Submit { request, task } => task.completed(stepwise::checked_answer(&request)),
+                Step::Submit { request, task } => task.completed(stepwise::checked_answer(&request), &Reservations::default()),
             };
         }
     }

@@ -36,6 +36,7 @@ fn run(
     loop {
         step = match step {
             Step::Respond(response) => return (requests, response),
+            Step::Reservations { request, .. } => panic!("a block command asks for {request:?}"),
             Step::NeedData { task, .. } => {
                 // Deliver the data in uneven chunks, as a transport does.
                 let cut = data.len() / 3;
@@ -43,7 +44,7 @@ fn run(
             }
             Step::Submit { request, task } => {
                 requests.push(describe_request(&request));
-                task.completed(answer(&request))
+                task.completed(answer(&request), &Reservations::default())
             }
         };
     }
@@ -61,7 +62,7 @@ fn a_write_forwards_its_buffers_without_copying() {
         panic!("a write goes to the volume")
     };
     assert_eq!(data[0].as_ptr(), piece.as_ptr());
-    assert_eq!(describe(&task.completed(Ok(BlockReply::Done))), "good");
+    assert_eq!(describe(&task.completed(Ok(BlockReply::Done), &Reservations::default())), "good");
 }
 
 #[test]
@@ -167,7 +168,7 @@ fn get_lba_status_joins_runs_and_fits_the_allocation() {
 #[test]
 fn mode_select_accepts_unchanged_values_and_points_at_a_changed_one() {
     let select = |bytes: u8| cdb(6, &[(0, &[0x15, 0x10, 0, 0, bytes])]);
-    let control = [0x0a, 0x0a, 0, 0x10, 0, 0, 0, 0, 0xff, 0xff, 0, 0];
+    let control = [0x0a, 0x0a, 0, 0x10, 0, 0x40, 0, 0, 0xff, 0xff, 0, 0];
     let list = [&[0; 4][..], &control].concat();
     assert_eq!(describe_response(&run(&select(16), &list, checked_answer).1), "good");
     let mut changed = list.clone();
