@@ -865,10 +865,9 @@ install_nextest() {
     cargo nextest show-config version >/dev/null 2>&1 || install_cargo_tool cargo-nextest $NEXTEST_VERSION
 }
 
-# Provides the S3 server for the tests of backups. Debian has none. Without it, that test is listed as skipped.
+# Provides the S3 server for the tests of backups in $1. Debian has none. Without it, that test is listed as skipped.
 install_s3_server() {
-    local at; at=$(target_dir)/seaweedfs
-    PATH=$PATH:$at/bin
+    local at=$1
     if command -v weed >/dev/null || ! command -v micromamba >/dev/null; then return 0; fi
     say "Installing SeaweedFS"
     micromamba create -q -y -p "$at" --override-channels -c conda-forge seaweedfs >/dev/null || say "SeaweedFS could not be installed"
@@ -920,13 +919,20 @@ install_all_packages() {
     [ -d /run/systemd/system ] && [ -z "${CI:-}" ] || install_packages guestfish ntfs-3g
 }
 
-# Builds all tests, and everything that they need.
+# Builds all tests, and everything that they need. The arguments name further packages.
 build_tests() {
+    local s3_server; s3_server=$(target_dir)/seaweedfs
+    PATH=$PATH:$s3_server/bin
+    build_tests_beside prepare_all_tests "$s3_server" "$@"
+}
+
+prepare_all_tests() {
     install_all_packages
-    install_s3_server
+    install_packages "${@:2}"
+    install_s3_server "$1"
     install_client_generator
     install_login_provider
-    build_quick_tests
+    make_image
     # supermin needs this folder even with another kernel, and a container lacks it.
     [ -d /lib/modules ] || as_root mkdir /lib/modules
     say "the test guest"
@@ -934,15 +940,21 @@ build_tests() {
     tests/guest/make.sh "$(target_dir)/guest" || fail "the guests' initramfs could not be built; see the output above"
 }
 
-# Builds all tests, and what those of `./x test` need. The daemon under test comes from the same build.
-build_quick_tests() {
+prepare_quick_tests() {
     # shellcheck disable=SC2086 # lists of words
-    install_packages $BUILD_PACKAGES $CLIENT_PACKAGES $VM_PACKAGES $TEST_PACKAGES
+    install_packages $CLIENT_PACKAGES $VM_PACKAGES $TEST_PACKAGES
+    make_image
+}
+
+# Builds all tests and the daemon under test. The given command runs meanwhile, because it would leave cores idle.
+build_tests_beside() {
+    # shellcheck disable=SC2086 # a list of words
+    install_packages $BUILD_PACKAGES libiscsi-dev
     install_toolchain
     install_nextest
     check_format
-    build_and_lint
-    make_image
+    # Unlike a background job, a pipeline ends at Ctrl-C. It also shows the command's messages after the build's.
+    "$@" | { build_and_lint </dev/null; cat; }
     export HOLDFAST_BIN HOLDFAST_RECORD
     HOLDFAST_BIN=$(target_dir)/debug/holdfast
     # Tests record measurements and wrong results in this directory.
@@ -1020,19 +1032,19 @@ run_tests() {
     "" | --all) [ $# -le 1 ] || bad "test $1 takes no further arguments" ;;
     *) run_suite "$@"; return ;;
     esac
-    local log failed=0 passed broken left_out skipped flaky ignored=() filter
+    local log failed=0 passed broken left_out skipped flaky ignored=() packages=() filter
     if [ "${1:-}" = --all ]; then
         filter='not binary(scenarios)'
         if [ -z "${HOLDFAST_BROWSER:-}" ] && is_available $BROWSER; then
-            install_packages $BROWSER
+            packages=("$BROWSER")
             export HOLDFAST_BROWSER=$BROWSER
         fi
         # The tests that need a browser are marked as ignored.
         [ -z "${HOLDFAST_BROWSER:-}" ] || ignored=(--run-ignored all)
-        build_tests
+        build_tests "${packages[@]}"
     else
         filter=$(quick_tests)
-        build_quick_tests
+        build_tests_beside prepare_quick_tests
     fi
     check_habits
     clusters_in_memory
