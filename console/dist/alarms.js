@@ -4,6 +4,7 @@ import { now } from "./format.js";
 import { all, cluster, one } from "./store.js";
 const ORDER = ["critical", "warning", "info"];
 const same = (a, b) => a.code === b.code && a.subject.type === b.subject.type && a.subject.id === b.subject.id;
+export const isShutDown = () => !!cluster.value?.problems.some(({ code }) => code === "cluster-shutdown");
 export const isMuted = (alarm) => (alarm.muted_until_ms ?? 0) > now.peek();
 /** Active alarms, and problems that have not become alarms yet. */
 export const alarms = computed(() => {

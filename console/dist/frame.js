@@ -3,7 +3,7 @@ import { jsx as _jsx, jsxs as _jsxs } from "preact/jsx-runtime";
 import { effect } from "@preact/signals";
 import { useEffect } from "preact/hooks";
 import { Buttons, notifyFinishedTasks } from "./actions.js";
-import { urgentAlarms } from "./alarms.js";
+import { isShutDown, urgentAlarms } from "./alarms.js";
 import { Dialog, Notes } from "./dialog.js";
 import { count, now, span } from "./format.js";
 import { Icon } from "./icons.js";
@@ -20,7 +20,7 @@ export function Frame({ children }) {
         addEventListener("keydown", shortcut);
         return () => removeEventListener("keydown", shortcut);
     }, []);
-    return (_jsxs("div", { class: link.value === "live" ? "frame" : "frame stale", children: [_jsxs("nav", { "aria-label": "Pages", children: [_jsxs("a", { class: "brand", href: "/", children: [_jsx("b", { children: "Holdfast" }), " ", _jsx("span", { children: cluster.value?.name })] }), places().map(({ path, name, icon }) => (_jsxs("a", { href: path, "aria-current": isHere(path) ? "page" : undefined, children: [_jsx(Icon, { of: icon }), _jsx("span", { children: name }), _jsx(Count, { of: path })] }, path))), _jsxs("button", { class: "bare search", title: "Go to\u2026", onClick: () => (palette.value = "all"), children: [_jsx(Icon, { of: "search" }), _jsx("span", { children: "Go to\u2026" }), _jsx("kbd", { children: "Ctrl K" })] }), _jsx(CurrentUser, {})] }), _jsxs("main", { children: [_jsx(Banner, {}), isIncomplete.value && _jsx("p", { class: "banner", role: "alert", children: "The host did not send all pages and forms. Reload the console when the host answers." }), children] }), _jsx(Running, {}), _jsx(Notes, {}), _jsx(Palette, {}), _jsx(Dialog, {})] }));
+    return (_jsxs("div", { class: link.value === "live" ? "frame" : "frame stale", children: [_jsxs("nav", { "aria-label": "Pages", children: [_jsxs("a", { class: "brand", href: "/", children: [_jsx("b", { children: "Holdfast" }), " ", _jsx("span", { children: cluster.value?.name })] }), places().map(({ path, name, icon }) => (_jsxs("a", { href: path, "aria-current": isHere(path) ? "page" : undefined, children: [_jsx(Icon, { of: icon }), _jsx("span", { children: name }), _jsx(Count, { of: path })] }, path))), _jsxs("button", { class: "bare search", title: "Go to\u2026", onClick: () => (palette.value = "all"), children: [_jsx(Icon, { of: "search" }), _jsx("span", { children: "Go to\u2026" }), _jsx("kbd", { children: "Ctrl K" })] }), _jsx(CurrentUser, {})] }), _jsxs("main", { children: [_jsx(Banner, {}), isShutDown() && sectionOf(place.value.path) !== "" && _jsx("p", { class: "banner", role: "status", children: "The cluster shuts down, or waits for its hosts. No VM starts meanwhile." }), isIncomplete.value && _jsx("p", { class: "banner", role: "alert", children: "The host did not send all pages and forms. Reload the console when the host answers." }), children] }), _jsx(Running, {}), _jsx(Notes, {}), _jsx(Palette, {}), _jsx(Dialog, {})] }));
 }
 const isHere = (path) => sectionOf(place.value.path) === sectionOf(path);
 function shortcut(event) {

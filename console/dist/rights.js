@@ -1,7 +1,8 @@
 import { TAG_FIELDS } from "./rules.js";
 import { includesRole, may, me, one } from "./store.js";
 /** Returns true if the user has the role on a VM, through one of its tags or in the whole cluster. */
-export const mayOn = (role, vm = "") => may(role) || !!one("vm", vm)?.tags?.some((tag) => includesRole(me.value?.tag_roles[tag], role));
+export const mayOn = (role, vm = "") => mayOnTags(role, one("vm", vm)?.tags);
+export const mayOnTags = (role, tags = []) => may(role) || tags.some((tag) => includesRole(me.value?.tag_roles[tag], role));
 export const permits = ({ role, route, vm }, it) => may(role) || (!!route && includesRole(me.value?.role, role) && (!vm || mayOn(role, vm(it))));
 /** Returns the name of an object if it is a VM. */
 export const nameOfVm = ({ type, name }) => (type === "vm" ? name : undefined);

@@ -53,6 +53,7 @@ export const DANGERS = {
     "POST /vms/{vm}/stop": [{ "harm": "disruptive", "warning": "Virtual machine {vm} stops as in a power cut, and its guest loses unsaved data.", "when": "always" }],
     "DELETE /volumes/{volume}": [{ "field": "force", "harm": "disruptive", "value": "true", "warning": "The clients of volume {volume} are disconnected.", "when": "field" }, { "field": "now", "harm": "irreversible", "value": "true", "warning": "Volume {volume} is deleted permanently, with all its data.", "when": "field" }],
     "PUT /volumes/{volume}/copies": [{ "field": "lower", "harm": "irreversible", "value": "true", "warning": "The surplus copies of volume {volume} are deleted.", "when": "field" }],
+    "DELETE /volumes/{volume}/reservations": [{ "harm": "irreversible", "warning": "Volume {volume} loses its reservation and all keys. Clients that were fenced can write again, and clients that watch their key may reboot.", "when": "always" }],
     "POST /volumes/{volume}/resolve": [{ "harm": "irreversible", "warning": "Where the copies of volume {volume} differ, all but those on the chosen host are discarded.", "when": "always" }],
     "POST /volumes/{volume}/salvage": [{ "harm": "irreversible", "warning": "Salvaging volume {volume} may lose acknowledged writes.", "when": "always" }, { "harm": "irreversible", "warning": "", "when": "losses" }],
     "DELETE /volumes/{volume}/snapshot-schedule": [{ "harm": "disruptive", "warning": "The schedule takes no more snapshots. Existing ones stay.", "when": "always" }],

@@ -6,9 +6,11 @@ import { BACKUP_TONES, LoadBar, Unknown } from "./load.js";
 import { Age, Section, State, Text } from "./parts.js";
 import { all, hostName } from "./store.js";
 import { Table } from "./table.js";
-function Failover({ of: { disarmed_until_ms, failure_loses_majority, unprotected_vms } }) {
+function Failover({ of: { disarmed_until_ms, failure_loses_majority, is_shut_down, unprotected_vms } }) {
     if (disarmed_until_ms)
         return _jsxs(_Fragment, { children: [_jsx(State, { of: "warning", children: "disarmed" }), _jsxs("small", { children: ["No VM restarts elsewhere until ", time(disarmed_until_ms), "."] })] });
+    if (is_shut_down)
+        return _jsxs(_Fragment, { children: [_jsx(State, { of: "warning", children: "none" }), _jsx("small", { children: "No VM restarts until the cluster resumes." })] });
     if (failure_loses_majority)
         return _jsxs(_Fragment, { children: [_jsx(State, { of: "warning", children: "none" }), _jsx("small", { children: "Too few hosts would be left after a failure." })] });
     const [worst] = [...unprotected_vms].sort((a, b) => b.vms.length - a.vms.length);

@@ -106,7 +106,7 @@ export type BalanceState = "balanced" | "rebalancing" | "waiting" | "uneven" | "
 export type BeginUpload = { checksum?: string | null; checksums?: string | null; copies?: number | null; kind?: ImageKind | null; name: string; pool?: string | null; size: number; source?: string | null; };
 
 /** A deleted volume or virtual machine that can be restored. */
-export type BinEntry = { deleted_ms: number; expires_ms: number; held_by: (Holder)[]; id: number; name: string; size: number; type: SubjectType; };
+export type BinEntry = { deleted_ms: number; expires_ms: number; held_by: (Holder)[]; id: number; name: string; size: number; tags?: (string)[]; type: SubjectType; };
 
 /** A page of a list. */
 export type BinEntryList = { items: (BinEntry)[]; next?: string | null; revision: number; total: number; };
@@ -319,7 +319,7 @@ export type GuestShutdown = { ask_seconds: number; force_seconds: number; host_n
 export type GuestStep = "running" | "shutting-down" | "off" | "forced-off" | "unknown";
 
 /** The current state of high availability. */
-export type HaStatus = { disarmed_until_ms?: number | null; failure_loses_majority: boolean; takeover_seconds: number; unprotected_vms: (HostLoss)[]; };
+export type HaStatus = { disarmed_until_ms?: number | null; failure_loses_majority: boolean; is_shut_down?: boolean; takeover_seconds: number; unprotected_vms: (HostLoss)[]; };
 
 /** Overall storage health of a cluster or volume. - `healthy`: Everything works, with full redundancy. - `degraded`: All data is available, but redundancy or performance is reduced, or another problem is critical. - `stalled`: Some I/O is blocked, or a guest stands still. */
 export type Health = "healthy" | "degraded" | "stalled";
@@ -558,6 +558,15 @@ export type Rejoin = { cluster: string; host: number; past?: HostPast | null; };
 /** A request to rename a host. */
 export type RenameHost = { name: string; };
 
+/** The type of a reservation: one of the six persistent types of SPC-4, or `legacy` for RESERVE (6). */
+export type ReservationKind = "write-exclusive" | "exclusive-access" | "write-exclusive-registrants-only" | "exclusive-access-registrants-only" | "write-exclusive-all-registrants" | "exclusive-access-all-registrants" | "legacy";
+
+/** The SCSI reservation of a volume, and its registered keys. */
+export type Reservations = { initiators: (ReservingInitiator)[]; kind?: ReservationKind | null; };
+
+/** An initiator port that has a key or holds the reservation. A client with multipath has one for each path. */
+export type ReservingInitiator = { is_holder: boolean; key?: string | null; port: string; };
+
 /** A request to reset the cluster's trust. */
 export type ResetTrust = { lock_out?: (string)[]; since_ms?: number | null; };
 
@@ -715,7 +724,7 @@ export type Summary = { backups: (ProtectionCount)[]; ha: HaStatus; hosts: (Host
 export type TableEntry = { check: string; meaning: string; name: string; other_meaning?: string | null; };
 
 /** A long-running operation. */
-export type Task = { actor?: string | null; cancelled?: boolean; description: string; ended_ms?: number | null; error?: string | null; host: number; id: number; is_import?: boolean; progress?: Progress | null; result?: unknown; started_ms: number; state: TaskState; };
+export type Task = { actor?: string | null; cancelled?: boolean; description: string; ended_ms?: number | null; error?: string | null; host: number; id: number; is_by_admin?: boolean; is_import?: boolean; progress?: Progress | null; result?: unknown; started_ms: number; state: TaskState; vm?: string | null; };
 
 /** A page of a list. */
 export type TaskList = { items: (Task)[]; next?: string | null; revision: number; total: number; };
@@ -831,10 +840,10 @@ export type VmSummaries = { at_ms: number; vms: (VmSummary)[]; };
 export type VmSummary = { backup: Protection; id: number; last_backup_ms?: number | null; load?: Load | null; };
 
 /** A volume. */
-export type Volume = { copies: number; created_ms: number; health: Health; id: number; iqn: string; name: string; origin?: string | null; pool: string; revision: string; size: number; snapshots: number; };
+export type Volume = { copies: number; created_ms: number; health: Health; id: number; iqn: string; name: string; origin?: string | null; pool: string; reservations_version?: number | null; revision: string; size: number; snapshots: number; };
 
 /** A volume with details of its segments and sessions. */
-export type VolumeDetail = { copies: number; created_ms: number; health: Health; id: number; iqn: string; name: string; origin?: string | null; pool: string; revision: string; segments: (Segment)[]; sessions: (Session)[]; size: number; snapshots: number; urls: (VolumeUrls)[]; };
+export type VolumeDetail = { copies: number; created_ms: number; health: Health; id: number; iqn: string; name: string; origin?: string | null; pool: string; reservations?: Reservations | null; reservations_version?: number | null; revision: string; segments: (Segment)[]; sessions: (Session)[]; size: number; snapshots: number; urls: (VolumeUrls)[]; };
 
 /** A page of a list. */
 export type VolumeList = { items: (Volume)[]; next?: string | null; revision: number; total: number; };

@@ -7,6 +7,7 @@ use crate::global::Context;
 use crate::host_names::HostNames;
 use crate::{bin, host, output, snapshot, value};
 use clap::Subcommand;
+use holdfast_api::reservations::{Reservations, UNRESERVE_VOLUME};
 use holdfast_api::size::show;
 use holdfast_api::snapshots::{CLONE_VOLUME, SubjectType};
 use holdfast_api::volumes::{
@@ -42,7 +43,7 @@ pub enum Volume {
   holdfast volume ls
   holdfast --json volume ls | jq -r '.[].name'")]
     Ls,
-    /// Show one volume: its URLs, segments, copies and sessions
+    /// Show one volume: its URLs, segments, copies, sessions and SCSI reservations
     #[command(after_help = "Examples:
   holdfast volume show demo
   holdfast --json volume show demo | jq '.segments[].owner'")]
@@ -157,13 +158,26 @@ copy has missed. Its virtual machines restart. Disconnect other clients first.")
         #[arg(long)]
         dry_run: bool,
     },
+    /// Remove the SCSI reservation and all keys of a volume, so that every client may write again
+    #[command(after_help = "Examples:
+  holdfast volume unreserve demo
+  holdfast volume unreserve demo --yes
+
+Use this when the cluster that shared the volume is stopped or gone. A member that it has fenced
+can write again afterwards, so turn that member off first. `holdfast volume show` lists the keys.")]
+    Unreserve {
+        /// Volume name
+        #[arg(value_parser = value::name)]
+        name: String,
+    },
     /// Delete a volume and its snapshots; its clones stay
     #[command(after_help = "Examples:
   holdfast volume rm scratch
   holdfast volume rm scratch --now --yes
 
 The command refuses while initiators are connected, and lists them, as `holdfast volume show`
-does. It also refuses while a host is down or does not answer, because that host may have clients.")]
+does. It also refuses while a host is down or does not answer, because that host may have clients.
+A volume with SCSI reservations needs `holdfast volume unreserve` first.")]
     Rm {
         /// Volume name
         #[arg(value_parser = value::stored_volume)]
@@ -229,6 +243,16 @@ impl Volume {
                 output::done(context.json(), &done, &text)
             }
             Volume::Salvage { name, dry_run, .. } => salvage(context, name, dry_run),
+            Volume::Unreserve { name } => {
+                let reservations = context.ask(&VOLUME, &name)?.reservations;
+                let facts = reservations.as_ref().map(reservations_text).unwrap_or_default();
+                let done = context.about(&name, &facts).ask(&UNRESERVE_VOLUME, &name)?;
+                output::done(
+                    context.json(),
+                    &done,
+                    &format!("Volume {name} has no reservation and no keys now."),
+                )
+            }
             Volume::Rm { name, force, now } => {
                 let done = context.query(&DELETE_VOLUME, &name, &DeleteVolume { force, now })?;
                 output::done(
@@ -331,7 +355,16 @@ fn text(detail: &volumes::VolumeDetail, names: &HostNames) -> String {
         let sessions = host::session_rows(&detail.sessions, names);
         text.push_str(&format!("\n\n{}", output::table_text(host::SESSION_COLUMNS, sessions)));
     }
+    text.extend(detail.reservations.iter().map(|it| format!("\n\n{}", reservations_text(it))));
     text
+}
+
+fn reservations_text(reservations: &Reservations) -> String {
+    let rows = reservations.initiators.iter().map(|it| {
+        let held = reservations.kind.filter(|_| it.is_holder).map(|kind| output::api_name(&kind));
+        [it.key.clone().unwrap_or("-".into()), it.port.clone(), held.unwrap_or("-".into())]
+    });
+    output::table_text(["KEY", "INITIATOR PORT", "RESERVATION"], rows.collect())
 }
 
 fn segment_row(s: &volumes::Segment, names: &HostNames) -> [String; 4] {

@@ -2,13 +2,17 @@ import { jsx as _jsx } from "preact/jsx-runtime";
 import { callApi, dryRun } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { go, place } from "../place.js";
+import { mayOn } from "../rights.js";
 import { DEFAULTS } from "../rules.js";
 import { ShutdownPlan } from "../shutdown.js";
 import { all } from "../store.js";
 import { withNumbers } from "./shared.js";
 export const taskActions = [
     { label: "Report", role: "admin", fits: (task) => !!task.is_import && place.value.path !== `/imports/${task.id}`, run: (task) => go(`/imports/${task.id}`) },
-    { label: "Cancel", role: "operator", route: "DELETE /tasks/{task}", fits: (task) => task.state === "running", order: (task) => ["DELETE", `/tasks/${task.id}`, "Task cancelled"] },
+    {
+        label: "Cancel", role: "operator", route: "DELETE /tasks/{task}", order: (task) => ["DELETE", `/tasks/${task.id}`, "Task cancelled"],
+        fits: (task) => task.state === "running" && mayOn(task.is_by_admin ? "admin" : "operator", task.vm ?? undefined),
+    },
 ];
 export const clusterCreations = [
     {

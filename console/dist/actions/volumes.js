@@ -52,6 +52,15 @@ export const volumeActions = [
         }),
     },
     {
+        label: "Unreserve…", role: "admin", part: "reservations", isDangerous: true, fits: (volume) => !!volume.reservations_version,
+        run: (volume) => openDialog({
+            title: `Unreserve ${volume.name}?`,
+            about: "First stop the cluster that shares this volume, and turn off the members that it has fenced.",
+            verb: "Unreserve",
+            request: () => ["DELETE", `${volumePath(volume)}/reservations`],
+        }),
+    },
+    {
         label: "Delete…", role: "admin", isDangerous: true, fits: (volume) => !ownerOf(volume),
         run: (volume) => openDialog({
             title: `Delete ${volume.name}?`, about: binNotice("volume"),

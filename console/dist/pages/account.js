@@ -32,7 +32,7 @@ function QrCode({ rows }) {
 }
 const showRecoveryCodes = (name, codes) => openDialog({
     title: "Store your recovery codes",
-    about: (_jsxs(_Fragment, { children: ["The second factor is on. If you lose the app, each of these codes replaces it once. They are not shown again.", _jsx("code", { class: "secret", children: codes }), _jsx("a", { href: `data:text/plain,${encodeURIComponent(`${codes}\n`)}`, download: `holdfast-${name}-recovery-codes.txt`, children: "Download them as a file" })] })),
+    about: (_jsxs(_Fragment, { children: ["The second factor is on, and your other sessions have ended. If you lose the app, each of these codes replaces it once. They are not shown again.", _jsx("code", { class: "secret", children: codes }), _jsx("a", { href: `data:text/plain,${encodeURIComponent(`${codes}\n`)}`, download: `holdfast-${name}-recovery-codes.txt`, children: "Download them as a file" })] })),
     verb: "Done", dismiss: "",
 });
 async function enableTotp({ name }) {

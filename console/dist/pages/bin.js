@@ -7,13 +7,14 @@ import { openDialog } from "../dialog.js";
 import { bytes, minute, time } from "../format.js";
 import { Age, Section, Text } from "../parts.js";
 import { freedNote, holderText, noun, pathOf } from "../protection.js";
-import { permittedFields } from "../rights.js";
+import { mayOnTags, permittedFields } from "../rights.js";
 import { all, lastTaskEnd, may } from "../store.js";
 import { Table } from "../table.js";
 const holdersText = (holders) => holders.map(holderText).join(", ");
+const fits = ({ tags }) => mayOnTags("admin", tags);
 const entryActions = [
     {
-        label: "Restore…", role: "admin", route: "POST /bin/{entry}/restore",
+        label: "Restore…", role: "admin", route: "POST /bin/{entry}/restore", fits,
         run: ({ id, type, name }) => openDialog({
             title: `Restore ${name}`,
             about: `The ${noun(type)} returns with its snapshots, but without its snapshot schedule.${type === "vm" ? " It is stopped." : ""}`,
@@ -30,7 +31,7 @@ const entryActions = [
         }),
     },
     {
-        label: "Delete permanently…", role: "admin", route: "DELETE /bin/{entry}", isDangerous: true,
+        label: "Delete permanently…", role: "admin", route: "DELETE /bin/{entry}", fits, isDangerous: true,
         run: ({ id, name, held_by }) => openDialog({
             title: `Delete ${name} permanently?`,
             about: `Its snapshots are deleted too.${held_by.length ? ` Its space is not freed: it is held by ${holdersText(held_by)}.` : ""}`,

@@ -2,7 +2,7 @@ import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-ru
 // The start page: overall health, then alarms, then load and protection, then the inventory.
 import { ActionMenu, Creations } from "../actions.js";
 import { AlarmList } from "../alarm.js";
-import { alarms, isMuted, urgentAlarms } from "../alarms.js";
+import { alarms, isMuted, isShutDown, urgentAlarms } from "../alarms.js";
 import { useList } from "../answer.js";
 import { Charts } from "../charts.js";
 import { bytes, count, minute, now, span } from "../format.js";
@@ -16,7 +16,6 @@ import { all, cluster, lastMessageAt, link } from "../store.js";
 import { Figures, Restarted } from "../summary.js";
 import { Table } from "../table.js";
 const shutdownView = lazy(() => import("../shutdown.js"));
-const isShutDown = () => !!cluster.value?.problems.some(({ code }) => code === "cluster-shutdown");
 /** Summarises the cluster's health in one line. The health is unknown while the connection is lost. */
 function verdict() {
     const { health = "healthy" } = cluster.value ?? {};

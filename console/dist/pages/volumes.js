@@ -36,10 +36,14 @@ const Copy = ({ of: { host, state, resync } }) => (_jsxs(State, { of: state, chi
 function Details({ volume }) {
     const { name } = volume;
     // Reload the segments when the cluster map changes, and poll while a copy resyncs.
-    const again = `${volume.revision} ${volume.health} ${JSON.stringify(cluster.value?.segments)}`;
+    const again = `${volume.revision} ${volume.health} ${volume.reservations_version} ${JSON.stringify(cluster.value?.segments)}`;
     const detail = useAnswer(`/volumes/${encodeURIComponent(name)}`, again);
-    const { segments = [], sessions = [], urls = [] } = detail.is ?? {};
-    return (_jsxs(_Fragment, { children: [_jsx(Snapshots, { of: { type: "volume", name }, volumes: [name], tools: _jsx(Buttons, { of: "volume", it: volume, part: "snapshots" }) }), _jsx(BackupSummary, { of: { type: "volume", name }, tools: _jsx(Buttons, { of: "volume", it: volume, part: "backups" }) }), _jsx(Section, { title: "Segments", children: _jsx(Table, { rows: segments, id: (segment) => segment.index, empty: "Loading\u2026", columns: [
+    const { segments = [], sessions = [], urls = [], reservations } = detail.is ?? {};
+    return (_jsxs(_Fragment, { children: [reservations && (_jsxs(Section, { title: "SCSI reservations", tools: _jsx(Buttons, { of: "volume", it: volume, part: "reservations" }), children: [_jsx(Facts, { of: [["Type", reservations.kind ?? "only keys, so every client may write"]] }), _jsx(Table, { rows: reservations.initiators, id: (it) => it.port, empty: "No keys are registered.", columns: [
+                            { title: "Key", by: (it) => it.key ?? "" },
+                            { title: "Role", by: (it) => (it.is_holder ? "holder" : "registered") },
+                            { title: "Initiator port", by: (it) => it.port, grow: true },
+                        ] })] })), _jsx(Snapshots, { of: { type: "volume", name }, volumes: [name], tools: _jsx(Buttons, { of: "volume", it: volume, part: "snapshots" }) }), _jsx(BackupSummary, { of: { type: "volume", name }, tools: _jsx(Buttons, { of: "volume", it: volume, part: "backups" }) }), _jsx(Section, { title: "Segments", children: _jsx(Table, { rows: segments, id: (segment) => segment.index, empty: "Loading\u2026", columns: [
                         { title: "Segment", by: (segment) => segment.index },
                         { title: "Owner", by: (segment) => hostName(segment.owner) },
                         { title: "Copies", by: () => "", show: (segment) => _jsx("span", { class: "copies", children: segment.copies.map((copy) => _jsx(Copy, { of: copy }, copy.disk)) }), grow: true },
@@ -64,5 +68,5 @@ export function Volume({ name }) {
                     ["Used by", owner && (one("vm", owner) ? _jsx("a", { href: `/vms/${owner}`, children: owner }) : `image ${owner}`)],
                     ["Clone of", volume.origin && _jsx(Origin, { of: volume.origin })],
                     ["Created", _jsx(Age, { at: volume.created_ms })],
-                ] }), may("viewer") && _jsx(Details, { volume: volume }), _jsx(Charts, { of: `volume:${volume.name}` }), _jsx(History, { type: "volume", id: volume.name, again: volume.health })] }));
+                ] }), may("viewer") && _jsx(Details, { volume: volume }), _jsx(Charts, { of: `volume:${volume.name}` }), _jsx(History, { type: "volume", id: volume.name, again: [volume.health, volume.reservations_version] })] }));
 }

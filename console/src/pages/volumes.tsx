@@ -49,11 +49,22 @@ const Copy = ({ of: { host, state, resync } }: { of: SegmentCopy }) => (
 function Details({ volume }: { volume: Objects["volume"] }) {
   const { name } = volume;
   // Reload the segments when the cluster map changes, and poll while a copy resyncs.
-  const again = `${volume.revision} ${volume.health} ${JSON.stringify(cluster.value?.segments)}`;
+  const again = `${volume.revision} ${volume.health} ${volume.reservations_version} ${JSON.stringify(cluster.value?.segments)}`;
   const detail = useAnswer<VolumeDetail>(`/volumes/${encodeURIComponent(name)}`, again);
-  const { segments = [], sessions = [], urls = [] } = detail.is ?? {};
+  const { segments = [], sessions = [], urls = [], reservations } = detail.is ?? {};
   return (
     <>
+      {reservations && (
+        <Section title="SCSI reservations" tools={<Buttons of="volume" it={volume} part="reservations" />}>
+          <Facts of={[["Type", reservations.kind ?? "only keys, so every client may write"]]} />
+          <Table rows={reservations.initiators} id={(it) => it.port} empty="No keys are registered."
+            columns={[
+              { title: "Key", by: (it) => it.key ?? "" },
+              { title: "Role", by: (it) => (it.is_holder ? "holder" : "registered") },
+              { title: "Initiator port", by: (it) => it.port, grow: true },
+            ]} />
+        </Section>
+      )}
       <Snapshots of={{ type: "volume", name }} volumes={[name]} tools={<Buttons of="volume" it={volume} part="snapshots" />} />
       <BackupSummary of={{ type: "volume", name }} tools={<Buttons of="volume" it={volume} part="backups" />} />
       <Section title="Segments">
@@ -104,7 +115,7 @@ export function Volume({ name }: { name: string }) {
       ]} />
       {may("viewer") && <Details volume={volume} />}
       <Charts of={`volume:${volume.name}`} />
-      <History type="volume" id={volume.name} again={volume.health} />
+      <History type="volume" id={volume.name} again={[volume.health, volume.reservations_version]} />
     </>
   );
 }

@@ -13,6 +13,7 @@ mod entry;
 mod host;
 mod network;
 mod people;
+mod reservation;
 mod storage;
 mod vm;
 
@@ -23,6 +24,7 @@ pub use entry::{Entry, EventLevel, Hosts, Object};
 pub use host::{HostEvent, Liveness};
 pub use network::{ConnectionEvent, PathChange, RelayCause};
 pub use people::{LoginFault, PeopleAction};
+pub use reservation::ReservationEvent;
 pub use storage::{CopyEvent, DiskEvent, DiskRecovery, RebuildCause, StallEvent};
 pub use vm::{Exit, PowerRequest, VmEvent};
 
@@ -50,6 +52,7 @@ pub enum Event {
     Copy(CopyEvent),
     Path(PathChange),
     Connection(ConnectionEvent),
+    Reservation(ReservationEvent),
 }
 
 /// An event that `holdfast why` reads. The log stores it as JSON beside its texts, so renaming a variant or a
@@ -93,6 +96,7 @@ impl Event {
             Self::Copy(event) => event.describe(hosts),
             Self::Path(event) => event.describe(hosts).by("network"),
             Self::Connection(event) => event.describe(hosts),
+            Self::Reservation(event) => event.describe(),
         };
         Entry { host_name: hosts.own_name(), ..entry }
     }
@@ -125,4 +129,5 @@ event_from! {
     CopyEvent => Self::Copy,
     PathChange => Self::Path,
     ConnectionEvent => Self::Connection,
+    ReservationEvent => Self::Reservation,
 }

@@ -44,6 +44,7 @@ pub mod pools;
 pub mod rebalancing;
 pub mod recovery;
 pub mod rehearsals;
+pub mod reservations;
 pub mod shutdown;
 pub mod site_restore;
 pub mod size;

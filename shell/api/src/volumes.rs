@@ -5,6 +5,7 @@ use crate::cluster::Health;
 use crate::danger::Danger;
 use crate::endpoint::{Empty, Endpoint, Role, Scope};
 use crate::list::{List, ListQuery};
+use crate::reservations::Reservations;
 use crate::tasks::Task;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -35,6 +36,8 @@ pub struct Volume {
     /// For a clone, its origin as `VOLUME@SNAPSHOT`, or as `VOLUME` if the snapshot has no name. Null once the
     /// clone is flattened.
     pub origin: Option<String>,
+    /// A number that changes with the volume's SCSI reservation and keys. Null if it has neither.
+    pub reservations_version: Option<u64>,
 }
 
 /// A volume with details of its segments and sessions.
@@ -50,6 +53,8 @@ pub struct VolumeDetail {
     pub segments: Vec<Segment>,
     /// Sessions of the connected initiators.
     pub sessions: Vec<Session>,
+    /// The SCSI reservation and the registered keys. Null if the volume has neither.
+    pub reservations: Option<Reservations>,
 }
 
 /// The URLs at which a host serves a volume.

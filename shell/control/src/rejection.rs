@@ -194,6 +194,10 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
             return (Conflict, format!("stop it first, with `holdfast vm stop {name}`, or use `force`"));
         }
         E::VmMigrates { .. } => (Conflict, "`holdfast task ls` shows the progress"),
+        E::VolumeReserved { name } => {
+            let list = format!("stop the clients that `holdfast volume show {name}` lists");
+            return (Conflict, format!("{list}, then run `holdfast volume unreserve {name}`"));
+        }
         E::VolumeUsed { .. } => (
             Conflict,
             "detach a VM's disk first with `holdfast vm disk rm VM VOLUME`; an image keeps its volume until \

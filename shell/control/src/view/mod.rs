@@ -277,6 +277,7 @@ fn volume_with_health(
         revision: volume_revision(volume),
         snapshots: lineage.map_or(0, |lineage| lineage.listed().count() as u32),
         origin: origin.map(|name| name.trim_end_matches('@').into()),
+        reservations_version: map.shown_reservations(volume.id).map(|it| it.version()),
     }
 }
 

@@ -33,6 +33,7 @@ mod pools;
 mod preparing;
 mod rebalancing;
 mod rehearsals;
+mod reservations;
 mod restores;
 mod salvage;
 mod shutdown;
@@ -65,6 +66,7 @@ pub(crate) fn routes() -> Routes {
         pools::routes,
         rebalancing::routes,
         volumes::routes,
+        reservations::routes,
         salvage::routes,
         vms::routes,
         vm_devices::routes,
