@@ -39,9 +39,9 @@ function Details({ volume }) {
     const again = `${volume.revision} ${volume.health} ${volume.reservations_version} ${JSON.stringify(cluster.value?.segments)}`;
     const detail = useAnswer(`/volumes/${encodeURIComponent(name)}`, again);
     const { segments = [], sessions = [], urls = [], reservations } = detail.is ?? {};
-    return (_jsxs(_Fragment, { children: [reservations && (_jsxs(Section, { title: "SCSI reservations", tools: _jsx(Buttons, { of: "volume", it: volume, part: "reservations" }), children: [_jsx(Facts, { of: [["Type", reservations.kind ?? "only keys, so every client may write"]] }), _jsx(Table, { rows: reservations.initiators, id: (it) => it.port, empty: "No keys are registered.", columns: [
+    return (_jsxs(_Fragment, { children: [reservations && (_jsxs(Section, { title: "SCSI reservations", tools: _jsx(Buttons, { of: "volume", it: volume, part: "reservations" }), children: [_jsx("p", { children: reservations.kind ? `Type: ${reservations.kind}` : "Nobody holds a reservation, so every client may write." }), _jsx(Table, { rows: reservations.initiators, id: (it) => it.port, empty: "No keys are registered.", texts: true, columns: [
                             { title: "Key", by: (it) => it.key ?? "" },
-                            { title: "Role", by: (it) => (it.is_holder ? "holder" : "registered") },
+                            { title: "Holder", by: (it) => (it.is_holder ? "yes" : "no") },
                             { title: "Initiator port", by: (it) => it.port, grow: true },
                         ] })] })), _jsx(Snapshots, { of: { type: "volume", name }, volumes: [name], tools: _jsx(Buttons, { of: "volume", it: volume, part: "snapshots" }) }), _jsx(BackupSummary, { of: { type: "volume", name }, tools: _jsx(Buttons, { of: "volume", it: volume, part: "backups" }) }), _jsx(Section, { title: "Segments", children: _jsx(Table, { rows: segments, id: (segment) => segment.index, empty: "Loading\u2026", columns: [
                         { title: "Segment", by: (segment) => segment.index },

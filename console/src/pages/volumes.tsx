@@ -56,11 +56,11 @@ function Details({ volume }: { volume: Objects["volume"] }) {
     <>
       {reservations && (
         <Section title="SCSI reservations" tools={<Buttons of="volume" it={volume} part="reservations" />}>
-          <Facts of={[["Type", reservations.kind ?? "only keys, so every client may write"]]} />
-          <Table rows={reservations.initiators} id={(it) => it.port} empty="No keys are registered."
+          <p>{reservations.kind ? `Type: ${reservations.kind}` : "Nobody holds a reservation, so every client may write."}</p>
+          <Table rows={reservations.initiators} id={(it) => it.port} empty="No keys are registered." texts
             columns={[
               { title: "Key", by: (it) => it.key ?? "" },
-              { title: "Role", by: (it) => (it.is_holder ? "holder" : "registered") },
+              { title: "Holder", by: (it) => (it.is_holder ? "yes" : "no") },
               { title: "Initiator port", by: (it) => it.port, grow: true },
             ]} />
         </Section>
