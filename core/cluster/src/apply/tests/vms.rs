@@ -68,7 +68,8 @@ fn a_new_vm_process_gets_all_disks_under_a_new_generation() {
     let writer = VolumeWriter {
         generation: second.generation,
         process: Some(second.process),
-        ..VolumeWriter::default()
+        next: None,
+        since: second.generation,
     };
     assert_eq!(map.writers.values().map(|w| **w).collect::<Vec<_>>(), [writer, writer]);
     // Reports about the superseded first process are ignored.

@@ -12,7 +12,7 @@ use holdfast_types::{
     ReservationRequest, SessionId, SnapshotId, Time, VolumeId,
 };
 
-/// Maximum number of a session's changes that wait. Only resets can reach it, because no command window limits them.
+/// Maximum number of a session's changes that wait. The command window does not limit aborted ones.
 const MAX_WAITING_CHANGES: usize = 1024;
 
 /// A session's unanswered changes. They run one at a time, because the map remembers only the last one (P6).
@@ -105,7 +105,7 @@ impl Engine {
             }
             ReservationRequest::Change(_) => {
                 self.session_closed(now, connection, out);
-                let reason = CloseReason::Protocol("too many resets are unanswered");
+                let reason = CloseReason::Protocol("too many changes of reservations are unanswered");
                 out.push(Output::SessionClose { connection, reason });
             }
         }
