@@ -83,6 +83,10 @@ impl Browser {
             let Ok(text) = message.to_text() else { continue };
             let mut said: Value = serde_json::from_str(text).unwrap_or_default();
             if said["id"] == self.last {
+                // A navigation, such as that after a logout, drops the pending calls. Ask the new page.
+                if said["error"]["message"] == "Inspected target navigated or closed" {
+                    return self.call(method, request["params"].take());
+                }
                 assert!(said["error"].is_null(), "{method}: {}", said["error"]);
                 return said["result"].take();
             }
