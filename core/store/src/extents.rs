@@ -58,7 +58,12 @@ impl Group {
         1 << (extent - self.first)
     }
     fn extents(&self) -> impl Iterator<Item = u32> {
-        (0..GROUP_EXTENTS).map(|i| self.first + i).filter(|extent| self.has(*extent))
+        let mut left = self.members;
+        core::iter::from_fn(move || {
+            let lowest = left.trailing_zeros();
+            left &= left.checked_sub(1)?;
+            Some(self.first + lowest)
+        })
     }
     fn row_bytes(&self) -> usize {
         self.widths.into_iter().map(usize::from).sum()

@@ -5,7 +5,7 @@ use crate::disk::Disk;
 use crate::format::page::BlockSet;
 use crate::segment::Segment;
 use alloc::collections::BTreeMap;
-use holdfast_types::{Boundary, Lsn, RecordBody, SegmentKey};
+use holdfast_types::{BlockIndex, BlockRange, Boundary, EXTENT_BLOCKS, Lsn, RecordBody, SegmentKey};
 use thiserror::Error;
 
 /// A fault in the accounting of a disk's space.
@@ -63,11 +63,20 @@ impl Disk {
         let (mut logged, mut covered) = (Boundary::default(), BTreeMap::<u32, (Boundary, BlockSet)>::new());
         for record in s.unsettled() {
             let after = s.versions.follow(&mut logged, record);
-            for (extent, part) in s.unapplied_parts(record) {
-                if matches!(record.body, RecordBody::Write(_)) && !claims.includes(extent.0, record) {
-                    return Err(SpaceError::UnchargedWrite { segment, lsn: record.position.lsn });
-                }
-                let (first, blocks) = covered.entry(extent.0).or_insert((after, BlockSet::default()));
+            let (Some(range), lsn) = (record.range(), record.position.lsn) else { continue };
+            if matches!(record.body, RecordBody::Write(_))
+                && s.unapplied_parts(record).any(|(extent, _)| !claims.includes(extent.0, record))
+            {
+                return Err(SpaceError::UnchargedWrite { segment, lsn });
+            }
+            // A discard may span a thousand extents, of which few have a page.
+            let parts = s.extents.iter_from(range.start.extent().0).map_while(|(extent, entry)| {
+                let start = range.start.0.max(extent * EXTENT_BLOCKS);
+                let end = range.end().0.min((extent + 1) * EXTENT_BLOCKS);
+                (start < end).then(|| (extent, entry, BlockRange::new(BlockIndex(start), end - start)))
+            });
+            for (extent, _, part) in parts.filter(|(_, entry, _)| entry.applied < lsn) {
+                let (first, blocks) = covered.entry(extent).or_insert((after, BlockSet::default()));
                 (*first == after).then(|| blocks.insert(part));
             }
         }
