@@ -39,7 +39,8 @@ pub(crate) fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, CodecError> {
 
 /// Encodes a value that only builds supporting `format` may read.
 pub(crate) fn encode_in<T: Serialize>(format: Format, value: &T) -> Result<Vec<u8>, CodecError> {
-    let mut bytes = postcard::to_extend(value, vec![0; HEAD_BYTES])?;
+    // An array is encoded without a length, so it only reserves the space for the header.
+    let mut bytes = postcard::to_allocvec(&([0u8; HEAD_BYTES], value))?;
     let crc = crc32c(&bytes[HEAD_BYTES..]);
     bytes[0] = format.0;
     bytes[1..HEAD_BYTES].copy_from_slice(&crc.to_le_bytes());

@@ -11,7 +11,7 @@ use crate::sampler::{Sampler, boot};
 use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
 use rustix::io::Errno;
 use std::fs::{File, OpenOptions};
-use std::io::{self, Read};
+use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -133,7 +133,7 @@ pub(crate) fn open_file(path: &Path) -> io::Result<File> {
 }
 
 impl RingFile {
-    /// Continues the ring of `length` bytes in `file`. Also returns the ring's newest block.
+    /// Continues the ring of `length` bytes in `file`. Also returns the newest block after the file's position.
     pub(crate) fn resume(mut file: File, length: u64) -> io::Result<(Self, Option<Block>)> {
         let (mut newest, mut piece) = (None, Vec::with_capacity(SCAN_CHUNK_BYTES));
         while file.by_ref().take(SCAN_CHUNK_BYTES as u64).read_to_end(&mut piece)? > 0 {
@@ -151,9 +151,11 @@ impl RingFile {
     /// Opens or creates the flight recorder's ring. Also returns the sequence number of the first kernel message
     /// not yet recorded.
     fn open(path: &Path) -> io::Result<(Self, u64)> {
-        let file = open_file(path)?;
+        let mut file = open_file(path)?;
         if file.metadata()?.len() == 0 {
             allocate(&file)?;
+            // A search of the new file would only fill the page cache with zeros.
+            file.seek(SeekFrom::End(0))?;
         }
         let length = file.metadata()?.len();
         let (mut opened, newest) = Self::resume(file, length)?;

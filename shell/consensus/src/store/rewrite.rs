@@ -106,7 +106,7 @@ fn write_copy(content: &[u8], to: &Path) -> io::Result<()> {
     let file = File::create(to)?;
     file.set_len(content.len() as u64)?;
     for (n, piece) in content.chunks(PIECE_BYTES).enumerate() {
-        if piece.iter().any(|b| *b != 0) {
+        if ![0; PIECE_BYTES].starts_with(piece) {
             file.write_all_at(piece, (n * PIECE_BYTES) as u64)?;
         }
     }

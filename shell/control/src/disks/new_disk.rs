@@ -298,7 +298,7 @@ fn content(head: &[u8], signatures: Vec<String>) -> Content {
     match Superblock::newest(&SUPERBLOCK_OFFSETS.map(|offset| &head[offset as usize..][..BLOCK_BYTES])) {
         Ok(superblock) => Content::Holdfast(superblock.identity),
         Err(SuperblockError::Version(version)) => Content::OtherFormat(version),
-        Err(_) if signatures.is_empty() && head.iter().all(|byte| *byte == 0) => Content::Blank,
+        Err(_) if signatures.is_empty() && head == vec![0; head.len()] => Content::Blank,
         Err(_) => Content::Other(signatures),
     }
 }
