@@ -570,9 +570,11 @@ impl Cluster {
     /// Returns the events of the given kind from all running hosts.
     pub fn events(&self, kind: &str) -> Vec<Value> {
         let living = (1..=self.size()).filter(|n| self.host(*n).daemon.is_some());
-        let all = living
-            .filter_map(|n| self.try_json(n, &["events", "--last", "1000", "--recorded-by", &n.to_string()]));
-        all.flat_map(|v| v.as_array().cloned().unwrap_or_default()).filter(|e| e["kind"] == kind).collect()
+        let logs = Vec::from_iter(
+            living.filter_map(|n| self.request(n, "GET", &format!("/v1/events?last=1000&host={n}"))),
+        );
+        let all = logs.iter().flat_map(|log| log["items"].as_array().expect("a list"));
+        all.filter(|e| e["kind"] == kind).cloned().collect()
     }
 
     /// Waits for an event of the given kind whose `message` and `reason` fields contain the given strings.

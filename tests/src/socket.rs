@@ -14,7 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) fn path_of(arguments: &[&str]) -> Option<String> {
     match arguments {
         ["status"] => Some("/v1/status".into()),
-        [noun @ ("volume" | "vm"), "show", name] => Some(format!("/v1/{noun}s/{name}")),
+        [noun @ ("volume" | "vm" | "host"), "show", name] => Some(format!("/v1/{noun}s/{name}")),
         _ => None,
     }
 }

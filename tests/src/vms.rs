@@ -149,6 +149,14 @@ pub const WITH_AGENT: &str = r#"cp "$TARGET/guest/qemu-ga" .
     echo 'until port=$(grep -l guest_agent /sys/class/virtio-ports/*/name); do sleep 1; done; port=${port%/name}
         /qemu-ga -t /run -p /dev/${port##*/} & exec init' >>init"#;
 
+/// A boot sector that powers off when the power button is pressed. It uses the ACPI ports that SeaBIOS sets up.
+pub const POLITE: [&[u8]; 4] = [
+    &[0xba, 0x02, 0x06, 0xb8, 0x00, 0x01, 0xef], // enable the button
+    &[0xba, 0x00, 0x06],                         // select the status
+    &[0xfb, 0xf4, 0xed, 0xf6, 0xc4, 0x01, 0x74, 0xf8], // look at it after each tick of the timer
+    &[0xba, 0x04, 0x06, 0xb8, 0x00, 0x20, 0xef, 0xeb, 0xfe], // power off
+];
+
 impl Cluster {
     /// Adds the test VM image to the cluster.
     pub fn add_image(&self) {
@@ -159,6 +167,24 @@ impl Cluster {
     pub fn add_image_named(&self, name: &str) {
         let file = target_dir().join(format!("images/{name}.img"));
         assert!(file.exists(), "{} is missing: `./x test --all` builds it", file.display());
+        self.add_image_file(name, &file);
+    }
+
+    /// Adds [`POLITE`] in place of the test VM image. A test that never looks into its guest thus saves each boot of Linux.
+    pub fn add_idle_image(&self) {
+        self.add_boot_sector(IMAGE, &POLITE.concat());
+    }
+
+    /// Adds an image of 1 MiB whose boot sector has this code.
+    pub fn add_boot_sector(&self, name: &str, code: &[u8]) {
+        let (file, mut disk) = (self.folder().join(format!("{name}.img")), vec![0; 1 << 20]);
+        disk[..code.len()].copy_from_slice(code);
+        disk[510..512].copy_from_slice(&[0x55, 0xaa]);
+        std::fs::write(&file, disk).expect("the folder is writable");
+        self.add_image_file(name, &file);
+    }
+
+    fn add_image_file(&self, name: &str, file: &Path) {
         let file = file.to_string_lossy();
         // Retry, because VM features become available only after every host has reported its capabilities.
         until("the image is made", LIMIT, || match self.try_cli(1, &["image", "add", name, &file]) {

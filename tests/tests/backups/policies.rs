@@ -102,7 +102,7 @@ fn a_deleted_vm_loses_nothing_in_silence(cluster: &Cluster) {
     run("backup policy rm nas --yes");
     run("backup target rm nas --yes");
     crate::histories::add_cheap_target(cluster, "vms", &cluster.folder().join("vms"));
-    cluster.add_image();
+    cluster.add_idle_image();
     for name in ["db", "web"] {
         run(&format!("vm create tiny {name} --memory 128M"));
     }

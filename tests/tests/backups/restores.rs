@@ -55,7 +55,7 @@ fn a_restore_in_place_survives_interruptions_and_lists_its_losses() {
 fn a_restored_vm_keeps_its_disks_and_plans_and_a_reused_name_is_not_overwritten() {
     let cluster = Cluster::start(1);
     cluster.wait_for_snapshots();
-    cluster.add_image();
+    cluster.add_idle_image();
     let run = |command: &str| cluster.run(1, command);
     run(&format!("backup target add {}/repo", cluster.folder().display()));
     run("vm create tiny db --memory 128M");
@@ -88,7 +88,7 @@ fn a_restored_vm_keeps_its_disks_and_plans_and_a_reused_name_is_not_overwritten(
 fn a_restore_names_all_that_is_missing_joins_no_networks_and_keeps_the_slots() {
     let cluster = Cluster::start(1);
     cluster.wait_for_snapshots();
-    cluster.add_image();
+    cluster.add_idle_image();
     let run = |command: &str| cluster.run(1, command);
     let refused = |command: &str| cluster.refused(1, &Vec::from_iter(command.split(' ')));
     let networks =

@@ -25,7 +25,7 @@ fn wait_headline(cluster: &Cluster, object: &str, words: &[&str]) -> Value {
 fn the_host_that_lost_its_power_is_named_and_the_cause_once_it_is_back() {
     isolated(|| {
         let mut cluster = Cluster::start(3);
-        cluster.add_image();
+        cluster.add_idle_image();
         cluster.run_vm("web", &[]);
         let home = cluster.wait_vm_runs("web", None);
         cluster.cut_power(home);
@@ -64,7 +64,7 @@ fn the_host_that_lost_its_power_is_named_and_the_cause_once_it_is_back() {
 fn a_partition_is_distinguished_from_a_power_loss() {
     isolated(|| {
         let cluster = Cluster::with(Options { namespaces: true, ..Options::new(3) });
-        cluster.add_image();
+        cluster.add_idle_image();
         cluster.run_vm("web", &[]);
         let home = cluster.wait_vm_runs("web", None);
         let others: Vec<usize> = (1..=3).filter(|host| *host != home).collect();
@@ -83,7 +83,7 @@ fn a_partition_is_distinguished_from_a_power_loss() {
 #[test]
 fn a_qemu_that_was_killed_is_named_with_its_host_and_so_is_a_host_without_memory() {
     let cluster = Cluster::start(3);
-    cluster.add_image();
+    cluster.add_idle_image();
     cluster.run_vm("web", &[]);
     let home = cluster.wait_vm_runs("web", None);
     cluster.signal_vms(home, Signal::Kill);

@@ -32,14 +32,7 @@ struct Guest {
 
 impl Guest {
     fn boot(cluster: &Cluster, options: &str) -> Guest {
-        let (file, mut disk) = (cluster.folder().join("counter.img"), COUNTER.concat());
-        disk.resize(1 << 20, 0);
-        disk[510..512].copy_from_slice(&[0x55, 0xaa]);
-        std::fs::write(&file, disk).expect("the folder is writable");
-        until("the image is made", LIMIT, || {
-            let added = cluster.try_cli(1, &["image", "add", "counter", &file.to_string_lossy()]);
-            added.err().is_none_or(|said| said.contains("there is an image named"))
-        });
+        cluster.add_boot_sector("counter", &COUNTER.concat());
         cluster.run(1, format!("vm run counter web --memory 128M {options}").trim());
         let home = cluster.wait_vm_runs("web", None);
         wait_for_writes(cluster, home);

@@ -3,31 +3,17 @@
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::namespaces::isolated;
 use holdfast_tests::systemd::SystemdHost;
+use holdfast_tests::vms::POLITE;
 use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::{run, until};
 use serde_json::Value;
 
-/// A boot sector that powers off when the power button is pressed. It uses the ACPI ports that SeaBIOS sets up.
-const POLITE: [&[u8]; 4] = [
-    &[0xba, 0x02, 0x06, 0xb8, 0x00, 0x01, 0xef], // enable the button
-    &[0xba, 0x00, 0x06],                         // select the status
-    &[0xfb, 0xf4, 0xed, 0xf6, 0xc4, 0x01, 0x74, 0xf8], // look at it after each tick of the timer
-    &[0xba, 0x04, 0x06, 0xb8, 0x00, 0x20, 0xef, 0xeb, 0xfe], // power off
-];
 /// A boot sector that only sleeps.
 const DEAF: [u8; 4] = [0xfb, 0xf4, 0xeb, 0xfc];
 
 fn add_images(cluster: &Cluster) {
-    for (name, mut disk) in [("polite", POLITE.concat()), ("deaf", DEAF.to_vec())] {
-        let file = cluster.folder().join(name);
-        disk.resize(1 << 20, 0);
-        disk[510..512].copy_from_slice(&[0x55, 0xaa]);
-        std::fs::write(&file, disk).expect("the folder is writable");
-        until("the image is made", LIMIT, || {
-            let added = cluster.try_cli(1, &["image", "add", name, &file.to_string_lossy()]);
-            added.err().is_none_or(|said| said.contains("there is an image named"))
-        });
-    }
+    cluster.add_boot_sector("polite", &POLITE.concat());
+    cluster.add_boot_sector("deaf", &DEAF);
 }
 
 fn list(cluster: &Cluster, host: usize, command: &[&str], pointer: &str, field: &str) -> Vec<Value> {

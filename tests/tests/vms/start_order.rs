@@ -18,7 +18,7 @@ fn assert_starts_in_order(cluster: &Cluster) -> usize {
 fn an_application_waits_for_its_database_after_a_power_cut_but_not_beyond_its_limit() {
     let mut cluster = Cluster::start(3);
     cluster.add_changed_image("agent", WITH_AGENT);
-    cluster.add_image();
+    cluster.add_idle_image();
     cluster.run(1, "vm create agent db --memory 192M --no-ha");
     cluster.create_vm("app", &["--priority", "9"]);
     cluster.run(1, "vm set db --ready agent");

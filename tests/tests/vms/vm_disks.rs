@@ -13,7 +13,7 @@ fn insist(cluster: &Cluster, arguments: &[&str]) -> String {
 #[test]
 fn a_vm_process_reaches_only_its_own_disks_through_its_socket() {
     let mut cluster = Cluster::start(1);
-    cluster.add_image();
+    cluster.add_idle_image();
     cluster.run_vm("web", &[]);
     cluster.create_vm("mail", &[]);
     cluster.wait_vm_runs("web", None);
@@ -43,7 +43,7 @@ fn a_vm_process_reaches_only_its_own_disks_through_its_socket() {
 #[test]
 fn volumes_in_use_are_neither_attached_nor_deleted_and_an_attached_volume_outlives_the_vm() {
     let mut cluster = Cluster::start(3);
-    cluster.add_image();
+    cluster.add_idle_image();
     cluster.create_vm("web", &[]);
     let (attach, delete) = (["vm", "disk", "add", "web", "--volume", VOLUME], ["vm", "rm", "web", "--yes"]);
     for (volume, command) in [(VOLUME, &attach[..]), ("web", &delete)] {

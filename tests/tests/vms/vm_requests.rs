@@ -9,7 +9,7 @@ use holdfast_tests::wait::LIMIT;
 #[test]
 fn useless_user_data_and_a_mac_address_in_use_are_refused() {
     let cluster = Cluster::start(1);
-    cluster.add_image();
+    cluster.add_idle_image();
     let file = cluster.folder().join("user-data").to_string_lossy().into_owned();
     let run = |options: &[&str]| cluster.refused(1, &[&["vm", "create", IMAGE, "bad"], options].concat());
     for (text, why) in
@@ -35,7 +35,7 @@ fn useless_user_data_and_a_mac_address_in_use_are_refused() {
 #[test]
 fn vms_that_are_created_at_once_keep_the_failover_capacity() {
     let cluster = Cluster::start(2);
-    cluster.add_image();
+    cluster.add_idle_image();
     let memory = std::fs::read_to_string("/proc/meminfo").expect("there is a /proc");
     let kib: u64 = memory
         .split_whitespace()
