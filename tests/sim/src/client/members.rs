@@ -14,7 +14,7 @@ use holdfast_engine::FrontEndKind;
 use holdfast_types::{ConnectionId, SECTOR_BYTES};
 
 /// The first cell and the length of each request. They are few, so that a read soon meets a write that landed late.
-/// The first half stays in the first segment, and one request spans both.
+/// Three lie in the first segment, one spans both, and two lie in the second.
 const RANGES: [(usize, usize); 6] = [(12, 1), (13, 1), (16, 1), (13, 2), (14, 1), (35, 1)];
 /// Number of different keys. Members thus sometimes share one.
 const KEYS: u64 = 5;
@@ -24,14 +24,17 @@ impl World {
         let Some(connection) = self.clients[client].connection else { return };
         let is_iscsi = self.clients[client].kind == FrontEndKind::Iscsi;
         let is_busy = self.clients[client].requests.values().any(|request| request.tickets.is_empty());
-        if is_iscsi && !is_busy && self.rng.one_in(3) {
+        if is_iscsi && !is_busy && self.rng.one_in(2) {
             return self.reservation_command(client, connection);
         }
         // A request fences its segment too. The others leave the second one to a host with an old map, so that only the
         // procedure's fence protects it.
         let host = self.connections.get(&connection).map(|(_, host)| *host);
-        let keeps_away = self.host_behind().is_some_and(|behind| Some(behind) != host);
-        let (first, count) = self.any_of(&RANGES[..RANGES.len() / if keeps_away { 2 } else { 1 }]);
+        let (first, count) = match self.host_behind().filter(|_| !self.rng.one_in(40)) {
+            Some(behind) if Some(behind) == host => self.any_of(&RANGES[4..]),
+            Some(_) => self.any_of(&RANGES[..3]),
+            None => self.any_of(&RANGES),
+        };
         let verb = self.any_of(&[Verb::Read, Verb::Write]);
         match self.clients[client].known.get(&first) {
             Some(&expect) if is_iscsi && verb == Verb::Write && self.layout.cell(first).1 == SECTOR_BYTES => {

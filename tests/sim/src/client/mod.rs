@@ -58,6 +58,8 @@ const MAX_REQUEST_CELLS: u64 = 4;
 /// clients.
 const GUEST_DEPTH: usize = 8;
 const GUEST_RATE_FACTOR: u64 = 20;
+/// Factor by which the members of the shared volume act more often than other clients.
+const MEMBER_RATE_FACTOR: u64 = 5;
 /// Odds of exiting for a VM process that a newer process has replaced: one in this many, each time its client
 /// acts.
 const GUEST_ENDS_ONE_IN: u64 = 400;
@@ -260,6 +262,9 @@ impl World {
             true if self.clients[client].next_boot_cell < self.layout.len() => 0,
             true => self.watch.think_us / GUEST_RATE_FACTOR,
             false if self.watch.burst_left > 0 => self.watch.think_us / GUEST_RATE_FACTOR,
+            false if self.shared.volume.is_some() && self.clients[client].role != ClientRole::Member => {
+                self.watch.think_us * MEMBER_RATE_FACTOR
+            }
             false => self.watch.think_us,
         };
         let again = Duration::from_micros(500 + self.rng.below(most.max(1)));

@@ -9,10 +9,13 @@ pub(crate) mod unit;
 use crate::client::{Client, ClientRole, InitiatorPort};
 use crate::event::Event;
 use crate::failure::{Checker, Failure};
+use crate::faults::Healing;
+use crate::options::FaultKind;
 use crate::world::{POOL, VOLUME_BYTES, World};
 use crate::{iscsi, nbd, operator};
 use holdfast_cluster::{Command, CommandResult, ReservationCommand, UnixSeconds, VolumeCommand};
 use holdfast_engine::FrontEndKind;
+use holdfast_procedures::reservation::NOTICE_TIMEOUT;
 use holdfast_types::{ConnectionId, Duration, HostId, Time, VolumeId};
 pub use oracle::ReservationCounts;
 use oracle::{Kind, Oracle};
@@ -54,13 +57,40 @@ impl World {
         }
     }
 
-    /// Lets an administrator clear the reservations, or keeps the maps from a host. Such a host is the hardest case,
-    /// because nothing else fences its gateway.
+    /// Sometimes lets an administrator clear the reservations, or keeps the maps from a host.
     pub(crate) fn disturb_members(&mut self, lasts: Duration) {
         let host = self.any_host();
-        if self.rng.one_in(4) {
-            self.clear_reservations(host);
-        } else if self.host_behind().is_none() {
+        match self.rng.below(12) {
+            0 => _ = self.clear_reservations(host),
+            1 => self.keep_maps_from(host, lasts),
+            _ => {}
+        }
+    }
+
+    /// Sometimes disturbs the gateway of a victim of the change that was just committed. A fault at a random time
+    /// rarely meets one.
+    fn disturb_victim(&mut self) {
+        let is_victim = |(connection, (client, _)): &(&ConnectionId, &(usize, HostId))| {
+            self.clients[*client].uses(**connection) && self.shared.oracle.is_victim(*client)
+        };
+        let Some((_, &(_, host))) = self.connections.iter().find(is_victim) else { return };
+        if !self.faults.active || self.faults.victim.is_some() {
+            return;
+        }
+        let lasts = NOTICE_TIMEOUT + Duration::from_millis(self.rng.below(1500));
+        match self.rng.below(4) {
+            0 | 1 => self.keep_maps_from(host, lasts),
+            2 if self.injects(FaultKind::Pause) => {
+                self.pause(host);
+                self.queue.after(lasts, Event::Heal(Healing::Resume(host)));
+            }
+            _ => {}
+        }
+    }
+
+    /// Lets a host fall behind while it counts as up. This is the hardest case, because nothing else fences its gateway.
+    fn keep_maps_from(&mut self, host: HostId, lasts: Duration) {
+        if self.host_behind().is_none() {
             self.note(|| format!("fault: host {host} gets no maps for {:.1} s", lasts.as_secs_f64()));
             self.shared.behind = Some((host, self.queue.now() + lasts));
         }
@@ -73,16 +103,18 @@ impl World {
 
     /// Returns true if a member waits for anything but a change of the reservations.
     pub fn members_await_io(&self) -> bool {
-        self.shared.oracle.unanswered().any(|(_, kind)| !matches!(kind, Kind::Change(_)))
+        self.shared.oracle.unanswered().any(|kind| !matches!(kind, Kind::Change(_)))
     }
 
     /// Tells the oracle of a command that has changed the map.
     pub(crate) fn watch_reservations(&mut self, command: &ReservationCommand) -> Result<(), Failure> {
         let (oracle, map) = (&mut self.shared.oracle, &self.control.map);
         match command {
-            ReservationCommand::Change { from, .. } => oracle
-                .committed(ConnectionId(from.session.0), map)
-                .map_err(|detail| Failure::new(Checker::Reservations, detail))?,
+            ReservationCommand::Change { from, .. } => {
+                let checked = oracle.committed(ConnectionId(from.session.0), map);
+                checked.map_err(|detail| Failure::new(Checker::Reservations, detail))?;
+                self.disturb_victim();
+            }
             ReservationCommand::Clear { .. } => oracle.cleared(map.version),
             ReservationCommand::Settle { .. } => {}
         }

@@ -40,7 +40,7 @@ pub struct ReservationCounts {
     pub conflicts: u64,
     /// Reads and writes that another initiator has aborted.
     pub aborted: u64,
-    /// Writes that only a fence could stop, because their gateway's map still allowed them.
+    /// Writes that their gateway had let in, and that were unanswered when the loss of their right was reported.
     pub fenced: u64,
 }
 
@@ -119,8 +119,15 @@ impl Oracle {
         &self.states[self.states.len() - 1].unit
     }
 
-    pub(crate) fn unanswered(&self) -> impl Iterator<Item = (ConnectionId, Kind)> {
-        self.open.iter().map(|(id, open)| (id.0, open.kind))
+    /// Returns true if the last change has stopped the writes of a client that had a key.
+    pub(crate) fn is_victim(&self, client: usize) -> bool {
+        let [.., before, last] = &self.states[..] else { return false };
+        let could_write = before.unit.key(client) != 0 && before.unit.allows(client, true);
+        could_write && (last.aborted.contains(&client) || !last.unit.allows(client, true))
+    }
+
+    pub(crate) fn unanswered(&self) -> impl Iterator<Item = Kind> {
+        self.open.values().map(|open| open.kind)
     }
 
     pub(crate) fn sent(&mut self, now: Time, id: CommandId, client: usize, kind: Kind, tickets: Vec<Ticket>) {

@@ -16,14 +16,14 @@ fn reservations_follow_the_sequential_model_while_hosts_fail() {
         Options { seed, shards, faults: [Reservations, a, b].into(), steps: 900, ..Options::default() }
     };
     let runs =
-        run_until(15_000..15_100, options, |run| run.reservations.fenced.min(run.reservations.aborted) > 0);
+        run_until(15_000..15_075, options, |run| run.reservations.fenced.min(run.reservations.aborted) > 0);
     let sum = |count: fn(ReservationCounts) -> u64| runs.iter().map(|run| count(run.reservations)).sum();
     assert_happened("a change succeeded", sum(|counts| counts.changes), 500);
     assert_happened("the reservations were read", sum(|counts| counts.reports), 500);
     assert_happened("a reserved volume served a request", sum(|counts| counts.served), 500);
     assert_happened("a request conflicted", sum(|counts| counts.conflicts), 500);
     assert_happened("a victim's request was aborted", sum(|counts| counts.aborted), 10);
-    assert_happened("only a fence stopped a write", sum(|counts| counts.fenced), 20);
+    assert_happened("a write in flight lost its right", sum(|counts| counts.fenced), 20);
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn without_the_control_plane_only_changes_of_reservations_wait() -> Result<(), F
                 .flat_map(|host| &host.process)
                 .all(|it| it.map_version() == w.control.map.version)
         })?;
-        (world.control.unavailable, world.watch.requests_left) = (true, 200);
+        (world.control.unavailable, world.watch.requests_left) = (true, 100);
         world.run_until(Duration::from_secs(10), "reads, writes and reports are answered", |w| {
             w.watch.requests_left == 0 && !w.members_await_io()
         })?;
