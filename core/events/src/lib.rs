@@ -66,6 +66,8 @@ pub enum Clue {
     },
     Host(HostEvent),
     Stall(StallEvent),
+    /// An initiator has removed the SCSI keys of others.
+    KeysRemoved(holdfast_types::VolumeId),
     /// A fault that the event's texts describe. If it lasts or gets worse, it becomes the problem `code`.
     Fault {
         code: Code,

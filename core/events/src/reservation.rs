@@ -1,8 +1,9 @@
 //! The SCSI commands with which an initiator removes the keys of others. An administrator's removal is in `audit`.
 
+use crate::Clue;
 use crate::entry::{Entry, warning};
 use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
-use holdfast_types::{ReservationChange, ReservationKey};
+use holdfast_types::{ReservationChange, ReservationKey, VolumeId};
 
 /// Maximum number of keys that an event names. It counts the others.
 const NAMED_KEYS: usize = 8;
@@ -10,6 +11,7 @@ const NAMED_KEYS: usize = 8;
 /// A preemption, or the removal of all keys, by an initiator.
 #[derive(Clone, Debug)]
 pub struct ReservationEvent {
+    id: VolumeId,
     volume: String,
     sender: String,
     is_clear: bool,
@@ -21,6 +23,7 @@ impl ReservationEvent {
     /// Returns the event for a change from `nexus`, or `None` if the change is routine. An initiator that preempts
     /// only itself is routine, because `fence_scsi` removes its old sessions that way.
     pub fn of(
+        id: VolumeId,
         volume: &str,
         nexus: &str,
         change: ReservationChange,
@@ -34,11 +37,11 @@ impl ReservationEvent {
             ReservationChange::Preempt { .. } if removed.iter().any(|(victim, _)| *victim != sender) => false,
             _ => return None,
         };
-        Some(Self { volume: volume.into(), sender, is_clear, removed })
+        Some(Self { id, volume: volume.into(), sender, is_clear, removed })
     }
 
     pub(crate) fn describe(self) -> Entry {
-        let Self { volume, sender, is_clear, removed } = self;
+        let Self { id, volume, sender, is_clear, removed } = self;
         let named = removed.iter().take(NAMED_KEYS).map(|(name, key)| format!("{name} (key {key})"));
         let mut victims = Vec::from_iter(named).join(", ");
         if removed.len() > NAMED_KEYS {
@@ -50,6 +53,6 @@ impl ReservationEvent {
         } else {
             warning("reservation-preempted", format!("{sender} preempted {victims} on volume {volume}"))
         };
-        entry.by("iscsi").about("volume", volume)
+        entry.by("iscsi").about("volume", volume).with_clue(Clue::KeysRemoved(id))
     }
 }

@@ -1,4 +1,4 @@
-//! Explains when a volume's I/O stalled, and which host or disk caused the stall.
+//! Explains when a volume's I/O stalled, and which host or disk caused the stall. Also tells who has fenced a client.
 
 use crate::answer::{Claim, Explanation, MissingEvidence, Verdict, format_utc};
 use crate::facts::{AccountFacts, Record, StuckDisk, VolumeNow};
@@ -38,7 +38,26 @@ pub(crate) fn incident_time(facts: &AccountFacts, volume: &VolumeNow) -> Option<
     last(facts, volume).map(|event| event.at_ms)
 }
 
+/// Explains the last stall, and the last removal of SCSI keys unless that is older. A stall may be why a client was fenced.
 pub(crate) fn account(facts: &AccountFacts, volume: &VolumeNow) -> Explanation {
+    let mut account = stall_account(facts, volume);
+    let since_ms = account.at_ms.unwrap_or(0).saturating_sub(LOOKBACK_MS);
+    let removal = facts.latest(|event| matches!(event.clue, Clue::KeysRemoved(id) if id.0 == volume.id));
+    let Some(removal) = removal.filter(|event| event.at_ms >= since_ms) else { return account };
+    let sentence = format!("At {}, {}.", format_utc(removal.at_ms), removal.message);
+    account.timeline.push(facts.claim(removal));
+    if account.at_ms.is_some() {
+        account.headline += &format!(" {sentence}");
+        return account;
+    }
+    account.missing_evidence.push(MissingEvidence {
+        description: "the logs of the cluster that shares the volume".into(),
+        would_show: "why it removed the keys".into(),
+    });
+    Explanation { headline: sentence, at_ms: Some(removal.at_ms), ..account }
+}
+
+fn stall_account(facts: &AccountFacts, volume: &VolumeNow) -> Explanation {
     let name = &volume.name;
     let Some(last) = last(facts, volume) else {
         return Explanation::nothing(&format!("volume {name}: no request is known to have waited"));

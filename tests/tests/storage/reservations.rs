@@ -107,6 +107,8 @@ fn an_administrator_sees_the_keys_and_must_clear_them_to_take_the_volume(cluster
         "test:a preempted iqn.2026-11.test:b (key 0xb) on volume shared",
         "",
     );
+    let why = cli("why shared");
+    assert!(why.contains("test:a preempted iqn.2026-11.test:b"), "{why}");
     let text = cli("volume show shared");
     assert!(
         text.contains("0xa  iqn.2026-11.test:a,i,0x") && text.trim_end().ends_with(" exclusive-access"),
@@ -123,8 +125,10 @@ fn an_administrator_sees_the_keys_and_must_clear_them_to_take_the_volume(cluster
         "volume rollback shared held",
         "vm disk add web --volume shared",
     ] {
-        let said = refused(&format!("{line} --force --yes"));
-        assert!(said.contains("`holdfast volume unreserve shared`"), "{line}: {said}");
+        for options in ["--yes", "--force --yes"] {
+            let said = refused(&format!("{line} {options}"));
+            assert!(said.contains("`holdfast volume unreserve shared`"), "{line} {options}: {said}");
+        }
     }
 
     assert!(refused("volume unreserve shared").contains("--yes"));

@@ -29,7 +29,8 @@ pub(crate) async fn serve(shared: Arc<Shared>, from: Requester, request: Reserva
     if let ReservationRequest::Change(change) = request
         && !served.removed.is_empty()
         && let Some(name) = shared.map().export_name(from.key.volume)
-        && let Some(event) = ReservationEvent::of(&name, &from.key.nexus, change, &served.removed)
+        && let Some(event) =
+            ReservationEvent::of(from.key.volume, &name, &from.key.nexus, change, &served.removed)
     {
         shared.events.record(event);
     }

@@ -85,6 +85,10 @@ impl Context {
         let map = self.confirmed_map().await?;
         let volumes: Vec<_> = volumes.iter().filter_map(|volume| map.volumes.get(volume)).collect();
         for volume in &volumes {
+            // The way out does not help against a reservation, so it must not be advised.
+            if map.is_reserved(volume.id) {
+                return Err(rejected(CommandError::VolumeReserved { name: volume.name.clone() }));
+            }
             let mut sessions = sessions_to(&volume.name, &answered);
             // A VM is no client: the map says which disks it has, and fences a process that has lost them.
             sessions.retain(|session| !session.of_vm);

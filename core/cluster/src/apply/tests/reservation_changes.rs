@@ -76,6 +76,39 @@ fn only_the_victim_learns_of_a_preemption_before_it_is_settled() {
 }
 
 #[test]
+fn a_victim_cannot_return_through_a_path_that_had_no_key() {
+    let (mut map, a, b) = two_sessions();
+    let (path, stranger) = (log_in(&mut map, "b,i,0x2", 1), log_in(&mut map, "c,i,0x1", 1));
+    send(&mut map, &a, register(1));
+    send(&mut map, &b, register(2));
+    send(&mut map, &a, PREEMPT);
+    let fence = map.writers[&VOLUME].generation;
+    ok(&mut map, settle(fence));
+    assert_eq!(map.judge_change(&path, register(2)), ChangeVerdict::Refused(ReservationError::Conflict));
+    send(&mut map, &stranger, register(3));
+    let told = Requester { seen: map.reservations_version(VOLUME), ..path };
+    send(&mut map, &told, register(2));
+}
+
+#[test]
+fn new_keys_void_no_proposal_but_every_other_change_does() {
+    let (mut map, a, b) = two_sessions();
+    let (concurrent, refused) = (proposal(&map, &b, register(2)), proposal(&map, &b, Reserve6));
+    let duplicate = send(&mut map, &a, register(1));
+    send(&mut map, &a, register(1));
+    assert_ignored(&map, duplicate);
+
+    let (mut cleared, mut unregistered) = (map.clone(), map.clone());
+    ok(&mut cleared, Command::Reservation(ReservationCommand::Clear { volume: VOLUME }));
+    send(&mut unregistered, &a, register(0));
+    assert_ignored(&cleared, refused.clone());
+    assert_ignored(&unregistered, refused);
+
+    ok(&mut map, concurrent);
+    assert_eq!(map.judge_change(&b, register(2)), ChangeVerdict::AlreadyApplied);
+}
+
+#[test]
 fn a_late_proposal_changes_nothing() {
     let (mut map, a, b) = two_sessions();
     let duplicate = send(&mut map, &a, register(1));
@@ -102,6 +135,20 @@ fn a_pending_snapshot_delays_only_the_changes_that_fence() {
     ok(&mut map, Command::Snapshot(SnapshotCommand::Begin(new.into())));
     assert_eq!(map.judge_change(&a, Reserve6), ChangeVerdict::Later);
     send(&mut map, &a, register(1));
+}
+
+#[test]
+fn another_host_ends_the_session_that_holds_a_reserve_6_on_a_dead_host() {
+    let (mut map, a, b) = two_sessions();
+    log_in(&mut map, "bystander,i,0x1", 1);
+    send(&mut map, &a, Reserve6);
+    let found = |map: &ClusterMap| {
+        Vec::from_iter(crate::abandoned_sessions(map, b.gateway.host, &[b.session].into()).into_keys())
+    };
+    assert_eq!(found(&map), []);
+    let GatewayId { host, incarnation } = a.gateway;
+    ok(&mut map, Command::Host(HostCommand::Down { host, incarnation }));
+    assert_eq!(found(&map), [a.key]);
 }
 
 #[test]
