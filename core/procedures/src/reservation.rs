@@ -196,7 +196,8 @@ impl ServeReservations {
             }
             ChangeVerdict::AlreadyApplied => {
                 self.is_applied = true;
-                let settlement = Settlement::new(cx, own, volume).filter(|_| self.expected.needs_fence);
+                // A key that was added since the proposal can make a fence necessary, so only the map knows.
+                let settlement = Settlement::new(cx, own, volume);
                 Some(settlement.map_or_else(|| self.answer(cx, Ok(())), State::Settling))
             }
             ChangeVerdict::Refused(error) => Some(self.answer(cx, Err(error))),

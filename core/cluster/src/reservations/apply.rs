@@ -57,9 +57,12 @@ impl ClusterMap {
             return ChangeVerdict::Refused(ReservationError::Unsupported);
         }
         let mut state = self.reservations_of(volume).cloned().unwrap_or_default();
-        // A victim's waiting REGISTER would undo its fencing. Resets and logouts are no commands, and go on.
+        // A victim's waiting REGISTER would undo its fencing, also on a path that had no key. Resets and logouts
+        // are no commands, and go on.
         let is_command = !matches!(change, ReservationChange::Reset { .. } | ReservationChange::NexusLoss);
-        if is_command && state.aborted_since(nexus, from.seen) {
+        let is_own_port = |port: &str| initiator_of(port) == from.key.initiator();
+        if is_command && (state.aborted_since(nexus, from.seen) || state.fenced_since(is_own_port, from.seen))
+        {
             return ChangeVerdict::Refused(ReservationError::Conflict);
         }
         let takes_snapshot = self.lineages.get(&volume).is_some_and(|lineage| lineage.pending().is_some());
@@ -78,21 +81,28 @@ pub(super) fn change(
     version: u64,
 ) -> Outcome {
     let volume = from.key.volume;
+    let (before, barrier) = map
+        .reservations
+        .get(&volume)
+        .map(|record| (record.state.clone(), record.barrier))
+        .unwrap_or_default();
+    let is_current = version >= barrier
+        && map.session_of(from).is_some_and(|session| session.last_change < Some(from.tag));
     let (state, outcome) = match map.judge_change(from, change) {
-        ChangeVerdict::Accepted(state, outcome) if map.reservations_version(volume) == version => {
-            (state, outcome)
-        }
+        ChangeVerdict::Accepted(state, outcome) if is_current => (state, outcome),
         _ => return Ok((SingleResult::Done, Changed::No)),
     };
+    let only_adds_key = matches!(change, ReservationChange::Register { .. })
+        && before.registrations().iter().all(|(nexus, old)| state.registrations().get(nexus) == Some(old));
+    let barrier = if only_adds_key { barrier } else { state.version() };
     let pending = outcome.needs_fence.then(|| {
         let fence = map.next_generation(volume);
         map.writers.entry(volume).or_default().make_mut().generation = fence;
-        let shown = map.reservations.get(&volume).map(|record| record.state.clone()).unwrap_or_default();
         let losers = outcome.removed.iter().map(|(nexus, _)| initiator_of(nexus));
         let victims = losers.filter(|name| *name != from.key.initiator()).map(String::from).collect();
-        PendingChange { fence, shown, victims }
+        PendingChange { fence, shown: before, victims }
     });
-    map.reservations.insert(volume, VolumeReservations { state: Arc::new(state), pending }.into());
+    map.reservations.insert(volume, VolumeReservations { state: Arc::new(state), pending, barrier }.into());
     if let Some(session) = map.sessions.get_mut(&from.key) {
         session.last_change = Some(from.tag);
     }
@@ -129,6 +139,7 @@ fn open_to_all(map: &mut ClusterMap, volume: VolumeId, nexus: &str, change: Rese
     if Arc::make_mut(&mut record.state).apply(map.version + 1, nexus, change).is_err() {
         return Changed::No;
     }
+    record.barrier = record.state.version();
     if let Some(pending) = &mut record.pending {
         pending.shown = record.state.clone();
     }

@@ -22,7 +22,7 @@ pub struct Requester {
 /// A change to reservations. The order of variants is part of the log format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReservationCommand {
-    /// Applies an initiator's change if the reservations are still at `version`, and
+    /// Applies an initiator's change if the reservations have only gained keys since `version`, and
     /// [`ClusterMap::judge_change`] accepts it. That function also tells afterwards whether it was applied.
     Change { from: Requester, change: ReservationChange, version: u64 },
     /// Reports that every segment of the volume has committed `fence`.

@@ -13,6 +13,8 @@ pub struct VolumeReservations {
     /// The state by which gateways judge reads and writes.
     pub state: Arc<Reservations>,
     pub(crate) pending: Option<PendingChange>,
+    /// The version of the last change that did more than add a key. Earlier proposals are void (replication.md P6).
+    pub(crate) barrier: u64,
 }
 
 /// A change whose fence some segments may still lack (replication.md P2).

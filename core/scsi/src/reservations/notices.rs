@@ -63,6 +63,12 @@ impl Reservations {
         self.notices.last(nexus, Notice::Aborted).max(self.notices.forgotten_abort) > version
     }
 
+    /// Returns true if a change after `version` has aborted one of an initiator's ports, and none of them has a key.
+    pub fn fenced_since(&self, is_own_port: impl Fn(&str) -> bool, version: u64) -> bool {
+        self.notices.last.keys().any(|nexus| is_own_port(nexus) && self.aborted_since(nexus, version))
+            && !self.registrations.keys().any(|nexus| is_own_port(nexus))
+    }
+
     /// Raises the unit attentions that the changes after `version` have caused for `nexus`.
     pub fn raise_since(&self, nexus: &str, version: u64, attentions: &mut Attentions) {
         for (notice, code) in ATTENTIONS {
