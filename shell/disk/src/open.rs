@@ -78,6 +78,12 @@ impl OpenDisk {
         }
         let file = when_free(device, || open_file(path, device))?;
         when_free(device, || locked(file.try_lock(), path))?;
+        if device {
+            // udev postpones the events of a device with an exclusive lock, and `udevadm settle` then waits for minutes.
+            // A shared lock still excludes other daemons and the tools that format disks.
+            file.unlock().map_err(|e| DiskError::os(path, "unlock it", e))?;
+            when_free(device, || locked(file.try_lock_shared(), path))?;
+        }
         // The metadata of a block device does not contain its size, so seek to the end.
         let size = (&file).seek(SeekFrom::End(0)).map_err(|e| DiskError::os(path, "find its size", e))?;
         let size = size - size % BLOCK_BYTES as u64;

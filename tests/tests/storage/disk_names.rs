@@ -73,6 +73,9 @@ fn a_missing_disk_is_taken_back_from_a_file_and_found_on_any_device_that_is_not_
     wait_for_disk(&cluster, &disk, &moved.to_string_lossy(), "missing");
     drop(claim);
     wait_for_disk(&cluster, &disk, &device.0, "ok");
+    let opened = || File::open(&device.0).expect("the device can be read");
+    assert!(opened().try_lock_shared().is_ok(), "udev would postpone the device's events");
+    assert!(opened().try_lock().is_err(), "another program could lock the device for itself");
     cluster.assert_content(1, VOLUME, &[(0..100, 1)]);
     cluster.kill(1);
 }
