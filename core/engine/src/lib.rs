@@ -181,7 +181,7 @@ impl Engine {
                 self.fence_session(now, number, segment, (gateway, session), out);
             }
             Input::ReservationsServed { connection, tag, result } => {
-                self.reservations_served(connection, tag, result, out)
+                self.reservations_served(now, connection, tag, result, out)
             }
             Input::UnitReset { sender, cold } => self.unit_reset(now, &sender, cold, out),
             Input::HandOver => self.hand_over(now, out),

@@ -1,7 +1,7 @@
-//! Reads and changes the SCSI reservations of a volume, and passes resets on (replication.md P1 to P8).
+//! Reads and changes the SCSI reservations of a volume, and passes resets on (replication.md P1 to P9).
 //!
 //! A change waits for the control plane and for its fences without a timeout, like a write. Reports and plain resets
-//! wait only briefly, because initiators take their failure for the loss of the volume.
+//! wait only briefly, because they must work wherever I/O works.
 
 use crate::fencing::Fences;
 use crate::{Context, Order, Procedure, Reply};
@@ -19,8 +19,7 @@ use holdfast_types::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Time after which a report or a reset uses the host's own map. The watchdog script of `fence_scsi` reboots its
-/// machine if READ KEYS takes five seconds.
+/// Time after which a report or a reset uses the host's own map. The engine then has a report confirmed (P9).
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after which a host that has not confirmed a [`Notice`] is skipped.
 pub const NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -120,7 +119,7 @@ impl Settlement {
     }
 }
 
-/// Serves a session's request about reservations.
+/// Serves a session's request about reservations. The outcome is the answer for the engine.
 pub struct ServeReservations {
     from: Requester,
     request: ReservationRequest,
@@ -139,19 +138,15 @@ enum State {
     Answering(Delivery, Result<(), ReservationError>),
 }
 
-/// The end of a [`ServeReservations`].
-#[derive(Debug)]
-pub struct Served {
-    /// The answer for the engine.
-    pub input: Input,
-    /// The keys that the request has removed, by nexus.
-    pub removed: Vec<(String, ReservationKey)>,
-}
-
 impl ServeReservations {
     pub fn new(now: Time, from: Requester, request: ReservationRequest) -> Self {
         let (read_until, expected) = (now + READ_TIMEOUT, holdfast_scsi::Outcome::default());
         Self { from, request, read_until, expected, is_applied: false, state: State::Reading }
+    }
+
+    /// Returns the keys that the request has removed, by nexus. They are returned once, as soon as the change is applied.
+    pub fn take_removed(&mut self) -> Vec<(String, ReservationKey)> {
+        if self.is_applied { core::mem::take(&mut self.expected.removed) } else { Vec::new() }
     }
 
     /// Returns the change that the request must make to the map, if any.
@@ -210,9 +205,9 @@ impl ServeReservations {
 
 impl Procedure for ServeReservations {
     type Action = Notify;
-    type Outcome = Served;
+    type Outcome = Input;
 
-    fn advance(&mut self, cx: &mut Context<'_, Notify>) -> Poll<Served> {
+    fn advance(&mut self, cx: &mut Context<'_, Notify>) -> Poll<Input> {
         let connection = ConnectionId(self.from.session.0);
         let input = loop {
             self.state = match &mut self.state {
@@ -244,8 +239,7 @@ impl Procedure for ServeReservations {
                 }
             };
         };
-        let removed = if self.is_applied { core::mem::take(&mut self.expected.removed) } else { Vec::new() };
-        Poll::Ready(Served { input, removed })
+        Poll::Ready(input)
     }
 }
 

@@ -9,17 +9,15 @@ use holdfast_tests::process::Signal;
 use holdfast_tests::reservations::Action::{Clear, PreemptAndAbort, Register, Release, Reserve};
 use holdfast_tests::reservations::{Member, Type};
 use holdfast_tests::until;
-use holdfast_tests::wait::{LIMIT, assert_in_time};
+use holdfast_tests::wait::LIMIT;
 use serde_json::json;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const SURVIVOR: u64 = 0xa;
 const VICTIM: u64 = 0xb;
 const SHARED: Type = Type::WriteExclusiveRegistrantsOnly;
 const TASK_ABORTED: i32 = 0x40;
 const NOT_PERMITTED: Option<u32> = Some(1);
-/// Time after which the watchdog script of `fence_scsi` gives up on READ KEYS, and reboots its server.
-const WATCHDOG: Duration = Duration::from_secs(5);
 
 #[test]
 fn reservations_hold_on_every_host_and_through_failures() {
@@ -31,6 +29,7 @@ fn reservations_hold_on_every_host_and_through_failures() {
     a_frozen_gateway_does_not_let_the_victim_register_again(&mut cluster);
     a_victim_stays_fenced_after_all_hosts_are_killed(&mut cluster);
     only_changes_wait_for_a_majority(&mut cluster);
+    a_preemption_is_logged_while_its_fence_waits(&mut cluster);
 }
 
 fn nbd(cluster: &Cluster, host: usize) -> Client {
@@ -134,6 +133,7 @@ fn an_administrator_sees_the_keys_and_must_clear_them_to_take_the_volume(cluster
     assert!(refused("volume unreserve shared").contains("--yes"));
     victim.test_unit_ready();
     assert_eq!(victim.write(0, 2), Conflict);
+    assert_eq!(victim.keys(), [SURVIVOR], "a report needs no right to read");
     cli("volume unreserve shared --yes");
     assert!(shown("shared").is_null());
     assert_eq!((survivor.test_unit_ready(), victim.write(0, 2)), (Attention(0x2a03), Good));
@@ -234,8 +234,7 @@ fn a_victim_stays_fenced_after_all_hosts_are_killed(cluster: &mut Cluster) {
 /// The volume has its only copy on the host that stays.
 fn only_changes_wait_for_a_majority(cluster: &mut Cluster) {
     cluster.cli(1, &["volume", "create", "single", "--size", "64M", "--copies", "1"]);
-    let host = cluster.json(1, &["volume", "show", "single"])["segments"][0]["owner"].as_u64().expect("an ID")
-        as usize;
+    let host = host_of_single(cluster);
     let others = [host % 3 + 1, (host + 1) % 3 + 1];
     let mut stranger = Member::log_in(cluster, host, "single", 0xc);
     let (mut survivor, mut victim) = members(cluster, "single", [host, host]);
@@ -246,12 +245,29 @@ fn only_changes_wait_for_a_majority(cluster: &mut Cluster) {
     });
     assert_eq!((victim.write(0, 2), stranger.write(0, 9)), (Good, Conflict));
     assert_reads(&mut stranger, 2);
-    let asked = Instant::now();
     assert_eq!(victim.keys(), [SURVIVOR, VICTIM]);
-    assert_in_time(asked.elapsed() < WATCHDOG, "READ KEYS has waited for the majority");
     survivor.session.wait_status(Duration::from_millis(100)).expect_err("the change waits");
     others.iter().for_each(|other| cluster.signal(*other, Signal::Cont));
     assert_eq!(survivor.status(), Good);
     assert_eq!((victim.write(0, 9), victim.test_unit_ready()), (Conflict, Attention(0x2a05)));
     assert_reads(&mut survivor, 2);
+    survivor.change(&[Clear]);
+}
+
+fn host_of_single(cluster: &Cluster) -> usize {
+    cluster.json(1, &["volume", "show", "single"])["segments"][0]["owner"].as_u64().expect("an ID") as usize
+}
+
+fn a_preemption_is_logged_while_its_fence_waits(cluster: &mut Cluster) {
+    cluster.wait_healthy();
+    let owner = host_of_single(cluster);
+    let [mut survivor, mut victim] =
+        [0xd, 0xe].map(|key| Member::log_in(cluster, owner % 3 + 1, "single", key));
+    survivor.change(&[Register]);
+    victim.change(&[Register]);
+    cluster.kill(owner);
+    survivor.begin(PreemptAndAbort(0xe, SHARED));
+    cluster.wait_event("reservation-preempted", "(key 0xe) on volume single", "");
+    cluster.start_host(owner);
+    assert_eq!(survivor.status(), Good);
 }

@@ -6,7 +6,7 @@ use crate::sessions::record::initiator_of;
 use crate::{ClusterMap, CommandError, Requester, Session, SessionKey, SingleResult};
 use alloc::{string::String, sync::Arc};
 use holdfast_scsi::Reservations;
-use holdfast_types::{Generation, ReservationChange, ReservationError, VolumeId};
+use holdfast_types::{Generation, ReservationChange, ReservationError, ReservationKey, VolumeId};
 
 /// The map's decision about an initiator's change.
 #[derive(Debug, PartialEq, Eq)]
@@ -66,12 +66,19 @@ impl ClusterMap {
             return ChangeVerdict::Refused(ReservationError::Conflict);
         }
         let takes_snapshot = self.lineages.get(&volume).is_some_and(|lineage| lineage.pending().is_some());
+        let is_new_key = introduces_key(&state, change);
         match state.apply(self.version + 1, nexus, change) {
-            Ok(outcome) if outcome.needs_fence && takes_snapshot => ChangeVerdict::Later,
+            Ok(outcome) if (outcome.needs_fence || is_new_key) && takes_snapshot => ChangeVerdict::Later,
             Ok(outcome) => ChangeVerdict::Accepted(state, outcome),
             Err(error) => ChangeVerdict::Refused(error),
         }
     }
+}
+
+/// Returns true if the change registers a key that no port has yet. That starts a generation (replication.md P9).
+fn introduces_key(before: &Reservations, change: ReservationChange) -> bool {
+    let ReservationChange::Register { new_key, .. } = change else { return false };
+    new_key != ReservationKey::NONE && before.registrations().values().all(|known| known.key != new_key)
 }
 
 pub(super) fn change(
@@ -95,9 +102,11 @@ pub(super) fn change(
     let only_adds_key = matches!(change, ReservationChange::Register { .. })
         && before.registrations().iter().all(|(nexus, old)| state.registrations().get(nexus) == Some(old));
     let barrier = if only_adds_key { barrier } else { state.version() };
-    let pending = outcome.needs_fence.then(|| {
-        let fence = map.next_generation(volume);
+    let fence = map.next_generation(volume);
+    if outcome.needs_fence || introduces_key(&before, change) {
         map.writers.entry(volume).or_default().make_mut().generation = fence;
+    }
+    let pending = outcome.needs_fence.then(|| {
         let losers = outcome.removed.iter().map(|(nexus, _)| initiator_of(nexus));
         let victims = losers.filter(|name| *name != from.key.initiator()).map(String::from).collect();
         PendingChange { fence, shown: before, victims }

@@ -27,8 +27,8 @@ use flush::Flushes;
 use holdfast_replication::{SegmentOp, SegmentReply, SegmentRequest, SegmentResult};
 use holdfast_store::HintedMap;
 use holdfast_types::{
-    BlockError, BlockRange, BlockRequest, BlockResult, Duration, Epoch, GatewayId, Generation, HostId,
-    ProcessIncarnation, RequestId, SECTOR_BYTES, SegmentId, SegmentKey, SessionId, Time, VolumeId,
+    BlockError, BlockRange, BlockReply, BlockRequest, BlockResult, Duration, Epoch, GatewayId, Generation,
+    HostId, ProcessIncarnation, RequestId, SECTOR_BYTES, SegmentId, SegmentKey, SessionId, Time, VolumeId,
 };
 use traffic::{Io, VolumeTraffic};
 
@@ -163,6 +163,8 @@ struct Part {
     abandoned: bool,
     /// The generation that superseded this part. The part waits until the cluster map has that generation.
     superseded_by: Option<Generation>,
+    /// True for the part of [`Gateway::confirm_map`].
+    confirms_map: bool,
 }
 
 impl Part {
@@ -183,6 +185,7 @@ impl Part {
             not_before,
             abandoned: false,
             superseded_by: None,
+            confirms_map: false,
         }
     }
 
@@ -334,13 +337,18 @@ impl Gateway {
         range: BlockRange,
         out: &mut Vec<GatewayOutput>,
     ) {
-        let (number, session, volume) = (self.next_request, OWN_SESSION, key.segment.volume);
+        let number = self.begin_single(now, OWN_SESSION, tag, key.segment.volume);
+        let op = SegmentOp::Rewrite { offset: range.start.byte_offset(), len: range.bytes() as u32 };
+        self.enqueue(now, key, Part::new((number, 0), OWN_SESSION, Generation::NONE, op), out);
+    }
+
+    /// Records a request of one part that is no client's I/O, and returns its number.
+    fn begin_single(&mut self, now: Time, session: SessionId, tag: u64, volume: VolumeId) -> u64 {
+        let (number, results) = (self.next_request, alloc::vec![None]);
         self.next_request += 1;
-        let results = alloc::vec![None];
         let asked = Request { volume, began: now, io: None, session, tag, write: false, results, left: 1 };
         self.requests.insert(number, asked);
-        let op = SegmentOp::Rewrite { offset: range.start.byte_offset(), len: range.bytes() as u32 };
-        self.enqueue(now, key, Part::new((number, 0), session, Generation::NONE, op), out);
+        number
     }
 
     fn enqueue(&mut self, now: Time, key: SegmentKey, part: Part, out: &mut Vec<GatewayOutput>) {
@@ -429,6 +437,7 @@ impl Gateway {
             Ok(result) => {
                 let Some(part) = queue.parts.remove(&reply.id) else { return };
                 queue.unsent.remove(&reply.id);
+                let result = if part.confirms_map { result.and(Ok(BlockReply::Done)) } else { result };
                 self.part_done(now, part.request, part.index, result, out);
                 self.send(now, reply.segment, out);
             }
@@ -676,7 +685,7 @@ impl Gateway {
     fn complete_flushes(&mut self, session: SessionId, out: &mut Vec<GatewayOutput>) {
         let Some(flushes) = self.flushes.get_mut(&session) else { return };
         while let Some(tag) = flushes.take_complete() {
-            out.push(GatewayOutput::Complete { session, tag, result: Ok(holdfast_types::BlockReply::Done) });
+            out.push(GatewayOutput::Complete { session, tag, result: Ok(BlockReply::Done) });
         }
     }
 }

@@ -5,9 +5,11 @@ use super::{Gateway, GatewayOutput, Part};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use holdfast_cluster::ClusterMap;
+use holdfast_replication::SegmentOp;
 use holdfast_scsi::Access;
 use holdfast_types::{
-    BlockError, Generation, SegmentId, SegmentIncarnation, SegmentKey, SessionId, Time, VolumeId,
+    BlockError, Generation, SECTOR_BYTES, SegmentId, SegmentIncarnation, SegmentKey, SessionId, Time,
+    VolumeId,
 };
 
 impl Gateway {
@@ -56,6 +58,26 @@ impl Gateway {
         volumes.into_iter().flat_map(of_volume).collect()
     }
 
+    /// Completes `tag` once the volume's first segment has committed the generation of this host's map, and knows no
+    /// later one (replication.md P9). The request reads no data, so a damaged block cannot fail it.
+    pub fn confirm_map(
+        &mut self,
+        now: Time,
+        (session, tag): (SessionId, u64),
+        map: &ClusterMap,
+        volume: VolumeId,
+        out: &mut Vec<GatewayOutput>,
+    ) {
+        let Some(first) = map.segments.get(&SegmentId { volume, index: 0 }) else {
+            return out.push(GatewayOutput::Complete { session, tag, result: Err(BlockError::Gone) });
+        };
+        let generation = map.writers.get(&volume).map(|writer| writer.generation).unwrap_or_default();
+        let number = self.begin_single(now, session, tag, volume);
+        let op = SegmentOp::Status { offset: 0, len: SECTOR_BYTES as u64 };
+        let part = Part::new((number, 0), session, generation.max(Generation::INITIAL), op);
+        self.enqueue(now, first.key, Part { confirms_map: true, ..part }, out);
+    }
+
     /// Decides about the requests of ordinary clients that a later generation has superseded, once `map` has that
     /// generation. `check_access` applies the reservations of `map`.
     pub fn review_superseded(
@@ -70,7 +92,11 @@ impl Gateway {
             let (volume, mut failed) = (key.segment.volume, Vec::new());
             queue.waiting.retain_mut(|part| {
                 let Some(next) = part.next_generation(map, volume) else { return true };
-                let access = if part.op.is_read() { Access::Read } else { Access::Write };
+                let access = match part.op.is_read() {
+                    true if part.confirms_map => Access::Free,
+                    true => Access::Read,
+                    false => Access::Write,
+                };
                 let verdict = check_access(part.session, volume, access).and(next);
                 match verdict {
                     Ok(generation) => (part.generation, part.superseded_by) = (generation, None),
@@ -97,7 +123,7 @@ impl Part {
         let writer = map.writers.get(&volume)?;
         match self.op.is_read() {
             // The VM has started meanwhile. Other clients may still read, as observers.
-            true if writer.process.is_some() => Some(Ok(Generation::NONE)),
+            true if writer.process.is_some() && !self.confirms_map => Some(Ok(Generation::NONE)),
             // A read need not wait for a pending snapshot, because its segment already has the boundary.
             true => Some(Ok(writer.generation.max(by))),
             false if writer.generation < by => None,

@@ -9,12 +9,13 @@ use holdfast_cluster::Requester;
 use holdfast_data::boot_time;
 use holdfast_engine::Input;
 use holdfast_events::ReservationEvent;
-use holdfast_procedures::Procedure;
 use holdfast_procedures::reservation::{
     ClearReservations, NOTICE_TIMEOUT, Notice, Notify, ServeReservations, SettleOrphans,
 };
+use holdfast_procedures::{Context, Procedure};
 use holdfast_types::{ReservationRequest, VolumeId};
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 host_requests! {
@@ -24,15 +25,34 @@ host_requests! {
 
 /// Serves a session's request, and answers the engine.
 pub(crate) async fn serve(shared: Arc<Shared>, from: Requester, request: ReservationRequest) {
-    let served = run(&shared, ServeReservations::new(boot_time(), from.clone(), request)).await;
-    shared.data.input(served.input);
-    if let ReservationRequest::Change(change) = request
-        && !served.removed.is_empty()
-        && let Some(name) = shared.map().export_name(from.key.volume)
-        && let Some(event) =
-            ReservationEvent::of(from.key.volume, &name, &from.key.nexus, change, &served.removed)
-    {
-        shared.events.record(event);
+    let procedure = ServeReservations::new(boot_time(), from.clone(), request);
+    let answer = run(&shared, Logged { shared: shared.clone(), from, request, procedure }).await;
+    shared.data.input(answer);
+}
+
+/// A request that records its event as soon as it is applied, because its fences may outlast this host.
+struct Logged {
+    shared: Arc<Shared>,
+    from: Requester,
+    request: ReservationRequest,
+    procedure: ServeReservations,
+}
+
+impl Procedure for Logged {
+    type Action = Notify;
+    type Outcome = Input;
+
+    fn advance(&mut self, cx: &mut Context<'_, Notify>) -> Poll<Input> {
+        let answer = self.procedure.advance(cx);
+        let (key, removed) = (&self.from.key, self.procedure.take_removed());
+        if let ReservationRequest::Change(change) = self.request
+            && !removed.is_empty()
+            && let Some(name) = self.shared.map().export_name(key.volume)
+            && let Some(event) = ReservationEvent::of(key.volume, &name, &key.nexus, change, &removed)
+        {
+            self.shared.events.record(event);
+        }
+        answer
     }
 }
 

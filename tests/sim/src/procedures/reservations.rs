@@ -14,7 +14,7 @@ use holdfast_types::{HostId, ReservationRequest};
 impl World {
     pub(crate) fn serve_reservations(&mut self, host: HostId, from: Requester, request: ReservationRequest) {
         let procedure = ServeReservations::new(self.local_time(host), from, request);
-        self.spawn(host, procedure, World::send_notice, move |world, served| world.input(host, served.input));
+        self.spawn(host, procedure, World::send_notice, move |world, input| world.input(host, input));
     }
 
     /// Returns `None` if the run has no shared volume.

@@ -6,7 +6,7 @@
 //! A state is *reported* once a reply has shown it. From then on, no request may take effect under an earlier one.
 //! The oracle gives such a write a deadline in the [`History`], so that a read reveals it if it lands unacknowledged.
 //!
-//! A gateway may refuse or report by its own old map only where replication.md P5 and P8 allow that.
+//! A gateway may refuse or report by its own old map only where replication.md P5, P8 and P9 allow that.
 
 use super::unit::{Change, Query, Refusal, Unit};
 use crate::client::NOT_PERMITTED;
@@ -80,6 +80,8 @@ struct Open {
 pub(crate) struct Oracle {
     states: Vec<State>,
     reported: usize,
+    /// The last state that has introduced a key whose REGISTER has returned. No report may be older (P9).
+    confirmed: usize,
     open: BTreeMap<CommandId, Open>,
     /// The last state that each session's gateway had to apply (P8).
     told: BTreeMap<ConnectionId, usize>,
@@ -106,6 +108,7 @@ impl Default for Oracle {
         Self {
             states: vec![State::default()],
             reported: 0,
+            confirmed: 0,
             open: BTreeMap::new(),
             told: BTreeMap::new(),
             reserving: None,
@@ -131,12 +134,13 @@ impl Oracle {
     }
 
     pub(crate) fn sent(&mut self, now: Time, id: CommandId, client: usize, kind: Kind, tickets: Vec<Ticket>) {
+        let told = self.told.get(&id.0).copied().unwrap_or(0);
         let open = Open {
             client,
             kind,
             sent: now,
             reported: self.reported,
-            oldest: self.told.get(&id.0).copied().unwrap_or(0),
+            oldest: if matches!(kind, Kind::Query(_)) { told.max(self.confirmed) } else { told },
             arrived_in: None,
             applied: None,
             audience: Vec::new(),
@@ -216,6 +220,11 @@ impl Oracle {
             (_, Some(state)) => {
                 self.counts.changes += 1;
                 self.reported = self.reported.max(state);
+                if let Kind::Change(Change::Register { new_key: new_key @ 1.., .. }) = open.kind {
+                    let lacks_key = |earlier: &State| earlier.unit.keys.values().all(|key| *key != new_key);
+                    let introduced = self.states[..state].iter().rposition(lacks_key).map_or(0, |n| n + 1);
+                    self.confirmed = self.confirmed.max(introduced);
+                }
                 for session in open.audience.iter().filter(|_| is_prompt) {
                     let told = self.told.entry(*session).or_default();
                     *told = state.max(*told);

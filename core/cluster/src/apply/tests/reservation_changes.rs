@@ -1,4 +1,4 @@
-//! Tests the ordering and fencing of changes to reservations (replication.md P2 to P7).
+//! Tests the ordering and fencing of changes to reservations (replication.md P2 to P9).
 
 use super::*;
 use ReservationChange::{Preempt, Reserve6};
@@ -57,7 +57,6 @@ fn only_the_victim_learns_of_a_preemption_before_it_is_settled() {
     let (mut map, a, b) = two_sessions();
     send(&mut map, &a, register(1));
     send(&mut map, &b, register(2));
-    assert!(map.writers.is_empty(), "a new key needs no fence");
     send(&mut map, &a, PREEMPT);
     let keys = |map: &ClusterMap| {
         ["a,i,0x1", "b,i,0x1", "b,i,0x2"]
@@ -128,13 +127,30 @@ fn a_late_proposal_changes_nothing() {
 }
 
 #[test]
-fn a_pending_snapshot_delays_only_the_changes_that_fence() {
-    let (mut map, a, _) = two_sessions();
+fn only_the_first_port_with_a_key_starts_a_generation_and_nothing_is_pending() {
+    let (mut map, a, b) = two_sessions();
+    for (from, key, is_new) in [(&a, 1, true), (&b, 1, false), (&b, 2, true), (&b, 0, false), (&b, 2, true)] {
+        send(&mut map, from, register(key));
+        assert_eq!(map.writers[&VOLUME].generation.version() == map.version, is_new);
+        assert_eq!(map.pending_reservation_fence(VOLUME), None);
+    }
+}
+
+#[test]
+fn a_pending_snapshot_delays_only_the_changes_that_start_a_generation() {
+    let (mut map, a, b) = two_sessions();
+    send(&mut map, &a, register(1));
+    send(&mut map, &b, register(2));
     let (subject, kind) = (Subject::Volume(VOLUME), SnapshotKind::default());
     let new = NewSnapshot { subject, name: "s".into(), description: None, kind, now: UnixSeconds(9) };
     ok(&mut map, Command::Snapshot(SnapshotCommand::Begin(new.into())));
-    assert_eq!(map.judge_change(&a, Reserve6), ChangeVerdict::Later);
-    send(&mut map, &a, register(1));
+    for change in [PREEMPT, register(3)] {
+        assert_eq!(
+            map.judge_change(&Requester { tag: map.version, ..a.clone() }, change),
+            ChangeVerdict::Later
+        );
+    }
+    send(&mut map, &b, register(1));
 }
 
 #[test]

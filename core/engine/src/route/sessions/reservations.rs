@@ -1,5 +1,5 @@
 //! Enforces the map's SCSI reservations on this gateway's sessions, and passes their changes to the control plane
-//! (replication.md P1 to P8).
+//! (replication.md P1 to P9).
 
 use super::{FrontEnd, Session, Sessions};
 use crate::io::{Output, Outputs};
@@ -8,7 +8,7 @@ use alloc::{collections::VecDeque, vec::Vec};
 use holdfast_cluster::{ClusterMap, Requester, SessionKey};
 use holdfast_scsi::Access;
 use holdfast_types::{
-    BlockError, BlockReply, CloseReason, ConnectionId, ReservationChange, ReservationError,
+    BlockError, BlockReply, CloseReason, ConnectionId, ReservationChange, ReservationError, ReservationKey,
     ReservationRequest, SessionId, SnapshotId, Time, VolumeId,
 };
 
@@ -18,8 +18,8 @@ const MAX_WAITING_CHANGES: usize = 1024;
 /// A session's unanswered changes. They run one at a time, because the map remembers only the last one (P6).
 #[derive(Default)]
 pub(super) struct Changes {
-    /// The tag of the change in progress.
-    running: Option<u64>,
+    /// The change in progress, with its tag.
+    running: Option<(u64, ReservationChange)>,
     waiting: VecDeque<(Requester, ReservationChange)>,
 }
 
@@ -86,7 +86,7 @@ impl Engine {
                 }
                 ReservationRequest::Change(_) => Err(ReservationError::Unsupported),
             };
-            return self.reservations_served(connection, tag, result, out);
+            return self.answer_reservations(connection, tag, result);
         }
         let Some(session) = self.sessions.open.get_mut(&connection) else { return };
         session.requests += 1;
@@ -121,23 +121,44 @@ impl Engine {
             && (registered.is_some() || self.map.is_plain_reset(next.key.volume, *change))
             && let Some((from, change)) = changes.waiting.pop_front()
         {
-            changes.running = Some(from.tag);
+            changes.running = Some((from.tag, change));
             out.push(Output::ServeReservations { from, request: ReservationRequest::Change(change) });
         }
     }
 
+    /// Answers a request. A report or a registration first has the map confirmed by the volume (P9).
     pub(crate) fn reservations_served(
         &mut self,
+        now: Time,
         connection: ConnectionId,
         tag: u64,
         result: Result<(), ReservationError>,
         out: &mut Outputs,
     ) {
         let Some(session) = self.sessions.open.get_mut(&connection) else { return };
-        session.changes.running.take_if(|running| *running == tag);
+        let needs_confirmation = match session.changes.running.take_if(|(running, _)| *running == tag) {
+            Some((_, ReservationChange::Register { new_key, .. })) => new_key != ReservationKey::NONE,
+            Some(_) => false,
+            None => true,
+        };
+        match session.volume().filter(|_| needs_confirmation && result.is_ok()) {
+            Some(volume) => {
+                let (from, map) = ((SessionId(connection.0), tag), self.map.clone());
+                self.with_gateway(out, |gateway, o| gateway.confirm_map(now, from, &map, volume, o));
+            }
+            None => self.answer_reservations(connection, tag, result),
+        }
+        self.start_change(connection, out);
+    }
+
+    fn answer_reservations(
+        &mut self,
+        connection: ConnectionId,
+        tag: u64,
+        result: Result<(), ReservationError>,
+    ) {
         let result = result.map(|()| BlockReply::Done).map_err(BlockError::Reservation);
         self.work.push_back(Work::Complete { session: SessionId(connection.0), tag, result });
-        self.start_change(connection, out);
     }
 
     /// Tells the volume's other sessions of a reset.

@@ -1,4 +1,4 @@
-//! Tests initiators that disconnect while the volume is stalled, and clients of a VM's disk.
+//! Tests initiators that disconnect while the volume is stalled, clients of a VM's disk, and reports of keys.
 
 use super::*;
 use crate::EngineConfig;
@@ -7,9 +7,10 @@ use crate::shards::{Content, Dispatcher, ShardId, ShardMessage};
 use alloc::sync::Arc;
 use alloc::{format, vec};
 use holdfast_cluster::{ClusterMap, Host, HostState, UnixSeconds, Vm, VmDisk, VmRun, Volume, VolumeWriter};
-use holdfast_replication::{Message, wire};
+use holdfast_replication::{Message, SegmentReply, SegmentRequest, SegmentResult, wire};
 use holdfast_types::{
-    Epoch, Grant, HostId, KeyHash, ProcessIncarnation, SegmentId, SegmentIncarnation, SegmentInfo, VolumeId,
+    BlockReply, Epoch, Grant, HostId, KeyHash, ProcessIncarnation, ReservationChange, ReservationKey,
+    ReservationType, SegmentId, SegmentIncarnation, SegmentInfo, StatusRange, VolumeId,
 };
 
 const HOST: HostId = HostId(1);
@@ -202,11 +203,78 @@ fn generation_of_read(engine: &mut Engine, connection: u64) -> Option<u64> {
     let read = [&[0x25, 0x60, 0x95, 0x13][..], &[0; 20], &512_u32.to_be_bytes()].concat();
     let out =
         handle(engine, Input::SessionBytes { connection: ConnectionId(connection), bytes: read.into() });
+    sent_request(out).map(|request| request.generation.0)
+}
+
+fn sent_request(out: Outputs) -> Option<SegmentRequest> {
     out.into_iter().find_map(|output| {
         let Output::Send { frame, .. } = output else { return None };
         let Ok(Message::Request(request)) = wire::decode(&frame.header, Bytes::new()) else { return None };
-        Some(request.generation.0)
+        Some(request)
     })
+}
+
+/// Sends a command about reservations, and lets its procedure succeed. Returns the request that it then waits for.
+fn confirmation_of(engine: &mut Engine, bytes: Bytes) -> SegmentRequest {
+    let (connection, (registration, _)) = (ConnectionId(1), log_in(engine, 1, "a"));
+    registered(engine, 1, registration);
+    handle(engine, Input::LinkUp(HostId(2)));
+    for bytes in [pdu([0x41, 0x80], [0; 16], &[]), bytes] {
+        handle(engine, Input::SessionBytes { connection, bytes });
+    }
+    let out = handle(engine, Input::ReservationsServed { connection, tag: 1, result: Ok(()) });
+    assert!(!has_response(&out, connection));
+    sent_request(out).expect("the first segment is asked")
+}
+
+/// Delivers an owner's reply. Returns the bytes that the initiator gets.
+fn answer(engine: &mut Engine, request: &SegmentRequest, result: SegmentResult) -> Vec<u8> {
+    let reply = SegmentReply { id: request.id, segment: request.segment, epoch: Epoch(1), result };
+    let mut out = Outputs::new();
+    engine.deliver(Time(1), HostId(2), Message::Reply(reply), &mut out);
+    // Any input makes the engine finish its queued work.
+    out.extend(handle(engine, Input::LinkUp(HostId(3))));
+    let sent = |output| if let Output::SessionSend { bytes, .. } = output { bytes } else { Bytes::new() };
+    out.into_iter().flat_map(sent).collect()
+}
+
+fn confirmed() -> SegmentResult {
+    SegmentResult::Ok(BlockReply::Status(vec![StatusRange { len: 512, allocated: false }]))
+}
+
+#[test]
+fn a_registration_returns_only_when_the_first_segment_has_answered() {
+    let (mut engine, mut keys) = (engine(), [0; 24]);
+    keys[15] = 1;
+    let register = pdu([0x41, 0xa0], [0x5f, 0, 0, 0, 0, 0, 0, 0, 24, 0, 0, 0, 0, 0, 0, 0], &keys);
+    let request = confirmation_of(&mut engine, register);
+    assert_eq!(answer(&mut engine, &request, confirmed())[..4], [0x21, 0x80, 0, 0], "the status is GOOD");
+}
+
+#[test]
+fn a_host_with_an_old_map_reports_the_keys_of_the_new_one_even_to_a_client_that_may_not_read() {
+    for process in [None, Some(ProcessId(2))] {
+        let mut engine = engine();
+        set_writer(&mut engine, process, 2);
+        let mut read_keys =
+            pdu([0x41, 0xc0], [0x5e, 0, 0, 0, 0, 0, 0, 0, 16, 0, 0, 0, 0, 0, 0, 0], &[]).to_vec();
+        read_keys[23] = 16;
+        let (request, generation) = (confirmation_of(&mut engine, read_keys.into()), Generation(9));
+        assert_eq!(request.generation, Generation(2));
+        assert!(answer(&mut engine, &request, SegmentResult::Superseded { by: generation }).is_empty());
+
+        let (mut map, key) = (ClusterMap::clone(&engine.map), ReservationKey(3));
+        let state = Arc::make_mut(&mut map.reservations.entry(VolumeId(1)).or_default().make_mut().state);
+        let register =
+            ReservationChange::Register { key: None, new_key: key, all_ports: false, persist: false };
+        let reserve = ReservationChange::Reserve { key, kind: ReservationType::ExclusiveAccess };
+        assert!(state.apply(8, "b", register).is_ok() && state.apply(9, "b", reserve).is_ok());
+        map.writers.insert(VolumeId(1), VolumeWriter { generation, ..VolumeWriter::default() }.into());
+        map.version = 9;
+        let again = sent_request(handle(&mut engine, Input::Map(Arc::new(map)))).expect("it asks again");
+        assert_eq!(again.generation, generation);
+        assert_eq!(answer(&mut engine, &again, confirmed())[56..64], key.0.to_be_bytes());
+    }
 }
 
 #[test]
@@ -271,7 +339,7 @@ fn a_login_moves_to_a_shard_without_a_map_and_a_delayed_one_does_not_replace_it(
 
 #[test]
 fn a_write_for_another_shard_counts_with_its_data() {
-    let request = holdfast_replication::SegmentRequest {
+    let request = SegmentRequest {
         id: holdfast_types::RequestId { gateway: engine().gateway.id().0, seq: 1 },
         session: SessionId(1),
         generation: Generation::NONE,
