@@ -8,4 +8,5 @@ case ${CARGO_PKG_NAME:-} in
 holdfast-model | holdfast-store) ;; # Their tests search many histories.
 *) [[ " $* " != *" --test "* ]] || set -- "$@" -C opt-level=0 ;;
 esac
-exec clippy-driver "$@"
+# The scenarios start the command line thousands of times. Without relocations, it starts in 17 ms instead of 27.
+exec clippy-driver "$@" -C relocation-model=static
