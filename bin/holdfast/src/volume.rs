@@ -245,7 +245,12 @@ impl Volume {
             Volume::Salvage { name, dry_run, .. } => salvage(context, name, dry_run),
             Volume::Unreserve { name } => {
                 let reservations = context.ask(&VOLUME, &name)?.reservations;
-                let facts = reservations.as_ref().map(reservations_text).unwrap_or_default();
+                // This host's view may be old, so the request is made in any case.
+                let none = || {
+                    "This host knows of no reservation and no keys, but a client may have just registered."
+                        .into()
+                };
+                let facts = reservations.as_ref().map_or_else(none, reservations_text);
                 let done = context.about(&name, &facts).ask(&UNRESERVE_VOLUME, &name)?;
                 output::done(
                     context.json(),

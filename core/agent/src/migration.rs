@@ -6,7 +6,7 @@
 
 use alloc::{string::String, vec::Vec};
 use holdfast_cluster::{ClusterMap, Command, FenceTarget, Migration, TaskId, Vm, VmCommand};
-use holdfast_types::{Duration, ProcessId, SegmentKey, SessionId, VmId};
+use holdfast_types::{Duration, ProcessId, SegmentKey, VmId};
 
 /// The longest pause of a guest with small disks while these pass to the target.
 const HANDOVER_LIMIT: Duration = Duration::from_secs(2);
@@ -72,7 +72,7 @@ impl OutgoingMigration {
         let fence = |volume| {
             let generation = map.writers.get(&volume).map(|writer| writer.generation).unwrap_or_default();
             let segments = map.segments_of(volume).map(|segment| segment.key).collect();
-            (segments, FenceTarget { gateway: generation.fence(), session: SessionId(0) })
+            (segments, FenceTarget::below(generation))
         };
         Some(vm.spec.volumes().map(fence).collect())
     }

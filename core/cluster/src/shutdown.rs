@@ -156,7 +156,12 @@ impl ClusterMap {
     /// Returns the hosts that took part in the shutdown, except those that an operator has given up.
     pub fn expected_hosts(&self) -> impl Iterator<Item = HostId> {
         let took_part = self.members().filter(|host| self.shutdown.hosts.contains(&host.id));
-        took_part.filter(|host| !host.is_confirmed_off && !self.is_lost(host.id)).map(|host| host.id)
+        took_part.filter(|host| !self.is_given_up(host)).map(|host| host.id)
+    }
+
+    /// Returns true if the host is confirmed to be off, or was declared lost.
+    pub fn is_given_up(&self, host: &crate::Host) -> bool {
+        host.is_confirmed_off || self.is_lost(host.id)
     }
 
     pub(crate) fn check_not_shut_down(&self) -> Result<(), CommandError> {

@@ -124,7 +124,12 @@ pub enum Input {
     /// The session's registration takes long, so its login is answered without it.
     RegistrationDelayed(ConnectionId),
     /// The response to an [`Output::ServeReservations`]. The engine already has the resulting map.
-    ReservationsServed { connection: ConnectionId, tag: u64, result: Result<(), ReservationError> },
+    ReservationsServed {
+        connection: ConnectionId,
+        tag: u64,
+        request: ReservationRequest,
+        result: Result<(), ReservationError>,
+    },
     /// A session on any host has reset its volume. A cold reset ends the volume's other iSCSI sessions.
     UnitReset { sender: SessionKey, cold: bool },
     /// Appends a fence against a session to the log of a segment that this host owns.

@@ -180,8 +180,8 @@ impl Engine {
             Input::FenceSession { number, segment, gateway, session } => {
                 self.fence_session(now, number, segment, (gateway, session), out);
             }
-            Input::ReservationsServed { connection, tag, result } => {
-                self.reservations_served(now, connection, tag, result, out)
+            Input::ReservationsServed { connection, tag, request, result } => {
+                self.reservations_served(now, connection, tag, request, result, out)
             }
             Input::UnitReset { sender, cold } => self.unit_reset(now, &sender, cold, out),
             Input::HandOver => self.hand_over(now, out),

@@ -359,8 +359,8 @@ impl FullFeature {
         else {
             return;
         };
-        self.send_request(Some(tag), request, reserved, out);
-        let state = State::Running { tag: self.tasks.last_tag, task };
+        let Some(sent) = self.send_request(Some(tag), request, reserved, out) else { return };
+        let state = State::Running { tag: sent, task };
         self.tasks.table.insert(tag, Task { about, state, reserved: 0 });
     }
 
@@ -369,14 +369,15 @@ impl FullFeature {
         self.send_request(None, Work::Reservations(ReservationRequest::Change(change)), 0, out);
     }
 
+    /// Returns the request's tag, or `None` in a discovery session.
     fn send_request(
         &mut self,
         task_tag: Option<u32>,
         work: Work,
         bytes: usize,
         out: &mut Vec<SessionOutput>,
-    ) {
-        let Some(target) = &self.target else { return };
+    ) -> Option<u64> {
+        let target = self.target.as_ref()?;
         self.tasks.last_tag += 1;
         let (tag, volume) = (self.tasks.last_tag, target.volume);
         let abandonable = matches!(work, Work::Block(_));
@@ -387,6 +388,7 @@ impl FullFeature {
             Work::Block(request) => SessionOutput::Submit { tag, volume, request },
             Work::Reservations(request) => SessionOutput::Reservations { tag, volume, request },
         });
+        Some(tag)
     }
 
     /// Starts queued commands while there is capacity.

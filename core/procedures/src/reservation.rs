@@ -15,7 +15,7 @@ use holdfast_cluster::{
 use holdfast_engine::Input;
 use holdfast_types::{
     ConnectionId, Duration, Generation, HostId, ReservationChange, ReservationError, ReservationKey,
-    ReservationRequest, SessionId, Time, VolumeId,
+    ReservationRequest, Time, VolumeId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -93,7 +93,7 @@ impl Settlement {
     /// Returns `None` if the volume has no pending change.
     fn new(cx: &Context<'_, Notify>, own: HostId, volume: VolumeId) -> Option<Self> {
         let fence = cx.map.pending_reservation_fence(volume)?;
-        let target = FenceTarget { gateway: fence.fence(), session: SessionId(0) };
+        let target = FenceTarget::below(fence);
         let fences = Fences::of_volume(cx.map, volume, &[target]);
         Some(Self {
             volume,
@@ -235,7 +235,12 @@ impl Procedure for ServeReservations {
                 }
                 State::Answering(delivery, result) => {
                     ready!(delivery.advance(cx));
-                    break Input::ReservationsServed { connection, tag: self.from.tag, result: *result };
+                    break Input::ReservationsServed {
+                        connection,
+                        tag: self.from.tag,
+                        request: self.request,
+                        result: *result,
+                    };
                 }
             };
         };

@@ -15,7 +15,7 @@ use holdfast_cluster::{
 };
 use holdfast_director::protection::time_limit;
 use holdfast_health::UnhealthySegments;
-use holdfast_types::{Duration, HostId, ProcessId, SessionId, SnapshotId, Time, VolumeId};
+use holdfast_types::{Duration, HostId, ProcessId, SnapshotId, Time, VolumeId};
 
 /// Time to wait for another snapshot of the same volume, or for its segments to accept writes.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -235,6 +235,6 @@ impl Procedure for RestoreBoundary {
 
 /// Returns the fences that log a snapshot's boundary, or `None` if the snapshot is gone.
 fn boundary(map: &ClusterMap, id: SnapshotId) -> Option<Fences> {
-    let target = FenceTarget { gateway: map.snapshot(id)?.generation.fence(), session: SessionId(0) };
+    let target = FenceTarget::below(map.snapshot(id)?.generation);
     Some(Fences::of_volume(map, id.volume, &[target]))
 }

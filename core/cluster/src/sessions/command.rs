@@ -3,7 +3,7 @@
 use crate::apply::Outcome;
 use crate::{Chap, ClusterMap, SessionKey, sessions};
 use alloc::string::String;
-use holdfast_types::{GatewayId, SessionId, VolumeId};
+use holdfast_types::{GatewayId, Generation, SessionId, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// A session whose requests must be fenced.
@@ -11,6 +11,13 @@ use serde::{Deserialize, Serialize};
 pub struct FenceTarget {
     pub gateway: GatewayId,
     pub session: SessionId,
+}
+
+impl FenceTarget {
+    /// Returns the target that stands for all writers of lower generations.
+    pub fn below(generation: Generation) -> Self {
+        Self { gateway: generation.fence(), session: SessionId(0) }
+    }
 }
 
 /// A change to initiator sessions. The order of variants is part of the log format.

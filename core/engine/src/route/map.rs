@@ -48,7 +48,7 @@ impl Engine {
         let before = core::mem::replace(&mut self.map, map);
         // Aborts come first, before any request can get this map's generation (replication.md P4).
         if before.reservations != self.map.reservations {
-            self.reservations_changed(now, out);
+            self.reservations_changed(now, &before, out);
         }
         let exports = self.map.exports();
         if exports != self.exports {

@@ -65,8 +65,8 @@ impl Dispatcher {
             Input::PingInitiator(id) => return self.to_all(|| Input::PingInitiator(*id)),
             Input::SessionMoved(id) => return self.to_all(|| Input::SessionMoved(*id)),
             Input::RegistrationDelayed(id) => return self.to_all(|| Input::RegistrationDelayed(*id)),
-            &Input::ReservationsServed { connection, tag, result } => {
-                return self.to_all(|| Input::ReservationsServed { connection, tag, result });
+            &Input::ReservationsServed { connection, tag, request, result } => {
+                return self.to_all(|| Input::ReservationsServed { connection, tag, request, result });
             }
             Input::UnitReset { sender, .. } => self.layout.of_volume(sender.volume),
             Input::SessionRegistered { connection, registration } => {

@@ -180,7 +180,7 @@ fn describe(
         vms,
         missing_hosts: map
             .members()
-            .filter(|host| !clients.contains_key(&host.id))
+            .filter(|host| !clients.contains_key(&host.id) && !map.is_given_up(host))
             .map(|host| host.name.clone())
             .collect(),
         volumes_in_use: clients.values().flatten().filter_map(|volume| map.export_name(*volume)).collect(),

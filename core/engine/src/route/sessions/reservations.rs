@@ -18,8 +18,8 @@ const MAX_WAITING_CHANGES: usize = 1024;
 /// A session's unanswered changes. They run one at a time, because the map remembers only the last one (P6).
 #[derive(Default)]
 pub(super) struct Changes {
-    /// The change in progress, with its tag.
-    running: Option<(u64, ReservationChange)>,
+    /// The tag of the change in progress.
+    running: Option<u64>,
     waiting: VecDeque<(Requester, ReservationChange)>,
 }
 
@@ -54,8 +54,11 @@ impl Sessions {
 
 impl Engine {
     /// Lets the sessions raise their unit attentions, and abort the commands of victims (P4).
-    pub(crate) fn reservations_changed(&mut self, now: Time, out: &mut Outputs) {
-        for connection in Vec::from_iter(self.sessions.open.keys().copied()) {
+    pub(crate) fn reservations_changed(&mut self, now: Time, before: &ClusterMap, out: &mut Outputs) {
+        let has_changed = |volume| before.reservations.get(&volume) != self.map.reservations.get(&volume);
+        let affected =
+            self.sessions.open.iter().filter(|(_, session)| session.volume().is_some_and(has_changed));
+        for connection in Vec::from_iter(affected.map(|(connection, _)| *connection)) {
             self.show_reservations(now, connection, out);
         }
     }
@@ -121,7 +124,7 @@ impl Engine {
             && (registered.is_some() || self.map.is_plain_reset(next.key.volume, *change))
             && let Some((from, change)) = changes.waiting.pop_front()
         {
-            changes.running = Some((from.tag, change));
+            changes.running = Some(from.tag);
             out.push(Output::ServeReservations { from, request: ReservationRequest::Change(change) });
         }
     }
@@ -132,14 +135,18 @@ impl Engine {
         now: Time,
         connection: ConnectionId,
         tag: u64,
+        request: ReservationRequest,
         result: Result<(), ReservationError>,
         out: &mut Outputs,
     ) {
         let Some(session) = self.sessions.open.get_mut(&connection) else { return };
-        let needs_confirmation = match session.changes.running.take_if(|(running, _)| *running == tag) {
-            Some((_, ReservationChange::Register { new_key, .. })) => new_key != ReservationKey::NONE,
-            Some(_) => false,
-            None => true,
+        session.changes.running.take_if(|running| *running == tag);
+        let needs_confirmation = match request {
+            ReservationRequest::Refresh => true,
+            ReservationRequest::Change(ReservationChange::Register { new_key, .. }) => {
+                new_key != ReservationKey::NONE
+            }
+            ReservationRequest::Change(_) => false,
         };
         match session.volume().filter(|_| needs_confirmation && result.is_ok()) {
             Some(volume) => {

@@ -219,10 +219,13 @@ fn confirmation_of(engine: &mut Engine, bytes: Bytes) -> SegmentRequest {
     let (connection, (registration, _)) = (ConnectionId(1), log_in(engine, 1, "a"));
     registered(engine, 1, registration);
     handle(engine, Input::LinkUp(HostId(2)));
-    for bytes in [pdu([0x41, 0x80], [0; 16], &[]), bytes] {
-        handle(engine, Input::SessionBytes { connection, bytes });
-    }
-    let out = handle(engine, Input::ReservationsServed { connection, tag: 1, result: Ok(()) });
+    handle(engine, Input::SessionBytes { connection, bytes: pdu([0x41, 0x80], [0; 16], &[]) });
+    let request = handle(engine, Input::SessionBytes { connection, bytes }).into_iter().find_map(|output| {
+        let Output::ServeReservations { request, .. } = output else { return None };
+        Some(request)
+    });
+    let request = request.expect("the control plane is asked");
+    let out = handle(engine, Input::ReservationsServed { connection, tag: 1, request, result: Ok(()) });
     assert!(!has_response(&out, connection));
     sent_request(out).expect("the first segment is asked")
 }
