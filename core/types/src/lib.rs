@@ -7,6 +7,7 @@
 extern crate alloc;
 
 pub mod block;
+mod deque_map;
 pub mod export;
 mod generation;
 pub mod growing;
@@ -26,6 +27,7 @@ pub mod unit;
 pub mod version;
 
 pub use block::{BlockError, BlockReply, BlockRequest, BlockResult, StatusRange};
+pub use deque_map::{DequeMap, DequeSet};
 pub use export::{ChapSecret, Export, ExportQuery, Exports, NOT_JOINED};
 pub use generation::Generation;
 pub use growing::{Growing, read_grown};
