@@ -113,6 +113,12 @@ impl<K: Ord> DequeSet<K> {
     pub fn contains(&self, key: &K) -> bool {
         self.0.contains_key(key)
     }
+    pub fn first(&self) -> Option<K>
+    where
+        K: Copy,
+    {
+        self.iter().next().copied()
+    }
     pub fn insert(&mut self, key: K) {
         self.0.insert(key, ());
     }

@@ -41,6 +41,6 @@ pub use reservation::*;
 pub use segment::*;
 pub use session::*;
 pub use snapshot::*;
-pub use time::{Duration, Time, UnixSeconds, Uptime};
+pub use time::{Duration, Time, UnixSeconds, Uptime, earliest};
 pub use unit::*;
 pub use version::*;

@@ -12,6 +12,13 @@ pub struct Time(pub u64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Duration(pub u64);
 
+/// Returns the earliest of some deadlines, or `None` if none of them will ever be due.
+#[inline]
+pub fn earliest<const N: usize>(times: [Option<Time>; N]) -> Option<Time> {
+    let first = times.iter().fold(Time::NEVER.0, |first, at| first.min(at.unwrap_or(Time::NEVER).0));
+    (first != Time::NEVER.0).then_some(Time(first))
+}
+
 impl Time {
     /// A deadline that never expires.
     pub const NEVER: Time = Time(u64::MAX);
