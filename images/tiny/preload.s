@@ -3,7 +3,7 @@
 # SeaBIOS reads a virtio disk in pieces of 32 KiB, and spins while it waits for each. On a busy host, that costs more
 # CPU time than the rest of the boot. On other buses, or with little memory, SYSLINUX reads through the BIOS.
 #
-# Sources: Virtio 1.1, sections 2.6, 4.1.4 and 5.2; BIOS Enhanced Disk Drive Services 3.
+# Sources: Virtio 1.1, sections 2.6, 4.1.4 and 5.2; BIOS Enhanced Disk Drive Services 3; QEMU's docs/specs/fw_cfg.rst.
     .intel_syntax noprefix
     .code16
     .set BOOT, 0x7c00
@@ -15,6 +15,7 @@
     .set BASE_MEMORY_KIB, 0x413
     .set DISK_VECTOR, 4 * 0x13
     .set PENDING, 0xff
+    .set FW_CFG_DMA_PORT, 0x518
 
 # The first sector begins with the file system's parameters, which make.sh keeps. DL is the boot drive.
     .org 90
@@ -32,6 +33,7 @@
     mov [boot_drive], dl
     call find_device
     jc 1f
+    call clear_memory
     call preload
 1:  jmp start_syslinux
 
@@ -66,6 +68,24 @@ find_device:
     ret
 1:  stc
     ret
+
+# Lets QEMU zero the memory below the cache, which drops the code that it has translated before a reboot. Otherwise it
+# searches that code at each store of the new kernel, and a reboot takes three times as long as the first boot.
+clear_memory:
+    mov eax, offset read_zeros
+    bswap eax
+    mov dx, FW_CFG_DMA_PORT
+    out dx, eax
+    ret
+
+    .macro big_endian value
+    .byte \value >> 24, \value >> 16 & 255, \value >> 8 & 255, \value & 255
+    .endm
+read_zeros:
+    big_endian 0xffff000a               # Select and read an item that does not exist.
+    big_endian (CACHE-(1<<20))          # The length
+    .long 0
+    big_endian (1<<20)                  # The address
 
 # Takes the device from the BIOS, fills the cache, and installs `disk_service` in the last KiB of base memory.
 preload:

@@ -5,7 +5,8 @@
 # usage: make.sh FOLDER
 set -euo pipefail
 here=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")") out=$(readlink -m "${1:?the folder to make them in}")
-[ ! -e "$out/signed.img" ] || [ -n "$(find "$here" -type f -newer "$out/signed.img")" ] || exit 0
+options=$here/../../images/tiny/kernel-options
+[ ! -e "$out/signed.img" ] || [ -n "$(find "$here" "$options" -type f -newer "$out/signed.img")" ] || exit 0
 work=$out/signed.part
 rm -rf "$work"
 trap 'rm -rf "$work"' EXIT
@@ -37,8 +38,12 @@ cp "$here/profile" root/etc/
 cp unpacked/boot/vmlinuz-* signed/vmlinuz
 cp "$(find unpacked -name shimx64.efi.signed -o -name shimx64.efi.signed.latest | head -n 1)" signed/EFI/BOOT/BOOTX64.EFI
 cp unpacked/usr/lib/grub/x86_64-efi-signed/grubx64.efi.signed signed/EFI/BOOT/grubx64.efi
+# With Secure Boot, the kernel needs the keys for its modules.
+skipped=$(sed '/^#/d; s/load_system_certificate_list,//' "$options" | xargs)
+# GRUB's module would hash both files with four algorithms for PCR 9. The shim still verifies and measures the kernel.
 cat >signed/EFI/BOOT/grub.cfg <<END
-linux /vmlinuz console=ttyS0,115200 quiet mitigations=off nokaslr norandmaps cryptomgr.notests no_timer_check
+rmmod tpm
+linux /vmlinuz console=ttyS0,115200 quiet $skipped
 initrd /initramfs
 boot
 END
