@@ -14,20 +14,24 @@ pub fn boot_time() -> Time {
 }
 
 /// The main loop's timer. It stays set between sleeps, because each new timer would wake the runtime.
-pub(crate) struct Timer(Pin<Box<Sleep>>);
+pub(crate) struct Timer {
+    sleep: Pin<Box<Sleep>>,
+    deadline: Time,
+}
 
 impl Timer {
     pub(crate) fn new() -> Self {
-        Self(Box::pin(tokio::time::sleep_until(Instant::now())))
+        Self { sleep: Box::pin(tokio::time::sleep_until(Instant::now())), deadline: Time(0) }
     }
 
-    /// Waits for `wait`, or until the deadline of a former call if that is earlier. `None` waits for ever.
-    pub(crate) async fn at_most(&mut self, wait: Option<std::time::Duration>) {
-        let Some(wait) = wait else { return std::future::pending().await };
-        let deadline = Instant::now() + wait;
-        if self.0.is_elapsed() || deadline < self.0.deadline() {
-            self.0.as_mut().reset(deadline);
+    /// Waits until `deadline`, or until that of a former call if it is earlier. `None` waits for ever.
+    pub(crate) async fn until(&mut self, deadline: Option<Time>) {
+        let Some(deadline) = deadline else { return std::future::pending().await };
+        if self.sleep.is_elapsed() || deadline < self.deadline {
+            self.deadline = deadline;
+            let wait = std::time::Duration::from_nanos(deadline.0.saturating_sub(boot_time().0));
+            self.sleep.as_mut().reset(Instant::now() + wait);
         }
-        self.0.as_mut().await
+        self.sleep.as_mut().await
     }
 }

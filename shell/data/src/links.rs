@@ -4,22 +4,25 @@
 //! A host sends only on connections that it dialled, and receives only on connections that peers dialled. A
 //! link is up while both of its connections are up. The link is re-established when the heartbeats select a
 //! different route to the peer.
+//!
+//! The main loop writes to the sockets itself. A link's task dials, sends what a full socket has refused, and notices
+//! the end of a connection.
 
 use crate::inbox::Inbox;
 use bytes::Bytes;
 use holdfast_engine::shards::ShardId;
 use holdfast_engine::{Input, Lane};
-use holdfast_net::{Dialled, FrameWriter, HostStream, Identity, Purpose, Route, dial, outdated};
+use holdfast_net::{Dialled, FrameError, Identity, Purpose, Route, SealedWriter, dial, outdated};
 use holdfast_replication::wire::Frame;
 use holdfast_types::HostId;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
+use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
-use tokio::sync::Notify;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinHandle;
 
 /// Initial delay after a failed connection attempt. The delay doubles up to [`MAX_RETRY_DELAY`].
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -30,6 +33,8 @@ const HANDSHAKE_TIME: Duration = Duration::from_millis(2);
 /// Maximum bytes queued on a connection before the link counts as lost. Each owner already limits its
 /// in-flight data per copy. This limit covers a peer that reads nothing at all, such as a stopped process.
 const MAX_QUEUED_BYTES: usize = 48 << 20;
+/// Bytes from which no further frame is encrypted for the same system call.
+const SEND_BYTES: usize = 256 << 10;
 
 /// The links that one shard dials.
 pub struct Links {
@@ -38,23 +43,25 @@ pub struct Links {
     identity: Identity,
     inbox: Rc<Inbox>,
     peers: BTreeMap<HostId, Peer>,
-    /// True if a writer task was woken since the last [`Self::take_woken`].
-    has_woken: bool,
+    /// The connections that have got frames in this burst.
+    unflushed: Vec<LaneSlot>,
 }
 
 struct Peer {
     address: SocketAddr,
-    lanes: [Rc<LaneQueue>; 2],
+    lanes: [LaneSlot; 2],
     task: JoinHandle<()>,
 }
 
-#[derive(Default)]
-struct LaneQueue {
-    frames: RefCell<VecDeque<Frame>>,
-    bytes: std::cell::Cell<usize>,
-    up: std::cell::Cell<bool>,
-    wake: Notify,
-    overflow: Notify,
+/// A lane's connection, or `None` while the link is down.
+type LaneSlot = Rc<RefCell<Option<Connection>>>;
+
+struct Connection {
+    writer: SealedWriter,
+    frames: VecDeque<Frame>,
+    queued_bytes: usize,
+    /// The waker of the link's task.
+    task: Waker,
 }
 
 const PURPOSES: [Purpose; 2] = [Purpose::Data, Purpose::Bulk];
@@ -68,7 +75,7 @@ fn lane_index(lane: Lane) -> usize {
 
 impl Links {
     pub fn new(identity: Identity, shard: (ShardId, u8), inbox: Rc<Inbox>) -> Self {
-        Self { shard, identity, inbox, peers: BTreeMap::new(), has_woken: false }
+        Self { shard, identity, inbox, peers: BTreeMap::new(), unflushed: Vec::new() }
     }
 
     /// Dials new peers and peers with a changed address, and disconnects from peers that are no longer
@@ -79,7 +86,7 @@ impl Links {
             let keep = peers.get(host) == Some(&peer.address);
             if !keep {
                 peer.task.abort();
-                if peer.lanes[0].up.get() {
+                if peer.lanes.iter().any(|lane| lane.borrow().is_some()) {
                     self.inbox.put(Input::LinkDown(*host));
                 }
             }
@@ -89,7 +96,7 @@ impl Links {
         let extra_delay = MAX_RETRY_DELAY.min(HANDSHAKE_TIME * u32::from(shard) * peers.len() as u32);
         for (host, address) in peers {
             self.peers.entry(host).or_insert_with(|| {
-                let lanes = [Rc::new(LaneQueue::default()), Rc::new(LaneQueue::default())];
+                let lanes = [LaneSlot::default(), LaneSlot::default()];
                 let dial = Dial {
                     greeting: [shard, shards],
                     extra_delay,
@@ -108,37 +115,70 @@ impl Links {
     /// and resends.
     pub fn send(&mut self, to: HostId, lane: Lane, frame: Frame) {
         let Some(peer) = self.peers.get(&to) else { return };
-        let queue = &peer.lanes[lane_index(lane)];
-        if !queue.up.get() {
-            return;
+        let slot = &peer.lanes[lane_index(lane)];
+        let Some(connection) = &mut *slot.borrow_mut() else { return };
+        if connection.frames.is_empty() {
+            self.unflushed.push(slot.clone());
         }
-        queue.bytes.set(queue.bytes.get() + size(&frame));
-        if queue.bytes.get() > MAX_QUEUED_BYTES {
-            queue.overflow.notify_one();
+        connection.queued_bytes += size(&frame);
+        connection.frames.push_back(frame);
+        if connection.queued_bytes > MAX_QUEUED_BYTES {
+            connection.task.wake_by_ref();
         }
-        let mut frames = queue.frames.borrow_mut();
-        if frames.is_empty() {
-            queue.wake.notify_one();
-            self.has_woken = true;
-        }
-        frames.push_back(frame);
     }
 
-    /// Returns true if a writer task has got frames since the last call.
-    pub fn take_woken(&mut self) -> bool {
-        std::mem::take(&mut self.has_woken)
+    /// Sends the frames of this burst, as far as the sockets take them.
+    pub fn flush(&mut self) {
+        for slot in self.unflushed.drain(..) {
+            let Some(connection) = &mut *slot.borrow_mut() else { continue };
+            // The task repeats a call that has not succeeded, and then waits or ends the link.
+            if !matches!(connection.poll_send(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(()))) {
+                connection.task.wake_by_ref();
+            }
+        }
+    }
+}
+
+impl Connection {
+    /// Sends all queued frames. A frame that cannot be sealed stays first, so that none overtakes it.
+    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FrameError>> {
+        loop {
+            ready!(self.writer.poll_flush(cx))?;
+            let (mut count, mut bytes) = (0, 0);
+            while let Some(frame) = self.frames.get(count).filter(|_| bytes < SEND_BYTES) {
+                (count, bytes) = (count + 1, bytes + size(frame));
+            }
+            if count == 0 {
+                return Poll::Ready(Ok(()));
+            }
+            self.writer.reserve(count, bytes);
+            for _ in 0..count {
+                let frame = &self.frames[0];
+                self.writer.seal(&frame.header, &frame.payload)?;
+                self.queued_bytes -= size(frame);
+                self.frames.pop_front();
+            }
+        }
+    }
+
+    /// Sends what the main loop has left. Returns true if the connection has ended, or its queue has overflowed.
+    fn drive(&mut self, cx: &mut Context<'_>) -> bool {
+        self.task.clone_from(cx.waker());
+        matches!(self.poll_send(cx), Poll::Ready(Err(_)))
+            || self.queued_bytes > MAX_QUEUED_BYTES
+            || self.writer.poll_closed(cx).is_ready()
     }
 }
 
 struct Dial {
-    /// The first bytes of each connection: this shard, and the number of shards.
+    /// The header of the first frame on each connection: this shard, and the number of shards.
     greeting: [u8; 2],
     extra_delay: Duration,
     identity: Identity,
     host: HostId,
     address: SocketAddr,
     inbox: Rc<Inbox>,
-    lanes: [Rc<LaneQueue>; 2],
+    lanes: [LaneSlot; 2],
 }
 
 impl Dial {
@@ -146,22 +186,15 @@ impl Dial {
         let mut pause = MIN_RETRY_DELAY;
         loop {
             match self.dial().await {
-                Ok([data, bulk]) => {
+                Ok([(data, data_route), (bulk, bulk_route)]) => {
                     pause = MIN_RETRY_DELAY;
-                    self.set_up(true);
-                    // Each half has its own task, so that a frame wakes nothing but its writer.
-                    let mut halves = JoinSet::new();
-                    for (stream, queue) in [data.stream, bulk.stream].into_iter().zip(&self.lanes) {
-                        let (reading, writing) = stream.into_split();
-                        halves.spawn_local(write(writing, self.greeting, queue.clone()));
-                        halves.spawn_local(watch(reading, queue.clone()));
-                    }
+                    self.set_connections([Some(data), Some(bulk)]);
                     tokio::select! {
-                        _ = halves.join_next() => {}
-                        () = self.outdated(data.route, Purpose::Data) => {}
-                        () = self.outdated(bulk.route, Purpose::Bulk) => {}
+                        () = poll_fn(|cx| self.poll_ended(cx)) => {}
+                        () = self.outdated(data_route, Purpose::Data) => {}
+                        () = self.outdated(bulk_route, Purpose::Bulk) => {}
                     }
-                    self.set_up(false);
+                    self.set_connections([None, None]);
                 }
                 Err(error) => {
                     tracing::debug!(host = self.host.0, %error, "no link");
@@ -173,55 +206,36 @@ impl Dial {
         }
     }
 
-    async fn dial(&self) -> Result<[Dialled; 2], holdfast_net::ConnectError> {
-        let to = |purpose| dial(&self.identity, self.host, self.address, purpose);
-        let [data, bulk] = PURPOSES.map(to);
+    async fn dial(&self) -> anyhow::Result<[(Connection, Route); 2]> {
+        let [data, bulk] = PURPOSES.map(|purpose| dial(&self.identity, self.host, self.address, purpose));
         let (data, bulk) = tokio::try_join!(data, bulk)?;
-        Ok([data, bulk])
+        Ok([self.greet(data)?, self.greet(bulk)?])
+    }
+
+    /// The greeting also tells the peer that all further replies use this connection.
+    fn greet(&self, dialled: Dialled) -> anyhow::Result<(Connection, Route)> {
+        let mut writer = SealedWriter::new(dialled.stream)?;
+        writer.seal(&self.greeting, &[])?;
+        let task = Waker::noop().clone();
+        Ok((Connection { writer, frames: VecDeque::new(), queued_bytes: 0, task }, dialled.route))
+    }
+
+    fn poll_ended(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let has_ended = |lane: &LaneSlot| lane.borrow_mut().as_mut().is_none_or(|open| open.drive(cx));
+        if self.lanes.iter().any(has_ended) { Poll::Ready(()) } else { Poll::Pending }
     }
 
     async fn outdated(&self, route: Route, purpose: Purpose) {
         outdated(&self.identity, route, self.host, self.address, purpose).await;
     }
 
-    fn set_up(&self, up: bool) {
+    fn set_connections(&self, connections: [Option<Connection>; 2]) {
+        let up = connections[0].is_some();
         tracing::debug!(host = self.host.0, up, "link");
-        for queue in &self.lanes {
-            queue.up.set(up);
-            queue.bytes.set(0);
-            queue.frames.borrow_mut().clear();
+        for (lane, connection) in self.lanes.iter().zip(connections) {
+            lane.replace(connection);
         }
         self.inbox.put(if up { Input::LinkUp(self.host) } else { Input::LinkDown(self.host) });
-    }
-}
-
-/// Writes queued frames until the connection fails.
-async fn write(mut stream: WriteHalf<HostStream>, greeting: [u8; 2], queue: Rc<LaneQueue>) {
-    // The greeting also tells the peer that all further replies use this connection.
-    if stream.write_all(&greeting).await.is_err() {
-        return;
-    }
-    let mut writer = FrameWriter::new(stream);
-    let mut bytes = 0;
-    while writer.flush().await.is_ok() {
-        queue.bytes.set(queue.bytes.get().saturating_sub(std::mem::take(&mut bytes)));
-        while queue.frames.borrow().is_empty() {
-            queue.wake.notified().await;
-        }
-        for frame in queue.frames.borrow_mut().drain(..) {
-            bytes += size(&frame);
-            if writer.queue(frame.header, frame.payload).is_err() {
-                return;
-            }
-        }
-    }
-}
-
-/// Waits until the connection ends or the queue overflows. The peer never sends on a connection that this host dialled.
-async fn watch(mut stream: ReadHalf<HostStream>, queue: Rc<LaneQueue>) {
-    tokio::select! {
-        () = queue.overflow.notified() => {}
-        _ = stream.read_u8() => {}
     }
 }
 

@@ -213,7 +213,7 @@ impl InitiatorSockets {
 
     /// Writes the data queued during the burst, and pauses or resumes reading as each session requires.
     pub fn end_of_burst(&mut self, wants_input: impl Fn(ConnectionId) -> bool) {
-        for id in self.shared.dirty.take() {
+        for id in self.shared.dirty.borrow_mut().drain(..) {
             let open = self.shared.connections.borrow().get(&id).cloned();
             let Some(open) = open else { continue };
             if open.writer.borrow().is_some() {
@@ -241,7 +241,7 @@ impl InitiatorSockets {
             }
             !go_on
         });
-        for id in self.shared.fed.take() {
+        for id in self.shared.fed.borrow_mut().drain(..) {
             let Some(open) = connections.get(&id) else { continue };
             let go_on = wants_input(id) && open.queued_bytes.get() <= MAX_SESSION_OUTPUT_BYTES;
             if !open.paused.get() && !go_on {

@@ -22,7 +22,6 @@ use holdfast_types::{DiskId, Duration, Time};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::Poll;
 use tokio::sync::{mpsc, oneshot, watch};
 
 /// The parts from which all shards start. Each accepts on every listening socket, so that none depends on another for that.
@@ -35,12 +34,15 @@ pub(crate) struct Setup {
     pub(crate) reports: mpsc::UnboundedSender<Report>,
 }
 
-/// Starts the thread `data-ID`, and waits until it is ready.
-pub(crate) async fn start(
+/// Starts the thread `data-ID`, which answers when it is ready.
+///
+/// This function must not be `async`. The whole loop would then be compiled in the crate that awaits it, with that
+/// crate's low optimisation level.
+pub(crate) fn start(
     id: ShardId,
     setup: Arc<Setup>,
     mail: mpsc::UnboundedReceiver<Mail>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<oneshot::Receiver<anyhow::Result<()>>> {
     let (started, wait_started) = oneshot::channel();
     std::thread::Builder::new().name(format!("data-{}", id.0)).spawn(move || {
         let runtime = match tokio::runtime::Builder::new_current_thread()
@@ -65,20 +67,7 @@ pub(crate) async fn start(
         let _ = runtime.block_on(main);
         let _ = reports.send(Report::Ended(id));
     })?;
-    wait_started.await?
-}
-
-/// Moves this task behind those that are already woken. Unlike `yield_now`, this makes no system call.
-async fn run_woken_tasks() {
-    let mut has_yielded = false;
-    std::future::poll_fn(|context| {
-        if std::mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await
+    Ok(wait_started)
 }
 
 struct Shard {
@@ -87,6 +76,8 @@ struct Shard {
     disks: Disks,
     polling: Polling,
     timer: Timer,
+    /// The engine's next deadline, which only a burst changes.
+    next_timer: Option<Time>,
     slots: BTreeMap<DiskId, DiskSlot>,
     disk_of: BTreeMap<DiskSlot, DiskId>,
     inbox: Rc<Inbox>,
@@ -114,9 +105,11 @@ impl Shard {
         let receivers = Receivers::start(id, listener, mailboxes.clone(), inbox.clone());
         let links = Links::new(options.identity.clone(), (id, options.engine.shards), inbox.clone());
         let listening = InitiatorSockets::start(options, quota.clone(), inbox.clone())?;
+        let engine = Engine::new(options.engine.clone(), id);
         Ok(Self {
             id,
-            engine: Engine::new(options.engine.clone(), id),
+            next_timer: engine.next_timer(),
+            engine,
             disks: Disks::new(options.backend)?,
             polling: Polling::new(options.busy_poll),
             timer: Timer::new(),
@@ -168,7 +161,7 @@ impl Shard {
                 inputs.insert(first, Input::Layout { layout, map });
             }
             let now = boot_time();
-            if self.engine.next_timer().is_some_and(|at| at <= now) {
+            if self.next_timer.is_some_and(|at| at <= now) {
                 inputs.push(Input::Timer);
             }
             if !self.inbox.take_woken() && inputs.is_empty() {
@@ -179,15 +172,13 @@ impl Shard {
                 self.engine.handle(now, input, &mut outputs);
             }
             self.engine.pump(now, &mut outputs);
+            self.next_timer = self.engine.next_timer();
             for output in outputs.drain(..) {
                 self.execute(output);
             }
             self.outbox.flush();
-            // Yield so that the writer tasks send frames to peers before local disk I/O starts, because
-            // replication takes longer. With nothing to send, the journal write starts immediately.
-            if self.links.take_woken() {
-                run_woken_tasks().await;
-            }
+            // Frames go out before local disk I/O starts, because replication takes longer.
+            self.links.flush();
             self.disks.kick();
             self.listening.end_of_burst(|connection| self.engine.wants_input(connection));
             self.queries.drain(..).for_each(|query| query(&self.engine));
@@ -198,7 +189,7 @@ impl Shard {
             }
             // Both branches let the tasks of ready sockets add their inputs to the next burst.
             let now = boot_time();
-            if self.has_work() || self.engine.next_timer().is_some_and(|at| at <= now) {
+            if self.has_work() || self.next_timer.is_some_and(|at| at <= now) {
                 tokio::task::yield_now().await;
             } else {
                 self.wait(now).await;
@@ -217,10 +208,10 @@ impl Shard {
             let found = self.poll(now, window).await;
             self.polling.polled(kind, found);
             if !found {
-                self.sleep(now).await;
+                self.sleep().await;
             }
         } else {
-            self.sleep(now).await;
+            self.sleep().await;
             self.polling.slept(kind, boot_time().since(now));
         }
     }
@@ -229,7 +220,7 @@ impl Shard {
     /// is work.
     async fn poll(&mut self, start: Time, window: Duration) -> bool {
         let until = start + window;
-        let until = self.engine.next_timer().map_or(until, |timer| timer.min(until));
+        let until = self.next_timer.map_or(until, |timer| timer.min(until));
         let mut now = start;
         while now < until {
             // Yield so that the runtime polls the kernel for ready sockets and runs their tasks.
@@ -247,14 +238,13 @@ impl Shard {
         false
     }
 
-    async fn sleep(&mut self, now: Time) {
-        let timer = self.engine.next_timer().map(|at| std::time::Duration::from_nanos(at.since(now).0));
+    async fn sleep(&mut self) {
         let mail = tokio::select! {
             biased;
             () = self.inbox.filled() => None,
             () = self.disks.wait() => None,
             mail = self.mail.recv() => mail,
-            () = self.timer.at_most(timer) => None,
+            () = self.timer.until(self.next_timer) => None,
         };
         if let Some(mail) = mail {
             let mut inputs = Vec::new();

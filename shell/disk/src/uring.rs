@@ -12,6 +12,7 @@ use io_uring::{IoUring, opcode, types};
 use std::{
     io,
     os::fd::{AsFd, AsRawFd, BorrowedFd},
+    sync::atomic::{Ordering, fence},
     time::{Duration, Instant},
 };
 
@@ -101,7 +102,7 @@ impl Uring {
 
     pub(crate) fn submit(&mut self) {
         while !self.ring.submission().is_empty() {
-            match self.ring.submitter().submit() {
+            match self.without_signal(IoUring::submit) {
                 Ok(_) => self.unsent = false,
                 Err(e) if e.raw_os_error() == Some(libc::EINTR) => {}
                 Err(_) => {
@@ -117,10 +118,26 @@ impl Uring {
     /// Runs the completion work that the kernel has deferred to this thread.
     fn run_deferred(&mut self) {
         if self.ring.submission().taskrun() {
-            // SAFETY: no pointer is passed to the kernel. Errors can be ignored: nothing was delivered, and a
-            // later call retries.
-            let _ = unsafe { self.ring.submitter().enter::<libc::sigset_t>(0, 0, ENTER_GETEVENTS, None) };
+            let _ = self.without_signal(|ring| {
+                // SAFETY: no pointer is passed to the kernel. Errors can be ignored: nothing was delivered, and a
+                // later call retries.
+                unsafe { ring.submitter().enter::<libc::sigset_t>(0, 0, ENTER_GETEVENTS, None) }
+            });
         }
+    }
+
+    /// Enters the kernel with the eventfd disabled. The completions that this thread posts itself would otherwise
+    /// end its next sleep for nothing. Work that is deferred meanwhile sets the flag that [`Self::has_done`] reads.
+    fn without_signal<T>(&mut self, enter: impl FnOnce(&IoUring) -> T) -> T {
+        if !self.ring.params().is_setup_single_issuer() {
+            return enter(&self.ring);
+        }
+        self.ring.completion().disable_eventfd();
+        let result = enter(&self.ring);
+        self.ring.completion().enable_eventfd();
+        // The kernel sets its flag and then reads ours, so at least one side sees the other's.
+        fence(Ordering::SeqCst);
+        result
     }
 
     /// Runs all deferred work without blocking. The number of completions to wait for raises the kernel's limit.
@@ -143,7 +160,7 @@ impl Uring {
         {
             self.run_all_deferred();
         }
-        self.unsent || !self.ring.completion().is_empty()
+        self.unsent || !self.ring.completion().is_empty() || self.ring.submission().taskrun()
     }
 
     pub(crate) fn reap(&mut self, out: &mut Vec<(Job, Outcome)>) {

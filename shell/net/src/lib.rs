@@ -31,7 +31,9 @@ pub mod refusals;
 pub mod relay;
 pub mod replacement;
 pub mod roster;
+mod sealed;
 pub mod stream;
+pub mod stripes;
 mod tcp_info;
 mod x509;
 
@@ -49,5 +51,6 @@ pub use pin::CaPin;
 pub use refusals::{RefusalReason, RefusalStats, Refusals};
 pub use relay::{Dialled, dial, dial_relayed, outdated};
 pub use roster::{Member, Members, Membership, Roster};
+pub use sealed::{SealedReader, SealedWriter};
 pub use stream::HostStream;
 pub use tcp_info::{Delivery, acknowledged};
