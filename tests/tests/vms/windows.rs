@@ -69,12 +69,19 @@ fn an_unsigned_loader_is_refused_only_while_secure_boot_is_on() {
     }
 }
 
+/// Waits for the firmware's part of the signed guest's long boot, and returns the guest's host.
+fn wait_for_loader(cluster: &Cluster, not_on: Option<usize>) -> usize {
+    let host = cluster.wait_vm_runs("signed", not_on);
+    Console::attach(cluster, host, "signed").wait_for("BdsDxe: starting");
+    host
+}
+
 #[test]
 fn a_sealed_secret_survives_a_power_cut_a_migration_and_a_restore() {
     let mut cluster = Cluster::start(3);
     cluster.add_image_named("signed");
     cluster.run(1, "vm run signed signed --windows --uefi --cpus 1 --memory 384M");
-    let home = cluster.wait_vm_runs("signed", None);
+    let home = wait_for_loader(&cluster, None);
     let said = cluster.type_into("signed", home, "certificates KEK; certificates db; seal swordfish\n");
     cluster.cut_power(home);
     for words in [
@@ -88,15 +95,14 @@ fn a_sealed_secret_survives_a_power_cut_a_migration_and_a_restore() {
     ] {
         assert!(said.contains(words), "{words}: {said}");
     }
-    let unseals = |cluster: &Cluster, not_on| {
-        let host = cluster.wait_vm_runs("signed", not_on);
+    let unseals = |cluster: &Cluster, host| {
         let said = cluster.type_into("signed", host, "secure_boot; unseal\n");
         assert!(said.contains("SecureBoot=1") && said.contains("secret=swordfish."), "{said}");
         host
     };
-    let other = unseals(&cluster, Some(home));
+    let other = unseals(&cluster, wait_for_loader(&cluster, Some(home)));
     cluster.run(other, "vm migrate signed");
-    unseals(&cluster, Some(other));
+    unseals(&cluster, cluster.wait_vm_runs("signed", Some(other)));
 
     cluster.start_host(home);
     cluster.wait_healthy();
@@ -105,7 +111,7 @@ fn a_sealed_secret_survives_a_power_cut_a_migration_and_a_restore() {
     cluster.run(1, "vm rm signed --force --now --yes");
     cluster.run(1, "backup restore signed");
     cluster.run(1, "vm start signed");
-    let host = unseals(&cluster, None);
+    let host = unseals(&cluster, wait_for_loader(&cluster, None));
     let said = cluster.type_into("signed", host, "tpm2 pcrevent -Q 7 /init; unseal\n");
     assert!(said.contains("secret=."), "the secret depends on PCR 7: {said}");
 }
