@@ -113,6 +113,9 @@ Development:
   bench backup [MIB]    compare backup and restore with plain restic on MIB of data (default: 1024)
   bench diagnose [MIB]  compare holdfast diagnose with grep, zgrep and lnav on MIB of logs (default: 1024);
                    above 2048 only gzip files are used; 10240 needs 1.7 GB of space and several minutes
+  bench rebuild    compare the rebuild of a lost disk with four and eight hosts, and a client with and without one
+  bench locality   compare requests through a host with a copy and through a host without one (needs root)
+  bench migration  compare a live migration with QEMU's own, or measure the storage beside it (--mbit 1000)
   bench guard      compare the benchmark with and without a guard (about 15 minutes)
   package          build target/package/holdfast_VERSION_ARCHITECTURE.deb
   dependencies     only install the Debian packages that the tests need; no command starts or enables their services
@@ -294,18 +297,21 @@ show_progress() {
 # tests, so `./x test` reuses all of this work.
 build_programs() { [ -n "${HOLDFAST_BIN:-}" ] || build "$*" --workspace "${@/#/--bin=}" "${WITH_CLIPPY[@]}"; }
 
+# The package and the benchmark set this to `dist`, which takes longer to build.
+release_profile=release
+
 # Builds these of the package's programs, fully optimised. Selecting all of them gives each library the same features in
 # every command, so none is built twice. The whole workspace would add the features that only tests need.
 build_release() {
     local programs; mapfile -t programs <"$root/packaging/programs"
-    build "$* (release)" --release "${programs[@]/#/--package=}" "${@/#/--bin=}"
+    build "$* ($release_profile)" --profile $release_profile "${programs[@]/#/--package=}" "${@/#/--bin=}"
 }
 
 # Builds the fully optimised daemon and these other programs, and makes them the ones that tests and benchmarks run.
 use_release_build() {
     build_release holdfast "$@"
     export HOLDFAST_BIN
-    HOLDFAST_BIN=$(target_dir)/release/holdfast
+    HOLDFAST_BIN=$(target_dir)/$release_profile/holdfast
 }
 
 # Prints the path of one of the demo's other programs.
@@ -1293,6 +1299,7 @@ bench() {
         build "holdfast-bench (release)" --release -p holdfast-bench
         exec bench/guard.sh "$(target_dir)/release"
     fi
+    if [ "${1:-}" = migration ]; then install_packages qemu-system-x86 openssl iproute2 >&2; fi
     if [ "${1:-}" = backup ]; then
         # shellcheck disable=SC2086 # a list of words
         install_packages $BUILD_PACKAGES restic qemu-utils python3 >&2
@@ -1300,9 +1307,9 @@ bench() {
         exec bench/backup.py "${@:2}"
     fi
     # shellcheck disable=SC2086 # lists of words
-    install_packages $BUILD_PACKAGES $CLIENT_PACKAGES libiscsi-dev >&2
+    install_packages $BUILD_PACKAGES $CLIENT_PACKAGES libiscsi-dev iproute2 >&2
     install_toolchain
-    [ -n "${HOLDFAST_BIN:-}" ] || use_release_build >&2
+    [ -n "${HOLDFAST_BIN:-}" ] || release_profile=dist use_release_build >&2
     exec cargo run --release --locked -q -p holdfast-bench -- "$@"
 }
 
@@ -1311,7 +1318,7 @@ make_package() {
     # shellcheck disable=SC2086 # a list of words
     install_packages $BUILD_PACKAGES dpkg-dev
     install_toolchain
-    build_release holdfast{,-diagnose,-guard} $BACKUP_WORKER
+    release_profile=dist build_release holdfast{,-diagnose,-guard} $BACKUP_WORKER
     say "Packing"
     packaging/build.sh "$(target_dir)" || fail "the package could not be built; see the output above"
 }

@@ -32,13 +32,15 @@ const SMALL_DISK_BYTES: u64 = 1 << 30;
 
 /// The disks of each host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Disks {
+pub enum Disks<'a> {
     /// A plain file.
     File { mib: u64 },
     /// A large sparse disk.
     Large,
     /// This number of small sparse disks.
     Small(u8),
+    /// An existing file for each host.
+    Given(&'a [&'a Path]),
 }
 
 struct Host {
@@ -92,9 +94,12 @@ impl Cluster {
             cluster.add(disks, shards)?;
         }
         cluster.wait("every host is up", |c| c.hosts_up() == hosts)?;
-        if let Disks::Small(count) = disks {
-            cluster.wait("every disk is ready", |c| c.disks_ready() == hosts * usize::from(count))?;
-        }
+        let count = match disks {
+            Disks::Small(count) => hosts * usize::from(count),
+            Disks::Given(files) => files.len(),
+            Disks::File { .. } | Disks::Large => return Ok(cluster),
+        };
+        cluster.wait("every disk is ready", |c| c.disks_ready() == count)?;
         Ok(cluster)
     }
 
@@ -122,6 +127,7 @@ impl Cluster {
         let small = |i: u8| SparseDisk::with_size(&file.with_extension(i.to_string()), SMALL_DISK_BYTES);
         let (plain, sparse) = match disks {
             Disks::File { mib } => (Some(format!("{}:{mib}M", file.display())), Vec::new()),
+            Disks::Given(files) => (Some(files[n - 1].display().to_string()), Vec::new()),
             Disks::Large => (None, vec![SparseDisk::create(&file)?]),
             Disks::Small(count) => (None, (0..count).map(small).collect::<Result<_, _>>()?),
         };
@@ -161,6 +167,11 @@ impl Cluster {
         self.hosts.len()
     }
 
+    /// Returns the data directory of host `n`.
+    pub fn dir(&self, n: usize) -> &Path {
+        &self.hosts[n - 1].dir
+    }
+
     pub fn address(&self, n: usize) -> String {
         format!("{}.{n}", self.network)
     }
@@ -179,7 +190,7 @@ impl Cluster {
         command::run(&self.binary, &[arguments, &["--dir", &dir]].concat())
     }
 
-    fn json(&self, n: usize, arguments: &[&str]) -> Result<Value, BenchError> {
+    pub fn json(&self, n: usize, arguments: &[&str]) -> Result<Value, BenchError> {
         let text = self.cli(n, &[arguments, &["--json"]].concat())?;
         serde_json::from_str(&text).map_err(|_| BenchError::Output { program: self.binary.clone() })
     }
@@ -196,7 +207,7 @@ impl Cluster {
         disks.as_array().map_or(0, |all| all.iter().filter(is_ready).count())
     }
 
-    fn is_in_sync(&self, name: &str) -> bool {
+    pub fn is_in_sync(&self, name: &str) -> bool {
         let volume = self.json(1, &["volume", "show", name]).unwrap_or_default();
         let in_sync = |s: &Value| {
             s["active_epoch"] == s["granted_epoch"]
@@ -205,7 +216,7 @@ impl Cluster {
         volume["segments"].as_array().is_some_and(|all| !all.is_empty() && all.iter().all(in_sync))
     }
 
-    fn wait(&mut self, what: &str, mut holds: impl FnMut(&Self) -> bool) -> Result<(), BenchError> {
+    pub fn wait(&mut self, what: &str, mut holds: impl FnMut(&Self) -> bool) -> Result<(), BenchError> {
         let end = Instant::now() + STARTUP_TIMEOUT;
         while !holds(self) {
             if interrupt::is_requested() {

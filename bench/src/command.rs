@@ -4,7 +4,8 @@ use crate::error::BenchError;
 use crate::interrupt;
 use serde_json::Value;
 use std::io::Read;
-use std::process::Stdio;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
@@ -40,6 +41,16 @@ pub fn run(program: &str, arguments: &[&str]) -> Result<String, BenchError> {
     let skipped = said.trim().chars().count().saturating_sub(MAX_ERROR_CHARS);
     let said = said.trim().chars().skip(skipped).collect();
     Err(BenchError::Failed { program: format!("{program} {}", arguments.join(" ")), said })
+}
+
+/// Starts this program again in a new network namespace, unless that has happened.
+pub fn isolate() -> Result<(), BenchError> {
+    const MARK: &str = "BENCH_IS_ISOLATED";
+    if std::env::var_os(MARK).is_some() {
+        return Ok(());
+    }
+    let source = Command::new("unshare").arg("--net").args(std::env::args_os()).env(MARK, "1").exec();
+    Err(BenchError::Start { program: "unshare".into(), source })
 }
 
 fn read_output(from: Option<impl Read>) -> String {

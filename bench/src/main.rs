@@ -14,7 +14,10 @@ mod counts;
 mod error;
 mod interrupt;
 mod load;
+mod locality;
 mod metrics;
+mod migration;
+mod rebuild;
 mod report;
 mod row;
 mod run;
@@ -60,6 +63,8 @@ Rows:
 #[command(name = "bench", after_help = EXAMPLES)]
 #[command(group = clap::ArgGroup::new("comparison").args(["against", "shards"]).multiple(true))]
 struct Arguments {
+    #[command(subcommand)]
+    mode: Option<Mode>,
     /// Duration of each row (workload) in seconds [default: 10; per round 1 with --against, 2 with --shards,
     /// 0.5 with --in-process]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=3600))]
@@ -90,7 +95,7 @@ struct Arguments {
     #[arg(long, value_name = "ROW", value_parser = parse_row)]
     only: Vec<Row>,
     /// Parent directory for temporary files, on the disk to measure [default: the build directory]
-    #[arg(long)]
+    #[arg(long, global = true)]
     dir: Option<PathBuf>,
     /// Number of hosts in the cluster; without --against or --shards, a single host is measured as well
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=7))]
@@ -99,8 +104,16 @@ struct Arguments {
     #[arg(long)]
     quick: bool,
     /// Print JSON instead of a table
-    #[arg(long)]
+    #[arg(long, global = true)]
     json: bool,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum Mode {
+    Rebuild(rebuild::Options),
+    Migration(migration::Options),
+    /// Compare requests through a host with a copy and through a host without one (needs root)
+    Locality(locality::Options),
 }
 
 fn shard_count() -> clap::builder::RangedI64ValueParser<u8> {
@@ -204,6 +217,19 @@ fn measure_shards(arguments: &Arguments, shards: u8) -> Result<String, BenchErro
 
 /// Runs the benchmark and returns its report.
 fn measure(arguments: &Arguments) -> Result<String, BenchError> {
+    if let Some(Mode::Rebuild(options)) = &arguments.mode {
+        return rebuild::measure(*options, &binary()?, arguments.folder()?.path(), arguments.json);
+    }
+    if let Some(Mode::Migration(options)) = arguments.mode {
+        if options.mbit.is_some() {
+            command::isolate()?;
+        }
+        return migration::measure(options, &binary()?, arguments.folder()?.path(), arguments.json);
+    }
+    if let Some(Mode::Locality(options)) = &arguments.mode {
+        command::isolate()?;
+        return locality::measure(options, &binary()?, arguments.folder()?.path(), arguments.json);
+    }
     if let Some(shards) = arguments.shards {
         return measure_shards(arguments, shards);
     }

@@ -99,7 +99,7 @@ export type BackupTarget = { append_only: boolean; bytes_per_second?: number | n
 /** A page of a list. */
 export type BackupTargetList = { items: (BackupTarget)[]; next?: string | null; revision: number; total: number; };
 
-/** State of a pool's rebalancing. - `balanced`: The disks are about equally full. - `rebalancing`: Copies are moving from fuller disks to emptier ones. - `waiting`: Copies will move when all hosts of the pool are up and all repairs have ended. - `uneven`: The disks are not equally full, but no move would help. - `paused`: An operator has paused the rebalancing. */
+/** State of a pool's rebalancing. - `balanced`: The disks are about equally full. - `rebalancing`: Copies are moving from fuller disks to emptier ones, or to the hosts of their VMs. - `waiting`: Copies will move when all hosts of the pool are up and all repairs have ended. - `uneven`: The disks are not equally full, but no move would help. - `paused`: An operator has paused the rebalancing. */
 export type BalanceState = "balanced" | "rebalancing" | "waiting" | "uneven" | "paused";
 
 /** A request to begin the upload of an image. Its `source` is required, and is the name of the client's file. */
@@ -125,6 +125,9 @@ export type ChangeAlarmTarget = { from?: string | null; min_severity?: Severity 
 
 /** A request to change a backup target. Omitted fields keep their values. */
 export type ChangeBackupTarget = { append_only?: boolean | null; bytes_per_second?: number | null; check_bytes?: number | null; credentials?: Record<string, string>; location?: string | null; password?: string | null; };
+
+/** A request to change the settings of the cluster. */
+export type ChangeClusterSettings = { migration_rate: number; };
 
 /** A request to change the settings of high availability. */
 export type ChangeHa = { takeover_seconds: number; };
@@ -163,7 +166,7 @@ export type ChangedBackupTarget = { append_only: boolean; bytes_per_second?: num
 export type ChangedCopies = { volumes: (string)[]; };
 
 /** A virtual machine after a change. */
-export type ChangedVm = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cores_per_socket?: number; cpu?: string; cpus: number; created_ms: number; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; freeze?: boolean; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; losses?: (string)[]; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; secure_boot?: boolean; start_failed?: boolean; start_order: StartOrder; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; tpm?: boolean; uefi: boolean; uuid: string; warnings?: (string)[]; windows: boolean; };
+export type ChangedVm = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cores_per_socket?: number; cpu?: string; cpus: number; created_ms: number; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; freeze?: boolean; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; local_data_percent?: number | null; losses?: (string)[]; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; secure_boot?: boolean; start_failed?: boolean; start_order: StartOrder; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; tpm?: boolean; uefi: boolean; uuid: string; warnings?: (string)[]; windows: boolean; };
 
 /** The CHAP account, without its secret. */
 export type ChapStatus = { user?: string | null; };
@@ -176,6 +179,9 @@ export type Claim = { at_ms: number; evidence: (Evidence)[]; text: string; };
 
 /** First-boot configuration for a guest with cloud-init. The guest always receives the virtual machine's name as its host name. */
 export type CloudInit = { gateway?: string | null; ip?: string | null; name_servers?: (string)[]; password_hash?: string | null; ssh_keys?: (string)[]; user?: string | null; user_data?: string | null; };
+
+/** The settings of the cluster. */
+export type ClusterSettings = { migration_rate?: number | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
 export type Code = "no-quorum" | "control-slow" | "host-rejected" | "control-state-lost" | "writes-blocked" | "copies-stale" | "writes-in-doubt" | "data-lost" | "host-down" | "host-stopping" | "host-stopped" | "host-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "cluster-shutdown" | "vm-forced-off" | "clock-skew" | "certificate-expiring" | "logins-failing" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-password-unconfirmed" | "backup-description-failed" | "rehearsal-failed" | "rehearsal-overdue" | "backup-prune-failed" | "vm-unresponsive" | "tpm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-unusable" | "cpu-below-baseline" | "clock-unsynchronised" | "data-threads-missing" | "smart-unreadable" | "disk-hot" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "host-stuck" | "host-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "login-provider-failing" | "address-unusable" | "host-expelled" | "io-waiting" | "vm-frozen" | "vm-down" | "failover-unconfirmed" | "host-quarantined" | "rule-broken" | "vm-started-early" | "vm-restart-waiting";
@@ -531,6 +537,9 @@ export type Readiness = "running" | "agent";
 /** The balance of a pool, and the next moves that improve it. */
 export type Rebalancing = { disks: (DiskFill)[]; excess: number; moves: (CopyMove)[]; pool: string; reason: string; state: BalanceState; };
 
+/** The copies that are missing or must leave an evacuating disk. */
+export type Rebuild = { bytes: number; copies: number; remaining_seconds?: number | null; stalled_seconds?: number | null; waiting: boolean; };
+
 /** A recommended action. */
 export type Recommendation = { text: string; urgency: string; };
 
@@ -709,7 +718,7 @@ export type StartOrder = { after: (string)[]; is_ready?: boolean | null; ready: 
 export type Stats = { charts: (Chart)[]; from_ms: number; step_ms: number; unreachable_hosts: (number)[]; };
 
 /** The state of the cluster, including its hosts, pools and volumes. */
-export type Status = { answered_by: number; cluster: string; control_quorum: boolean; health: Health; hosts: (Host)[]; leader?: number | null; map_age_ms?: number | null; map_version: number; name: string; pools: (Pool)[]; problems: (Problem)[]; segments: SegmentCounts; unreachable_hosts: (number)[]; version: string; volumes: (Volume)[]; };
+export type Status = { answered_by: number; cluster: string; control_quorum: boolean; health: Health; hosts: (Host)[]; leader?: number | null; map_age_ms?: number | null; map_version: number; name: string; pools: (Pool)[]; problems: (Problem)[]; rebuild?: Rebuild | null; segments: SegmentCounts; unreachable_hosts: (number)[]; version: string; volumes: (Volume)[]; };
 
 /** The object that a problem affects. */
 export type Subject = { id: string; type: ObjectType; };
@@ -795,13 +804,13 @@ export type ViaMail = { from: string; password?: string; server: string; to: (st
 export type ViaWebhook = { secret?: string; url: string; };
 
 /** A virtual machine. */
-export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cores_per_socket?: number; cpu?: string; cpus: number; created_ms: number; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; freeze?: boolean; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; secure_boot?: boolean; start_failed?: boolean; start_order: StartOrder; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; tpm?: boolean; uefi: boolean; uuid: string; windows: boolean; };
+export type Vm = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cores_per_socket?: number; cpu?: string; cpus: number; created_ms: number; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; freeze?: boolean; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; local_data_percent?: number | null; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; secure_boot?: boolean; start_failed?: boolean; start_order: StartOrder; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; tpm?: boolean; uefi: boolean; uuid: string; windows: boolean; };
 
 /** A power action on a virtual machine. - `start`: Start the virtual machine. - `shutdown`: Ask the guest to shut down. - `stop`: Stop immediately, like cutting the power. - `reset`: Restart immediately, like pressing the reset button. - `restart`: Ask the guest to shut down, apply the pending changes, and start again. */
 export type VmAction = "start" | "shutdown" | "stop" | "reset" | "restart";
 
 /** A virtual machine after one of its disks was detached. */
-export type VmAfterDetach = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cores_per_socket?: number; cpu?: string; cpus: number; created_ms: number; deleted?: Deleted | null; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; freeze?: boolean; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; secure_boot?: boolean; start_failed?: boolean; start_order: StartOrder; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; tpm?: boolean; uefi: boolean; uuid: string; windows: boolean; };
+export type VmAfterDetach = { boot: (BootDevice)[]; cdroms: (string)[]; changing_cdroms: boolean; cores_per_socket?: number; cpu?: string; cpus: number; created_ms: number; deleted?: Deleted | null; disks: (VmDisk)[]; emulated?: boolean; ended?: VmEnded | null; freeze?: boolean; generation: number; generation_id: string; high_availability: boolean; host?: number | null; host_name?: string | null; id: number; image?: string | null; interfaces: (VmInterface)[]; local_data_percent?: number | null; memory: number; migration_target?: number | null; name: string; note?: string; pending_config?: VmSettings | null; physical_block_size?: number; priority: number; reason?: string | null; revision: string; running_cpu?: string | null; secure_boot?: boolean; start_failed?: boolean; start_order: StartOrder; started_ms?: number | null; starts_on?: number | null; state: VmState; tags?: (string)[]; task?: number | null; tpm?: boolean; uefi: boolean; uuid: string; windows: boolean; };
 
 /** The balance of the hosts' memory, and the migrations that would improve the placement. */
 export type VmBalance = { automatic: boolean; has_more: boolean; hosts: (HostMemory)[]; left_out: (string)[]; migrating: (string)[]; moves: (VmMove)[]; requested: boolean; waiting_reason?: string | null; };

@@ -6,15 +6,34 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, task, value};
 use clap::Subcommand;
+use holdfast_api::cluster_settings::{
+    CHANGE_CLUSTER_SETTINGS, CLUSTER_SETTINGS, ChangeClusterSettings, ClusterSettings,
+};
 use holdfast_api::cluster_test::{TEST_CLUSTER, TestCluster, TestReport, TestRow, Verdict};
 use holdfast_api::shutdown::RESUME_CLUSTER;
 use holdfast_api::tasks::{CANCEL_TASK, Task, TaskState};
 use holdfast_api::{ApiError, Client, ErrorKind};
+use holdfast_settings::Rate;
 use std::io::Write;
 
 /// Act on the cluster as a whole
 #[derive(Subcommand)]
 pub enum Cluster {
+    /// Show the settings of the cluster
+    #[command(after_help = "Examples:
+  holdfast cluster show")]
+    Show,
+    /// Limit the network traffic of live migrations
+    #[command(after_help = "Examples:
+  holdfast cluster set --migration-rate 4G
+  holdfast cluster set --migration-rate auto
+
+The limit also applies to migrations in progress.")]
+    Set {
+        /// Bits per second for all migrations from or to one host, or `auto` for half of its link's speed
+        #[arg(long, value_name = "RATE", value_parser = migration_rate)]
+        migration_rate: u64,
+    },
     /// Prove hosts, disks, links, live migration, rollback and notifications on your hardware
     #[command(after_help = "Examples:
   holdfast cluster test debian-13
@@ -50,6 +69,11 @@ that ran start again on their hosts. `holdfast cluster resume` cancels it. The h
 impl Cluster {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         let request = match self {
+            Cluster::Show => return show_settings(context, context.ask(&CLUSTER_SETTINGS, ())?),
+            Cluster::Set { migration_rate } => {
+                let change = ChangeClusterSettings { migration_rate };
+                return show_settings(context, context.send(&CHANGE_CLUSTER_SETTINGS, (), &change)?);
+            }
             Cluster::Test { image, memory, uefi } => TestCluster { image, memory, uefi },
             Cluster::Shutdown(shutdown) => return shutdown.run(context),
             Cluster::Resume => {
@@ -66,6 +90,20 @@ impl Cluster {
         })?;
         show(context, report_of(&task).unwrap_or_default(), task.error)
     }
+}
+
+fn migration_rate(text: &str) -> Result<u64, String> {
+    match text {
+        "auto" => Ok(0),
+        _ => text.parse().map(Rate::bits_per_second).map_err(|error| format!("{error}, or `auto`")),
+    }
+}
+
+fn show_settings(context: &Context, settings: ClusterSettings) -> Result<(), Failure> {
+    let rate = settings.migration_rate.and_then(|bits| Rate::try_from(bits).ok());
+    let rate =
+        rate.map_or("half of its link's speed, if its network card reports one".into(), |it| it.to_string());
+    output::done(context.json(), &settings, &format!("The migrations of each host are limited to {rate}."))
 }
 
 /// Prints the report of a test that has ended, and fails unless the cluster has passed.

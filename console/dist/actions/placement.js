@@ -1,5 +1,5 @@
 import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
-import { callApi, dryRun, pathSegment } from "../api.js";
+import { Refused, callApi, dryRun, pathSegment } from "../api.js";
 import { openDialog } from "../dialog.js";
 import { all, hostName } from "../store.js";
 /** Number of VMs up to which the form offers a box for each. */
@@ -47,6 +47,22 @@ export const balanceActions = [
         }),
     },
     { label: "Rebalance only on request", role: "admin", fits: (now) => now.automatic, order: () => ["PATCH", "/vm-balance", "Automatic rebalancing is off", { automatic: false }] },
+];
+export const migrationActions = [
+    {
+        label: "Set the limit…", role: "admin",
+        run: ({ migration_rate: now }) => openDialog({
+            title: "Limit the migrations", about: "All migrations from or to one host share this rate, including those in progress. The storage keeps the rest of the link.",
+            fields: [{ name: "migration_rate", label: "Rate limit", value: now ? now / 1e6 : undefined, hint: "Mbit/s; empty for half of the link's speed" }],
+            verb: "Apply",
+            act: async (values) => {
+                const rate = Math.round(Number(values.migration_rate ?? 0) * 1e6);
+                if (!Number.isSafeInteger(rate) || rate < 0)
+                    throw new Refused(0, "Rate limit: enter a number, like 4000", "", "migration_rate");
+                await callApi("PATCH", "/cluster/settings", { migration_rate: rate });
+            },
+        }),
+    },
 ];
 export const placementCreations = [
     {

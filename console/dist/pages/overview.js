@@ -32,7 +32,15 @@ function verdict() {
     const muted = alarms.value.filter(isMuted).length;
     return ["ok", health === "healthy" ? "All is well" : "No urgent alarms", muted ? `${served}; ${muted} muted` : served];
 }
+function outlook({ remaining_seconds: left, stalled_seconds: stalled, waiting }) {
+    if (left)
+        return `about ${span(left * 1000)} left`;
+    if (stalled)
+        return `no copy was finished for ${span(stalled * 1000)}`;
+    return waiting ? "waiting for a host or a disk" : "no estimate yet";
+}
 export function Overview() {
+    const rebuild = link.value === "live" && cluster.value?.rebuild;
     const [shape, headline, served] = verdict();
     const [hosts, vms, volumes] = [all("host"), all("vm"), all("volume")];
     const share = (part, of, noun) => (part === of ? "" : `${part} of `) + count(of, noun);
@@ -44,7 +52,7 @@ export function Overview() {
     const summary = useCurrent("/summary");
     const ShutdownProgress = isShutDown() && shutdownView.value?.ShutdownProgress;
     const tasks = all("task").sort((a, b) => b.id - a.id).slice(0, 6);
-    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: `verdict ${shape}`, children: [_jsx(Icon, { of: shape }), _jsxs("div", { children: [_jsx("h1", { children: headline }), _jsxs("p", { children: [served, " \u00B7 ", _jsxs("a", { href: "/hosts", children: [share(hosts.filter((host) => host.state === "up").length, hosts.length, "host"), " up"] }), " \u00B7", " ", _jsxs("a", { href: "/vms", children: [share(running, wanted, "VM"), " running"] }), " \u00B7", " ", _jsxs("a", { href: "/volumes", children: [share(volumes.filter((volume) => volume.health === "healthy").length, volumes.length, "volume"), " healthy"] })] })] })] }), ShutdownProgress && _jsx(ShutdownProgress, {}), alarms.value.length > 0 && _jsx(AlarmList, { of: alarms.value }), _jsx(Figures, { of: summary }), _jsx(Restarted, { of: summary?.restarts }), _jsx(Section, { title: "Hosts and disks", children: _jsx(Table, { rows: hosts, id: (host) => host.id, empty: "", sort: "host", columns: hostColumns(summary) }) }), _jsx(Charts, {}), _jsx(Section, { title: "Space", tools: _jsx(Creations, { of: "pool" }), children: _jsx(Table, { rows: all("pool"), id: (pool) => pool.name, empty: "No pools.", sort: "pool", texts: true, act: (pool) => _jsx(ActionMenu, { of: "pool", it: pool, name: pool.name }), columns: [
+    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: `verdict ${shape}`, children: [_jsx(Icon, { of: shape }), _jsxs("div", { children: [_jsx("h1", { children: headline }), _jsxs("p", { children: [served, " \u00B7 ", _jsxs("a", { href: "/hosts", children: [share(hosts.filter((host) => host.state === "up").length, hosts.length, "host"), " up"] }), " \u00B7", " ", _jsxs("a", { href: "/vms", children: [share(running, wanted, "VM"), " running"] }), " \u00B7", " ", _jsxs("a", { href: "/volumes", children: [share(volumes.filter((volume) => volume.health === "healthy").length, volumes.length, "volume"), " healthy"] })] }), rebuild && _jsxs("p", { children: ["Rebuild of ", count(rebuild.copies, "copy", "copies"), ", up to ", bytes(rebuild.bytes), ": ", outlook(rebuild)] })] })] }), ShutdownProgress && _jsx(ShutdownProgress, {}), alarms.value.length > 0 && _jsx(AlarmList, { of: alarms.value }), _jsx(Figures, { of: summary }), _jsx(Restarted, { of: summary?.restarts }), _jsx(Section, { title: "Hosts and disks", children: _jsx(Table, { rows: hosts, id: (host) => host.id, empty: "", sort: "host", columns: hostColumns(summary) }) }), _jsx(Charts, {}), _jsx(Section, { title: "Space", tools: _jsx(Creations, { of: "pool" }), children: _jsx(Table, { rows: all("pool"), id: (pool) => pool.name, empty: "No pools.", sort: "pool", texts: true, act: (pool) => _jsx(ActionMenu, { of: "pool", it: pool, name: pool.name }), columns: [
                         { title: "Pool", by: (pool) => pool.name },
                         { title: "Usage", by: (pool) => pool.free, show: (pool) => _jsx(UsageBar, { free: pool.free, size: pool.size }) },
                         { title: "Used", by: (pool) => pool.used ?? 0, show: (pool) => bytes(pool.used ?? 0), right: true, wide: true },

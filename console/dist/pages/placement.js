@@ -2,7 +2,7 @@ import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-ru
 // The placement rules, and the balance of the hosts' memory.
 import { useEffect, useState } from "preact/hooks";
 import { ActionButtons, Creations } from "../actions.js";
-import { balanceActions, ruleActions } from "../actions/placement.js";
+import { balanceActions, migrationActions, ruleActions } from "../actions/placement.js";
 import { useAnswer, useList } from "../answer.js";
 import { bytes } from "../format.js";
 import { LoadBar } from "../load.js";
@@ -23,6 +23,7 @@ export function Placement() {
     }, []);
     const rules = useList("/rules", round);
     const balance = useAnswer("/vm-balance", round).is;
+    const settings = useAnswer("/cluster/settings", round).is;
     return (_jsxs(_Fragment, { children: [_jsx(Table, { title: "Placement rules", rows: rules.is ?? [], id: (rule) => rule.name, sort: "rule", tools: _jsx(Creations, { of: "rule" }), texts: true, empty: rules.is ? "No rules yet. Any VM may run on any host." : (rules.wrong?.message ?? "Loading…"), act: (rule) => _jsx(ActionButtons, { of: ruleActions, it: rule, name: rule.name }), columns: [
                     { title: "Rule", by: (rule) => rule.name },
                     { title: "Keeps", by: (rule) => `${rule.vms.join(", ")} ${demand(rule)}` },
@@ -39,5 +40,5 @@ export function Placement() {
                             { title: "Host", by: ({ host }) => hostName(host), show: ({ host }) => _jsx("a", { href: `/hosts/${host}`, children: hostName(host) }) },
                             { title: "Memory for VMs", by: (it) => it.usable, show: (it) => bytes(it.usable), right: true, wide: true },
                             share("Assigned", "assigned"), share("After rebalancing", "planned"),
-                        ] })] }))] }));
+                        ] })] })), settings && (_jsx(Section, { title: "Migrations", tools: _jsx(ActionButtons, { of: migrationActions, it: settings }), children: _jsx(Facts, { of: [["Limit for each host", settings.migration_rate ? `${settings.migration_rate / 1e6} Mbit/s` : "half of its link's speed, if its network card reports one"]] }) }))] }));
 }

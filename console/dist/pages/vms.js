@@ -60,6 +60,7 @@ export function Machine({ name }) {
     const origins = vm.disks.flatMap((disk) => one("volume", disk.volume)?.origin ?? []);
     return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: vm.name }), _jsx(State, { of: vm.state }), _jsx(Buttons, { of: "vm", it: vm })] }), vm.reason && _jsx("p", { class: "reason", children: _jsx(Text, { of: vm.reason }) }), _jsx(Facts, { of: [
                     ["Host", vm.host && _jsx(HostLink, { id: vm.host })],
+                    ["Local data", vm.local_data_percent != null && `${vm.local_data_percent} % has a copy on this host`],
                     ["Tags", vm.tags?.join(", ") || undefined], ["Note", !!vm.note && vm.note.split("\n").map((line) => _jsx("div", { children: line }))],
                     ["Migrating to", vm.migration_target && hostName(vm.migration_target)],
                     ...startOrderFacts(vm), ...settingFacts(vm), ["Running CPU", vm.running_cpu && `${vm.running_cpu}${vm.emulated ? ", emulated without KVM" : ""}`], ["CD-ROM change", vm.changing_cdroms ? "not in effect yet" : undefined], ["At next start", next && _jsxs(_Fragment, { children: [pendingText(vm, next), " ", _jsx(ActionButtons, { of: [restart], it: vm })] })], ["Image", vm.image],

@@ -14,7 +14,7 @@ import { Age, Section, State, Text, UsageBar } from "../parts.js";
 import { all, cluster, lastMessageAt, link } from "../store.js";
 import { Figures, Restarted } from "../summary.js";
 import { Table } from "../table.js";
-import type { Pool, Summary } from "../types.js";
+import type { Pool, Rebuild, Summary } from "../types.js";
 
 const shutdownView = lazy(() => import("../shutdown.js"));
 
@@ -31,7 +31,14 @@ function verdict(): [Shape, string, string] {
   return ["ok", health === "healthy" ? "All is well" : "No urgent alarms", muted ? `${served}; ${muted} muted` : served];
 }
 
+function outlook({ remaining_seconds: left, stalled_seconds: stalled, waiting }: Rebuild) {
+  if (left) return `about ${span(left * 1000)} left`;
+  if (stalled) return `no copy was finished for ${span(stalled * 1000)}`;
+  return waiting ? "waiting for a host or a disk" : "no estimate yet";
+}
+
 export function Overview() {
+  const rebuild = link.value === "live" && cluster.value?.rebuild;
   const [shape, headline, served] = verdict();
   const [hosts, vms, volumes] = [all("host"), all("vm"), all("volume")];
   const share = (part: number, of: number, noun: string) => (part === of ? "" : `${part} of `) + count(of, noun);
@@ -54,6 +61,7 @@ export function Overview() {
             <a href="/vms">{share(running, wanted, "VM")} running</a> ·{" "}
             <a href="/volumes">{share(volumes.filter((volume) => volume.health === "healthy").length, volumes.length, "volume")} healthy</a>
           </p>
+          {rebuild && <p>Rebuild of {count(rebuild.copies, "copy", "copies")}, up to {bytes(rebuild.bytes)}: {outlook(rebuild)}</p>}
         </div>
       </header>
       {ShutdownProgress && <ShutdownProgress />}

@@ -1,14 +1,14 @@
 // The placement rules, and the balance of the hosts' memory.
 import { useEffect, useState } from "preact/hooks";
 import { ActionButtons, Creations } from "../actions.js";
-import { balanceActions, ruleActions } from "../actions/placement.js";
+import { balanceActions, migrationActions, ruleActions } from "../actions/placement.js";
 import { useAnswer, useList } from "../answer.js";
 import { bytes } from "../format.js";
 import { LoadBar } from "../load.js";
 import { Facts, Section, State, Text } from "../parts.js";
 import { hostName } from "../store.js";
 import { Table } from "../table.js";
-import type { HostMemory, PlacementRule, VmBalance } from "../types.js";
+import type { ClusterSettings, HostMemory, PlacementRule, VmBalance } from "../types.js";
 
 const REFRESH_MS = 5000;
 
@@ -26,6 +26,7 @@ export function Placement() {
   }, []);
   const rules = useList<PlacementRule>("/rules", round);
   const balance = useAnswer<VmBalance>("/vm-balance", round).is;
+  const settings = useAnswer<ClusterSettings>("/cluster/settings", round).is;
   return (
     <>
       <Table title="Placement rules" rows={rules.is ?? []} id={(rule) => rule.name} sort="rule" tools={<Creations of="rule" />} texts
@@ -53,6 +54,11 @@ export function Placement() {
               { title: "Memory for VMs", by: (it) => it.usable, show: (it) => bytes(it.usable), right: true, wide: true },
               share("Assigned", "assigned"), share("After rebalancing", "planned"),
             ]} />
+        </Section>
+      )}
+      {settings && (
+        <Section title="Migrations" tools={<ActionButtons of={migrationActions} it={settings} />}>
+          <Facts of={[["Limit for each host", settings.migration_rate ? `${settings.migration_rate / 1e6} Mbit/s` : "half of its link's speed, if its network card reports one"]]} />
         </Section>
       )}
     </>

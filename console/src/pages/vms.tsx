@@ -97,6 +97,7 @@ export function Machine({ name }: { name: string }) {
       {vm.reason && <p class="reason"><Text of={vm.reason} /></p>}
       <Facts of={[
         ["Host", vm.host && <HostLink id={vm.host} />],
+        ["Local data", vm.local_data_percent != null && `${vm.local_data_percent} % has a copy on this host`],
         ["Tags", vm.tags?.join(", ") || undefined], ["Note", !!vm.note && vm.note.split("\n").map((line) => <div>{line}</div>)],
         ["Migrating to", vm.migration_target && hostName(vm.migration_target)],
         ...startOrderFacts(vm), ...settingFacts(vm), ["Running CPU", vm.running_cpu && `${vm.running_cpu}${vm.emulated ? ", emulated without KVM" : ""}`], ["CD-ROM change", vm.changing_cdroms ? "not in effect yet" : undefined], ["At next start", next && <>{pendingText(vm, next)} <ActionButtons of={[restart]} it={vm} /></>], ["Image", vm.image],

@@ -57,6 +57,7 @@ pub fn launch(map: &ClusterMap, host: &HostFeatures, vm: &Vm, process: ProcessId
     };
     let interface = |interface: &Growing<Interface>| {
         launch_interface(map, host, ProcessId(process), interface.slot, interface)
+            .with_queues_for(vm.spec.settings.cpus)
     };
     let spec = &*vm.spec;
     let launch = Launch {

@@ -5,6 +5,7 @@
 //! rest. Until it is sent, the source may therefore resume, whatever the outcome of the proposal.
 
 use alloc::{string::String, vec::Vec};
+use core::num::NonZeroU64;
 use holdfast_cluster::{ClusterMap, Command, FenceTarget, Migration, TaskId, Vm, VmCommand};
 use holdfast_types::{Duration, ProcessId, SegmentKey, VmId};
 
@@ -53,6 +54,22 @@ impl OutgoingMigration {
         }
     }
 
+    /// Returns the bits per second at which the memory of the running guest may be sent, or `None` for no limit.
+    ///
+    /// The migrations from one host share its limit equally, and so do those to one host. By default, that limit is half
+    /// of the speed of its link. `links` has these speeds for the source and the target, if they are known.
+    pub fn rate(&self, map: &ClusterMap, links: [Option<NonZeroU64>; 2]) -> Option<NonZeroU64> {
+        let ends = |vm: &Vm| Some([vm.run.filter(|run| !run.loading_memory)?.host, vm.migration?.host]);
+        let own = ends(map.vms.get(&self.vm)?)?;
+        let share = |end: usize| {
+            let by_default = links[end].map(|speed| speed.get() / 2);
+            let limit = map.migration_rate.map(|rate| rate.bits_per_second()).or(by_default)?;
+            let sharing = map.vms.values().filter_map(|vm| ends(vm)).filter(|other| other[end] == own[end]);
+            NonZeroU64::new(limit.div_ceil(sharing.count() as u64))
+        };
+        (0..own.len()).filter_map(share).min()
+    }
+
     /// Returns the command that passes the disks to the target.
     pub fn handover(&self) -> Command {
         Command::Vm(VmCommand::Switch { vm: self.vm, process: self.target.process })
@@ -79,5 +96,31 @@ impl OutgoingMigration {
 
     fn is_with_target(&self, vm: &Vm) -> bool {
         vm.run.is_some_and(|run| run.process == self.target.process)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_cluster::VmRun;
+    use holdfast_types::HostId;
+
+    #[test]
+    fn migrations_share_the_limits_of_their_source_and_of_their_target() {
+        let mut map = ClusterMap::default();
+        for (id, from, to) in [(1, 1, 2), (2, 1, 3), (3, 4, 3), (4, 5, 3), (5, 2, 1)] {
+            let run = Some(VmRun { host: HostId(from), ..VmRun::default() });
+            let migration = Some(Migration { host: HostId(to), task: TaskId(id), ..Migration::default() });
+            map.vms.insert(VmId(id), Vm { id: VmId(id), run, migration, ..Vm::default() }.into());
+        }
+        let rates = |map: &ClusterMap, links: [u64; 2]| {
+            let migrations = [1, 2, 3, 4, 5].map(|id| OutgoingMigration::of_task(map, TaskId(id)).unwrap());
+            migrations.map(|it| it.rate(map, links.map(NonZeroU64::new)).map(NonZeroU64::get))
+        };
+        assert_eq!(rates(&map, [0, 0]), [None; 5]);
+        assert_eq!(rates(&map, [1200, 1200]), [300, 200, 200, 200, 600].map(Some));
+        assert_eq!(rates(&map, [0, 120]), [60, 20, 20, 20, 60].map(Some));
+        map.migration_rate = "6M".parse().ok();
+        assert_eq!(rates(&map, [1200, 0]), [3, 2, 2, 2, 6].map(|it| Some(it * 1_000_000)));
     }
 }

@@ -130,6 +130,8 @@ pub struct ClusterMap {
     pub shutdown: Growing<crate::Shutdown>,
     /// The SCSI reservations of each volume that has or had any.
     pub reservations: BTreeMap<VolumeId, Growing<crate::VolumeReservations>>,
+    /// The limit for all migrations from or to one host, if an operator has set it.
+    pub migration_rate: Option<holdfast_settings::Rate>,
 }
 
 /// Encodes each record of a table as a [`Growing`] one, so that it can gain fields.

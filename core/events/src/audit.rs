@@ -42,6 +42,7 @@ pub enum ClusterAction {
     TestStarted { task: u64 },
     ImportStarted { task: u64, work: String },
     OutcomeUnknown { request: String },
+    MigrationRateSet { rate: Option<String> },
 }
 
 impl ClusterAction {
@@ -159,6 +160,10 @@ impl ClusterAction {
             }
             Self::CpuBaselinesSet { models } => {
                 info("cpu-baseline-set", format!("the CPU baseline was set to {}", models.join(" and ")))
+            }
+            Self::MigrationRateSet { rate } => {
+                let rate = rate.as_deref().unwrap_or("half of its link's speed");
+                info("cluster-changed", format!("the migrations of each host are now limited to {rate}"))
             }
             Self::TestStarted { task } => {
                 info("cluster-test-started", format!("a test of the cluster was started as task {task}"))

@@ -236,7 +236,11 @@ pub fn netdev(launch: &Launch, interface: &LaunchInterface) -> Value {
         LaunchNetwork::User { is_open } => json!({ "type": "user", "id": id, "restrict": !is_open }),
         LaunchNetwork::Tap { name, .. } => {
             let vhost = launch.vhost && interface.model == InterfaceModel::Virtio;
-            json!({ "type": "tap", "id": id, "ifname": name, "script": "no", "downscript": "no", "vhost": vhost })
+            let mut tap = json!({ "type": "tap", "id": id, "ifname": name, "script": "no", "downscript": "no", "vhost": vhost });
+            if let Some(queues) = interface.queues {
+                tap["queues"] = queues.into();
+            }
+            tap
         }
     }
 }
@@ -255,6 +259,10 @@ pub fn interface_device(interface: &LaunchInterface, boot_index: Option<usize>) 
         "netdev": netdev_id(interface),
         "mac": mac_text(interface.mac),
     });
+    if interface.queues.is_some() {
+        // QEMU derives the numbers of queues and interrupt vectors from the tap.
+        device["mq"] = true.into();
+    }
     if !interface.model.is_hot_pluggable() {
         device["bus"] = "pcie.0".into();
         device["addr"] = format!("{:#x}", FIRST_ADAPTER_DEVICE + interface.slot).into();

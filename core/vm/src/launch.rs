@@ -107,6 +107,9 @@ pub struct LaunchInterface {
     pub mac: [u8; 6],
     pub network: LaunchNetwork,
     pub model: InterfaceModel,
+    /// Number of pairs of queues, if the adapter has several.
+    #[serde(default)]
+    pub queues: Option<u16>,
     pub settings: PortSettings,
     /// True if the network or the settings may not be in effect yet.
     pub is_pending: bool,
@@ -114,7 +117,20 @@ pub struct LaunchInterface {
     pub is_unplugging: bool,
 }
 
+/// Limit on an adapter's pairs of queues. Each costs a thread of vhost-net, and buffers in the guest.
+const MAX_QUEUES: u16 = 8;
+
 impl LaunchInterface {
+    /// Gives the adapter a pair of queues for each of the guest's CPUs, if it can have several.
+    ///
+    /// Both ends of a migration need the same number, so it must not depend on the host.
+    #[must_use]
+    pub fn with_queues_for(self, cpus: u16) -> Self {
+        let is_able =
+            self.model == InterfaceModel::Virtio && matches!(self.network, LaunchNetwork::Tap { .. });
+        Self { queues: (is_able && cpus > 1).then_some(cpus.min(MAX_QUEUES)), ..self }
+    }
+
     /// Returns the interface's port on a bridge, or `None` on the user-mode network.
     pub fn port(&self) -> Option<Port> {
         let LaunchNetwork::Tap { name, bridge, vlans } = self.network.clone() else { return None };

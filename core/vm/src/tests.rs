@@ -60,7 +60,7 @@ fn large() -> Launch {
                 model: InterfaceModel::E1000e,
                 ..Default::default()
             },
-            LaunchInterface { slot: 3, mac, network: tap, ..Default::default() },
+            LaunchInterface { slot: 3, mac, network: tap, ..Default::default() }.with_queues_for(4),
         ],
         boot: vec![Boot::Cdrom(0), Boot::Interface(1), Boot::Disk(0)],
         incoming: true,
@@ -316,4 +316,13 @@ fn an_interrupted_cdrom_change_is_repeated_even_for_the_old_medium() {
     DeviceChange::SetMedium(0, Medium::Changing).apply(&mut has);
     let changes: Vec<_> = DeviceChange::for_cdroms(&has, &wanted).collect();
     assert_eq!(changes, [DeviceChange::SetMedium(0, wanted.cdroms[0].clone())]);
+}
+
+#[test]
+fn only_virtio_on_a_tap_gets_a_queue_for_each_of_several_cpus() {
+    let tap = || large().interfaces.remove(1);
+    assert_eq!([1, 2, 64].map(|cpus| tap().with_queues_for(cpus).queues), [None, Some(2), Some(8)]);
+    for other in [LaunchInterface { model: InterfaceModel::E1000e, ..tap() }, LaunchInterface::default()] {
+        assert_eq!(other.with_queues_for(4).queues, None);
+    }
 }

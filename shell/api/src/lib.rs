@@ -18,6 +18,7 @@ pub mod chap;
 pub mod checks;
 pub mod client;
 pub mod cluster;
+pub mod cluster_settings;
 pub mod cluster_test;
 pub mod console;
 pub mod cpu;

@@ -77,13 +77,14 @@ impl Bridges {
     }
 
     /// Connects a tap, or changes its port. Creates a missing tap for `group`, or else for this process's user.
+    /// The kernel lets a process open the tap only if both agree on `is_multi_queue`.
     ///
     /// After an error the tap is not on its former network, and reconciliation tries again until [`Self::remove`].
-    pub async fn connect(&self, port: &Port, group: Option<&str>) -> io::Result<()> {
+    pub async fn connect(&self, port: &Port, group: Option<&str>, is_multi_queue: bool) -> io::Result<()> {
         let (name, mut state) = (&port.name, self.state.lock().await);
         state.touched.insert(name.clone());
         if !links::all().await?.iter().any(|link| link.name == *name) {
-            ports::create(name, group).await?;
+            ports::create(name, group, is_multi_queue).await?;
         } else if state
             .ports
             .get(name)

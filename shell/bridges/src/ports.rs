@@ -32,10 +32,12 @@ impl Relay {
 }
 
 /// Creates a tap that only `group`, or else this process's user, can open. Any user could open one without an owner.
-pub(crate) async fn create(tap: &str, group: Option<&str>) -> io::Result<()> {
+pub(crate) async fn create(tap: &str, group: Option<&str>, is_multi_queue: bool) -> io::Result<()> {
     let user = rustix::process::geteuid().as_raw().to_string();
     let [kind, owner] = group.map_or(["user", &user], |group| ["group", group]);
-    run(&["tuntap", "add", "dev", tap, "mode", "tap", kind, owner]).await.map(drop)
+    let mut arguments = vec!["tuntap", "add", "dev", tap, "mode", "tap", kind, owner];
+    arguments.extend(is_multi_queue.then_some("multi_queue"));
+    run(&arguments).await.map(drop)
 }
 
 /// Changes whatever differs between the port and its tap.

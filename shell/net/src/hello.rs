@@ -9,7 +9,7 @@ use std::fmt;
 use std::net::SocketAddr;
 
 /// Version of the protocol between hosts, including the frames.
-pub const WIRE_VERSION: u16 = 8;
+pub const WIRE_VERSION: u16 = 9;
 const HELLO_MAGIC: [u8; 4] = *b"HFhi";
 const ANSWER_MAGIC: [u8; 4] = *b"HFok";
 /// Offset of a host's data port from its main port.
@@ -232,8 +232,8 @@ mod tests {
             path: PeerPath::Direct,
         };
         let mut later = hello.encode();
-        later[4] = 9;
-        assert_eq!(Hello::decode(&later), Err(BadHello::Version(9)));
+        later[4] = 99;
+        assert_eq!(Hello::decode(&later), Err(BadHello::Version(99)));
         let mut purpose = hello.encode();
         purpose[6] = 77;
         assert_eq!(Hello::decode(&purpose), Err(BadHello::Purpose(77)));

@@ -46,6 +46,8 @@ impl Processes {
                 // The guest may have ejected the adapter, and QEMU cannot use a new tap in place of a deleted one.
                 if !process.has_device(&interface_id(interface)).await? || taps::is_deleted(interface).await?
                 {
+                    // QEMU aborts if the guest changes the number of queues of a deleted tap that is still its backend.
+                    process.remove_netdev(interface).await;
                     return process.mark_unplugging(interface).await.map(|()| false);
                 }
                 process.mark_pending(interface.slot);

@@ -11,8 +11,10 @@ use std::io;
 impl Processes {
     /// Creates the taps of these interfaces, or applies their new networks and settings.
     pub(crate) async fn connect_taps(&self, interfaces: &[LaunchInterface]) -> io::Result<()> {
-        for port in interfaces.iter().filter_map(LaunchInterface::port) {
-            self.bridges().connect(&port, self.host().systemd.then_some(unit::GROUP)).await?;
+        let group = self.host().systemd.then_some(unit::GROUP);
+        for interface in interfaces {
+            let Some(port) = interface.port() else { continue };
+            self.bridges().connect(&port, group, interface.queues.is_some()).await?;
         }
         Ok(())
     }

@@ -38,7 +38,15 @@ fn a_vm_migrates_and_its_guest_does_not_notice() {
     let mut pulse = HeartbeatReader::connect(&cluster, home % 3 + 1, "web");
     let before = pulse.wait_newer_than(0);
     let other = home % 3 + 1;
-    cluster.cli(home, &["vm", "migrate", "web", "--to", &other.to_string()]);
+    // At this rate, the memory would take an hour. A new limit must reach a migration in progress.
+    assert!(cluster.cli(1, &["cluster", "set", "--migration-rate", "100K"]).contains("100 Kbit/s"));
+    assert_eq!(cluster.json(home, &["cluster", "show"])["migration_rate"], 100_000);
+    let mut migrates = migrate(&cluster, home, other);
+    until("its memory is on its way", LIMIT, || sends_memory(&cluster, home));
+    wait_progress(&mut pulse);
+    assert_eq!(cluster.vm("web")["host"], home);
+    cluster.cli(1, &["cluster", "set", "--migration-rate", "auto"]);
+    assert!(wait_for("the migration ends", LIMIT, || migrates.0.try_wait().unwrap()).success());
     assert_eq!(cluster.wait_vm_runs("web", None), other);
     let after = wait_progress(&mut pulse);
     assert_eq!(after.generation, before.generation, "it did not boot");
@@ -120,15 +128,15 @@ fn wait_one_process(cluster: &Cluster) -> usize {
 /// the running command, or `None` if the migration was refused or got too far.
 fn hold_migration(cluster: &Cluster, home: usize) -> Option<ChildGuard> {
     let (other, third) = (home % 3 + 1, (home + 1) % 3 + 1);
+    cluster.cli(home, &["cluster", "set", "--migration-rate", "10M"]);
     let mut migrates = migrate(cluster, third, other);
     let mut is_sending = false;
     until("its memory is on its way", LIMIT, || {
-        let tasks = cluster.json(third, &["task", "ls"]);
-        let sends = |task: &Value| task["state"] == "running" && !task["progress"].is_null();
-        is_sending = tasks.as_array().expect("a list").iter().any(sends);
+        is_sending = sends_memory(cluster, third);
         is_sending || migrates.0.try_wait().expect("it is our child").is_some()
     });
     cluster.signal_vms(other, Signal::Stop);
+    cluster.cli(home, &["cluster", "set", "--migration-rate", "auto"]);
     let vm = cluster.vm("web");
     if is_sending && vm["host"] == home && vm["migration_target"] == other {
         return Some(migrates);
@@ -137,6 +145,11 @@ fn hold_migration(cluster: &Cluster, home: usize) -> Option<ChildGuard> {
     cluster.signal_vms(other, Signal::Cont);
     migrates.0.wait().expect("it is our child");
     None
+}
+
+fn sends_memory(cluster: &Cluster, asked: usize) -> bool {
+    let sends = |task: &Value| task["state"] == "running" && !task["progress"].is_null();
+    cluster.json(asked, &["task", "ls"]).as_array().expect("a list").iter().any(sends)
 }
 
 /// Starts a migration to host `to` by sending the command to host `by`. Does not wait for completion.

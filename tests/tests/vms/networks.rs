@@ -246,8 +246,8 @@ fn a_guest_on_open_vswitch_changes_its_network_and_its_port_follows_a_migration(
         for (network, vlan) in [("lan", "20"), ("dmz", "30")] {
             cluster.cli(1, &["network", "add", network, "--bridge", "vs0", "--vlan", vlan]);
         }
-        cluster.run_vm("web", &["--network", "dmz", "--overcommit"]);
-        cluster.run_vm("db", &["--overcommit"]);
+        cluster.run_vm("web", &["--network", "dmz", "--overcommit", "--cpus", "2"]);
+        cluster.run_vm("db", &["--overcommit", "--cpus", "2"]);
         let set = |cluster: &Cluster, vm: &str, options: &[&str]| {
             let mac = cluster.vm(vm)["interfaces"][0]["mac"].as_str().unwrap().to_owned();
             // A guest that still boots releases no device, and the command says so.
@@ -269,7 +269,12 @@ fn a_guest_on_open_vswitch_changes_its_network_and_its_port_follows_a_migration(
         assert_eq!(guest_vlans(&switches[home - 1]), ["20"]);
         assert!(cluster.cli(1, &["vm", "show", "web"]).contains(", down, at most 100 Mbit/s"));
 
+        // The target must have the queues of the running guest, not those of its next start.
+        cluster.cli(1, &["vm", "set", "web", "--cpus", "1"]);
         cluster.cli(1, &["vm", "migrate", "web"]);
+        until("the source logs half of a veth's speed as its limit", LIMIT, || {
+            std::fs::read_to_string(cluster.log(home)).unwrap().contains("memory with at most 5000 Mbit/s")
+        });
         assert_eq!(guest_vlans(&switches[2 - home]), ["20"]);
         until("the old port is gone", LIMIT, || guest_vlans(&switches[home - 1]).is_empty());
         wait_carrier(&cluster, "0");
@@ -279,6 +284,11 @@ fn a_guest_on_open_vswitch_changes_its_network_and_its_port_follows_a_migration(
             cluster.cli(1, &["vm", "migrate", "db"]);
         }
         wait_reached(&cluster, "web", "db");
+        // One adapter has migrated, and the other was plugged in.
+        for vm in ["web", "db"] {
+            let queues = cluster.type_into(vm, 1, "echo $(ls /sys/class/net/eth0/queues).\n");
+            assert!(queues.contains("rx-0 rx-1 tx-0 tx-1."), "{vm}: {queues}");
+        }
 
         cluster.kill(home);
         switches[home - 1].restart_empty();

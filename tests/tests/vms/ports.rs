@@ -151,7 +151,7 @@ impl Host {
     }
 
     fn try_connect(&self) -> std::io::Result<()> {
-        self.runtime.block_on(self.bridges.connect(&self.port, None))
+        self.runtime.block_on(self.bridges.connect(&self.port, None, false))
     }
 
     fn set(&mut self, settings: PortSettings) {

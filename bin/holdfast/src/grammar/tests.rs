@@ -26,7 +26,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ("task", "create set rm", "other commands start tasks, and a cancelled task stays listed"),
     ("join-token", "ls show set rm", "it has no name, and ends with its use, after a day, or at a rotation"),
     ("host", "create", "a host makes its own key, so `init` and `join` run on that host"),
-    ("cluster", ALL, "`init` creates it, and `status` shows it"),
+    ("cluster", "create ls rm", "`init` creates it, and a host belongs to only one"),
     ("cpu", "create ls set rm", "the baseline is computed from the hosts"),
     ("config", ALL, "it is a file that the operator edits"),
     ("grant", "set", "another role or tag is another grant"),

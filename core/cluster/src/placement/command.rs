@@ -40,6 +40,9 @@ pub enum PlacementCommand {
         host: HostId,
         outages: u64,
     },
+    SetMigrationRate {
+        rate: Option<holdfast_settings::Rate>,
+    },
 }
 
 impl PlacementCommand {
@@ -49,6 +52,7 @@ impl PlacementCommand {
             Self::ChangeRule { name, change } => apply::change_rule(map, name, &change),
             Self::RemoveRule { name } => apply::remove_rule(map, name),
             Self::SetAutomatic { on } => set(&mut map.vm_balancing.make_mut().is_automatic, on),
+            Self::SetMigrationRate { rate } => set(&mut map.migration_rate, rate),
             Self::Rebalance => apply::rebalance(map),
             Self::Recall { host } => apply::recall(map, host),
             Self::EndRequests { requests } => apply::end_requests(map, requests),

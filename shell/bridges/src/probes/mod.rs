@@ -13,4 +13,5 @@ mod taps;
 pub use clock::is_clock_synchronised;
 pub use host::{HostProbes, Situation};
 pub use pings::ping_socket;
+pub use survey::link_speed;
 pub use taps::ProbedNetwork;

@@ -7,6 +7,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
+use std::num::NonZeroU64;
 
 /// The ports of the kernel's datapath and of the one in user space.
 const DATAPATHS: [&str; 2] = ["ovs-system", "ovs-netdev"];
@@ -126,6 +127,29 @@ impl Survey {
         }
         devices
     }
+}
+
+/// Returns the bits per second of the slowest network card below the device that has `address`, if any tells its speed.
+/// A bond counts as one of its members, because all connections to one host may use the same member.
+pub async fn link_speed(address: IpAddr) -> Option<NonZeroU64> {
+    let mut survey = Survey::default();
+    survey.refresh().await.ok()?;
+    let (mut devices, mut open) = (survey.devices(), vec![survey.holder_of(address)?.name.clone()]);
+    let mut cards = Vec::new();
+    while let Some(name) = open.pop() {
+        match devices.remove(&name) {
+            Some(device) if !device.lower.is_empty() => open.extend(device.lower),
+            Some(device) if device.is_working && survey.link(&name).is_some_and(may_be_uplink) => {
+                cards.push(name)
+            }
+            _ => {}
+        }
+    }
+    let speed = |card: &String| {
+        let megabits = std::fs::read_to_string(format!("/sys/class/net/{card}/speed")).ok()?;
+        NonZeroU64::new(u64::from(megabits.trim().parse::<u32>().ok()?) * 1_000_000)
+    };
+    tokio::task::spawn_blocking(move || cards.iter().filter_map(speed).min()).await.ok()?
 }
 
 async fn switch_ports() -> io::Result<Vec<SwitchPort>> {

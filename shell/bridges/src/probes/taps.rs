@@ -62,7 +62,7 @@ impl Taps {
             self.0.lock().remove(&id);
             let ProbedNetwork { bridge, vlans } = network.clone();
             let port = Port { name, mac, bridge, vlans, settings: PortSettings::default() };
-            bridges.connect(&port, None).await?;
+            bridges.connect(&port, None, false).await?;
             let wire = Arc::new(Wire::tap(&port.name)?);
             self.0.lock().insert(id, Tap { wire, mac, mtu: None, round: None });
             return Ok(());

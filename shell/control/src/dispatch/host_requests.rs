@@ -36,7 +36,9 @@ pub async fn work_for_peers(
                     drop(reply.send(handle_request(&services, request).await.unwrap_or_default()));
                 }
                 PeerWork::Stream(accepted) => match accepted.purpose {
-                    Purpose::Memory => vms::migration::receive(&services.vms, accepted.stream).await,
+                    Purpose::Memory => {
+                        vms::migration::receive(&services.shared, &services.vms, *accepted).await
+                    }
                     Purpose::Throughput => _ = measurements::receive(accepted.stream).await,
                     which => vms::console::serve(&services.vms, accepted.stream, which).await,
                 },

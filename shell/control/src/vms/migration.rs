@@ -1,32 +1,44 @@
 //! Live migration of VMs.
 //!
 //! The target host starts a process when the cluster map assigns it one. The source host sends the guest's memory to that
-//! process over a connection between the hosts, in the steps that [`SendVm`] describes.
+//! process over several streams between the hosts, in the steps that [`SendVm`] describes. This module only connects
+//! the streams. The memory passes through the threads of [`Carriers`].
 
 use super::{LocalVms, remote};
 use crate::procedures::drive;
 use crate::{RETRY_DELAY, Shared};
+use anyhow::{Context, ensure};
 use holdfast_agent::OutgoingMigration;
 use holdfast_api::tasks::Progress;
 use holdfast_cluster::Migration;
 use holdfast_data::boot_time;
 use holdfast_events::VmEvent;
-use holdfast_net::{HostStream, Purpose};
+use holdfast_net::stripes::{Carriers, Limit, THREADS, Transfer};
+use holdfast_net::{Accepted, HostStream, Purpose};
 use holdfast_procedures::Answer;
 use holdfast_procedures::migration::{Migrated, MigrationAction, SendVm};
 use holdfast_qemu::Process;
-use holdfast_types::ProcessId;
+use holdfast_types::{HostId, PeerPath, ProcessId};
 use holdfast_vm::{Event, Lifecycle, MemoryTransfer, PauseReason};
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::num::NonZeroU64;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::io::AsyncReadExt;
-use tokio::sync::{Mutex, broadcast};
-use tokio::task::JoinSet;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::{Mutex, broadcast, mpsc};
 use tokio::time::{sleep, timeout};
 
 /// Timeout for the QEMU process on the migration target to start. It is long because the VM's disks may
 /// respond slowly.
 const TARGET_START_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The state that this host's migrations share.
+#[derive(Default)]
+pub(super) struct Migrations {
+    carriers: Carriers,
+    /// The target processes that have their first stream, and wait for the others.
+    gathering: parking_lot::Mutex<BTreeMap<ProcessId, mpsc::Sender<HostStream>>>,
+}
 
 /// Migrates a VM away from this host. On failure, the VM continues to run here.
 pub(crate) async fn send(
@@ -36,8 +48,8 @@ pub(crate) async fn send(
 ) -> Result<(), String> {
     let process = vms.process(migration.source).ok_or("the VM has no process on this host yet")?;
     let events = Mutex::new(process.events());
-    let (stream, carrier) = Default::default();
-    let source = Source { shared, vms, migration, process, events, stream, carrier };
+    let (streams, links, transfer) = Default::default();
+    let source = Source { shared, vms, migration, process, events, streams, links, transfer };
     let sent =
         drive(shared, SendVm::new(boot_time(), migration.clone()), |action| Box::pin(source.act(action)))
             .await;
@@ -54,10 +66,11 @@ struct Source<'a> {
     migration: &'a OutgoingMigration,
     process: Arc<Process>,
     events: Mutex<broadcast::Receiver<Event>>,
-    /// The connection, until the carrier takes it.
-    stream: Mutex<Option<HostStream>>,
-    /// The task that forwards the guest's memory. Dropping it closes the connection.
-    carrier: Mutex<JoinSet<()>>,
+    /// The streams, until the transfer takes them.
+    streams: Mutex<Vec<HostStream>>,
+    /// The speeds of the links of this host and of the target.
+    links: OnceLock<[Option<NonZeroU64>; 2]>,
+    transfer: OnceLock<Transfer>,
 }
 
 impl Source<'_> {
@@ -65,11 +78,7 @@ impl Source<'_> {
         let process = &self.process;
         match action {
             MigrationAction::Thaw(reply) => reply.with_result(process.thaw().await.map(drop)),
-            MigrationAction::Connect(reply) => {
-                let mut stream = self.stream.lock().await;
-                let connected = connect_to_target(self.shared, self.migration.target).await;
-                reply.with_result(connected.map(|new| *stream = Some(new)))
-            }
+            MigrationAction::Connect(reply) => reply.with_result(self.connect().await),
             MigrationAction::SendMemory(reply) => reply.with_result(self.send_memory().await),
             MigrationAction::QueryProgress(reply) => reply.with(self.query_progress().await),
             MigrationAction::AllowDowntime { milliseconds, reply } => {
@@ -88,15 +97,54 @@ impl Source<'_> {
         }
     }
 
-    async fn send_memory(&self) -> Result<(), String> {
-        let stream = self.stream.lock().await.take().ok_or("the target is not connected")?;
-        let memory = self.process.send_memory().await.map_err(|e| e.to_string())?;
-        self.carrier.lock().await.spawn(remote::carry(stream, memory));
+    /// Opens one stream after the other, so that both hosts have them in the same order.
+    async fn connect(&self) -> anyhow::Result<()> {
+        let (shared, target) = (self.shared, self.migration.target);
+        let (first, own_link) = tokio::join!(connect_to_target(shared, target), link_speed(shared));
+        let mut first = first?;
+        // A relay forwards all streams on the thread that also sends its heartbeats.
+        let is_relayed = shared.identity.paths().get(target.host) == Some(PeerPath::Relayed);
+        let count = if is_relayed { 1 } else { THREADS };
+        let greeted = async {
+            first.write_u8(count).await?;
+            first.flush().await?;
+            first.read_u64().await
+        };
+        let other_link = greeted.await.with_context(|| not_accepted(shared, target))?;
+        _ = self.links.set([own_link, NonZeroU64::new(other_link)]);
+        let mut streams = vec![first];
+        for _ in 1..count {
+            streams.push(connect_to_target(shared, target).await?);
+        }
+        *self.streams.lock().await = streams;
+        Ok(())
+    }
+
+    fn limit(&self) -> Limit {
+        self.migration.rate(&self.shared.map(), *self.links.get()?)
+    }
+
+    async fn send_memory(&self) -> anyhow::Result<()> {
+        let (streams, limit) = (std::mem::take(&mut *self.streams.lock().await), self.limit());
+        let rate =
+            limit.map_or("no limit".into(), |bits| format!("at most {} Mbit/s", bits.get() / 1_000_000));
+        tracing::info!(
+            vm = self.migration.name,
+            streams = streams.len(),
+            "sending a guest's memory with {rate}"
+        );
+        let memory = self.process.send_memory().await?.into_std()?;
+        _ = self.transfer.set(self.vms.migrations.carriers.carry(memory, streams, limit)?);
         Ok(())
     }
 
     async fn query_progress(&self) -> Result<MemoryTransfer, String> {
         let transfer = self.process.migration_progress().await;
+        if let Some(running) = self.transfer.get() {
+            // A limit would only prolong the pause of a guest that waits for the rest of its memory.
+            running
+                .set_limit(self.limit().filter(|_| matches!(transfer, Ok(MemoryTransfer::Copying { .. }))));
+        }
         if let Ok(MemoryTransfer::Copying { done, total, .. }) = transfer {
             self.shared
                 .tasks
@@ -106,27 +154,73 @@ impl Source<'_> {
     }
 }
 
-/// Connects to the target process, waiting until it has started.
-async fn connect_to_target(shared: &Shared, target: Migration) -> Result<HostStream, String> {
-    let address = shared.map().hosts.get(&target.host).and_then(|n| n.address.parse().ok());
-    let address = address.ok_or("the destination was removed from the cluster")?;
-    let reached = remote::connect(shared, (target.host, address), Purpose::Memory, target.process).await;
-    reached
-        .map_err(|e| e.to_string())?
-        .ok_or_else(|| format!("{} did not accept the migration", shared.map().host_name(target.host)))
+async fn link_speed(shared: &Shared) -> Option<NonZeroU64> {
+    holdfast_bridges::probes::link_speed(shared.config.address).await
 }
 
-/// Receives the memory of a guest that migrates to this host.
-pub(crate) async fn receive(vms: &LocalVms, mut stream: HostStream) {
-    let Ok(number) = stream.read_u64().await else { return };
-    let Ok(process) = timeout(TARGET_START_TIMEOUT, wait_for_incoming_process(vms, ProcessId(number))).await
-    else {
-        return;
-    };
-    match process.receive_memory().await {
-        Ok(memory) => remote::proxy(stream, memory).await,
-        Err(error) => tracing::warn!(process = number, %error, "QEMU cannot receive a migrating VM"),
+fn not_accepted(shared: &Shared, target: Migration) -> String {
+    format!("{} did not accept the migration", shared.map().host_name(target.host))
+}
+
+/// Connects to the target process, waiting until it has started.
+async fn connect_to_target(shared: &Shared, target: Migration) -> anyhow::Result<HostStream> {
+    let address = shared.map().hosts.get(&target.host).and_then(|n| n.address.parse().ok());
+    let address = address.context("the destination was removed from the cluster")?;
+    let reached = remote::connect(shared, (target.host, address), Purpose::Memory, target.process).await?;
+    reached.with_context(|| not_accepted(shared, target))
+}
+
+/// Receives one stream of a guest that migrates to this host.
+pub(crate) async fn receive(shared: &Shared, vms: &LocalVms, Accepted { host, stream, .. }: Accepted) {
+    match timeout(TARGET_START_TIMEOUT, gather(shared, vms, host, stream)).await {
+        // QEMU exits if any memory is missing, and the agent reports that.
+        Ok(Ok(Some(transfer))) => _ = transfer.finish().await,
+        Ok(Err(error)) => tracing::warn!(%error, "cannot receive a migrating VM"),
+        Ok(Ok(None)) | Err(_) => {}
     }
+}
+
+/// Returns the transfer to the caller that has a migration's first stream. The later streams are passed to that caller.
+async fn gather(
+    shared: &Shared,
+    vms: &LocalVms,
+    from: HostId,
+    mut stream: HostStream,
+) -> anyhow::Result<Option<Transfer>> {
+    let (id, Migrations { carriers, gathering }) = (ProcessId(stream.read_u64().await?), &vms.migrations);
+    let process = wait_for_incoming_process(vms, id).await;
+    let map = shared.map();
+    let vm = map.vms.values().find(|vm| vm.migration.is_some_and(|target| target.process == id));
+    ensure!(
+        vm.and_then(|vm| vm.run).is_some_and(|run| run.host == from),
+        "{} is not its source",
+        map.host_name(from)
+    );
+    gathering.lock().retain(|_, first| !first.is_closed());
+    if let Some(first) = gathering.lock().get(&id) {
+        _ = first.try_send(stream);
+        return Ok(None);
+    }
+    // QEMU refuses a second attempt.
+    let (memory, link) = tokio::join!(process.receive_memory(), link_speed(shared));
+    let (memory, (sender, mut later)) = (memory?.into_std()?, mpsc::channel(1));
+    gathering.lock().insert(id, sender);
+    remote::confirm(&mut stream).await?;
+    let count = stream.read_u8().await?;
+    ensure!((1..=THREADS).contains(&count), "{} announced {count} streams", map.host_name(from));
+    stream.write_u64(link.map_or(0, NonZeroU64::get)).await?;
+    stream.flush().await?;
+    let mut streams = vec![stream];
+    for _ in 1..count {
+        // The source sends nothing before all streams are confirmed, so this read ends only if it gives up.
+        let mut next = tokio::select! {
+            Some(next) = later.recv() => next,
+            _ = streams[0].read_u8() => return Ok(None),
+        };
+        remote::confirm(&mut next).await?;
+        streams.push(next);
+    }
+    Ok(Some(carriers.carry(memory, streams, None)?))
 }
 
 /// Waits until the migration's target process is ready to receive the guest. The VM agent starts that process

@@ -76,6 +76,7 @@ pub struct LocalVms {
     /// Timers that thaw frozen guest file systems, by process ID.
     thaws: Mutex<BTreeMap<u64, AbortHandle>>,
     bridges: Arc<Bridges>,
+    migrations: migration::Migrations,
     renewals: watch::Sender<bool>,
     follows_clean_stop: watch::Sender<bool>,
     /// The processes that the watchdog has frozen.

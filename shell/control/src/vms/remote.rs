@@ -1,7 +1,6 @@
 //! Connections from one host to a VM process on another host.
 //!
-//! The client sends the process ID, and the server replies with one byte if the process exists. All further
-//! bytes are passed through unchanged.
+//! The client sends the process ID, and the server replies with one byte if the process exists.
 
 use crate::Shared;
 use holdfast_net::{ConnectError, HostStream, Purpose, dial};
@@ -9,7 +8,7 @@ use holdfast_types::{HostId, ProcessId};
 use std::net::SocketAddr;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy_bidirectional_with_sizes};
 
-/// Size of the buffer for each direction. A migration pays for each system call.
+/// Size of the buffer for each direction.
 const BUFFER_BYTES: usize = 128 << 10;
 
 /// Connects to a process on another host. Returns `None` if that host hangs up because it has no such
@@ -29,15 +28,15 @@ pub(super) async fn connect(
     Ok(begun.await.is_ok().then_some(stream))
 }
 
-/// Sends the client one byte to confirm that the requested VM process exists. Then copies data in both
-/// directions until the connection ends.
-pub(super) async fn proxy(mut stream: HostStream, process: impl AsyncRead + AsyncWrite + Unpin) {
-    if stream.write_u8(1).await.is_ok() && stream.flush().await.is_ok() {
-        carry(stream, process).await;
-    }
+/// Sends the client one byte to confirm that the requested VM process exists.
+pub(super) async fn confirm(stream: &mut HostStream) -> std::io::Result<()> {
+    stream.write_u8(1).await?;
+    stream.flush().await
 }
 
-/// Copies data in both directions until either side closes its connection.
-pub(super) async fn carry(mut stream: HostStream, mut process: impl AsyncRead + AsyncWrite + Unpin) {
-    let _ = copy_bidirectional_with_sizes(&mut stream, &mut process, BUFFER_BYTES, BUFFER_BYTES).await;
+/// Confirms the connection, and copies data in both directions until it ends.
+pub(super) async fn proxy(mut stream: HostStream, mut process: impl AsyncRead + AsyncWrite + Unpin) {
+    if confirm(&mut stream).await.is_ok() {
+        let _ = copy_bidirectional_with_sizes(&mut stream, &mut process, BUFFER_BYTES, BUFFER_BYTES).await;
+    }
 }

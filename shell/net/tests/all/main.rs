@@ -4,3 +4,4 @@ mod activation;
 mod frames;
 mod relayed;
 mod strangers;
+mod stripes;

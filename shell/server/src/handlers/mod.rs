@@ -10,6 +10,7 @@ pub(crate) mod certificate;
 mod chap;
 mod clones;
 mod cluster;
+mod cluster_settings;
 pub(crate) mod cluster_test;
 mod cpu;
 pub(crate) mod credentials;
@@ -58,6 +59,7 @@ use crate::routes::Routes;
 pub(crate) fn routes() -> Routes {
     let nouns = [
         cluster::routes,
+        cluster_settings::routes,
         cluster_test::routes,
         cpu::routes,
         hosts::routes,
