@@ -41,6 +41,7 @@ use holdfast_replication::{Message, OwnerConfig, ReplicaConfig};
 use holdfast_store::StoreConfig;
 use holdfast_types::{
     BlockResult, ConnectionId, Epoch, Exports, HostId, ProcessIncarnation, SegmentKey, SessionId, Time,
+    earliest,
 };
 pub use io::{
     ClientKind, ConnectionInfo, DiskOpen, EngineEvent, FrontEndKind, Input, Lane, Output, Outputs,
@@ -200,7 +201,7 @@ impl Engine {
     /// to the disks, and updates [`Self::next_timer`].
     pub fn pump(&mut self, now: Time, out: &mut Outputs) {
         loop {
-            while let Some(segment) = self.copies.touched.pop_first() {
+            while let Some(segment) = self.copies.touched.first() {
                 self.pump_owner(now, segment, out);
             }
             self.drain_work(now, out);
@@ -211,21 +212,23 @@ impl Engine {
         self.pump_disks(now, out);
         self.drain_work(now, out);
         // The last work may have called owners and stores again.
-        for segment in &self.copies.touched {
+        for segment in self.copies.touched.iter() {
             self.timers.set(TimerKey::Owner(*segment), self.copies.owner_timer(*segment));
         }
-        for disk in &self.disks.touched {
+        for disk in self.disks.touched.iter() {
             self.timers.set(TimerKey::Store(*disk), self.disks.store_timer(*disk));
         }
         self.finish_transfers(out);
-        self.timers.set(TimerKey::Gateway, self.gateway.next_timer());
-        self.timers.set(TimerKey::Follow, self.follow.next_timer());
-        self.timers.set(TimerKey::Reader, self.reader.next_timer());
     }
 
     /// Returns the time when the next [`Input::Timer`] is due.
     pub fn next_timer(&self) -> Option<Time> {
-        self.timers.next()
+        earliest([
+            self.timers.next(),
+            self.gateway.next_timer(),
+            self.follow.next_timer(),
+            self.reader.next_timer(),
+        ])
     }
 
     /// Processes the local work queue until it is empty.
@@ -251,15 +254,19 @@ impl Engine {
                 TimerKey::Owner(segment) => {
                     self.with_owner(now, segment, out, |owner, o| owner.timer(now, o))
                 }
-                TimerKey::Replica(segment, disk) => {
-                    self.with_replica(now, (segment, disk), out, |replica, o| replica.timer(now, o));
-                }
                 TimerKey::Store(disk) => self.with_store(now, disk, out, |store, o| store.timer(now, o)),
                 TimerKey::Session(connection) => self.session_timer(now, connection, out),
-                TimerKey::Gateway => self.with_gateway(out, |gateway, o| gateway.timer(now, o)),
-                TimerKey::Reader => self.reader_timer(now, out),
-                TimerKey::Follow => self.follow_timer(now, out),
             }
+        }
+        let is_due = |at: Option<Time>| at.is_some_and(|at| at <= now);
+        if is_due(self.gateway.next_timer()) {
+            self.with_gateway(out, |gateway, o| gateway.timer(now, o));
+        }
+        if is_due(self.follow.next_timer()) {
+            self.follow_timer(now, out);
+        }
+        if is_due(self.reader.next_timer()) {
+            self.reader_timer(now, out);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The engine's timer queue. Each state machine reports its next deadline, and the queue keeps the deadlines
+//! The engine's timer queue. Each owner, store and session reports its next deadline, and the queue keeps the deadlines
 //! sorted. Thousands of idle segments therefore cause no work.
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -10,18 +10,10 @@ use holdfast_types::{ConnectionId, DiskId, SegmentKey, Time};
 pub enum TimerKey {
     /// The owner of a segment.
     Owner(SegmentKey),
-    /// A segment's replica on a disk.
-    Replica(SegmentKey, DiskId),
     /// A disk's store.
     Store(DiskId),
     /// An initiator's session.
     Session(ConnectionId),
-    /// The gateway's retries.
-    Gateway,
-    /// The measurement window for the source of each segment's I/O.
-    Follow,
-    /// The retries of snapshot reads.
-    Reader,
 }
 
 /// The next deadline of each state machine.
@@ -34,13 +26,16 @@ pub struct Timers {
 impl Timers {
     /// Replaces the deadline of `machine`. `None` cancels it.
     pub fn set(&mut self, machine: TimerKey, at: Option<Time>) {
+        if self.by_machine.get(&machine) != at.as_ref() {
+            self.replace(machine, at);
+        }
+    }
+
+    fn replace(&mut self, machine: TimerKey, at: Option<Time>) {
         let before = match at {
             Some(at) => self.by_machine.insert(machine, at),
             None => self.by_machine.remove(&machine),
         };
-        if before == at {
-            return;
-        }
         if let Some(before) = before {
             self.by_time.remove(&(before, machine));
         }
@@ -73,22 +68,24 @@ impl Timers {
 mod tests {
     use super::*;
 
+    const KEY: TimerKey = TimerKey::Store(DiskId(1));
+
     #[test]
     fn a_new_deadline_replaces_the_old_one() {
         let mut timers = Timers::default();
-        timers.set(TimerKey::Gateway, Some(Time(5)));
-        timers.set(TimerKey::Gateway, Some(Time(9)));
+        timers.set(KEY, Some(Time(5)));
+        timers.set(KEY, Some(Time(9)));
         assert_eq!(timers.next(), Some(Time(9)));
         assert!(timers.take_due(Time(8)).is_empty());
-        assert_eq!(timers.take_due(Time(9)), [TimerKey::Gateway]);
+        assert_eq!(timers.take_due(Time(9)), [KEY]);
         assert_eq!(timers.next(), None);
     }
 
     #[test]
     fn a_cancelled_timer_does_not_fire() {
         let mut timers = Timers::default();
-        timers.set(TimerKey::Follow, Some(Time(1)));
-        timers.set(TimerKey::Follow, None);
+        timers.set(KEY, Some(Time(1)));
+        timers.set(KEY, None);
         assert!(timers.take_due(Time(100)).is_empty());
     }
 }

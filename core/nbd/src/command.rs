@@ -6,11 +6,11 @@ use crate::{
     reply,
     wire::{self, NbdError, command_flag, request},
 };
-use alloc::{collections::BTreeMap, vec::Vec};
+use alloc::vec::Vec;
 use bytes::{Buf, Bytes};
 use holdfast_types::{
-    BlockError, BlockReply, BlockRequest, BlockResult, CloseReason, Exports, SECTOR_BYTES, SessionOutput,
-    VolumeId,
+    BlockError, BlockReply, BlockRequest, BlockResult, CloseReason, DequeMap, Exports, SECTOR_BYTES,
+    SessionOutput, VolumeId,
 };
 
 /// Amount of read and write data in flight at which the session stops accepting commands.
@@ -59,7 +59,7 @@ struct Pending {
 #[derive(Debug)]
 pub(crate) struct Transmission {
     agreed: Agreement,
-    pending: BTreeMap<u64, Pending>,
+    pending: DequeMap<u64, Pending>,
     pending_bytes: u64,
     last_tag: u64,
     /// True once the client has sent `NBD_CMD_DISC`. Commands in flight still get their replies.
@@ -73,7 +73,7 @@ impl Transmission {
     pub(crate) fn new(agreed: Agreement) -> Self {
         Self {
             agreed,
-            pending: BTreeMap::new(),
+            pending: DequeMap::default(),
             pending_bytes: 0,
             last_tag: 0,
             disconnecting: false,

@@ -41,6 +41,9 @@ impl Input {
         if self.len < N {
             return None;
         }
+        if let Some(header) = self.pieces.front()?.first_chunk() {
+            return Some(*header);
+        }
         let mut header = [0; N];
         let bytes = self.pieces.iter().flat_map(|piece| piece.iter());
         for (to, from) in header.iter_mut().zip(bytes) {
@@ -51,7 +54,13 @@ impl Input {
 
     /// Discards the first `count` bytes. Panics if fewer are buffered.
     pub(crate) fn skip(&mut self, count: usize) {
-        self.take(count);
+        match self.pieces.front_mut().filter(|first| first.len() > count) {
+            Some(first) => {
+                first.advance(count);
+                self.len -= count;
+            }
+            None => drop(self.take(count)),
+        }
     }
 
     /// Removes the first `count` bytes and returns them as consecutive chunks. Panics if fewer are buffered.

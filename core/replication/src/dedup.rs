@@ -220,7 +220,9 @@ impl DedupTable {
 
 impl Entry {
     fn trim(&mut self) {
-        self.done = self.done.split_off(&self.low);
+        while let Some(answered) = self.done.first_entry().filter(|first| *first.key() < self.low) {
+            answered.remove();
+        }
     }
 }
 

@@ -19,8 +19,8 @@ use crate::writeback::Writeback;
 use alloc::{collections::BTreeMap, vec::Vec};
 use holdfast_checksum::block_checksum;
 use holdfast_types::{
-    BLOCK_BYTES, BlockIndex, DiskDone, DiskFault, ExtentIndex, ImageBlock, OrderToken, SegmentKey,
-    StoreOrder, StoreOutcome, StoreRefusal, Time,
+    BLOCK_BYTES, BlockIndex, DiskDone, DiskFault, ExtentIndex, ImageBlock, OrderSource, OrderToken,
+    SegmentKey, StoreOrder, StoreOutcome, StoreRefusal, Time, earliest,
 };
 
 /// An open disk. The fields of each part are private to that part's folder.
@@ -82,6 +82,8 @@ impl Disk {
             }
             return;
         }
+        let is_client = matches!(order, StoreOrder::Read { .. } | StoreOrder::Append { .. });
+        self.device.note_order(now, is_client || token.source == OrderSource::Reader);
         match order {
             // An image writes to the journal only if its copy has no state entry yet.
             StoreOrder::InstallImage { blocks } if self.segments[&key].account.state_batch.is_some() => {
@@ -215,7 +217,7 @@ impl Disk {
             self.device.probe_at(),
             self.space.next_expiry(),
         ];
-        times.into_iter().flatten().min().filter(|_| !self.device.has_failed())
+        earliest(times).filter(|_| !self.device.has_failed())
     }
 
     pub(crate) fn usage(&self) -> Usage {

@@ -56,7 +56,7 @@ pub use space::SpaceError;
 use alloc::{boxed::Box, vec::Vec};
 use disk::{Disk, refuse};
 use holdfast_types::{
-    DiskDone, KeptSnapshots, OrderToken, ReplicaState, SegmentKey, StoreOrder, StoreRefusal, Time,
+    DiskDone, KeptSnapshots, OrderToken, ReplicaState, SegmentKey, StoreOrder, StoreRefusal, Time, earliest,
 };
 use recovery::{Progress, Recovery};
 
@@ -161,7 +161,9 @@ impl Store {
     pub fn pump(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         match &mut self.phase {
             Phase::Open(disk) => {
-                disk.refusing.clear();
+                if !disk.refusing.is_empty() {
+                    disk.refusing.clear();
+                }
                 disk.pump(now, out);
             }
             Phase::Opening(recovery) => recovery.silence.burst_ended(now),
@@ -188,7 +190,7 @@ impl Store {
             Phase::Opening(recovery) => [recovery.silence.next_timer(), recovery.retries.next_timer(), None],
             Phase::Refused => return None,
         };
-        times.into_iter().flatten().min()
+        earliest(times)
     }
 
     /// Changes [`StoreConfig::page_cache_bytes`].

@@ -1,12 +1,13 @@
 //! Flush tracking for a session. Every completed write is already on stable storage (WCE=0), so a flush only
 //! waits for the session's earlier writes to complete.
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::VecDeque;
+use holdfast_types::DequeSet;
 
 /// A session's pending writes and flushes, identified by their request numbers in arrival order.
 #[derive(Debug, Default)]
 pub struct Flushes {
-    writes: BTreeSet<u64>,
+    writes: DequeSet<u64>,
     flushes: VecDeque<(u64, u64)>,
 }
 
@@ -27,7 +28,7 @@ impl Flushes {
     /// Removes the oldest flush and returns its tag, if all earlier writes are complete.
     pub fn take_complete(&mut self) -> Option<u64> {
         let &(number, tag) = self.flushes.front()?;
-        if self.writes.first().is_some_and(|&first| first < number) {
+        if self.writes.first().is_some_and(|first| first < number) {
             return None;
         }
         self.flushes.pop_front();

@@ -27,8 +27,9 @@ use flush::Flushes;
 use holdfast_replication::{SegmentOp, SegmentReply, SegmentRequest, SegmentResult};
 use holdfast_store::HintedMap;
 use holdfast_types::{
-    BlockError, BlockRange, BlockReply, BlockRequest, BlockResult, Duration, Epoch, GatewayId, Generation,
-    HostId, ProcessIncarnation, RequestId, SECTOR_BYTES, SegmentId, SegmentKey, SessionId, Time, VolumeId,
+    BlockError, BlockRange, BlockReply, BlockRequest, BlockResult, DequeMap, DequeSet, Duration, Epoch,
+    GatewayId, Generation, HostId, ProcessIncarnation, RequestId, SECTOR_BYTES, SegmentId, SegmentKey,
+    SessionId, Time, VolumeId,
 };
 use traffic::{Io, VolumeTraffic};
 
@@ -141,11 +142,11 @@ struct Queue {
     /// Number of read sequence numbers assigned in this incarnation.
     reads: u64,
     /// Requests to this segment that have a sequence number, whether sent or not.
-    parts: BTreeMap<RequestId, Part>,
+    parts: DequeMap<RequestId, Part>,
     /// Requests to this segment that wait for a sequence number.
     waiting: VecDeque<Part>,
     /// IDs of the entries in `parts` that must be sent or resent.
-    unsent: BTreeSet<RequestId>,
+    unsent: DequeSet<RequestId>,
 }
 
 #[derive(Debug)]
@@ -456,7 +457,7 @@ impl Gateway {
         let queue = self.queues.get_or_default(segment);
         if queue.route != Some(route) {
             queue.route = Some(route);
-            queue.unsent.extend(queue.parts.keys());
+            queue.parts.keys().for_each(|id| queue.unsent.insert(*id));
             queue.parts.values_mut().for_each(|p| p.not_before = now);
             self.send(now, segment, out);
         }
@@ -536,7 +537,7 @@ impl Gateway {
         let mut next: Option<Time> = None;
         for key in &self.busy {
             let Some(queue) = self.queues.get_mut(key) else { continue };
-            for (id, part) in &queue.parts {
+            for (id, part) in queue.parts.iter() {
                 match part.sent {
                     Some((_, at)) if at + RESEND_AFTER <= now => {
                         queue.unsent.insert(*id);
@@ -589,15 +590,13 @@ impl Gateway {
             return;
         }
         let given_up = |id: &RequestId| queue.parts.get(id).is_some_and(|p| p.abandoned && p.sent.is_none());
-        for id in queue.unsent.extract_if(.., given_up).collect::<Vec<_>>() {
+        for id in queue.unsent.iter().copied().filter(given_up).collect::<Vec<_>>() {
             queue.requeue(id);
         }
         let id = self.id;
         let lowest = |queue: &Queue| {
-            let first = queue.parts.range(RequestId { gateway: id, seq: 0 }..).next();
-            first
-                .filter(|(r, _)| r.gateway == id && r.seq < READ_SEQ_BASE)
-                .map_or(queue.next_seq + 1, |(r, _)| r.seq)
+            let first = queue.parts.keys().find(|r| r.gateway == id);
+            first.filter(|r| r.seq < READ_SEQ_BASE).map_or(queue.next_seq + 1, |r| r.seq)
         };
         // Hold back new writes while a write of an earlier gateway incarnation is unanswered. A new write
         // makes the owner forget the earlier incarnation and ignore its retries (see
@@ -669,7 +668,7 @@ impl Gateway {
             return;
         }
         let Some(request) = self.requests.remove(&number) else { return };
-        let result = split::join(request.results.into_iter().flatten().collect());
+        let result = split::join(request.results.into_iter().flatten());
         if let Some(io) = request.io.filter(|_| result.is_ok()) {
             io.count(now.since(request.began), request.volume, &mut self.traffic);
         }

@@ -120,7 +120,7 @@ impl Cursor {
 
 /// Joins the results of a request's parts. Returns the first failure in offset order, or else the combined
 /// data.
-pub fn join(results: Vec<BlockResult>) -> BlockResult {
+pub fn join(results: impl IntoIterator<Item = BlockResult>) -> BlockResult {
     let mut data = Vec::new();
     let mut status: Vec<StatusRange> = Vec::new();
     for result in results {

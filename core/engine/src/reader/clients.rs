@@ -215,7 +215,7 @@ impl Engine {
         if request.results.iter().all(Option::is_some)
             && let Some(SessionRequest { session, tag, results }) = self.reader.requests.remove(&number)
         {
-            let result = split::join(results.into_iter().flatten().collect());
+            let result = split::join(results.into_iter().flatten());
             self.work.push_back(Work::Complete { session, tag, result });
         }
     }

@@ -12,8 +12,9 @@ use holdfast_cluster::HostState;
 use holdfast_replication::{Message, Owner, OwnerOutput, RecordTimes, Replica, ReplicaOutput, WriteTimes};
 use holdfast_store::HintedMap;
 use holdfast_types::{
-    BlockError, BlockRange, DiskId, Duration, Epoch, GatewayId, GrantReason, HostId, OrderSource, OrderToken,
-    SegmentCommandResult, SegmentId, SegmentKey, SessionId, StoreOrder, StoreOutcome, Time, VolumeId,
+    BlockError, BlockRange, DequeSet, DiskId, Duration, Epoch, GatewayId, GrantReason, HostId, OrderSource,
+    OrderToken, SegmentCommandResult, SegmentId, SegmentKey, SessionId, StoreOrder, StoreOutcome, Time,
+    VolumeId,
 };
 
 /// The owners and replicas that run on this host.
@@ -22,7 +23,7 @@ pub struct Copies {
     pub(crate) owners: HintedMap<SegmentKey, OwnedSegment>,
     pub(crate) replicas: HintedMap<(SegmentKey, DiskId), Replica>,
     /// Segments whose owner was called since the last `Engine::pump`, and may have records to send or a new deadline.
-    pub(crate) touched: BTreeSet<SegmentKey>,
+    pub(crate) touched: DequeSet<SegmentKey>,
     /// Total bytes that all owners retain for lagging copies.
     retained_bytes: usize,
     /// Total number of resync operations (extent transfers and comparisons) that all owners have in flight.
@@ -52,18 +53,17 @@ impl Copies {
         self.owners.get(&segment)?.owner.next_timer()
     }
 
-    /// Stops the replicas in the range `among` for which `which` is true, and returns their keys.
+    /// Stops the replicas in the range `among` for which `which` is true.
     pub(crate) fn end_replicas(
         &mut self,
         among: impl RangeBounds<(SegmentKey, DiskId)>,
         which: impl Fn(&(SegmentKey, DiskId)) -> bool,
-    ) -> Vec<(SegmentKey, DiskId)> {
+    ) {
         let ended: Vec<_> = self.replicas.range(among).map(|(copy, _)| *copy).filter(which).collect();
         for replica in ended.iter().filter_map(|copy| self.replicas.remove(copy)) {
             self.past.records.add(&replica.times());
             self.first_unused_number = self.first_unused_number.max(replica.next_number());
         }
-        ended
     }
 
     /// Removes and returns a segment's owner, and updates the host-wide totals.
@@ -127,8 +127,7 @@ impl Engine {
 
     pub(crate) fn pump_owner(&mut self, now: Time, segment: SegmentKey, out: &mut Outputs) {
         self.with_owner(now, segment, out, |owner, o| owner.pump(now, o));
-        // Clear the mark that `with_owner` has just set; otherwise `Engine::pump` would loop forever. Any
-        // work that results from the owner's outputs sets the mark again.
+        // Any work that results from the owner's outputs sets the mark again.
         self.copies.touched.remove(&segment);
         self.timers.set(TimerKey::Owner(segment), self.copies.owner_timer(segment));
     }
@@ -193,7 +192,6 @@ impl Engine {
         let Some(replica) = self.copies.replicas.get_mut(&copy) else { return };
         let mut orders = self.buffers.replica.take();
         call(replica, &mut orders);
-        self.timers.set(TimerKey::Replica(copy.0, copy.1), replica.next_timer());
         for order in orders.drain(..) {
             match order {
                 ReplicaOutput::Send { to, message } => self.send(to, Message::Replication(message), out),

@@ -5,18 +5,18 @@
 use crate::Engine;
 use crate::io::{DiskOpen, EngineEvent, Output, Outputs};
 use crate::timers::TimerKey;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use holdfast_cluster::{ClusterMap, Disk, DiskState};
 use holdfast_store::{DiskExpected, Store, StoreEvent, StoreOutput, Usage};
-use holdfast_types::{DiskDone, DiskId, DiskIncarnation, SegmentKey, Time};
+use holdfast_types::{DequeSet, DiskDone, DiskId, DiskIncarnation, SegmentKey, Time};
 
 /// The disks that were attached.
 #[derive(Default)]
 pub struct Disks {
     pub(crate) slots: BTreeMap<DiskId, Slot>,
     /// Disks whose store was called since the last `Engine::pump`, and may have a batch to write or a new deadline.
-    pub(crate) touched: BTreeSet<DiskId>,
+    pub(crate) touched: DequeSet<DiskId>,
 }
 
 /// An attached disk and its store.
@@ -196,7 +196,7 @@ impl Engine {
 
     /// Starts the next batch of every store that was called since the last pump.
     pub(crate) fn pump_disks(&mut self, now: Time, out: &mut Outputs) {
-        while let Some(disk) = self.disks.touched.pop_first() {
+        while let Some(disk) = self.disks.touched.first() {
             self.with_store(now, disk, out, |store, o| store.pump(now, o));
             self.disks.touched.remove(&disk);
             self.timers.set(TimerKey::Store(disk), self.disks.store_timer(disk));

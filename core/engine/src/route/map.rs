@@ -109,16 +109,13 @@ impl Engine {
         };
         let wanted: Vec<(SegmentKey, ReplicaRef)> = members.filter(is_usable).collect();
         let keep: BTreeSet<_> = wanted.iter().map(|(key, r)| (*key, r.disk)).collect();
-        let ended = match changed.is_everything {
+        match changed.is_everything {
             true => self.copies.end_replicas(.., |copy| !keep.contains(copy)),
             false => {
                 let keys = changed.infos.iter().map(|s| s.key).chain(changed.gone.iter().copied());
                 let ended = keys.map(|key| (key, DiskId(0))..=(key, DiskId(u128::MAX)));
-                ended.flat_map(|of| self.copies.end_replicas(of, |copy| !keep.contains(copy))).collect()
+                ended.for_each(|of| self.copies.end_replicas(of, |copy| !keep.contains(copy)));
             }
-        };
-        for copy in ended {
-            self.timers.set(TimerKey::Replica(copy.0, copy.1), None);
         }
         for &(key, me) in &wanted {
             if self.copies.replicas.contains_key(&(key, me.disk)) {
@@ -132,7 +129,6 @@ impl Engine {
             if let Some(state) = state {
                 let replica = Replica::new(now, key, me, state, self.config.replica.clone());
                 let replica = replica.numbered_from(self.copies.first_unused_number.max(1));
-                self.timers.set(TimerKey::Replica(key, me.disk), replica.next_timer());
                 self.copies.replicas.insert((key, me.disk), replica);
             }
         }

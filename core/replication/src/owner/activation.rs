@@ -253,10 +253,10 @@ impl Owner {
     }
 
     pub(super) fn fetch_more(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
+        let Phase::Fetching(fetch) = &mut self.phase else { return };
         let own_matched = self.copies.get(&self.own).map_or(self.commit, |c| c.matched);
         let behind = self.log.bytes_after(own_matched);
         let (last, number) = (self.log.last().lsn, self.next_number);
-        let Phase::Fetching(fetch) = &mut self.phase else { return };
         if behind > self.config.in_flight_bytes || fetch.request.is_some() {
             return;
         }

@@ -15,10 +15,11 @@ impl Owner {
         if !self.active() {
             return;
         }
-        let mut matched: Vec<Lsn> = self.copies.values().filter(|c| c.counts).map(|c| c.matched).collect();
-        matched.sort_unstable_by(|a, b| b.cmp(a));
-        let Some(quorum) = matched.get(self.write_quorum_size() - 1).copied() else { return };
-        if quorum > self.commit {
+        let ahead =
+            || self.copies.values().filter(|c| c.counts && c.matched > self.commit).map(|c| c.matched);
+        let has_quorum = |lsn: &Lsn| ahead().filter(|other| other >= lsn).count() >= self.write_quorum_size();
+        let quorum = ahead().filter(has_quorum).max();
+        if let Some(quorum) = quorum {
             self.commit_to(now, quorum, out);
             self.advance(now, out);
         }
@@ -43,19 +44,17 @@ impl Owner {
             }
         }
         self.commit = lsn;
-        for (to, id) in self.requests.take_committed(lsn) {
+        while let Some((to, id)) = self.requests.pop_committed(lsn) {
             self.reply(to, id, SegmentResult::Ok(BlockReply::Done), out);
         }
-        let fenced = self.fences.take_committed(lsn);
-        if !fenced.is_empty() {
+        while let Some(number) = self.fences.pop_committed(lsn) {
             self.dedup.fold(lsn);
+            out.push(OwnerOutput::Fenced { number });
         }
-        out.extend(fenced.into_iter().map(|number| OwnerOutput::Fenced { number }));
         if self.commit_due.is_none() {
             self.commit_due = Some(now + self.config.commit_heartbeat);
         }
         self.requests.progress(now);
-        self.release_log();
     }
 
     /// Frees the in-memory records that no copy needs any more.
@@ -68,12 +67,5 @@ impl Owner {
         let needed = everyone.unwrap_or(Lsn(0)).min(allowed);
         self.log.release(needed, allowed, self.max_retained_bytes);
         self.log.fold(allowed);
-    }
-
-    /// Resumes reads and queued requests after the local copy's log or commit LSN has advanced.
-    pub(super) fn own_advanced(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
-        self.release_log();
-        self.start_reads(now, out);
-        self.advance(now, out);
     }
 }

@@ -102,6 +102,16 @@ impl Copy {
         }
     }
 
+    /// Returns the next LSN to send, or `None` if the copy cannot take records now.
+    pub(crate) fn streams_from(&self) -> Option<Lsn> {
+        self.next.filter(|_| self.up && self.has_replied && self.refused.is_none() && !self.loading)
+    }
+
+    /// Returns true if the copy is in the in-sync set S, and shows no fault.
+    pub(crate) fn is_sound(&self) -> bool {
+        self.counts && self.up && !self.lost && !self.too_far_behind && self.regress_hints == 0
+    }
+
     /// Forgets the appends in flight and restarts the stream at `next`.
     pub(crate) fn send_from(&mut self, next: Option<Lsn>) {
         self.next = next;

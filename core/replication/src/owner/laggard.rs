@@ -48,6 +48,10 @@ pub(crate) struct Proposals {
 }
 
 impl Proposals {
+    pub(super) fn is_idle(&self) -> bool {
+        self.pending.is_empty() && self.retries.is_empty()
+    }
+
     pub(super) fn hands_over(&self, now: Time) -> bool {
         self.hand_over_until.is_some_and(|until| now < until)
     }

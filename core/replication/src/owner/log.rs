@@ -3,10 +3,12 @@
 use crate::index::LogIndex;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
-use holdfast_types::{BlockRange, LogPosition, Lsn, Record, Time};
+use holdfast_types::{BlockRange, LogPosition, Lsn, Record, RecordBody, Time};
 
 /// Memory overhead of a record in bytes, in addition to its data.
 const RECORD_OVERHEAD: usize = 256;
+/// Maximum size of a write whose commit the copies may learn late.
+const SMALL_WRITE_BYTES: usize = 16 << 10;
 
 #[derive(Debug)]
 pub(crate) struct Entry {
@@ -23,6 +25,8 @@ pub(crate) struct Log {
     /// copies. `settled_bytes` is the size of these records.
     settled: Lsn,
     settled_bytes: usize,
+    /// The LSN after which all records are small writes.
+    small_after: Lsn,
 }
 
 pub(super) fn size(record: &Record) -> usize {
@@ -32,7 +36,7 @@ pub(super) fn size(record: &Record) -> usize {
 impl Log {
     pub(crate) fn new(index: LogIndex) -> Self {
         let settled = index.last().lsn;
-        Self { index, entries: VecDeque::new(), bytes: 0, settled, settled_bytes: 0 }
+        Self { index, entries: VecDeque::new(), bytes: 0, settled, settled_bytes: 0, small_after: settled }
     }
     pub(crate) fn index(&self) -> &LogIndex {
         &self.index
@@ -51,9 +55,15 @@ impl Log {
     pub(crate) fn settled_bytes(&self) -> usize {
         self.settled_bytes
     }
+    pub(crate) fn has_only_small_writes_after(&self, lsn: Lsn) -> bool {
+        lsn >= self.small_after
+    }
     pub(crate) fn push(&mut self, now: Time, record: Record) {
         self.index.push(record.position);
         self.bytes += size(&record);
+        if !matches!(&record.body, RecordBody::Write(w) if w.data.len() <= SMALL_WRITE_BYTES) {
+            self.small_after = record.position.lsn;
+        }
         self.entries.push_back(Entry { record, appended: now });
     }
     pub(crate) fn get(&self, lsn: Lsn) -> Option<&Entry> {

@@ -50,8 +50,9 @@ use alloc::vec::Vec;
 pub use check::{CheckDifference, CheckReport, DifferenceKind, Verdict};
 use copy::Copy;
 use holdfast_types::{
-    ActiveConfig, Epoch, HostId, Lsn, ProcessIncarnation, ReplicaRef, SegmentCommand, SegmentCommandResult,
-    SegmentInfo, SegmentKey, SnapshotNumber, StoreOrder, StoreOutcome, Time, seal_quorum, write_quorum,
+    ActiveConfig, DequeMap, Epoch, HostId, Lsn, ProcessIncarnation, ReplicaRef, SegmentCommand,
+    SegmentCommandResult, SegmentInfo, SegmentKey, SnapshotNumber, StoreOrder, StoreOutcome, Time, earliest,
+    seal_quorum, write_quorum,
 };
 use laggard::Proposals;
 use lease::Leases;
@@ -147,7 +148,7 @@ pub struct Owner {
     /// True if the segment belongs to a clone.
     has_origin: bool,
     links: BTreeSet<HostId>,
-    copies: BTreeMap<ReplicaRef, Copy>,
+    copies: DequeMap<ReplicaRef, Copy>,
     phase: Phase,
     activation: Activation,
     log: Log,
@@ -210,7 +211,7 @@ impl Owner {
             disk_is_silent: false,
             has_origin: false,
             links: links.clone(),
-            copies: BTreeMap::new(),
+            copies: DequeMap::default(),
             phase: Phase::Sealing,
             activation: Activation::new(now, config.activation_timeout),
             log: Log::default(),
@@ -394,10 +395,7 @@ impl Owner {
         self.advance(now, out);
         self.fetch_more(now, out);
         self.probe_reads(now, out);
-        let copies: Vec<ReplicaRef> = self.copies.keys().copied().collect();
-        for copy in copies {
-            self.stream(now, copy, out);
-        }
+        self.stream_all(now, out);
     }
 
     /// Handles expired timers. Call this at the time that `next_timer` returns.
@@ -421,6 +419,38 @@ impl Owner {
 
     /// Returns the time when `timer` must next be called, or `None` if nothing is outstanding.
     pub fn next_timer(&self) -> Option<Time> {
+        let Some(due) = self.commit_due.filter(|due| self.is_calm_until(*due)) else {
+            return self.earliest_timer();
+        };
+        debug_assert_eq!(self.earliest_timer(), Some(due), "a calm owner has no earlier deadline");
+        Some(due)
+    }
+
+    /// Returns true if the owner only serves requests, and none of them can time out before `due`. No timeout is
+    /// shorter than the resend interval.
+    fn is_calm_until(&self, due: Time) -> bool {
+        let is_later = |at: Option<Time>| at.is_none_or(|at| at >= due);
+        let is_prompt =
+            |c: &Copy| is_later(c.resend_at) && is_later(c.waiting_since.map(|at| at + self.config.resend));
+        self.active()
+            && !self.disk_is_silent
+            && !self.has_maintenance()
+            && self.proposals.is_idle()
+            && self.reservations.is_idle()
+            && is_later(self.reads_timer_at())
+            && is_later(self.stall_timer_at())
+            && self.copies.values().all(|c| c.is_sound() && is_prompt(c))
+    }
+
+    /// Returns true if a resync, a check or a repair is running or planned.
+    fn has_maintenance(&self) -> bool {
+        !self.resyncs.is_empty()
+            || self.begin_resyncs_at.is_some()
+            || self.check.is_some()
+            || !self.repairs.is_idle()
+    }
+
+    fn earliest_timer(&self) -> Option<Time> {
         if self.ended() {
             return None;
         }
@@ -437,7 +467,7 @@ impl Owner {
             self.drop_timer_at(),
             self.proposals_timer_at(),
         ];
-        times.into_iter().flatten().min()
+        earliest(times)
     }
 
     fn write_quorum_size(&self) -> usize {
@@ -472,13 +502,19 @@ impl Owner {
         let base = self.base.set.iter().filter(|_| info.active.epoch != self.epoch);
         let listed: BTreeSet<ReplicaRef> =
             info.members.iter().chain(&self.set).chain(base).copied().collect();
+        if self.active() && info.members.iter().any(|member| !self.members.contains(member)) {
+            // A new copy holds slots of two disks, so its resync begins at once.
+            self.begin_resyncs_at = Some(now);
+        }
         self.members = info.members.iter().copied().collect();
         self.copies.retain(|r, _| listed.contains(r));
         self.resyncs.retain(|r, _| listed.contains(r));
         for replica in listed {
             let (counts, up) = (self.set.contains(&replica), self.links.contains(&replica.host));
             let step = self.config.resend;
-            self.copies.entry(replica).or_insert_with(|| Copy::new(now, replica, counts, up, step));
+            if !self.copies.contains_key(&replica) {
+                self.copies.insert(replica, Copy::new(now, replica, counts, up, step));
+            }
         }
     }
 

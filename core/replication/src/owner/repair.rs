@@ -63,6 +63,9 @@ pub(crate) struct Repairs {
 }
 
 impl Repairs {
+    pub(crate) fn is_idle(&self) -> bool {
+        self.by_number.is_empty()
+    }
     /// Iterates over the reads that wait for a repair.
     pub(crate) fn reads(&self) -> impl Iterator<Item = &BlockRead> {
         self.groups.values().filter_map(|group| match &group.found_by {
@@ -219,9 +222,7 @@ impl Owner {
     /// Retries the repairs that have found no copy to read from yet. Called after a copy has reported
     /// progress.
     pub(super) fn retry_waiting_repairs(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
-        if !self.repairs.by_number.is_empty() {
-            self.retry_repairs(now, |r| r.asked.is_none(), out);
-        }
+        self.retry_repairs(now, |r| r.asked.is_none(), out);
     }
 
     pub(super) fn repairs_timer(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {

@@ -11,8 +11,8 @@ use crate::message::{SegmentOp, SegmentReply, SegmentRequest, SegmentResult};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use holdfast_types::{
-    BlockError, BlockReply, Duration, GatewayId, HostId, LogPosition, Lsn, Record, RecordBody, RequestId,
-    SECTOR_BYTES, SEGMENT_BYTES, SessionId, Time,
+    BlockError, BlockReply, DequeSet, Duration, GatewayId, HostId, LogPosition, Lsn, Record, RecordBody,
+    RequestId, SECTOR_BYTES, SEGMENT_BYTES, SessionId, Time,
 };
 
 /// Time after a client request during which resyncs and checks are throttled.
@@ -26,12 +26,6 @@ pub(crate) struct QueuedRequest {
     pub(crate) since: Time,
 }
 
-/// Removes and returns all entries that wait for an LSN up to `lsn`.
-fn take_up_to<T>(waiting: &mut BTreeMap<Lsn, Vec<T>>, lsn: Lsn) -> Vec<T> {
-    let later = waiting.split_off(&lsn.next());
-    core::mem::replace(waiting, later).into_values().flatten().collect()
-}
-
 /// The requests that are pending at the owner.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
@@ -42,13 +36,13 @@ pub(crate) struct Requests {
     /// overtake them.
     awaiting_space: VecDeque<QueuedRequest>,
     /// IDs of all requests in `queue` and `awaiting_space`.
-    queued: BTreeSet<RequestId>,
+    queued: DequeSet<RequestId>,
     /// Writes that failed for lack of space, a miscompare or an unreadable block. They are remembered so that
     /// a late retry gets the same error, instead of taking effect after the failure was reported.
     failed: BTreeMap<GatewayId, BTreeMap<u64, BlockError>>,
     bytes: usize,
     /// Requests that get their reply when the record at the given LSN is committed.
-    pending: BTreeMap<Lsn, Vec<(HostId, RequestId)>>,
+    pending: DequeSet<(Lsn, HostId, RequestId)>,
     /// State of the read-modify-write for the first queued write, while its existing blocks are being read.
     pub(crate) merge: Option<super::write::Merge>,
     /// The time since which requests have been waiting without any commit.
@@ -58,19 +52,15 @@ pub(crate) struct Requests {
 
 impl Requests {
     pub(crate) fn len(&self) -> usize {
-        self.queue.len()
-            + self.reads.len()
-            + self.awaiting_space.len()
-            + self.pending.values().map(Vec::len).sum::<usize>()
+        self.queue.len() + self.reads.len() + self.awaiting_space.len() + self.pending.len()
     }
     pub(crate) fn attach(&mut self, lsn: Lsn, to: HostId, id: RequestId) {
-        let waiting = self.pending.entry(lsn).or_default();
-        if !waiting.contains(&(to, id)) {
-            waiting.push((to, id));
-        }
+        self.pending.insert((lsn, to, id));
     }
-    pub(crate) fn take_committed(&mut self, lsn: Lsn) -> Vec<(HostId, RequestId)> {
-        take_up_to(&mut self.pending, lsn)
+    /// Removes and returns a request that waits for an LSN up to `commit`.
+    pub(crate) fn pop_committed(&mut self, commit: Lsn) -> Option<(HostId, RequestId)> {
+        self.pending.first().filter(|(lsn, ..)| *lsn <= commit)?;
+        self.pending.pop_first().map(|(_, to, id)| (to, id))
     }
     pub(crate) fn front(&self) -> Option<&QueuedRequest> {
         self.queue.front()
@@ -161,12 +151,13 @@ impl Requests {
 pub(crate) struct Fences {
     /// Fences requested before this owner became active.
     wanted: Vec<(GatewayId, Option<SessionId>, u64)>,
-    pending: BTreeMap<Lsn, Vec<u64>>,
+    pending: DequeSet<(Lsn, u64)>,
 }
 
 impl Fences {
-    pub(crate) fn take_committed(&mut self, lsn: Lsn) -> Vec<u64> {
-        take_up_to(&mut self.pending, lsn)
+    pub(crate) fn pop_committed(&mut self, commit: Lsn) -> Option<u64> {
+        self.pending.first().filter(|(lsn, _)| *lsn <= commit)?;
+        self.pending.pop_first().map(|(_, number)| number)
     }
 }
 
@@ -258,6 +249,20 @@ impl Owner {
 
     /// Processes queued writes in order until the queue is empty or blocked, and then the queued reads.
     pub(super) fn advance(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
+        if !self.requests.queued.is_empty() {
+            self.advance_writes(now, out);
+        }
+        if self.active() && !self.requests.reads.is_empty() {
+            for read in core::mem::take(&mut self.requests.reads).into_values() {
+                self.take_read(now, read, out);
+            }
+        }
+        if self.requests.len() == 0 {
+            self.requests.since = None;
+        }
+    }
+
+    fn advance_writes(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         while self.active() && self.requests.merge.is_none() {
             self.readmit();
             let Some(front) = self.requests.front() else { break };
@@ -312,14 +317,6 @@ impl Owner {
             if !self.append_front(now, out) {
                 break;
             }
-        }
-        if self.active() {
-            for read in core::mem::take(&mut self.requests.reads).into_values() {
-                self.take_read(now, read, out);
-            }
-        }
-        if self.requests.len() == 0 {
-            self.requests.since = None;
         }
     }
 
@@ -398,7 +395,7 @@ impl Owner {
                 }
             };
             match lsn > self.commit {
-                true => self.fences.pending.entry(lsn).or_default().push(number),
+                true => self.fences.pending.insert((lsn, number)),
                 false => out.push(OwnerOutput::Fenced { number }),
             }
         }
@@ -414,7 +411,7 @@ impl Owner {
             waiting.push((w.to, w.request.id));
         }
         waiting.extend(self.requests.take_awaiting_space(|_| true).iter().map(|w| (w.to, w.request.id)));
-        waiting.extend(self.requests.take_committed(Lsn(u64::MAX - 1)));
+        waiting.extend(core::iter::from_fn(|| self.requests.pop_committed(Lsn(u64::MAX))));
         waiting.extend(core::mem::take(&mut self.requests.reads).into_iter().map(|(id, w)| (w.to, id)));
         waiting.extend(self.pending_reads());
         self.reads.forget();

@@ -94,6 +94,9 @@ pub(crate) struct Reservations {
 }
 
 impl Reservations {
+    pub(crate) fn is_idle(&self) -> bool {
+        self.pending.is_empty()
+    }
     fn is_open(&self, now: Time, extent: ExtentIndex) -> bool {
         match self.open.get(&extent) {
             Some(Reservation::Used) => true,
@@ -220,10 +223,11 @@ impl Owner {
     fn reserve_ahead(&mut self, now: Time, extent: ExtentIndex, out: &mut Vec<OwnerOutput>) {
         let first = matches!(self.reservations.open.get(&extent), Some(Reservation::Reserved { .. }));
         let next = ExtentIndex(extent.0 + 1);
-        let previous =
-            extent.0.checked_sub(1).and_then(|previous| self.reservations.open.get(&ExtentIndex(previous)));
+        let previous = || {
+            extent.0.checked_sub(1).and_then(|previous| self.reservations.open.get(&ExtentIndex(previous)))
+        };
         if first
-            && previous == Some(&Reservation::Used)
+            && previous() == Some(&Reservation::Used)
             && next.0 < SEGMENT_EXTENTS
             && !self.reservations.open.contains_key(&next)
             && self.copies.values().all(|c| !c.counts || c.spare > RESERVE_AHEAD_MIN_FREE)
@@ -338,9 +342,9 @@ impl Owner {
     fn resolve_reservation(&mut self, now: Time, extent: ExtentIndex, out: &mut Vec<OwnerOutput>) {
         let w = self.write_quorum_size();
         let Some(ask) = self.reservations.pending.get_mut(&extent) else { return };
-        let counted = self.copies.values().filter(|c| c.counts);
+        let counted = || self.copies.values().filter(|c| c.counts);
         let answers: Vec<StoreRefusal> =
-            counted.clone().filter(|c| c.up).filter_map(|c| ask.answers.get(&c.replica)?.err()).collect();
+            counted().filter(|c| c.up).filter_map(|c| ask.answers.get(&c.replica)?.err()).collect();
         if answers.contains(&StoreRefusal::Full) {
             return self.fail_reservation(extent, out);
         }
@@ -355,10 +359,10 @@ impl Owner {
             }
             return;
         }
-        let credits = counted.clone().filter_map(|c| ask.answers.get(&c.replica)?.ok());
+        let credits = counted().filter_map(|c| ask.answers.get(&c.replica)?.ok());
         let (keep, credit) = (credits.clone().count(), u64::from(credits.min().unwrap_or(0)));
         let answered = |c: &&super::Copy| ask.answers.contains_key(&c.replica);
-        let awaited = counted.filter(|c| c.up && !c.silent && !answered(c)).count();
+        let awaited = counted().filter(|c| c.up && !c.silent && !answered(c)).count();
         if keep < w || (awaited > 0 && ask.grace.is_some_and(|at| now < at)) {
             return;
         }

@@ -20,6 +20,8 @@ const LOAD_BYTES: usize = 2 << 20;
 /// Number of consecutive replies that must show a shorter log than the copy acknowledged. The owner then concludes
 /// that the copy lost records. A single reply is not enough, because it may be old and have arrived late.
 const REGRESSED_AFTER: u32 = 4;
+/// Number of committed small writes that the copies are told about together.
+const COMMIT_BATCH: u64 = 16;
 
 impl Owner {
     /// Finds the common prefix of a copy's log and the owner's, and starts streaming from there.
@@ -71,7 +73,9 @@ impl Owner {
         records: Vec<holdfast_types::Record>,
         out: &mut Vec<OwnerOutput>,
     ) {
-        let commit = self.commit;
+        let sent = self.copies.get(&copy).map(|c| c.sent_commit);
+        let commit =
+            sent.filter(|sent| !records.is_empty() && self.may_delay_commit(*sent)).unwrap_or(self.commit);
         if let Some(c) = self.copies.get_mut(&copy) {
             c.sent_commit = commit;
             c.in_flight.sent(&records);
@@ -79,22 +83,36 @@ impl Owner {
         self.send(copy, Body::Append { prev, records, commit }, out);
     }
 
-    /// Sends a copy the records that it lacks.
-    pub(super) fn stream(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
+    /// Returns true if a copy that knows the commit LSN `sent` need not learn the current one before `commit_due`.
+    /// A store applies several records at once for little more than the cost of one (docs/decisions/0136).
+    fn may_delay_commit(&self, sent: Lsn) -> bool {
+        self.commit_due.is_some()
+            && self.commit.0 < sent.0 + COMMIT_BATCH
+            && self.log.has_only_small_writes_after(sent)
+            && self.reads.waiting() == 0
+            && !self.has_maintenance()
+    }
+
+    /// Sends all copies the records that they lack, and the local copy the commit LSN.
+    pub(super) fn stream_all(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
+        // Reads wait for this LSN. An append with records would deliver it only after their flush.
+        let own =
+            self.copies.get(&self.own).filter(|c| c.sent_commit < self.commit && c.streams_from().is_some());
+        if own.is_some_and(|c| !self.may_delay_commit(c.sent_commit)) {
+            self.probe_copy(now, self.own, out);
+        }
+        for index in 0..self.copies.len() {
+            let lacks = |c: &&super::Copy| c.next.is_some_and(|next| next <= self.log.last().lsn);
+            let copy = self.copies.values().nth(index).filter(lacks).map(|c| c.replica);
+            copy.into_iter().for_each(|copy| self.stream(now, copy, out));
+        }
+    }
+
+    fn stream(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         loop {
             let last = self.log.last().lsn;
             let Some(c) = self.copies.get_mut(&copy) else { return };
-            let Some(next) = c.next.filter(|_| c.up && c.has_replied && c.refused.is_none() && !c.loading)
-            else {
-                return;
-            };
-            if next > last {
-                // Send the commit LSN to the local copy immediately, because reads wait for it.
-                if copy == self.own && c.sent_commit < self.commit {
-                    self.probe_copy(now, copy, out);
-                }
-                return;
-            }
+            let Some(next) = c.streams_from().filter(|next| *next <= last) else { return };
             if c.in_flight.bytes() >= self.config.copy_in_flight_bytes {
                 return;
             }
@@ -178,6 +196,7 @@ impl Owner {
         if c.matched > before {
             c.batch = (c.batch * 2).min(APPEND_RECORDS);
         }
+        let has_committed = committed.min(commit) > c.committed;
         c.committed = c.committed.max(committed.min(commit));
         if next <= c.matched {
             c.next = Some(c.matched.next());
@@ -190,15 +209,21 @@ impl Owner {
         }
         let after = c.matched;
         self.note_times(now, copy, before, after);
-        self.equalised(now, out);
+        if !self.active() {
+            self.equalised(now, out);
+        }
         self.recompute_commit(now, out);
-        if copy == self.own {
-            self.own_advanced(now, out);
-        } else if after > before {
+        if has_committed || self.log.settled_bytes() > 0 {
             self.release_log();
         }
-        self.retry_waiting_repairs(now, out);
-        self.learner_advanced(now, copy, out);
+        if copy == self.own {
+            self.start_reads(now, out);
+            self.advance(now, out);
+        }
+        if self.has_maintenance() {
+            self.retry_waiting_repairs(now, out);
+            self.learner_advanced(now, copy, out);
+        }
     }
 
     pub(super) fn handle_need(

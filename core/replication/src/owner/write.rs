@@ -59,6 +59,10 @@ impl Owner {
         let (offset, len) = front.request.op.span();
         let range = BlockRange::covering(offset, len);
         let compare = matches!(front.request.op, SegmentOp::CompareAndWrite { .. });
+        let is_aligned = (offset | len).is_multiple_of(BLOCK_BYTES as u64);
+        if is_aligned && matches!(front.request.op, SegmentOp::Write { .. }) {
+            return self.append_unmerged(now);
+        }
         let mut blocks = if compare { range.blocks().collect() } else { partial_blocks(offset, len) };
         let is_discard = self.has_origin && matches!(front.request.op, SegmentOp::Zero { .. });
         let bits = whole_blocks(offset, len).filter(|_| is_discard).map(BlockRange::discard_bits);
@@ -68,10 +72,7 @@ impl Owner {
             false => blocks.into_iter().map(|block| BlockRange::new(block, 1)).collect(),
         };
         if reads.is_empty() {
-            if let Some(waiting) = self.requests.pop() {
-                self.append_request(now, waiting, &BTreeMap::new());
-            }
-            return true;
+            return self.append_unmerged(now);
         }
         // Merges and compares use committed state, so wait until overlapping writes are committed.
         if [Some(range), bits].into_iter().flatten().any(|range| self.log.touches(self.commit, range)) {
@@ -84,6 +85,13 @@ impl Owner {
             self.read_blocks(now, read, Purpose::Merge { merge, block: read.start }, out);
         }
         false
+    }
+
+    /// Appends the first queued request, which needs no old content. Returns false if there is none.
+    fn append_unmerged(&mut self, now: Time) -> bool {
+        let Some(waiting) = self.requests.pop() else { return false };
+        self.append_request(now, waiting, &BTreeMap::new());
+        true
     }
 
     /// Handles a block that was read for the first queued write. `data` is `None` if no copy of the block is

@@ -85,7 +85,7 @@ impl Replica {
     }
 
     fn ack(&mut self, ack: Ack, now: Time, out: &mut Vec<ReplicaOutput>) {
-        let after = self.log_orders.last_key_value().map_or(0, |(number, _)| *number);
+        let after = self.log_orders.keys().next_back().map_or(0, |number| *number);
         self.acks.push_back((after, ack));
         self.send_ready_acks(now, out);
     }
@@ -123,7 +123,7 @@ impl Replica {
         }
         let matched = records.last().map_or(prev.lsn, |r| r.position.lsn);
         let same = records.iter().take_while(|r| self.index.has(r.position)).count();
-        let new = records.split_off(same);
+        let new = if same == 0 { records } else { records.split_off(same) };
         let Some(first) = new.first() else {
             self.persist_promise(peer, out);
             self.ack_append(peer, matched, commit, now, out);
@@ -157,7 +157,6 @@ impl Replica {
             self.dedup.note(record);
         }
         self.index.fold(self.committed);
-        self.dedup.fold(self.committed);
         let cut_after = cuts.then_some(keep);
         let kind = LogOrderKind::Append { before, records: new.len() as u64, since: now };
         let order = StoreOrder::Append { cut_after, records: new, sealed: peer.epoch };
@@ -296,7 +295,7 @@ impl Replica {
             LogOrderKind::Complete if self.lost => {}
             LogOrderKind::Complete => {
                 self.incomplete_since = None;
-                let after = self.log_orders.last_key_value().map_or(0, |(number, _)| *number);
+                let after = self.log_orders.keys().next_back().map_or(0, |number| *number);
                 self.acks.push_back((after, Ack::Finish { peer: order.peer }));
             }
             LogOrderKind::Append { records, since, .. } => self.times.note(records, now.since(since)),
@@ -339,7 +338,7 @@ impl Replica {
 
     /// Notes that the index no longer has the records of the pending appends after operation `number`.
     fn undo_appends_after(&mut self, number: u64) {
-        for (_, order) in self.log_orders.range_mut(number..) {
+        for (_, order) in self.log_orders.iter_mut().filter(|(later, _)| **later >= number) {
             if let LogOrderKind::Append { .. } = order.kind {
                 order.kind = LogOrderKind::Undone;
             }
@@ -349,7 +348,7 @@ impl Replica {
     /// Sends the replies whose store operations have completed. Several append acknowledgements to the same
     /// owner are merged into one.
     fn send_ready_acks(&mut self, now: Time, out: &mut Vec<ReplicaOutput>) {
-        let first = self.log_orders.first_key_value().map_or(u64::MAX, |(number, _)| *number);
+        let first = self.log_orders.keys().next().map_or(u64::MAX, |number| *number);
         let mut appended = None;
         while self.acks.front().is_some_and(|(after, _)| *after < first) {
             let Some((_, ack)) = self.acks.pop_front() else { break };
@@ -382,6 +381,7 @@ impl Replica {
         let commit = self.owner_commit.min(self.matched);
         if commit > self.committed {
             self.committed = commit;
+            self.dedup.fold(commit);
             self.submit(StoreOrder::Commit { lsn: commit }, out);
         }
         self.send(peer, Body::Appended { matched: self.matched, committed: self.committed }, out);

@@ -25,8 +25,8 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use append::{Ack, LogOrder};
 use holdfast_types::{
-    Epoch, HostId, LogPosition, Lsn, ReplicaRef, ReplicaState, SegmentKey, StoreOrder, StoreOutcome,
-    StoreRefusal, Time,
+    DequeMap, Epoch, HostId, LogPosition, Lsn, ReplicaRef, ReplicaState, SegmentKey, StoreOrder,
+    StoreOutcome, StoreRefusal, Time,
 };
 use lease::{Holder, Lease};
 use serve::Service;
@@ -101,7 +101,7 @@ pub struct Replica {
     owner: Option<Peer>,
     next_number: u64,
     /// Pending store operations that change the log or the sealed epoch. They complete in submission order.
-    log_orders: BTreeMap<u64, LogOrder>,
+    log_orders: DequeMap<u64, LogOrder>,
     /// Replies that wait until all `log_orders` up to the given number have completed.
     acks: VecDeque<(u64, Ack)>,
     services: BTreeMap<u64, Service>,
@@ -135,7 +135,7 @@ impl Replica {
             keeps_versions: false,
             owner: None,
             next_number: 1,
-            log_orders: BTreeMap::new(),
+            log_orders: DequeMap::default(),
             acks: VecDeque::new(),
             services: BTreeMap::new(),
             halted: false,
@@ -179,7 +179,7 @@ impl Replica {
 
     /// Handles the outcome of a store operation.
     pub fn stored(&mut self, now: Time, number: u64, outcome: StoreOutcome, out: &mut Vec<ReplicaOutput>) {
-        if outcome == StoreOutcome::Refused(StoreRefusal::Failed) && !self.halted {
+        if matches!(outcome, StoreOutcome::Refused(StoreRefusal::Failed)) && !self.halted {
             self.halted = true;
             let reason = StoreRefusal::Failed;
             out.push(ReplicaOutput::Event(ReplicationEvent::StoreRefused { replica: self.me, reason }));
@@ -206,14 +206,6 @@ impl Replica {
     /// Returns the number of the next store operation.
     pub fn next_number(&self) -> u64 {
         self.next_number
-    }
-
-    /// Does nothing, because a replica has no timers.
-    pub fn timer(&mut self, _now: Time, _out: &mut Vec<ReplicaOutput>) {}
-
-    /// Returns `None`, because a replica has no timers.
-    pub fn next_timer(&self) -> Option<Time> {
-        None
     }
 
     pub fn status(&self) -> ReplicaStatus {

@@ -353,3 +353,24 @@ fn a_copy_that_lost_a_page_is_dropped_although_another_is_unreachable() {
     script.reply_from(2, Body::Refused { reason: StoreRefusal::Incomplete });
     assert!(matches!(&script.proposals[..], [(_, SegmentCommand::Grant { set, .. })] if *set == [copy(1)]));
 }
+
+#[test]
+fn copies_learn_the_commit_of_small_writes_in_batches_unless_something_waits() {
+    let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
+    let lag = |script: &Script, host: u16| {
+        let fake = &script.fakes[&host];
+        let commit = |body: &Body| if let Body::Append { commit, .. } = body { commit.0 } else { 0 };
+        fake.index.last().lsn.0 - fake.received.iter().map(commit).max().unwrap_or(0)
+    };
+    (1..=20).for_each(|seq| script.request(write(seq, 7)));
+    assert!(script.done(20));
+    assert_eq!([lag(&script, 1), lag(&script, 2)], [4, 4]);
+    script.request(read(100));
+    script.store_reads(7);
+    assert_eq!([lag(&script, 1), lag(&script, 2)], [0, 4], "a read needs only the local copy");
+    script.request(write(21, 7));
+    script.advance(milliseconds(50));
+    assert_eq!([lag(&script, 1), lag(&script, 2)], [0, 0]);
+    script.request(request(22, SegmentOp::Zero { offset: 0, len: BLOCK_BYTES as u64 }));
+    assert_eq!(lag(&script, 1), 0, "other writes may wait for the space of a discard");
+}

@@ -1,11 +1,13 @@
 //! The requests in flight on a disk, and what their completions show about the device's health.
 
+mod background;
 mod no_space;
 mod overtaken;
 mod pace;
 mod silence;
 mod unreadable;
 
+pub(crate) use background::PIECE_BLOCKS;
 pub(crate) use no_space::WriteRetries;
 pub use pace::{CLEAN_PERIODS, SLOW_FROM};
 pub use silence::SILENT_AFTER;
@@ -17,9 +19,12 @@ use crate::format::page::Page;
 use crate::journal::ScrubRead;
 use crate::writeback::{PageRead, RoundOrder};
 use alloc::boxed::Box;
-use alloc::{collections::BTreeMap, vec::Vec};
+use alloc::vec::Vec;
+use background::Background;
 use bytes::Bytes;
-use holdfast_types::{DiskDone, DiskFault, DiskOrder, DiskOrderKind, DiskToken, Duration, Time};
+use holdfast_types::{
+    DequeMap, DiskDone, DiskFault, DiskOrder, DiskOrderKind, DiskToken, Duration, Time, earliest,
+};
 use overtaken::Reads;
 use pace::LatencyMonitor;
 
@@ -54,7 +59,8 @@ pub(crate) enum Purpose {
 pub(crate) struct Device {
     last_token: u64,
     /// The requests in flight. A read also has its disk offset.
-    in_flight: BTreeMap<DiskToken, (Purpose, Option<u64>)>,
+    in_flight: DequeMap<DiskToken, (Purpose, Option<u64>)>,
+    background: Background,
     reads: Reads,
     silence: SilenceDetector,
     retries: WriteRetries,
@@ -68,7 +74,8 @@ impl Device {
     pub(crate) fn new(now: Time, last_token: u64) -> Self {
         Self {
             last_token,
-            in_flight: BTreeMap::new(),
+            in_flight: DequeMap::default(),
+            background: Background::default(),
             reads: Reads::default(),
             silence: SilenceDetector::default(),
             retries: WriteRetries::default(),
@@ -80,6 +87,39 @@ impl Device {
 
     /// Submits a request and remembers `purpose` for its completion.
     pub(crate) fn submit(&mut self, kind: DiskOrderKind, purpose: Purpose, out: &mut Vec<StoreOutput>) {
+        let order = self.register(kind, purpose);
+        self.issue(order, out);
+    }
+
+    /// Submits a piece of a resync, which waits for its turn.
+    pub(crate) fn submit_piece(&mut self, kind: DiskOrderKind, purpose: Purpose, out: &mut Vec<StoreOutput>) {
+        let piece = self.register(kind, purpose);
+        self.background.hold(piece);
+        self.release_pieces(out);
+    }
+
+    pub(crate) fn note_order(&mut self, now: Time, is_client: bool) {
+        self.background.note_order(now, is_client);
+    }
+
+    /// Returns true if resyncs should use pieces. A slow device would pay its delay for each of them.
+    pub(crate) fn wants_pieces(&self) -> bool {
+        self.background.has_clients() && !self.is_slow()
+    }
+
+    fn release_pieces(&mut self, out: &mut Vec<StoreOutput>) {
+        while let Some(piece) = self.background.release() {
+            self.issue(piece, out);
+        }
+    }
+
+    fn issue(&mut self, order: DiskOrder, out: &mut Vec<StoreOutput>) {
+        self.silence.submitted(matches!(order.kind, DiskOrderKind::Read { .. }));
+        self.retries.submitted(order.token, &order.kind);
+        out.push(StoreOutput::Disk(order));
+    }
+
+    fn register(&mut self, kind: DiskOrderKind, purpose: Purpose) -> DiskOrder {
         self.last_token += 1;
         let token = DiskToken(self.last_token);
         let read_at = match kind {
@@ -93,10 +133,8 @@ impl Device {
             }
             DiskOrderKind::Flush => None,
         };
-        self.silence.submitted(read_at.is_some());
-        self.retries.submitted(token, &kind);
         self.in_flight.insert(token, (purpose, read_at));
-        out.push(StoreOutput::Disk(DiskOrder { token, kind }));
+        DiskOrder { token, kind }
     }
 
     /// Handles a completion. Returns the request's purpose, and true if it is a read that a write has overtaken.
@@ -107,6 +145,8 @@ impl Device {
         done: &DiskDone,
         out: &mut Vec<StoreOutput>,
     ) -> Option<(Purpose, bool)> {
+        self.background.completed(now, done.token);
+        self.release_pieces(out);
         if self.retries.will_retry(now, done, out) {
             self.silence.completed(now, false, out);
             return None;
@@ -132,7 +172,7 @@ impl Device {
 
     /// Marks the device as permanently failed. Returns false if it had failed before.
     pub(crate) fn fail(&mut self) -> bool {
-        (self.silence, self.retries) = Default::default();
+        (self.silence, self.retries, self.background) = Default::default();
         !core::mem::replace(&mut self.has_failed, true)
     }
 
@@ -146,7 +186,7 @@ impl Device {
     }
 
     pub(crate) fn next_timer(&self) -> Option<Time> {
-        self.silence.next_timer().into_iter().chain(self.retries.next_timer()).min()
+        earliest([self.silence.next_timer(), self.retries.next_timer()])
     }
 
     /// Returns the time of the next probe write. Probes detect that a slow device has recovered, even while

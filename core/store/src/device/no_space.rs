@@ -5,16 +5,16 @@
 //! store refuses new data until all retries have succeeded.
 
 use crate::api::{StoreEvent, StoreOutput};
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use holdfast_types::{DiskDone, DiskOrder, DiskOrderKind, DiskToken, Duration, Time};
+use holdfast_types::{DequeMap, DiskDone, DiskOrder, DiskOrderKind, DiskToken, Duration, Time};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The writes that have not succeeded yet.
 #[derive(Debug, Default)]
 pub(crate) struct WriteRetries {
-    writes: BTreeMap<DiskToken, DiskOrderKind>,
+    writes: DequeMap<DiskToken, DiskOrderKind>,
     /// The writes that have lacked space at least once.
     refused: BTreeSet<DiskToken>,
     /// The refused writes that wait for `retry_at`.
@@ -34,7 +34,11 @@ impl WriteRetries {
         let lacks_space = done.result.as_ref().is_err_and(|fault| fault.is_no_space());
         if !lacks_space || !self.writes.contains_key(&done.token) {
             self.writes.remove(&done.token);
-            if self.refused.remove(&done.token) && self.refused.is_empty() && done.result.is_ok() {
+            if self.is_backing_full()
+                && self.refused.remove(&done.token)
+                && self.refused.is_empty()
+                && done.result.is_ok()
+            {
                 out.push(StoreOutput::Event(StoreEvent::BackingSpaceAvailable));
             }
             return false;
@@ -66,8 +70,9 @@ impl WriteRetries {
             return 0;
         }
         let count = self.waiting.len();
-        let retry = |token| StoreOutput::Disk(DiskOrder { token, kind: self.writes[&token].clone() });
-        out.extend(self.waiting.drain(..).map(retry));
+        let retry =
+            |token| Some(StoreOutput::Disk(DiskOrder { token, kind: self.writes.get(&token)?.clone() }));
+        out.extend(self.waiting.drain(..).filter_map(retry));
         count
     }
 }

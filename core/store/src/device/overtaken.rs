@@ -25,6 +25,9 @@ impl Reads {
     }
 
     pub(crate) fn write_submitted(&mut self, offset: u64, len: u64) {
+        if self.untouched.is_empty() {
+            return;
+        }
         let near = (offset.saturating_sub(self.longest), DiskToken(0))..(offset + len, DiskToken(0));
         self.untouched.extract_if(near, |_, end| *end > offset).for_each(drop);
     }

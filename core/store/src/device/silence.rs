@@ -5,7 +5,7 @@
 
 use crate::api::{StoreEvent, StoreOutput};
 use alloc::vec::Vec;
-use holdfast_types::{Duration, Time};
+use holdfast_types::{Duration, Time, earliest};
 
 /// Time without a completion after which a device with outstanding requests counts as silent. A device that
 /// is merely slow still completes requests occasionally.
@@ -81,7 +81,7 @@ impl SilenceDetector {
     }
 
     fn since(&self) -> Option<Time> {
-        [self.reads.since, self.writes.since].into_iter().flatten().min()
+        earliest([self.reads.since, self.writes.since])
     }
 
     fn is_overdue(&self, now: Time) -> bool {

@@ -99,20 +99,37 @@ const FLAG_DIRECT: u8 = 4;
 
 /// Appends an encoded entry to `out`. The caller must store the data of a write separately.
 pub fn encode_entry(out: &mut Vec<u8>, key: SegmentKey, entry: &Entry) {
+    match entry {
+        Entry::Record { record, data_block, direct } => {
+            encode_record_entry(out, key, record, *data_block, *direct)
+        }
+        Entry::Seal(epoch) => put_entry(out, key, (KIND_SEAL, 0), |out| out.u64(epoch.0)),
+        Entry::Cut(lsn) => put_entry(out, key, (KIND_CUT, 0), |out| out.u64(lsn.0)),
+        Entry::Mark(lsn) => put_entry(out, key, (KIND_MARK, 0), |out| out.u64(lsn.0)),
+        Entry::State(state) => put_entry(out, key, (KIND_STATE, 0), |out| put_postcard(out, state)),
+        Entry::Table(part) => put_entry(out, key, (KIND_TABLE, 0), |out| put_postcard(out, part)),
+    }
+}
+
+/// Appends an [`Entry::Record`] with these fields to `out`.
+pub(crate) fn encode_record_entry(
+    out: &mut Vec<u8>,
+    key: SegmentKey,
+    record: &Record,
+    data_block: u32,
+    direct: Option<u64>,
+) {
+    put_entry(out, key, kind_and_flags(record, direct), |out| encode_record(out, record, data_block, direct));
+}
+
+fn put_entry(out: &mut Vec<u8>, key: SegmentKey, (kind, flags): (u8, u8), body: impl FnOnce(&mut Vec<u8>)) {
     let start = out.len();
-    let (kind, flags) = kind_and_flags(entry);
     out.u32(0);
     out.u8(kind);
     out.u8(flags);
     out.u16(0);
     out.key(key);
-    match entry {
-        Entry::Record { record, data_block, direct } => encode_record(out, record, *data_block, *direct),
-        Entry::Seal(epoch) => out.u64(epoch.0),
-        Entry::Cut(lsn) | Entry::Mark(lsn) => out.u64(lsn.0),
-        Entry::State(state) => put_postcard(out, state),
-        Entry::Table(part) => put_postcard(out, part),
-    }
+    body(out);
     let len = (out.len() - start - ENTRY_HEADER_BYTES) as u32;
     out[start..start + 4].copy_from_slice(&len.to_le_bytes());
 }
@@ -125,17 +142,7 @@ fn put_postcard(out: &mut Vec<u8>, value: &impl Serialize) {
     }
 }
 
-fn kind_and_flags(entry: &Entry) -> (u8, u8) {
-    let Entry::Record { record, direct, .. } = entry else {
-        let kind = match entry {
-            Entry::Seal(_) => KIND_SEAL,
-            Entry::Cut(_) => KIND_CUT,
-            Entry::Mark(_) => KIND_MARK,
-            Entry::Table(_) => KIND_TABLE,
-            Entry::State(_) | Entry::Record { .. } => KIND_STATE,
-        };
-        return (kind, 0);
-    };
+fn kind_and_flags(record: &Record, direct: Option<u64>) -> (u8, u8) {
     let tagged = if record.request.is_some() { FLAG_TAGGED } else { 0 };
     match &record.body {
         RecordBody::Start => (KIND_START, tagged),

@@ -179,8 +179,8 @@ impl Page {
         b.u64(self.applied.0);
         b.resize(TABLE_AT, 0);
         self.present.iter().for_each(|w| b.u64(*w));
-        self.checksums.iter().for_each(|c| b.u32(*c));
-        self.lsns.iter().for_each(|l| b.u64(l.0));
+        b.bytes(self.checksums.map(u32::to_le_bytes).as_flattened());
+        b.bytes(self.lsns.map(|lsn| lsn.0.to_le_bytes()).as_flattened());
         b.resize(BLOCK_BYTES, 0);
         write_checksum(&mut b);
         b

@@ -12,10 +12,10 @@ pub(crate) mod slot;
 pub(crate) use log::needs_data_read;
 
 use crate::api::StoreOutput;
-use crate::device::Purpose;
+use crate::device::{PIECE_BLOCKS, Purpose};
 use crate::disk::{Disk, bad_image_blocks, refuse};
 use crate::layout::BLOCK;
-use crate::segment::ExtentEntry;
+use crate::segment::{ExtentEntry, Segment};
 use crate::snapshots::SnapshotJob;
 use crate::writeback::{Loaded, PageRead};
 use alloc::{boxed::Box, collections::BTreeMap, collections::BTreeSet, vec, vec::Vec};
@@ -23,7 +23,8 @@ use bytes::Bytes;
 use holdfast_checksum::block_checksum;
 use holdfast_types::{
     BLOCK_BYTES, BlockIndex, BlockRange, DiskFault, DiskOrderKind, EXTENT_BLOCKS, ExtentIndex, ImageBlock,
-    Lsn, OrderToken, Record, SEGMENT_EXTENTS, SegmentKey, StoreOutcome, StoreRefusal, VERSION_EXTENT,
+    Lsn, OrderSource, OrderToken, Record, SEGMENT_EXTENTS, SegmentKey, StoreOutcome, StoreRefusal,
+    VERSION_EXTENT,
 };
 use slot::{Slot, SlotState, Source, digests, image, pieces, runs, slots_above, view};
 
@@ -87,6 +88,14 @@ pub(crate) struct Job {
     /// The commit position when `slots` was filled. Each block reflects this position or a later one.
     /// Retrying some blocks does not advance the position, because the other blocks are not read again.
     pub at: Lsn,
+}
+
+impl Job {
+    /// Returns true if this image or digest is for a resync. Checks and repairs ask through the replica of a complete copy.
+    fn is_for_resync(&self, copy: Option<&Segment>) -> bool {
+        self.token.is_some_and(|token| matches!(token.source, OrderSource::Owner(_)))
+            || copy.is_some_and(|copy| copy.incomplete_since.is_some())
+    }
 }
 
 /// The jobs in progress on a disk.
@@ -279,6 +288,10 @@ impl Disk {
     pub(crate) fn submit_reads(&mut self, id: u64, extent: ExtentIndex, out: &mut Vec<StoreOutput>) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         let busy: BTreeSet<usize> = job.reads.values().flatten().copied().collect();
+        let in_pieces = matches!(job.kind, JobKind::Image { .. } | JobKind::Digest { .. })
+            && self.device.wants_pieces()
+            && job.is_for_resync(self.segments.get(&job.key));
+        let longest = if in_pieces { PIECE_BLOCKS } else { usize::MAX };
         let mut runs: Vec<(u64, Vec<usize>)> = Vec::new();
         for (i, slot) in job.slots.iter().enumerate() {
             let SlotState::Reading(at) = slot.state else { continue };
@@ -286,7 +299,11 @@ impl Disk {
                 continue;
             }
             match runs.last_mut() {
-                Some((start, run)) if !slot.reads_alone && *start + run.len() as u64 * BLOCK == at => {
+                Some((start, run))
+                    if !slot.reads_alone
+                        && run.len() < longest
+                        && *start + run.len() as u64 * BLOCK == at =>
+                {
                     run.push(i)
                 }
                 _ => runs.push((at, vec![i])),
@@ -301,7 +318,11 @@ impl Disk {
             job.reads.insert(read, run);
         }
         for (read, offset, len) in orders {
-            self.device.submit(DiskOrderKind::Read { offset, len }, Purpose::Blocks { job: id, read }, out);
+            let (kind, purpose) = (DiskOrderKind::Read { offset, len }, Purpose::Blocks { job: id, read });
+            match in_pieces {
+                true => self.device.submit_piece(kind, purpose, out),
+                false => self.device.submit(kind, purpose, out),
+            }
         }
     }
 

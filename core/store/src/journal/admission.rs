@@ -191,6 +191,9 @@ impl Disk {
             return;
         }
         waiting.were = (core::mem::take(&mut waiting.is_short), core::mem::take(&mut waiting.is_crowded));
+        if waiting.turns.is_empty() {
+            return waiting.were = (false, false);
+        }
         let mut passed = VecDeque::new();
         while let Some(key) = self.journal.waiting.turns.pop_front() {
             let Some(mut queue) = self.journal.waiting.orders.remove(&key) else { continue };

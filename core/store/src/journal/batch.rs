@@ -8,7 +8,9 @@ use super::{BatchPosition, Completion, Queued, QueuedEntry};
 use crate::api::StoreOutput;
 use crate::device::Purpose;
 use crate::disk::Disk;
-use crate::format::journal::{Entry, MAX_BATCH_BYTES, MAX_ENTRIES_BYTES, NewBatch, encode_entry};
+use crate::format::journal::{
+    Entry, MAX_BATCH_BYTES, MAX_ENTRIES_BYTES, NewBatch, encode_entry, encode_record_entry,
+};
 use crate::jobs::needs_data_read;
 use crate::segment::RecordLocation;
 use alloc::{collections::BTreeMap, collections::BTreeSet, vec, vec::Vec};
@@ -90,9 +92,11 @@ impl Builder {
         let data = if let RecordBody::Write(w) = &record.body { Some(&w.data) } else { None };
         let new_direct = direct.zip(data).filter(|_| !copy);
         let (position, data_block) = (record.position, self.batch.data_blocks);
-        let entry = Entry::Record { record: record.clone(), data_block, direct };
         let fits = new_direct.is_none_or(|(_, data)| self.has_space_for_direct(data.len()))
-            && self.push(|out| encode_entry(out, key, &entry), data.filter(|_| direct.is_none()));
+            && self.push(
+                |out| encode_record_entry(out, key, record, data_block, direct),
+                data.filter(|_| direct.is_none()),
+            );
         if fits {
             new_direct.into_iter().for_each(|(at, data)| self.write_directly(at, data.clone()));
             self.records.push(InFlightRecord { key, life, position, data_block, direct, copy });
@@ -133,11 +137,18 @@ impl Disk {
         if journal.in_flight.is_some() || journal.queue.is_empty() && !needs_marks && !is_idle {
             return;
         }
+        self.build_batch(now, is_idle, out);
+    }
+
+    fn build_batch(&mut self, now: Time, is_idle: bool, out: &mut Vec<StoreOutput>) {
+        let journal = &self.journal;
         let (echoes, limit) = (journal.echoes.len(), journal.max_batch().min(journal.ring.contiguous_free()));
         let (nonce, opening, pages) = (self.nonce(), journal.opening, self.writeback.pages_durable());
         let batch = NewBatch { nonce, opening, pages, ..NewBatch::default() };
         let mut builder = Builder { batch, echoes, limit, ..Builder::default() };
-        self.take_marks(&mut builder);
+        if !journal.unmarked.is_empty() {
+            self.take_marks(&mut builder);
+        }
         self.take_queued(&mut builder);
         let journal = &mut self.journal;
         // An entry that does not fit beside large echoes does so after an empty batch.
@@ -275,6 +286,7 @@ impl Disk {
             self.journal.ledger.release(entry, marked);
             (entry.place, entry.direct) = (Some(RecordLocation { batch: batch.place, data }), r.direct);
             self.journal.ledger.charge(entry, marked);
+            let bypassed = entry.record.range().filter(|_| r.direct.is_some());
             if r.copy {
                 s.account.moved_until = s.account.moved_until.max(r.position.lsn);
             }
@@ -282,18 +294,24 @@ impl Disk {
                 home.entry((r.key, r.life)).or_default().push(r.position);
                 continue;
             }
-            if freed < excess {
-                freed += s.counting_dirty(&mut self.dirty_bytes, |s| s.evict_data(r.position.lsn, data));
+            // Writeback rarely needs the data of a long stream. Its buffer is reused while it is in the processor's cache.
+            let is_streamed = bypassed.is_some_and(|range| s.is_long_stream(range));
+            if freed < excess || is_streamed {
+                let bytes = s.counting_dirty(&mut self.dirty_bytes, |s| s.evict_data(r.position.lsn, data));
+                freed += bytes;
+                is_streamed.then(|| self.writeback.note_streamed(bytes));
             }
             if !r.copy {
                 s.durable = s.durable.max(r.position.lsn);
             }
         }
         self.log_memory -= freed;
-        for ((key, life), gone) in home {
-            self.forget_pointers(key, life, |record| gone.contains(&record));
+        if !copied.is_empty() || !home.is_empty() {
+            for ((key, life), gone) in home {
+                self.forget_pointers(key, life, |record| gone.contains(&record));
+            }
+            copied.into_iter().for_each(|key| self.retry_blocked_extents(key));
         }
-        copied.into_iter().for_each(|key| self.retry_blocked_extents(key));
         let dropping = self.journal.dropping.len();
         for completion in batch.completions {
             self.complete_entry(completion, out);

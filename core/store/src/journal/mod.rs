@@ -283,7 +283,9 @@ impl Journal {
         self.queue_deferred_drops();
     }
     fn queue_deferred_drops(&mut self) {
-        while self.spare() >= SMALL_ENTRY_COST && self.queue_next_drop(entry_cost) {}
+        while !self.deferred_drops.is_empty() && self.spare() >= SMALL_ENTRY_COST {
+            self.queue_next_drop(entry_cost);
+        }
     }
     fn queue_next_drop(&mut self, cost: fn(u64) -> u64) -> bool {
         let Some((key, life, charge)) = self.deferred_drops.pop_front() else { return false };

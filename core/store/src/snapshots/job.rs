@@ -126,6 +126,9 @@ impl Disk {
 
     /// Resumes the jobs whose copy has been written back far enough, or was dropped.
     pub(crate) fn resume_settled_jobs(&mut self, out: &mut Vec<StoreOutput>) {
+        if self.upkeep.settling.is_empty() {
+            return;
+        }
         let is_ready = |(_, key, life, lsn): &mut (u64, SegmentKey, u64, Lsn)| {
             self.segments.get(key).is_none_or(|s| s.life != *life || s.settled >= *lsn)
         };

@@ -256,6 +256,11 @@ pub(crate) struct Upkeep {
 }
 
 impl Upkeep {
+    /// Returns true if [`Disk::take_due_upkeep`] has any copy to look at.
+    pub(crate) fn may_be_due(&self, now: Time) -> bool {
+        !self.installing.is_empty() || !self.segments.is_empty() && now >= self.not_before
+    }
+
     pub(crate) fn is_freeing(&self) -> bool {
         !self.segments.is_empty()
     }
@@ -301,7 +306,10 @@ impl Disk {
 
     /// Returns the time at which a round should free or compact versions.
     pub(crate) fn upkeep_at(&self) -> Option<Time> {
-        let segments = self.upkeep.segments.iter().take_while(|_| self.writeback.is_idle());
+        if self.upkeep.segments.is_empty() || !self.writeback.is_idle() {
+            return None;
+        }
+        let segments = self.upkeep.segments.iter();
         let mut earliest = None;
         for from in segments.filter_map(|key| self.segments.get(key)?.versions.upkeep_from()) {
             if from <= self.upkeep.not_before {

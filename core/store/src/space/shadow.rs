@@ -171,6 +171,9 @@ impl Disk {
     /// Starts copying record data from retired disk extents into the journal, so that these extents can be
     /// freed. Does so only while a refused request lacks them.
     pub(crate) fn unpin_retired_locations(&mut self, out: &mut Vec<StoreOutput>) {
+        if self.space.wanted == 0 {
+            return;
+        }
         let may_free = !self.space.retired.is_empty() || self.writeback.is_busy();
         let spare = self.spare_extents();
         if spare >= self.space.wanted || spare > 0 && !may_free {
@@ -227,6 +230,13 @@ impl Segment {
             }
             _ => None,
         })
+    }
+
+    /// Returns true if a write to `range` continues a stream that has filled the previous extent's shadow.
+    pub(crate) fn is_long_stream(&self, range: BlockRange) -> bool {
+        let previous =
+            range.start.extent().0.checked_sub(1).and_then(|extent| self.shadows.open.get(&extent));
+        previous.is_some_and(|shadow| shadow.filled == EXTENT_BLOCKS)
     }
 
     /// Returns the location of an extent's shadow.

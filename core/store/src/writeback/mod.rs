@@ -9,6 +9,7 @@
 mod lost;
 mod repair;
 mod round;
+mod runs;
 mod select;
 mod throttle;
 
@@ -37,6 +38,8 @@ pub(crate) struct Writeback {
     /// The last extent selected for a round.
     last_selected: Option<(SegmentKey, u32)>,
     last_commit: Time,
+    /// An estimate of the bytes of long streams that have left memory, and that no round has selected yet.
+    streamed_bytes: u64,
     /// True if a round over all dirty extents should start.
     is_due: bool,
     /// Copies that have not reached the current checkpoint, as (segment, life, LSN to write back to).
@@ -111,6 +114,10 @@ impl Writeback {
     /// Notes that a journal batch of `bytes` bytes with records has become durable.
     pub(crate) fn note_batch(&mut self, now: Time, bytes: u64) {
         self.throttle.batch_done(now, bytes);
+    }
+    /// Notes data that needs a round although it is no longer in memory.
+    pub(crate) fn note_streamed(&mut self, bytes: u64) {
+        self.streamed_bytes += bytes;
     }
     /// Notes that all pages that were written so far are durable.
     pub(crate) fn note_pages_flushed(&mut self) {

@@ -14,6 +14,7 @@
 //! The commit position goes first because a crash can leave a new block with an old page. Journal replay then
 //! restores the block as committed.
 
+use super::runs::in_place_writes;
 use super::{Loaded, PageRead, Waiters};
 use crate::api::{DiskActivity, StoreEvent, StoreOutput};
 use crate::device::{Purpose, UNREADABLE, bytes_of};
@@ -53,6 +54,7 @@ pub(crate) enum RoundOrder {
     Repair { page: u32 },
     Journal { index: usize, first: usize, count: usize },
     Write(DiskActivity),
+    Piece,
     Version(VersionRead),
     Flush,
 }
@@ -196,25 +198,28 @@ impl Disk {
             return;
         };
         let is_held = round.stage == Stage::WritingData && !is_awaited;
-        let mut orders = Vec::new();
         while round.outstanding < limit
             && let Some((kind, _)) = round.queued.front()
             && (!is_held || self.writeback.throttle.admits(bytes_of(kind)))
             && let Some((kind, order)) = round.queued.pop_front()
         {
-            let cost = bytes_of(&kind).max(MIN_REQUEST_COST);
+            // The device limits the pieces in flight itself.
+            let is_piece = matches!(order, RoundOrder::Piece);
+            let cost = if is_piece { 1 } else { bytes_of(&kind).max(MIN_REQUEST_COST) };
             round.outstanding += cost;
-            orders.push((kind, Purpose::Round { order, cost }));
-        }
-        for (kind, purpose) in orders {
-            self.device.submit(kind, purpose, out);
+            match is_piece {
+                true => self.device.submit_piece(kind, Purpose::Round { order, cost }, out),
+                false => self.device.submit(kind, Purpose::Round { order, cost }, out),
+            }
         }
     }
 
     /// Continues the round, and lifts the throttle first if no client writes any more.
     pub(crate) fn resume_round(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         self.writeback.throttle.open_if_idle(now);
-        self.advance_round(out);
+        if self.writeback.round.is_some() {
+            self.advance_round(out);
+        }
     }
 
     /// Makes the round wait for a new state of the copy, unless the copy was dropped or the journal has no room.
@@ -257,6 +262,7 @@ impl Disk {
         round.outstanding -= cost;
         let failure = match (order, result) {
             (RoundOrder::Write(activity), result) => result.err().map(|fault| (activity, Some(fault))),
+            (RoundOrder::Piece, result) => result.err().map(|fault| (DiskActivity::Data, Some(fault))),
             (RoundOrder::Flush, result) => result.err().map(|fault| (DiskActivity::Flush, Some(fault))),
             (RoundOrder::Journal { index, first, count }, result) => {
                 let read = self.content_read(&mut round, index, first..first + count, result, out);
@@ -443,6 +449,10 @@ impl Disk {
     fn write_data(&mut self) {
         let Some(mut round) = self.writeback.round.take() else { return };
         let mut writes = Vec::new();
+        // A slow round does not help clients that wait for its end.
+        let is_pressed =
+            self.dirty_bytes > self.config.dirty_limit_bytes as u64 || self.journal.awaits_writeback();
+        let yields = self.device.wants_pieces() && !is_pressed;
         for e in &mut round.extents {
             if self.change_page(e).is_none() {
                 e.page = None;
@@ -453,21 +463,20 @@ impl Disk {
                 let mut blocks = core::mem::take(&mut e.blocks);
                 let target = WritebackTarget { location, start };
                 blocks.retain(|(i, b)| !target.has(*i, b));
-                in_place_writes(start, blocks, &mut writes);
+                writes.extend(in_place_writes(start, blocks, yields));
             }
         }
         self.journal.allow_pages(round.extents.iter().filter_map(|e| e.page_number).max());
         for (_, page, slot) in &round.outdated_slots {
+            let (offset, data) =
+                (self.layout.page_offset(*page, *slot), vec![Bytes::from_static(&ZEROS[..BLOCK_BYTES])]);
             writes.push((
-                self.layout.page_offset(*page, *slot),
-                vec![Bytes::from_static(&ZEROS[..BLOCK_BYTES])],
+                DiskOrderKind::Write { offset, data, durable: false },
+                RoundOrder::Write(DiskActivity::Data),
             ));
         }
         round.wrote_data = !writes.is_empty();
-        for (offset, data) in writes {
-            let kind = DiskOrderKind::Write { offset, data, durable: false };
-            round.queued.push_back((kind, RoundOrder::Write(DiskActivity::Data)));
-        }
+        round.queued.extend(writes);
         self.writeback.round = Some(round);
     }
 
@@ -676,18 +685,5 @@ fn apply(page: &mut Page, whole: Option<Lsn>, blocks: &[(u32, OverlayBlock)]) {
     for (i, b) in blocks {
         let checksum = if matches!(b.content, Content::Absent) { None } else { Some(b.checksum) };
         page.set(*i, b.lsn, checksum);
-    }
-}
-
-/// Builds one write for each run of adjacent blocks, up to `WRITE_BLOCKS` blocks each.
-fn in_place_writes(start: u64, blocks: Vec<(u32, OverlayBlock)>, writes: &mut Vec<(u64, Vec<Bytes>)>) {
-    let mut next = None;
-    for (i, block) in blocks {
-        let Content::Memory(data) = block.content else { continue };
-        match writes.last_mut() {
-            Some((_, run)) if next == Some(i) && run.len() < WRITE_BLOCKS => run.push(data),
-            _ => writes.push((start + u64::from(i) * BLOCK_BYTES as u64, vec![data])),
-        }
-        next = Some(i + 1);
     }
 }

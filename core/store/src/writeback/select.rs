@@ -8,7 +8,7 @@ use crate::overlay::OverlayBlock;
 use crate::segment::{ExtentEntry, Segment};
 use crate::snapshots::VersionPass;
 use alloc::{collections::BTreeMap, collections::BTreeSet, vec::Vec};
-use holdfast_types::{ExtentIndex, Lsn, SegmentKey, Time, VERSION_EXTENT};
+use holdfast_types::{BLOCK_BYTES, ExtentIndex, Lsn, SegmentKey, Time, VERSION_EXTENT};
 
 /// Maximum number of blocks in a writeback round.
 const ROUND_BLOCKS: usize = 4096;
@@ -18,20 +18,36 @@ pub(crate) const ROUND_EXTENTS: usize = 1024;
 impl Disk {
     /// Starts a writeback round if one is needed and none is in progress.
     pub(crate) fn start_round(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
-        if !self.writeback.is_idle() {
-            return;
+        let Writeback { waiters, repairs, .. } = &self.writeback;
+        let has_reason = || {
+            self.wants_full_round()
+                || !waiters.is_empty()
+                || !repairs.is_empty()
+                || self.upkeep.may_be_due(now)
+        };
+        if self.writeback.is_idle() && has_reason() {
+            self.plan_round(now, out);
         }
+    }
+
+    /// Returns true if the next round must select from all dirty extents.
+    fn wants_full_round(&self) -> bool {
+        let Writeback { checkpoint, dirty, is_due, lost_pages, streamed_bytes, .. } = &self.writeback;
+        let bytes = self.dirty_bytes.max(self.log_memory) + streamed_bytes;
+        let is_pressed = self.journal.awaits_writeback() || bytes > self.config.dirty_limit_bytes as u64 / 2;
+        *is_due || !checkpoint.is_empty() || !lost_pages.is_empty() || !dirty.is_empty() && is_pressed
+    }
+
+    // Most bursts start no round, and should not pay for this function's stack frame.
+    #[inline(never)]
+    fn plan_round(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
         let upkeep = self.take_due_upkeep(now);
         let has_upkeep = !upkeep.is_empty() || !self.writeback.repairs.is_empty();
-        let Writeback { checkpoint, dirty, is_due, lost_pages, waiters, blocked, last_commit, .. } =
-            &mut self.writeback;
-        checkpoint.retain(|(key, life, lsn)| {
+        self.writeback.checkpoint.retain(|(key, life, lsn)| {
             self.segments.get(key).is_some_and(|s| s.life == *life && s.settled < *lsn)
         });
-        let half = self.config.dirty_limit_bytes as u64 / 2;
-        let is_pressed = self.journal.awaits_writeback() || self.dirty_bytes > half || self.log_memory > half;
-        let all =
-            *is_due || !checkpoint.is_empty() || !lost_pages.is_empty() || !dirty.is_empty() && is_pressed;
+        let all = self.wants_full_round();
+        let Writeback { waiters, blocked, last_commit, .. } = &mut self.writeback;
         if !all && waiters.is_empty() && !has_upkeep {
             return;
         }
@@ -123,6 +139,8 @@ impl Disk {
                 extents.push(part);
             }
         }
+        let left = self.writeback.streamed_bytes.saturating_sub((blocks * BLOCK_BYTES) as u64);
+        self.writeback.streamed_bytes = if blocks < ROUND_BLOCKS { 0 } else { left };
         self.writeback.last_selected = extents.last().map(|e| (e.key, e.extent.0));
         extents
     }

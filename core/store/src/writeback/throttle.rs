@@ -11,6 +11,8 @@ use holdfast_types::{Duration, Time};
 const IDLE_AFTER: Duration = Duration::from_millis(5);
 /// Maximum unused allowance that writeback can accumulate. This limits the size of bursts.
 const MAX_ALLOWANCE_BYTES: u64 = 1 << 20;
+/// Allowance that writeback receives at once. Each portion wakes the thread, however small it is.
+const PORTION_BYTES: u64 = 32 << 10;
 
 /// The state of the writeback throttle.
 #[derive(Debug, Default)]
@@ -19,17 +21,23 @@ pub(crate) enum Throttle {
     #[default]
     Open,
     /// Writeback may write `allowed` bytes before the next batch. Without another batch, the limit ends at
-    /// `until`.
-    Limited { allowed: u64, until: Time },
+    /// `until`. `earned` is the allowance that does not make a portion yet.
+    Limited { allowed: u64, earned: u64, until: Time },
 }
 
 impl Throttle {
     /// Increases writeback's allowance after a journal batch with records has become durable. `bytes` is the
     /// size of the batch.
     pub(crate) fn batch_done(&mut self, now: Time, bytes: u64) {
-        let saved = if let Throttle::Limited { allowed, .. } = self { *allowed } else { 0 };
+        let (saved, earned) = match *self {
+            Throttle::Limited { allowed, earned, .. } => (allowed, earned),
+            Throttle::Open => (0, 0),
+        };
+        let earned = earned + bytes + bytes / 4;
+        let portion = if earned < PORTION_BYTES { 0 } else { earned };
         *self = Throttle::Limited {
-            allowed: (saved + bytes + bytes / 4).min(MAX_ALLOWANCE_BYTES),
+            allowed: (saved + portion).min(MAX_ALLOWANCE_BYTES),
+            earned: earned - portion,
             until: now + IDLE_AFTER,
         };
     }
@@ -59,8 +67,12 @@ mod tests {
     fn a_batch_lets_a_round_write_somewhat_more_than_was_journaled() {
         let mut throttle = Throttle::default();
         assert!(throttle.admits(usize::MAX), "nobody writes");
+        for _ in 0..3 {
+            throttle.batch_done(Time(0), 8192);
+            assert!(!throttle.admits(4096), "the allowance is less than a portion");
+        }
         throttle.batch_done(Time(0), 8192);
-        assert!(throttle.admits(4096) && throttle.admits(4096) && throttle.admits(4096));
+        assert!((0..10).all(|_| throttle.admits(4096)));
         assert!(!throttle.admits(4096));
         throttle.open_if_idle(Time(IDLE_AFTER.0 - 1));
         assert!(!throttle.admits(4096));

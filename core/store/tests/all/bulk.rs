@@ -413,3 +413,25 @@ fn committed_data_is_written_back_despite_uncommitted_overwrites() {
     assert_eq!(rig.store.usage().dirty_bytes, 0);
     assert_eq!(joined(rig.run(key(0), read(0, STEP))), content(0, STEP, 2));
 }
+
+#[test]
+fn a_long_stream_leaves_memory_early_and_still_starts_writeback() {
+    let limit = 6 * MIB as usize;
+    let config = StoreConfig {
+        dirty_limit_bytes: limit,
+        log_memory_bytes: limit,
+        log_retain_bytes: 8 * MIB,
+        ..small()
+    };
+    let mut rig = Rig::format(64 * MIB, config, 1);
+    rig.call(|s, _, out| s.create_replica(key(0), out));
+    (1..=2 * EXTENT_STEPS).for_each(|lsn| put(&mut rig, step(lsn)));
+    assert_eq!((rig.store.usage().dirty_bytes, rig.store.extents_of(key(0))), (MIB, 0));
+    assert_eq!(
+        joined(rig.run(key(0), read(EXTENT_BLOCKS, STEP))),
+        content(EXTENT_BLOCKS, STEP, EXTENT_STEPS + 1)
+    );
+    (2 * EXTENT_STEPS + 1..=3 * EXTENT_STEPS + 2).for_each(|lsn| put(&mut rig, step(lsn)));
+    rig.settle();
+    assert_eq!(rig.store.extents_of(key(0)), 3);
+}
