@@ -29,7 +29,7 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     let work = ["hosts", "VMs", "decision", "alarm check", "console update", "status", "vm run", "next move"];
-    let [mut healthy, mut uneven, mut degraded] = [table(&work), table(&work), table(&work)];
+    let [mut healthy, mut uneven, mut degraded, mut rebuilding] = [(); 4].map(|()| table(&work));
     let mut large =
         table(&["hosts", "volumes", "segments", "map", "longest decision", "VMs started", "segments served"]);
     for (hosts, vms) in SIZES.into_iter().filter(|(hosts, _)| *hosts <= max_hosts) {
@@ -40,8 +40,11 @@ fn main() -> ExitCode {
         with_new_disk.add_empty_disk();
         uneven.add_row(work_row(&with_new_disk, work::decision(&with_new_disk)));
         drop(with_new_disk);
-        let (without_one, longest_decision) = lose_a_host(cluster.clone());
+        let (mut without_one, longest_decision) = lose_a_host(cluster.clone());
         degraded.add_row(work_row(&without_one, longest_decision));
+        without_one.now += Duration::from_secs(3600);
+        let longest_decision = (0..REPETITIONS).map(|_| without_one.step()).max().unwrap_or_default();
+        rebuilding.add_row(work_row(&without_one, longest_decision));
         drop(without_one);
         let bytes = postcard::to_allocvec(&*cluster.map).map_or(0, |bytes| bytes.len());
         let size = [hosts.into(), vms * VOLUMES_PER_VM, cluster.map.segments.len()].map(|n| n.to_string());
@@ -51,6 +54,9 @@ fn main() -> ExitCode {
     println!("All hosts up (CPU time, median of {REPETITIONS}; * marks more than {GOAL:?})\n{healthy}\n");
     println!("One empty disk added (the decision plans a round of balancing)\n{uneven}\n");
     println!("One host down (the decision is the longest of the failover)\n{degraded}\n");
+    println!(
+        "Its copies are rebuilt (the decision is the longest of the first {REPETITIONS})\n{rebuilding}\n"
+    );
     println!("Size of the stored map, and recovery from a power cut of all hosts\n{large}");
     println!(
         "The recovery times count the control plane's work and the limit on VM starts, but no disk or network."

@@ -45,6 +45,19 @@ impl Status {
     }
 }
 
+fn rebuild_line(rebuild: cluster::Rebuild) -> String {
+    let outlook = match (rebuild.remaining_seconds, rebuild.stalled_seconds) {
+        (Some(..60), _) => "less than a minute left".to_owned(),
+        (Some(seconds @ 3600..36_000), _) => format!("about {}h {}m left", seconds / 3600, seconds / 60 % 60),
+        (Some(seconds), _) => format!("about {} left", summary::span_text(seconds)),
+        (_, Some(seconds)) => format!("no copy was finished for {}", summary::span_text(seconds)),
+        _ if rebuild.waiting => "waiting for a host or a disk".to_owned(),
+        _ => "no estimate yet".to_owned(),
+    };
+    let noun = if rebuild.copies == 1 { "copy" } else { "copies" };
+    format!("rebuild   {} {noun}, up to {}: {outlook}\n", rebuild.copies, holdfast_types::Size(rebuild.bytes))
+}
+
 /// Formats the status for display.
 fn text(status: &cluster::Status, summary: &str) -> String {
     let whole = &status.whole;
@@ -54,8 +67,9 @@ fn text(status: &cluster::Status, summary: &str) -> String {
         None => "without a majority; I/O continues where possible, changes are blocked".to_owned(),
     };
     let s = whole.segments;
+    let rebuild = whole.rebuild.map(rebuild_line).unwrap_or_default();
     let mut text = format!(
-        "cluster   {} ({})\nhealth    {}\ncontrol   {leader}\nsegments  {}: {} healthy, {} degraded, {} resyncing, {} stalled\n{summary}\n",
+        "cluster   {} ({})\nhealth    {}\ncontrol   {leader}\nsegments  {}: {} healthy, {} degraded, {} resyncing, {} stalled\n{rebuild}{summary}\n",
         whole.name,
         whole.cluster,
         output::api_name(&whole.health),

@@ -13,7 +13,7 @@ pub struct Format(pub u8);
 
 impl Format {
     /// The format of a new cluster. Lower numbers mark the data of development builds, which is refused.
-    pub const FIRST: Format = Format(52);
+    pub const FIRST: Format = Format(53);
     /// The latest format that this build supports.
     pub const KNOWN: Format = Format::FIRST;
 

@@ -25,7 +25,6 @@ mod hosts;
 mod images;
 mod limits;
 mod map;
-mod mix;
 mod networks;
 mod placement;
 mod pools;
@@ -115,8 +114,10 @@ pub use segments::plan::{BlockedSegment, ControlPlan, plan_grants};
 pub use segments::record::Segments;
 pub use segments::replace::{
     Replacement, ReplacementPlan, ReplacementReason, Unplaced, Waiting, plan_replacements, unmovable_copies,
+    unplaced_copies,
 };
 pub use segments::scrub::due_for_scrub;
+pub use segments::slots::Slots;
 pub use segments::stale::StaleVolume;
 pub use sessions::abandoned::abandoned_sessions;
 pub use sessions::command::*;
@@ -139,6 +140,7 @@ pub use trust::steps::{RESET_PATIENCE_SECONDS, TrustFacts, TrustStep};
 pub use uptime::Moment;
 pub use vms::apply::devices::check_boots;
 pub use vms::command::*;
+pub use vms::locality::start_localizing;
 pub use vms::record::*;
 pub use vms::start_order::*;
 pub use volumes::command::*;

@@ -1,14 +1,16 @@
 //! Paces the moves that no fault forces: balancing, and the evacuation of failing disks (docs/decisions/0057).
 
+use crate::stays::Stays;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use holdfast_cluster::{ClusterMap, Disk, DiskCommand, Replacement, SingleCommand, start_balancing};
+use holdfast_cluster::{
+    ClusterMap, CopyKey, Disk, DiskCommand, Replacement, SingleCommand, Slots, start_balancing,
+    start_localizing,
+};
 use holdfast_types::{DiskId, Duration, SegmentKey, Time};
 
 /// Pause between two rounds of balancing. Disks report their new usage in this time.
 pub const BALANCE_PAUSE: Duration = Duration::from_secs(10);
-/// Maximum number of copies that one round moves. It leaves half of the concurrent rebuilds for faults.
-const MAX_BALANCE_MOVES: usize = 2;
 /// Interval between checks whether a failing disk can be evacuated. A check may read many segments.
 const FAILING_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -17,14 +19,17 @@ const FAILING_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct Balancer {
     /// Segments with a copy that is moving, or whose old copy is not freed yet.
     moving: BTreeSet<SegmentKey>,
+    /// Segments whose move may be stuck. No round waits for them.
+    overdue: BTreeSet<SegmentKey>,
     /// The time when the last round ended. `None` before the first map.
     idle_since: Option<Time>,
     turn: u64,
+    stays: Stays,
 }
 
 impl Balancer {
     pub fn observe_map(&mut self, now: Time, map: &ClusterMap) {
-        if !self.moving.is_empty() || self.idle_since.is_none() {
+        if self.is_moving() || self.idle_since.is_none() {
             self.idle_since = Some(now);
         }
         let is_unfreed = |key: &SegmentKey| {
@@ -34,16 +39,37 @@ impl Balancer {
         self.moving.extend(map.balancing.keys().filter_map(|id| Some(map.segments.get(id)?.key)));
     }
 
-    /// Returns the moves of the next round, if it is due. Pools take turns.
-    pub fn plan(&mut self, now: Time, map: &ClusterMap, pause: Duration) -> Vec<Replacement> {
-        if !self.moving.is_empty() || self.idle_since.is_none_or(|since| now.since(since) < pause) {
+    fn is_moving(&self) -> bool {
+        !self.moving.is_subset(&self.overdue)
+    }
+
+    /// Returns the moves of the next round, if it is due. Pools take turns. Copies follow their VMs only in a round
+    /// that balancing does not need.
+    pub fn plan(
+        &mut self,
+        now: Time,
+        map: &ClusterMap,
+        pause: Duration,
+        localize_after: Option<Duration>,
+        overdue: &BTreeSet<CopyKey>,
+    ) -> Vec<Replacement> {
+        self.overdue = overdue.iter().map(|(segment, _)| *segment).collect();
+        if self.is_moving() || self.idle_since.is_none_or(|since| now.since(since) < pause) {
             return Vec::new();
         }
         self.idle_since = Some(now);
         self.turn += 1;
         let first = self.turn as usize % map.pools.len().max(1);
         let pools = map.pools.keys().cycle().skip(first).take(map.pools.len());
-        let mut plans = pools.map(|pool| start_balancing(map, pool, self.turn, MAX_BALANCE_MOVES));
+        let mut slots = Slots::new(map, overdue);
+        let mut plans = pools.clone().map(|pool| start_balancing(map, pool, self.turn, &mut slots));
+        if let Some(moves) = plans.find(|moves| !moves.is_empty()) {
+            return moves;
+        }
+        // An overdue move may still change the fill of its disks.
+        let Some(after) = localize_after.filter(|_| self.moving.is_empty()) else { return Vec::new() };
+        let vms = self.stays.lasting(now, map, after);
+        let mut plans = pools.map(|pool| start_localizing(map, pool, &vms, self.turn, &mut slots));
         plans.find(|moves| !moves.is_empty()).unwrap_or_default()
     }
 }

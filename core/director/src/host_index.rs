@@ -267,8 +267,13 @@ impl<'a> HostIndex<'a> {
     /// Returns the index as it would be if `host` were down.
     pub(crate) fn without(&self, host_id: HostId) -> Self {
         let mut index = Self { failed: Some(host_id), ..self.clone() };
-        index.host_mut(host_id).into_iter().for_each(|host| host.is_available = false);
+        index.exclude(host_id);
         index
+    }
+
+    /// Keeps further VMs off the host.
+    pub(crate) fn exclude(&mut self, host_id: HostId) {
+        self.host_mut(host_id).into_iter().for_each(|host| host.is_available = false);
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &HostLoad<'a>> {

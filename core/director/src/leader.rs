@@ -31,6 +31,8 @@ pub struct LeaderTimeouts {
     pub balance_pause: Option<Duration>,
     /// Time for which a disk must be slow before it is evacuated. `None` disables all automatic evacuations.
     pub evacuate_after: Option<Duration>,
+    /// Time for which a VM must run on a host before copies follow it there. `None` disables these moves.
+    pub localize_after: Option<Duration>,
 }
 
 /// The leader's decision logic, with the timers that it keeps outside the cluster map.
@@ -147,7 +149,8 @@ impl Leader {
         {
             decision.commands.push(command);
         } else if let Some(pause) = self.terms.balance_pause {
-            decision.replacements = self.balancer.plan(now, map, pause);
+            let overdue = self.outages.expired(now, self.terms.replace_after).resyncs;
+            decision.replacements = self.balancer.plan(now, map, pause, self.terms.localize_after, &overdue);
             decision.commands.extend(decision.replacements.iter().map(|r| r.command.clone()));
         }
     }

@@ -34,6 +34,7 @@ mod rules;
 pub mod schedules;
 mod service;
 mod start_order;
+mod stays;
 mod uptime;
 pub mod vms;
 mod voters;

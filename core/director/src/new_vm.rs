@@ -2,11 +2,14 @@
 //! has room for it. The caller supplies everything that is random or comes from a file.
 
 use crate::ha::has_failover_capacity_for;
-use crate::{needed_mib, usable_mib};
-use alloc::{format, string::String, vec::Vec};
-use holdfast_cluster::{ClusterMap, DiskContent, NewDisk, NewVm};
-use holdfast_types::DiskRole;
+use crate::{HostIndex, needed_mib, usable_mib};
+use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
+use holdfast_cluster::{ClusterMap, DiskContent, NewDisk, NewVm, Vm};
+use holdfast_types::{DiskRole, HostId};
 use holdfast_vm::{Seed, SeedAddress, SeedError, SeedInterface, SeedUser, uuid_text};
+
+/// Number of VMs that can be created from one map before their hosts repeat.
+const TURNS: usize = 16;
 
 /// The configuration that cloud-init gives a new guest.
 #[derive(Clone, Debug, Default)]
@@ -41,11 +44,12 @@ pub fn volume_name(vm: &str, role: DiskRole, earlier: usize) -> String {
     }
 }
 
-/// Completes `new` with its volumes: names them, orders them, and writes `first_boot` to the seed disk.
+/// Completes `new` with its volumes: names them, orders them, chooses their host, and writes `first_boot` to the seed disk.
 ///
 /// Each of `disks` may have a rank in the boot order. The result also has, for each volume, its position in `disks`.
 /// The position is `None` for a seed whose content was replaced.
 pub fn build(
+    map: &ClusterMap,
     mut new: NewVm,
     disks: Vec<(NewDisk, Option<u32>)>,
     first_boot: Option<&FirstBoot>,
@@ -69,7 +73,28 @@ pub fn build(
     {
         first.make_mut().static_address = Some(format!("{address}/{prefix}"));
     }
+    new.hosts = expected_hosts(map, &new);
     Ok((new, positions))
+}
+
+/// Returns [`NewVm::hosts`]: the hosts on which the scheduler would start several such VMs in a row. It later prefers
+/// the host with the most copies, so the VM follows its volumes there.
+pub fn expected_hosts(map: &ClusterMap, new: &NewVm) -> Vec<HostId> {
+    let mut index = HostIndex::new(map);
+    // VMs that are imported or restored together all get their volumes before the first one starts.
+    for vm in map.real_vms().filter(|vm| vm.run.is_none() && vm.ended.is_none()) {
+        vm.first_host.into_iter().for_each(|host| index.assign(host, vm.memory_at_start()));
+    }
+    let disks = new.disks.first().into_iter().flat_map(|disk| map.disks_to_balance(&disk.pool));
+    let with_disks: BTreeSet<HostId> = disks.map(|disk| disk.host).collect();
+    map.hosts.keys().filter(|host| !with_disks.contains(host)).for_each(|host| index.exclude(*host));
+    let vm = Vm { spec: new.spec.clone(), ..Vm::default() };
+    let next =
+        |_| index.place(&vm, new.created).ok().inspect(|host| index.assign(*host, vm.memory_at_start()));
+    let mut hosts: Vec<HostId> = (0..TURNS).map_while(next).collect();
+    let first = map.last_vm as usize % hosts.len().max(1);
+    hosts.rotate_right(first);
+    hosts
 }
 
 fn seed(new: &NewVm, given: &FirstBoot) -> Seed {

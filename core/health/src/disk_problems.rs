@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_cluster::{
     ClusterMap, DAMAGE_MEMORY_DAYS, Disk, DiskState, ExpiredOutages, FAILING_EXTENTS, HostState, Reclaimable,
-    ReplacementReason, Smart, Symptom, Unplaced, Waiting, plan_replacements, segments_to_salvage,
-    unmovable_copies,
+    ReplacementReason, Smart, Symptom, Unplaced, Waiting, segments_to_salvage, unmovable_copies,
+    unplaced_copies,
 };
 use holdfast_types::Size;
 
@@ -163,7 +163,7 @@ pub(crate) fn problem(map: &ClusterMap, code: Code, disk: &Disk, what: String) -
 /// disks, on hosts that are down, and on full disks.
 pub(crate) fn unplaceable_copies(map: &ClusterMap) -> Vec<Problem> {
     let down = map.hosts.values().filter(|n| n.state == HostState::Down).map(|n| n.id).collect();
-    unplaced_problems(map, &plan_replacements(map, &ExpiredOutages::without_grace_period(map, down)).unplaced)
+    unplaced_problems(map, &unplaced_copies(map, &ExpiredOutages::without_grace_period(map, down)))
 }
 
 /// Returns a problem for each evacuating disk with copies that no other disk can take.

@@ -1,6 +1,6 @@
 //! The health of all segments of one cluster map, counted once for problems, status and volume lists.
 
-use crate::Health;
+use crate::{Backlog, Health};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
@@ -16,6 +16,7 @@ const MAX_LISTED_NAMES: usize = 5;
 #[derive(Clone, Debug, Default)]
 pub struct SegmentHealth {
     by_volume: BTreeMap<VolumeId, UnhealthySegments>,
+    pub backlog: Backlog,
     is_halted: bool,
 }
 
@@ -74,7 +75,7 @@ impl UnhealthySegments {
 impl SegmentHealth {
     pub fn new(map: &ClusterMap) -> Self {
         let mut by_volume = Vec::new();
-        let mut copies = 0;
+        let (mut copies, mut backlog) = (0, Backlog::default());
         for info in map.segments_to_check() {
             let volume = info.key.segment.volume;
             if by_volume.last().is_none_or(|(last, _)| *last != volume) {
@@ -82,8 +83,10 @@ impl SegmentHealth {
                 copies = map.volumes.get(&volume).map_or(0, |volume| volume.copies);
             }
             by_volume.last_mut().into_iter().for_each(|(_, counts)| counts.add(map, info, copies));
+            backlog.add(map, info, copies);
         }
         Self {
+            backlog,
             by_volume: by_volume.into_iter().collect(),
             is_halted: map.shutdown.phase == ShutdownPhase::Halted,
         }

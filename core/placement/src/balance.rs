@@ -10,13 +10,15 @@ use core::cmp::Reverse;
 use holdfast_types::{DiskId, HostId, ReplicaRef, SegmentKey};
 
 /// A disk's fill is the used share of its size, in millionths.
-const PERCENT: u64 = 10_000;
+pub(crate) const PERCENT: u64 = 10_000;
 /// Difference between two fills that is not worth a move.
-const TOLERANCE: u64 = 10 * PERCENT;
+pub(crate) const TOLERANCE: u64 = 10 * PERCENT;
 /// Fill from which a disk counts as filling up.
-const FILLING_FROM: u64 = 85 * PERCENT;
+pub(crate) const FILLING_FROM: u64 = 85 * PERCENT;
 /// Tolerance for a disk that is filling up. It is small, because writes fail as soon as one disk is full.
 const FILLING_TOLERANCE: u64 = 4 * PERCENT;
+/// Number of moves with a busy end after which a plan ends.
+const MAX_REFUSALS: usize = 128;
 /// Maximum error of [`DiskUsage::used`], in percent of the disk's size.
 pub const USAGE_ERROR_PERCENT: u64 = 1;
 
@@ -39,6 +41,8 @@ pub struct MovableSegment<'a> {
     /// Upper bound of the space that one copy uses. With snapshots, it can far exceed the segment's length.
     pub max_bytes: u64,
     pub owner: HostId,
+    /// The host of the segment's VM.
+    pub user: Option<HostId>,
     pub copies: &'a [ReplicaRef],
 }
 
@@ -50,16 +54,25 @@ pub struct BalanceMove {
     pub to: ReplicaRef,
 }
 
+/// The end of a copy's way that can take no further work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Busy {
+    /// The disk or the host of the segment's owner.
+    Source,
+    Target,
+}
+
 /// A disk during planning. The earlier moves of the plan leave its usage known only as a range.
 struct Estimate<'a> {
     disk: &'a DiskUsage,
     least_used: u64,
     most_used: u64,
+    is_busy: bool,
 }
 
 impl<'a> Estimate<'a> {
     fn new(disk: &'a DiskUsage) -> Self {
-        Self { disk, least_used: disk.used, most_used: disk.used }
+        Self { disk, least_used: disk.used, most_used: disk.used, is_busy: false }
     }
 
     fn least_fill(&self) -> u64 {
@@ -81,7 +94,7 @@ impl<'a> Estimate<'a> {
     }
 }
 
-fn fill(bytes: u64, size: u64) -> u64 {
+pub(crate) fn fill(bytes: u64, size: u64) -> u64 {
     (u128::from(bytes) * u128::from(100 * PERCENT) / u128::from(size.max(1))) as u64
 }
 
@@ -93,50 +106,67 @@ pub fn is_uneven(disks: &[DiskUsage]) -> bool {
 }
 
 /// Plans at most `limit` moves, each of another segment. Earlier entries of `segments` are preferred.
-pub fn balance(disks: &[DiskUsage], segments: &[MovableSegment], limit: usize) -> Vec<BalanceMove> {
+/// The plan has exactly the moves that `admit` accepts.
+pub fn balance(
+    disks: &[DiskUsage],
+    segments: &[MovableSegment],
+    limit: usize,
+    mut admit: impl FnMut(&BalanceMove) -> Result<(), Busy>,
+) -> Vec<BalanceMove> {
     let mut on_disk: BTreeMap<DiskId, Vec<&MovableSegment>> = BTreeMap::new();
     for segment in segments {
         segment.copies.iter().for_each(|copy| on_disk.entry(copy.disk).or_default().push(segment));
     }
     let mut disks: Vec<Estimate> = disks.iter().map(Estimate::new).collect();
-    let mut moves = Vec::new();
+    let (mut moves, mut refusals) = (Vec::new(), 0);
     while moves.len() < limit
-        && let Some((segment, from, to)) = next_move(&disks, &on_disk)
+        && refusals < MAX_REFUSALS
+        && let Some((segment, from, to)) = next_move(&disks, &mut on_disk, refusals == 0)
     {
+        let planned = BalanceMove { segment: segment.key, from, to };
+        let verdict = admit(&planned);
+        let bytes = if verdict.is_ok() { segment.max_bytes } else { 0 };
         for estimate in &mut disks {
             if estimate.disk.replica == from {
-                estimate.least_used = estimate.least_used.saturating_sub(segment.max_bytes);
+                estimate.least_used = estimate.least_used.saturating_sub(bytes);
             } else if estimate.disk.replica == to {
-                estimate.most_used += segment.max_bytes;
+                estimate.most_used += bytes;
+                estimate.is_busy = verdict == Err(Busy::Target);
             }
         }
-        for copy in segment.copies {
+        for copy in segment.copies.iter().filter(|_| verdict != Err(Busy::Target)) {
             on_disk.entry(copy.disk).or_default().retain(|other| other.key != segment.key);
         }
-        moves.push(BalanceMove { segment: segment.key, from, to });
+        match verdict {
+            Ok(()) => moves.push(planned),
+            Err(_) => refusals += 1,
+        }
     }
     moves
 }
 
 /// Returns a move from the fullest disk that has one, to the emptiest disk that can take it.
+///
+/// `may_leave_vm` is false if other copies only wait for their turn. No VM then loses the copy on its host.
 fn next_move<'a>(
     disks: &[Estimate],
-    on_disk: &BTreeMap<DiskId, Vec<&'a MovableSegment<'a>>>,
+    on_disk: &mut BTreeMap<DiskId, Vec<&'a MovableSegment<'a>>>,
+    may_leave_vm: bool,
 ) -> Option<(&'a MovableSegment<'a>, ReplicaRef, ReplicaRef)> {
     let mut sources: Vec<&Estimate> = disks.iter().collect();
     sources.sort_by_cached_key(|source| (Reverse(source.least_fill()), source.disk.replica));
-    let mut targets: Vec<&Estimate> = disks.iter().filter(|target| target.room() > 0).collect();
+    let mut targets: Vec<&Estimate> =
+        disks.iter().filter(|target| target.room() > 0 && !target.is_busy).collect();
     targets.sort_by_cached_key(|target| (target.most_fill(), target.disk.replica));
     sources.into_iter().find_map(|source| {
         let from = source.disk.replica;
         let segments = on_disk.get(&from.disk)?;
-        let search = |may_change_owner: bool| {
+        let search = |stays_on: fn(&MovableSegment, HostId) -> bool| {
             let mut emptier = targets.iter().map_while(|target| Some((target, source.gap_to(target)?)));
             emptier.find_map(|(target, gap)| {
                 let (to, smaller) = (target.disk.replica, target.disk.size.min(source.disk.size));
                 let fits = |segment: &&&MovableSegment| {
-                    let changes_owner = segment.owner == from.host && to.host != from.host;
-                    (may_change_owner || !changes_owner)
+                    (to.host == from.host || !stays_on(segment, from.host))
                         && segment.copies.iter().all(|copy| *copy == from || copy.host != to.host)
                         && segment.max_bytes <= target.room()
                         && fill(segment.max_bytes, smaller) + 2 * USAGE_ERROR_PERCENT * PERCENT < gap
@@ -145,7 +175,14 @@ fn next_move<'a>(
             })
         };
         // Ownership follows the I/O, so the owner's copy is likely to be on the host that uses it.
-        search(false).or_else(|| search(true))
+        let found = search(|segment, host| segment.user == Some(host) || segment.owner == host)
+            .or_else(|| search(|segment, host| segment.user == Some(host)))
+            .or_else(|| may_leave_vm.then(|| search(|_, _| false))?);
+        if found.is_none() {
+            // The gaps only shrink during a plan, so another search would fail too.
+            on_disk.remove(&from.disk);
+        }
+        found
     })
 }
 

@@ -24,9 +24,10 @@ fn plan(disks: &[DiskUsage], segments: &[&[u16]]) -> String {
         key: SegmentKey { segment: SegmentId { volume: VolumeId(1), index }, ..SegmentKey::default() },
         max_bytes: 1 << 30,
         owner: copies[0].host,
+        user: None,
         copies,
     });
-    let moves = balance(disks, &segments.collect::<Vec<_>>(), 3);
+    let moves = balance(disks, &segments.collect::<Vec<_>>(), 3, |_| Ok(()));
     assert!(moves.is_empty() || is_uneven(disks));
     let draw = |m: &BalanceMove| format!("{}:{}>{}", m.segment.segment.index, m.from.disk.0, m.to.disk.0);
     moves.iter().map(draw).collect::<Vec<_>>().join(" ")
@@ -38,6 +39,25 @@ fn check(disks: &[Row], segments: &[&[u16]], expected: &str) {
     assert_eq!(plan(&disks, segments), expected);
     disks.reverse();
     assert_eq!(plan(&disks, segments), expected, "the order of the disks does not matter");
+}
+
+#[test]
+fn the_copy_on_the_host_of_a_vm_leaves_last_and_not_because_others_are_busy() {
+    let (disks, copies) = ([(10, 100, 60), (30, 100, 0)].map(|row| usage(&row)), [copy(10), copy(20)]);
+    let segments = [(0, 2, 1), (1, 1, 2), (2, 2, 2)].map(|(index, owner, user)| MovableSegment {
+        key: SegmentKey { segment: SegmentId { volume: VolumeId(1), index }, ..SegmentKey::default() },
+        max_bytes: 1 << 30,
+        owner: HostId(owner),
+        user: Some(HostId(user)),
+        copies: &copies,
+    });
+    let order = |busy: u32| {
+        let admit =
+            |m: &BalanceMove| if m.segment.segment.index == busy { Err(Busy::Source) } else { Ok(()) };
+        Vec::from_iter(balance(&disks, &segments, 3, admit).iter().map(|m| m.segment.segment.index))
+    };
+    assert_eq!(order(9), [2, 1, 0]);
+    assert_eq!(order(1), [2]);
 }
 
 const ON_10: &[&[u16]] = &[&[10], &[10], &[10], &[10]];

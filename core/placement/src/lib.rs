@@ -11,11 +11,15 @@
 extern crate alloc;
 
 mod balance;
+mod localize;
+mod mix;
 mod place;
 mod replace;
 mod takeover;
 
-pub use balance::{BalanceMove, DiskUsage, MovableSegment, USAGE_ERROR_PERCENT, balance, is_uneven};
-pub use place::{Candidate, PlaceError, Placement, place_segments};
+pub use balance::{BalanceMove, Busy, DiskUsage, MovableSegment, USAGE_ERROR_PERCENT, balance, is_uneven};
+pub use localize::localize;
+pub use mix::mix;
+pub use place::{Candidate, PlaceError, Placement, Shares, place_segments};
 pub use replace::replacement;
 pub use takeover::{CopyAvailability, NextGrant, TakeoverInput, next_grant};

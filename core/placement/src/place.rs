@@ -1,10 +1,16 @@
 //! Places the copies of new segments. Each copy goes to a different host. Among the disks with room for it, it goes
 //! to the one with the fewest copies relative to its size. The chosen host that owns the fewest segments becomes the
-//! owner.
+//! owner. The host of the segments' VM gets a copy and the ownership, unless its disks are too loaded.
 
+use crate::mix;
 use alloc::{collections::BTreeMap, vec::Vec};
-use holdfast_types::{DiskId, HostId, ReplicaRef, write_quorum};
+use holdfast_types::{DiskId, HostId, ReplicaRef, SEGMENT_BYTES, write_quorum};
 use thiserror::Error;
+
+/// A disk may exceed its share of the copies by as many as would fill this fraction of it. Balancing tolerates as much.
+const SURPLUS_FRACTION: u64 = 10;
+/// Number of copies by which even a small disk may exceed its share. It suffices for the volumes of a small VM.
+const MIN_SURPLUS: u64 = 4;
 
 /// A disk that may take a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,6 +25,29 @@ pub struct Candidate {
     pub up: bool,
     /// True if the disk is slow. A slow disk receives a copy only if no other disk can.
     pub slow: bool,
+}
+
+/// The copies of a pool and the size of its disks, from which each disk's share follows.
+#[derive(Clone, Copy, Debug)]
+pub struct Shares {
+    copies: u64,
+    size: u128,
+}
+
+impl Shares {
+    pub fn new(disks: &[Candidate]) -> Self {
+        Self {
+            copies: disks.iter().map(|d| d.copies).sum(),
+            size: disks.iter().map(|d| u128::from(d.size)).sum(),
+        }
+    }
+
+    /// Returns true if the disk may take one more copy for the sake of a VM on its host. Thin segments fill later, so
+    /// the used space alone would let a large VM gather more of them than its host can hold.
+    pub fn allow_local_copy(&self, disk: &Candidate) -> bool {
+        let share = (u128::from(self.copies) * u128::from(disk.size) / self.size.max(1)) as u64;
+        disk.copies < share + (disk.size / SEGMENT_BYTES / SURPLUS_FRACTION).max(MIN_SURPLUS)
+    }
 }
 
 /// The copies of one segment, with the owner's copy first.
@@ -39,13 +68,15 @@ pub struct PlaceError {
 }
 
 /// Plans segments of the given `lengths` in bytes, with `copies` copies each. `room` returns the bytes that new data
-/// may use on a disk. `owned` is the number of segments that each host already owns.
+/// may use on a disk. `owned` is the number of segments that each host already owns. `near` is the host of the
+/// segments' VM.
 pub fn place_segments(
     candidates: &[Candidate],
     room: impl Fn(DiskId) -> u64,
     owned: &BTreeMap<HostId, u64>,
     copies: usize,
     lengths: impl IntoIterator<Item = u64>,
+    near: Option<HostId>,
 ) -> Result<Vec<Placement>, PlaceError> {
     assert!(copies > 0, "a segment has at least one copy");
     let mut disks = candidates.to_vec();
@@ -60,15 +91,28 @@ pub fn place_segments(
     let mut spaces: Vec<Space> =
         disks.iter().map(|d| Space { room: room(d.replica.disk), planned: 0 }).collect();
     let mut plan = Vec::new();
+    let mut shares = Shares::new(&disks);
+    let is_near = |d: &Candidate| Some(d.replica.host) == near && d.up && !d.slow;
+    let nearby: Vec<usize> = (0..disks.len()).filter(|index| is_near(&disks[*index])).collect();
     for length in lengths {
         let mut chosen: Placement = Vec::with_capacity(copies);
-        for _ in 0..copies {
-            let best = least_loaded(&disks, |index| spaces[index].overcommit(length), &chosen);
+        for nth in 1..=copies {
+            let mut best = least_loaded(&disks, |index| spaces[index].overcommit(length), &chosen, copies);
+            if nth == copies && chosen.iter().all(|copy| Some(copy.host) != near) {
+                let overcommit = |index: usize| spaces[index].overcommit(length);
+                let is_allowed =
+                    |i: &usize| overcommit(*i) <= overcommit(best) && shares.allow_local_copy(&disks[*i]);
+                let allowed = nearby.iter().copied().filter(is_allowed);
+                best =
+                    allowed.reduce(|a, b| if lighter(&disks[b], &disks[a]) { b } else { a }).unwrap_or(best);
+            }
+            shares.copies += 1;
             spaces[best].planned += length;
             disks[best].copies += 1;
             chosen.push(disks[best].replica);
         }
-        let owner = least_owning(&chosen, &owned, &disks);
+        let local = chosen.iter().position(|copy| nearby.iter().any(|index| disks[*index].replica == *copy));
+        let owner = local.unwrap_or_else(|| least_owning(&chosen, &owned, &disks));
         chosen.swap(0, owner);
         *owned.entry(chosen[0].host).or_default() += 1;
         plan.push(chosen);
@@ -92,12 +136,25 @@ impl Space {
 
 /// Returns the index of the best disk on a host not yet chosen. Prefers hosts that are up, then disks that
 /// are not slow, then the lowest `overcommit`, then the fewest copies relative to size.
-fn least_loaded(disks: &[Candidate], overcommit: impl Fn(usize) -> u64, chosen: &[ReplicaRef]) -> usize {
+fn least_loaded(
+    disks: &[Candidate],
+    overcommit: impl Fn(usize) -> u64,
+    chosen: &[ReplicaRef],
+    copies: usize,
+) -> usize {
+    // In a fixed order, enough equal disks would form groups that share all their segments. Only its group could then
+    // rebuild a lost disk. The partners of a segment's first disk therefore change with each copy that they get.
+    let first = chosen.first().filter(|_| disks.len() >= 2 * copies);
+    let order = |i: usize| first.map(|first| mix(mix(first.host.0.into(), i as u64), disks[i].copies));
+    let precedes = |a: usize, b: usize| {
+        lighter(&disks[a], &disks[b])
+            || !lighter(&disks[b], &disks[a]) && disks[a].copies > 0 && order(a) < order(b)
+    };
     let free = |d: &Candidate| !chosen.iter().any(|c| c.host == d.replica.host);
     let ranked =
         disks.iter().enumerate().filter(|(_, d)| free(d)).map(|(i, d)| ((!d.up, d.slow, overcommit(i)), i));
     let best = ranked.reduce(|best, other| {
-        let is_better = other.0 < best.0 || other.0 == best.0 && lighter(&disks[other.1], &disks[best.1]);
+        let is_better = other.0 < best.0 || other.0 == best.0 && precedes(other.1, best.1);
         if is_better { other } else { best }
     });
     // The caller checked that there are at least as many hosts as copies, so an unchosen host remains.
@@ -129,7 +186,7 @@ fn least_owning(chosen: &[ReplicaRef], owned: &BTreeMap<HostId, u64>, disks: &[C
 mod tests {
     use super::*;
     use alloc::{format, string::String, vec};
-    use holdfast_types::{DiskIncarnation, SEGMENT_BYTES};
+    use holdfast_types::DiskIncarnation;
 
     fn disk(host: u16, id: u128, gib: u64, copies: u64) -> Candidate {
         let replica = ReplicaRef { host: HostId(host), disk: DiskId(id), incarnation: DiskIncarnation(1) };
@@ -143,14 +200,15 @@ mod tests {
         copies: usize,
         count: usize,
     ) -> Result<Vec<Placement>, PlaceError> {
-        place_segments(disks, |_| u64::MAX, owned, copies, vec![SEGMENT_BYTES; count])
+        place_segments(disks, |_| u64::MAX, owned, copies, vec![SEGMENT_BYTES; count], None)
     }
 
     /// Returns the number of segments that each of two equal disks gets. They have `(copies, MiB of room)`.
     fn shares(state: [(u64, u64); 2], mib: u64, count: usize) -> [usize; 2] {
         let disks = [disk(1, 0, 1024, state[0].0), disk(1, 1, 1024, state[1].0)];
         let room = |id: DiskId| state[id.0 as usize].1 << 20;
-        let plan = place_segments(&disks, room, &BTreeMap::new(), 1, vec![mib << 20; count]).expect("a host");
+        let plan =
+            place_segments(&disks, room, &BTreeMap::new(), 1, vec![mib << 20; count], None).expect("a host");
         [0, 1].map(|id| plan.iter().filter(|copies| copies[0].disk == DiskId(id)).count())
     }
 
@@ -185,6 +243,29 @@ mod tests {
     }
 
     #[test]
+    fn the_host_of_the_vm_owns_a_copy_unless_it_is_loaded_slow_down_or_short_of_room() {
+        let local = |count, own: Candidate, own_room: u64| {
+            let disks = Vec::from_iter((1..5).map(|n| disk(n, n.into(), 1000, 0)).chain([own]));
+            let room = |id| if id == own.replica.disk { own_room } else { u64::MAX };
+            let plan = place_segments(
+                &disks,
+                room,
+                &BTreeMap::new(),
+                3,
+                vec![SEGMENT_BYTES; count],
+                Some(HostId(5)),
+            );
+            plan.expect("enough hosts").iter().filter(|copies| copies[0] == own.replica).count()
+        };
+        let own = disk(5, 5, 1000, 0);
+        assert_eq!(local(200, own, u64::MAX), 200);
+        assert_eq!(local(1000, own, u64::MAX), 699, "its share of 599, and a tenth of its size");
+        assert_eq!(local(200, own, 7 << 30), 7);
+        assert_eq!(local(200, Candidate { slow: true, ..own }, u64::MAX), 0);
+        assert_eq!(local(200, Candidate { up: false, ..own }, u64::MAX), 0);
+    }
+
+    #[test]
     fn a_slow_disk_takes_copies_last_and_owns_last() {
         let mut disks = vec![disk(1, 10, 6, 0), disk(2, 20, 6, 0), disk(3, 30, 6, 5), disk(4, 40, 6, 5)];
         disks[0].slow = true;
@@ -208,6 +289,22 @@ mod tests {
         let plan = place(&disks, &BTreeMap::new(), 2, 9);
         disks.reverse();
         assert_eq!(plan, place(&disks, &BTreeMap::new(), 2, 9));
+    }
+
+    #[test]
+    fn each_disk_shares_its_segments_with_all_disks_of_other_hosts() {
+        for (hosts, each) in [(3, 2), (5, 1), (6, 1), (8, 1), (6, 3)] {
+            let disks = Vec::from_iter((0..hosts * each).map(|n| disk(n / each + 1, n.into(), 1000, 0)));
+            let plan = place(&disks, &BTreeMap::new(), 3, disks.len() * 100).expect("enough hosts");
+            let fair = 600 / usize::from((hosts - 1) * each);
+            for (a, b) in disks.iter().flat_map(|a| disks.iter().map(|b| (a.replica, b.replica))) {
+                let shared = plan.iter().filter(|copies| copies.contains(&a) && copies.contains(&b)).count();
+                assert!(
+                    a.host == b.host || (fair / 3..fair * 2).contains(&shared),
+                    "{hosts} hosts: {shared}, not {fair}"
+                );
+            }
+        }
     }
 
     #[test]

@@ -1,38 +1,34 @@
 //! Chooses the replacement disk for a lost copy.
 //!
-//! Another disk on the same host is preferred, because this preserves the distribution of copies. Otherwise
-//! the least loaded disk, relative to its size, on a host without a copy of the segment is chosen.
+//! Another disk on the same host is preferred, because this preserves the distribution of copies. The next choice is the
+//! disk with the least work ahead, and then the one with the fewest copies relative to its size.
 
 use crate::place::{Candidate, lighter};
 use holdfast_types::{HostId, ReplicaRef};
 
 /// Returns the disk that replaces `lost`, or `None` if no eligible host is up and has space. `others` lists
 /// the hosts of the segment's other copies.
+///
+/// `work` returns the number of copies that a disk has yet to send or receive, or `None` if it can begin no further one.
+/// The result is such a busy disk if the copy should wait for it. A copy waits rather than take a slow disk. Unless it
+/// `is_urgent`, it also waits rather than leave its host.
 pub fn replacement<'a>(
     candidates: impl IntoIterator<Item = &'a Candidate>,
     lost: &ReplicaRef,
     others: &[HostId],
+    is_urgent: bool,
+    work: impl Fn(ReplicaRef) -> Option<usize>,
 ) -> Option<ReplicaRef> {
     let may = |c: &&Candidate| c.up && c.replica.disk != lost.disk && !others.contains(&c.replica.host);
-    let mut best: Option<&Candidate> = None;
-    for disk in candidates.into_iter().filter(may) {
-        best = match best {
-            Some(b) if !better(disk, b, lost.host) => Some(b),
-            _ => Some(disk),
-        };
-    }
-    best.map(|c| c.replica)
-}
-
-/// Returns true if `a` is preferable to `b`. Ties go to the lower ID, so the result does not depend on input
-/// order.
-fn better(a: &Candidate, b: &Candidate, home: HostId) -> bool {
-    let is_home = |c: &Candidate| c.replica.host == home && !c.slow;
-    let (a_home, b_home) = (is_home(a), is_home(b));
-    if a_home != b_home {
-        return a_home;
-    }
-    lighter(a, b) || !lighter(b, a) && a.replica < b.replica
+    let ranked = candidates.into_iter().filter(may).map(|c| {
+        let (work, leaves) = (work(c.replica), c.replica.host != lost.host);
+        ((c.slow, is_urgent && work.is_none(), leaves, work.unwrap_or(usize::MAX)), c)
+    });
+    // Ties go to the lower ID, so the result does not depend on input order.
+    let best = ranked.min_by(|(x, a), (y, b)| {
+        x.cmp(y).then_with(|| (lighter(b, a), a.replica).cmp(&(lighter(a, b), b.replica)))
+    });
+    best.map(|(_, c)| c.replica)
 }
 
 #[cfg(test)]
@@ -47,6 +43,22 @@ mod tests {
 
     fn disk(host: u16, id: u128, copies: u64) -> Candidate {
         Candidate { replica: copy(host, id), size: 6 << 30, copies, up: true, slow: false }
+    }
+
+    fn replacement(disks: &[Candidate], lost: &ReplicaRef, others: &[HostId]) -> Option<ReplicaRef> {
+        super::replacement(disks, lost, others, true, |_| Some(0))
+    }
+
+    #[test]
+    fn only_an_urgent_copy_leaves_its_busy_host_and_never_for_a_slow_disk() {
+        let disks =
+            [disk(1, 11, 0), Candidate { slow: true, ..disk(2, 20, 0) }, disk(3, 30, 0), disk(4, 40, 9)];
+        let work = |to: ReplicaRef| [None, Some(0), Some(2), Some(1)][usize::from(to.host.0) - 1];
+        let choice =
+            |count, is_urgent| super::replacement(&disks[..count], &copy(1, 10), &[], is_urgent, work);
+        assert_eq!(choice(4, true), Some(copy(4, 40)));
+        assert_eq!(choice(4, false), Some(copy(1, 11)));
+        assert_eq!(choice(2, true), Some(copy(1, 11)));
     }
 
     #[test]

@@ -39,6 +39,23 @@ pub struct Cluster {
     pub problems: Vec<Problem>,
     /// Number of segments in each state.
     pub segments: SegmentCounts,
+    /// The copies that have yet to be built; null if there are none.
+    pub rebuild: Option<Rebuild>,
+}
+
+/// The copies that are missing or must leave an evacuating disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Rebuild {
+    /// Number of copies.
+    pub copies: u64,
+    /// Upper bound of their size in bytes.
+    pub bytes: u64,
+    /// True if the end depends on a host that is away, or on a disk with space.
+    pub waiting: bool,
+    /// Estimated seconds until the end; null before the first copy is finished, and while waiting or stalled.
+    pub remaining_seconds: Option<u64>,
+    /// Seconds in which no copy was finished, if that is unusually long.
+    pub stalled_seconds: Option<u64>,
 }
 
 /// Number of segments in each state.

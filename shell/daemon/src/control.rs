@@ -82,6 +82,7 @@ pub async fn run(
     tasks.spawn(alarms::run(shared.clone(), findings.clone()));
     tasks.spawn(findings.login_providers.clone().run(shared.clone()));
     tasks.spawn(health::watch_clients(shared.clone(), vms.clone(), findings.clone()));
+    tasks.spawn(health::watch_rebuilds(shared.clone(), findings.clone()));
     tasks.spawn(guard::run(shared.clone(), services.guard.clone(), services.witnesses.clone()));
     tasks.spawn(network_check::run(shared.clone(), vms.clone(), findings.clone(), listeners.clone()));
     tasks.spawn(members::follow_map(shared.clone()));
@@ -242,6 +243,8 @@ async fn direct(
             balance_pause: Some(BALANCE_PAUSE),
             evacuate_after: (!shared.options.evacuate_after.is_zero())
                 .then_some(holdfast_types::Duration(shared.options.evacuate_after.as_nanos() as u64)),
+            localize_after: (!shared.options.localize_after.is_zero())
+                .then_some(holdfast_types::Duration(shared.options.localize_after.as_nanos() as u64)),
         },
         service: liveness.probe(Probed {
             data: shared.data.clone(),

@@ -89,6 +89,11 @@ fn a_disk_that_died_is_replaced_by_the_one_added_at_its_path_under_writes() {
         problems.contains(words)
     };
     until("status says what to add", LIMIT, || says(&cluster, "1 lost copy has no disk to be rebuilt on"));
+    let rebuild = &cluster.query_any(&["status"])["rebuild"];
+    assert!(
+        rebuild["copies"] == 1 && rebuild["waiting"] == true && rebuild["remaining_seconds"].is_null(),
+        "{rebuild}"
+    );
     let old = disks(&cluster, lost)[0]["id"].clone();
     cluster.cli(lost, &["disk", "add", &format!("{}:1G", path(&cluster, lost))]);
     let added = Instant::now();

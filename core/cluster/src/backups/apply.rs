@@ -231,7 +231,7 @@ fn create(
             (NewVm { task: Some(task), ..NewVm::clone(&new) }, positions, hardware, identities)
         }
         Restored::Volume(disk, position) => {
-            let volume = vms::create_volume(map, &disk, None, now)?;
+            let volume = vms::create_volume(map, &disk, None, None, now)?;
             vms::reserve_for_task(map, volume);
             return tasks::begin(map, &task, work(vec![(volume, position)]), now);
         }

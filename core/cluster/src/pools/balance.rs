@@ -3,19 +3,22 @@
 //! holdfast-placement chooses the moves (docs/decisions/0057). A copy then moves by the rules of
 //! [`crate::segments::evacuate`], so its segment never has fewer copies than before.
 
-use crate::mix::mix;
 use crate::segments::outages::resyncing;
+use crate::segments::slots::{MAX_STARTS, Slots};
 use crate::volumes::space::Room;
 use crate::{
     ClusterMap, CopyCommand, Disk, DiskState, FREE_SPACE_REPORT_FRACTION, HostState, Replacement,
     ReplacementReason, SingleCommand, Volume,
 };
 use alloc::vec::Vec;
-use holdfast_placement::{BalanceMove, DiskUsage, MovableSegment, USAGE_ERROR_PERCENT, balance, is_uneven};
+use holdfast_placement::mix;
+use holdfast_placement::{
+    BalanceMove, Busy, DiskUsage, MovableSegment, USAGE_ERROR_PERCENT, balance, is_uneven,
+};
 use holdfast_types::{EXTENT_BYTES, HostId, ReplicaRef, SEGMENT_BYTES, SegmentId, SegmentInfo};
 
 /// Maximum number of segments that one plan reads. A larger pool is searched in another place each turn.
-const MAX_SEARCHED_SEGMENTS: usize = 8192;
+pub(crate) const MAX_SEARCHED_SEGMENTS: usize = 8192;
 
 const _: () = assert!(USAGE_ERROR_PERCENT * FREE_SPACE_REPORT_FRACTION >= 100);
 
@@ -82,36 +85,63 @@ impl ClusterMap {
 /// Returns up to `limit` moves that would balance the pool, even if it is paused or has a [`MoveObstacle`].
 /// `turn` selects the segments that are tried first, which spreads the moves over the volumes.
 pub fn plan_balance(map: &ClusterMap, pool: &str, turn: u64, limit: usize) -> Vec<BalanceMove> {
+    plan_moves(map, pool, turn, limit, |_| Ok(()))
+}
+
+fn plan_moves(
+    map: &ClusterMap,
+    pool: &str,
+    turn: u64,
+    limit: usize,
+    admit: impl FnMut(&BalanceMove) -> Result<(), Busy>,
+) -> Vec<BalanceMove> {
     if !map.is_uneven(pool) {
         return Vec::new();
     }
     let room = Room::new(map);
-    let disks = usages(map, pool, |d| if map.is_good_target(d) { room.on(d.id) } else { 0 });
+    let mut disks = usages(map, pool, |d| if map.is_good_target(d) { room.on(d.id) } else { 0 });
+    // Count the running moves as done, so that no further move closes the same gap.
+    for BalanceMove { segment, from, to } in map.running_moves(pool) {
+        let bytes = map.max_copy_bytes(segment.segment);
+        for disk in disks.iter_mut().filter(|disk| [from, to].contains(&disk.replica)) {
+            disk.used = if disk.replica == to { disk.used + bytes } else { disk.used.saturating_sub(bytes) };
+        }
+    }
     let volumes: Vec<&Volume> = map.volumes.values().filter(|volume| volume.pool == pool).collect();
     let segments = rotated(&volumes, mix(0, turn)).flat_map(|volume| {
         rotated(map.segments.of_volume(volume.id), mix(volume.id.0, turn)).map(move |info| (*volume, info))
     });
-    let movable = segments.take(MAX_SEARCHED_SEGMENTS).filter(|(_, info)| may_balance(map, info));
-    let movable = movable.map(|(volume, info)| MovableSegment {
-        key: info.key,
-        max_bytes: map.max_move_bytes(volume, info.key.segment.index),
-        owner: info.granted.owner,
-        copies: &info.members,
-    });
-    balance(&disks, &movable.collect::<Vec<_>>(), limit)
+    let settled = segments.take(MAX_SEARCHED_SEGMENTS).filter(|(_, info)| may_balance(map, info));
+    let users = map.data_hosts();
+    let movable = settled.map(|(volume, info)| movable(map, volume, info, users.get(&volume.id).copied()));
+    balance(&disks, &movable.collect::<Vec<_>>(), limit, admit)
 }
 
-/// Returns the commands that start up to `limit` moves, unless the pool must wait.
-pub fn start_balancing(map: &ClusterMap, pool: &str, turn: u64, limit: usize) -> Vec<Replacement> {
+/// Returns the commands that start the moves for which there are slots, unless the pool must wait.
+pub fn start_balancing(map: &ClusterMap, pool: &str, turn: u64, slots: &mut Slots) -> Vec<Replacement> {
     if map.is_balancing_paused(pool) || !map.is_uneven(pool) || map.move_obstacle(pool).is_some() {
         return Vec::new();
     }
-    let start = |BalanceMove { segment, from, to }| {
-        let expect = map.segments[&segment.segment].granted.epoch;
-        let command = SingleCommand::Copy(CopyCommand::Balance { segment, expect, from, to });
-        Replacement { command, segment, from, to, reason: ReplacementReason::Balancing }
-    };
-    plan_balance(map, pool, turn, limit).into_iter().map(start).collect()
+    let start = |planned| start_move(map, planned, ReplacementReason::Balancing);
+    let admit = |planned: &BalanceMove| slots.take(map, &map.segments[&planned.segment.segment], planned.to);
+    plan_moves(map, pool, turn, MAX_STARTS, admit).into_iter().map(start).collect()
+}
+
+pub(crate) fn movable<'a>(
+    map: &ClusterMap,
+    volume: &Volume,
+    info: &'a SegmentInfo,
+    user: Option<HostId>,
+) -> MovableSegment<'a> {
+    let max_bytes = map.max_move_bytes(volume, info.key.segment.index);
+    MovableSegment { key: info.key, max_bytes, owner: info.granted.owner, user, copies: &info.members }
+}
+
+pub(crate) fn start_move(map: &ClusterMap, planned: BalanceMove, reason: ReplacementReason) -> Replacement {
+    let BalanceMove { segment, from, to } = planned;
+    let expect = map.segments[&segment.segment].granted.epoch;
+    let command = SingleCommand::Copy(CopyCommand::Balance { segment, expect, from, to });
+    Replacement { command, segment, from, to, reason }
 }
 
 /// Returns true if all members of the segment are in sync, and nothing else is changing them.
@@ -125,7 +155,7 @@ pub(crate) fn may_balance(map: &ClusterMap, info: &SegmentInfo) -> bool {
         && !map.differences.contains_key(&info.key.segment)
 }
 
-fn usages(map: &ClusterMap, pool: &str, room: impl Fn(&Disk) -> u64) -> Vec<DiskUsage> {
+pub(crate) fn usages(map: &ClusterMap, pool: &str, room: impl Fn(&Disk) -> u64) -> Vec<DiskUsage> {
     let usage = |d: &Disk| DiskUsage {
         replica: ReplicaRef { host: d.host, disk: d.id, incarnation: d.incarnation },
         size: d.size,
@@ -140,7 +170,7 @@ fn is_in_pool(map: &ClusterMap, segment: SegmentId, pool: &str) -> bool {
 }
 
 /// Returns all items once, beginning at position `start` modulo their number.
-fn rotated<T>(items: &[T], start: u64) -> impl Iterator<Item = &T> {
+pub(crate) fn rotated<T>(items: &[T], start: u64) -> impl Iterator<Item = &T> {
     let (before, after) = items.split_at((start % items.len().max(1) as u64) as usize);
     after.iter().chain(before)
 }

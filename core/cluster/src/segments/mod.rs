@@ -12,7 +12,9 @@ pub(crate) mod outages;
 pub(crate) mod plan;
 pub(crate) mod record;
 pub(crate) mod replace;
+pub(crate) mod schedule;
 pub(crate) mod scrub;
+pub(crate) mod slots;
 pub(crate) mod stale;
 
 pub(crate) use apply::*;

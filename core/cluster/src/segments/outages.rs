@@ -8,13 +8,19 @@
 //! Its grace period restarts whenever another copy on the disk enters S. A host that returns with a full disk
 //! therefore keeps the copies that are merely queued for resync.
 
+use crate::segments::slots::source;
 use crate::{ClusterMap, DiskState};
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
 use holdfast_types::{DiskId, Duration, HostId, ReplicaRef, SegmentInfo, SegmentKey, Time};
 
-/// Time after which a resync no longer counts against the limit on concurrent rebuilds. A copy that cannot
-/// finish therefore delays other rebuilds by at most this long.
+/// Time after which a resync gives up its slots, so that a copy that cannot finish does not block others.
+///
+/// A new resync gets this time once more for each overdue one on its disks. Otherwise disks that are merely slow would
+/// get new copies faster than they finish them.
 const RESYNC_OVERDUE_AFTER: Duration = Duration::from_secs(120);
+/// Maximum number of these extensions.
+const MAX_EXTENSIONS: u64 = 29;
 
 /// A copy together with the key of its segment.
 pub type CopyKey = (SegmentKey, ReplicaRef);
@@ -47,6 +53,7 @@ pub struct OutageTracker {
     hosts: BTreeMap<HostId, Time>,
     disks: BTreeMap<DiskId, Time>,
     copies: BTreeMap<CopyKey, Time>,
+    /// The time from which each resync is overdue.
     resyncs: BTreeMap<CopyKey, Time>,
 }
 
@@ -64,8 +71,22 @@ impl OutageTracker {
         let copies =
             waiting_for_space(map).into_iter().map(|of| (of, since(&of).copied().unwrap_or(now))).collect();
         (self.hosts, self.disks, self.copies) = (hosts, disks, copies);
+        self.observe_resyncs(now, map);
+    }
+
+    fn observe_resyncs(&mut self, now: Time, map: &ClusterMap) {
+        let ends = |(key, to): &CopyKey| [source(&map.segments[&key.segment]).disk, to.disk];
+        let running = Vec::from_iter(resyncing(map).map(|copy| (copy, self.resyncs.get(&copy).copied())));
+        let mut overdue = BTreeMap::<DiskId, u64>::new();
+        for (copy, _) in running.iter().filter(|(_, due)| due.is_some_and(|due| due <= now)) {
+            ends(copy).into_iter().for_each(|disk| *overdue.entry(disk).or_default() += 1);
+        }
+        let first_due = |copy: &CopyKey| {
+            let [from, to] = ends(copy).map(|disk| overdue.get(&disk).copied().unwrap_or(0));
+            now + Duration(RESYNC_OVERDUE_AFTER.0 * (1 + from.max(to).min(MAX_EXTENSIONS)))
+        };
         self.resyncs =
-            resyncing(map).map(|copy| (copy, self.resyncs.get(&copy).copied().unwrap_or(now))).collect();
+            running.iter().map(|(copy, due)| (*copy, due.unwrap_or_else(|| first_due(copy)))).collect();
     }
 
     /// Returns the outages that have lasted at least `after`.
@@ -75,12 +96,7 @@ impl OutageTracker {
             hosts: self.hosts.iter().filter(|(_, since)| late(since)).map(|(host, _)| *host).collect(),
             disks: self.disks.iter().filter(|(_, since)| late(since)).map(|(disk, _)| *disk).collect(),
             copies: self.copies.iter().filter(|(_, since)| late(since)).map(|(copy, _)| *copy).collect(),
-            resyncs: self
-                .resyncs
-                .iter()
-                .filter(|(_, since)| now.since(**since) >= RESYNC_OVERDUE_AFTER)
-                .map(|(copy, _)| *copy)
-                .collect(),
+            resyncs: self.resyncs.iter().filter(|(_, due)| **due <= now).map(|(copy, _)| *copy).collect(),
         }
     }
 }
@@ -110,7 +126,7 @@ fn waiting_for_space(map: &ClusterMap) -> BTreeSet<CopyKey> {
         |info: &SegmentInfo, m: &ReplicaRef| is_full(&m.disk) && map.reachable(m) && !in_some_set(info, m);
     let of = |info: &SegmentInfo| {
         let waiting = info.members.iter().filter(|m| waits(info, m));
-        waiting.map(|m| (info.key, *m)).collect::<alloc::vec::Vec<_>>()
+        waiting.map(|m| (info.key, *m)).collect::<Vec<_>>()
     };
     map.unsettled_segments().flat_map(|info| of(info)).collect()
 }

@@ -159,6 +159,16 @@ impl Segments {
         self.volumes.get(&volume).into_iter().flat_map(|volume| &volume.summaries).flat_map(Summary::hosts)
     }
 
+    /// Returns, for each of the volume's segments in index order, whether `host` has an in-sync copy.
+    pub(crate) fn in_sync_on(&self, volume: VolumeId, host: HostId) -> impl Iterator<Item = bool> {
+        self.volumes.get(&volume).into_iter().flat_map(|volume| volume.summaries()).map(
+            move |(summary, info)| {
+                summary.hosts.contains(&host)
+                    && (summary.settled_copies > 0 || info.active.set.iter().any(|copy| copy.host == host))
+            },
+        )
+    }
+
     /// Returns the segments of the volumes that this map does not share with `other`. They include every
     /// segment that `other` lacks or has in another state.
     pub fn unshared_with<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a Arc<SegmentInfo>> {

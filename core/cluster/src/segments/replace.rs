@@ -15,17 +15,21 @@
 //!
 //! Copies on evacuating disks move with the capacity that lost copies leave unused. See [`crate::segments::evacuate`].
 //!
-//! To prevent rebuild storms, drops and concurrent rebuilds are limited across the cluster. Copies on down
+//! To prevent rebuild storms, drops are limited, and rebuilds need [`Slots`]. Copies on down
 //! hosts are not replaced while more than a third of the hosts are down, which suggests a wider outage.
 
-use crate::segments::evacuate::{finish_move, has_extra_member, wanted_copies};
-use crate::segments::outages::resyncing;
+use crate::segments::evacuate::{finish_move, has_extra_member};
+use crate::segments::schedule::{Wanted, schedule};
 use crate::volumes::space::Room;
 use crate::{
-    ClusterMap, CopyCommand, DiskState, ExpiredOutages, HostState, Shortage, SingleCommand,
+    ClusterMap, DiskState, ExpiredOutages, HostState, Shortage, SingleCommand, Slots,
     pools::candidates::candidates,
 };
-use alloc::{collections::BTreeMap, string::String, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    string::String,
+    vec::Vec,
+};
 use core::cell::LazyCell;
 use holdfast_placement::{Candidate, replacement};
 use holdfast_types::{
@@ -33,8 +37,6 @@ use holdfast_types::{
     write_quorum,
 };
 
-/// Number of resyncing copies in the cluster at which no further replacement is started.
-const MAX_REBUILDS: usize = 4;
 /// Maximum number of drop grants per plan. Each grant briefly stalls a segment's I/O.
 const MAX_DROPS: usize = 32;
 
@@ -124,18 +126,35 @@ pub enum ReplacementReason {
     Evacuating,
     /// The copy moves to an emptier disk, and serves until its successor is in sync.
     Balancing,
+    /// The copy moves to the host of its VM, in the same way.
+    Locality,
 }
 
 /// Plans drops and replacements of lost copies, for all activated segments whose owner is up.
 pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> ReplacementPlan {
+    let (mut plan, wanted) = survey(map, given_up);
+    if !wanted.is_empty() {
+        plan.replacements = schedule(map, Slots::new(map, &given_up.resyncs), wanted);
+    }
+    plan
+}
+
+/// Returns only [`ReplacementPlan::unplaced`], which takes less time.
+pub fn unplaced_copies(map: &ClusterMap, given_up: &ExpiredOutages) -> Vec<Unplaced> {
+    survey(map, given_up).0.unplaced
+}
+
+/// Returns the plan without its replacements, and the copies that could be replaced now.
+fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPlan, Vec<Wanted<'a>>) {
     let mut plan = ReplacementPlan::default();
     let waits = too_many_hosts_down(map);
-    let running = resyncing(map).filter(|copy| !given_up.resyncs.contains(copy)).count();
-    let mut slots = MAX_REBUILDS.saturating_sub(running);
     let mut pools: BTreeMap<&str, Vec<Candidate>> = BTreeMap::new();
-    let mut room = LazyCell::new(|| Room::new(map));
-    let mut to_move = Vec::new();
-    'segments: for info in map.segments_to_repair().filter(|info| is_served(map, info)) {
+    let room = LazyCell::new(|| Room::new(map));
+    let freeing = LazyCell::new(|| {
+        BTreeSet::from_iter(map.tombstones.values().flat_map(|t| &t.copies).map(|c| c.disk))
+    });
+    let mut wanted = Vec::new();
+    for info in map.segments_to_repair().filter(|info| is_served(map, info)) {
         let may_drop = plan.drops.len() < MAX_DROPS;
         let drop = if may_drop { drop_of_lost(map, info, given_up) } else { None };
         if let Some(difference) = map.differences.get(&info.key.segment) {
@@ -153,56 +172,37 @@ pub fn plan_replacements(map: &ClusterMap, given_up: &ExpiredOutages) -> Replace
         // that grant is activated.
         let drops = drop.is_some();
         plan.drops.extend(drop);
+        let pool =
+            move || map.volumes.get(&info.key.segment.volume).map_or("", |volume| volume.pool.as_str());
+        let mut has_place = |from: &ReplicaRef| {
+            let disks = pools.entry(pool()).or_insert_with_key(|pool| candidates(map, pool));
+            first_place(map, info, from, disks, &room).is_some()
+        };
+        // Plan at most one replacement per segment. The map does not show it yet, so a second one could choose the same host.
+        let mut next = None;
         for from in &info.members {
             let Some(reason) = reason(map, info.key, from, given_up) else { continue };
             if reason == ReplacementReason::Away && waits {
                 continue;
             }
-            let Some(volume) = map.volumes.get(&info.key.segment.volume) else { continue };
-            let disks = pools.entry(&volume.pool).or_insert_with(|| candidates(map, &volume.pool));
-            if first_place(map, info, from, disks, &room).is_none() {
-                let (segment, copy, pool) = (info.key, *from, volume.pool.clone());
+            if !has_place(from) {
+                let (segment, copy, pool) = (info.key, *from, pool().into());
                 plan.unplaced.push(Unplaced { segment, copy, pool, reason });
                 continue;
             }
             let is_in_set = info.active.set.iter().any(|r| r.disk == from.disk);
-            if drops
-                || is_in_set
-                || slots == 0
-                || reason == ReplacementReason::NoRoom && is_freeing_space(map, &plan, from.disk)
-            {
-                continue;
+            let waits_for_space = reason == ReplacementReason::NoRoom && freeing.contains(&from.disk);
+            if !drops && !is_in_set && !waits_for_space {
+                next.get_or_insert((*from, reason));
             }
-            let Some(to) = place(map, info, from, disks, &room) else { continue };
-            slots -= 1;
-            count_new_copy(to, map.max_copy_bytes(info.key.segment), disks, &mut room);
-            let (segment, expect) = (info.key, info.granted.epoch);
-            let command = SingleCommand::Copy(CopyCommand::Replace { segment, expect, from: *from, to });
-            plan.replacements.push(Replacement { command, segment, from: *from, to, reason });
-            // Plan at most one replacement per segment. The map does not show this replacement yet, so a
-            // second one could choose the same host.
-            continue 'segments;
         }
-        if !drops && copies_to_move(map, info).next().is_some() {
-            to_move.push(info);
+        if next.is_none() && !drops {
+            let mut leaving = copies_to_move(map, info).filter(|from| map.reachable(from));
+            next = leaving.find(|from| has_place(from)).map(|from| (*from, ReplacementReason::Evacuating));
         }
+        wanted.extend(next.map(|(from, reason)| Wanted { info, pool: pool(), from, reason }));
     }
-    // Volumes with few copies go first, because they suffer most if the disk fails.
-    to_move.sort_by_cached_key(|info| wanted_copies(map, info));
-    let moves = to_move.into_iter().filter_map(|info| {
-        let pool = &map.volumes.get(&info.key.segment.volume)?.pool;
-        let disks = pools.entry(pool).or_insert_with(|| candidates(map, pool));
-        let reason = ReplacementReason::Evacuating;
-        let (from, to) = copies_to_move(map, info)
-            .filter(|from| map.reachable(from))
-            .find_map(|from| Some((*from, place(map, info, from, disks, &room)?)))?;
-        count_new_copy(to, map.max_copy_bytes(info.key.segment), disks, &mut room);
-        let (segment, expect) = (info.key, info.granted.epoch);
-        let command = SingleCommand::Copy(CopyCommand::Move { segment, expect, from, to });
-        Some(Replacement { command, segment, from, to, reason })
-    });
-    plan.replacements.extend(moves.take(slots));
-    plan
+    (plan, wanted)
 }
 
 /// Returns, for each evacuating disk, the copies that would be left when the other disks have taken all they can.
@@ -233,12 +233,6 @@ fn copies_to_move<'a>(map: &'a ClusterMap, info: &'a SegmentInfo) -> impl Iterat
     info.members.iter().filter(|m| map.is_evacuating(m.disk) && !has_extra_member(map, info))
 }
 
-/// Accounts for a planned copy, so that the rest of the plan sees the added load.
-fn count_new_copy(to: ReplicaRef, bytes: u64, disks: &mut [Candidate], room: &mut Room) {
-    disks.iter_mut().filter(|d| d.replica == to).for_each(|d| d.copies += 1);
-    room.promise(to.disk, bytes);
-}
-
 /// Returns the reason why the copy is lost, or `None` if it is healthy or may return soon.
 fn reason(
     map: &ClusterMap,
@@ -265,12 +259,6 @@ fn reason(
     }
 }
 
-/// Returns true if the disk is about to gain free space, through an existing tombstone or through this plan.
-fn is_freeing_space(map: &ClusterMap, plan: &ReplacementPlan, disk: DiskId) -> bool {
-    map.tombstones.values().flat_map(|t| &t.copies).any(|c| c.disk == disk)
-        || plan.replacements.iter().any(|r| r.from.disk == disk)
-}
-
 /// Returns true if more than a third of the hosts that ever started are unresponsive.
 fn too_many_hosts_down(map: &ClusterMap) -> bool {
     let ran = || map.members().filter(|n| n.incarnation.0 > 0);
@@ -284,7 +272,7 @@ fn is_served(map: &ClusterMap, info: &SegmentInfo) -> bool {
         && owner.is_some_and(|n| n.state == HostState::Up && n.incarnation == info.granted.owner_incarnation)
 }
 
-/// Returns a disk if [`place`] would find one. This is much faster, because it stops at the first such disk.
+/// Returns the first disk that may take the copy, however busy it is.
 fn first_place(
     map: &ClusterMap,
     info: &SegmentInfo,
@@ -293,26 +281,15 @@ fn first_place(
     room: &Room,
 ) -> Option<ReplicaRef> {
     let (others, fits) = (other_hosts(info, from), fits(map, info, room));
-    disks.iter().filter(fits).find_map(|disk| replacement([disk], from, &others))
+    disks.iter().filter(fits).find_map(|disk| replacement([disk], from, &others, false, |_| None))
 }
 
-/// Chooses the best of the disks that have room for the copy.
-fn place(
-    map: &ClusterMap,
-    info: &SegmentInfo,
-    from: &ReplicaRef,
-    disks: &[Candidate],
-    room: &Room,
-) -> Option<ReplicaRef> {
-    replacement(disks.iter().filter(fits(map, info, room)), from, &other_hosts(info, from))
-}
-
-fn other_hosts(info: &SegmentInfo, from: &ReplicaRef) -> Vec<HostId> {
+pub(super) fn other_hosts(info: &SegmentInfo, from: &ReplicaRef) -> Vec<HostId> {
     info.members.iter().filter(|m| *m != from).map(|m| m.host).collect()
 }
 
 /// Returns the test whether a disk has room for a copy of the segment, and holds no unfreed one.
-fn fits(map: &ClusterMap, info: &SegmentInfo, room: &Room) -> impl Fn(&&Candidate) -> bool {
+pub(super) fn fits(map: &ClusterMap, info: &SegmentInfo, room: &Room) -> impl Fn(&&Candidate) -> bool {
     let (bytes, unfreed) = (map.max_copy_bytes(info.key.segment), map.tombstones.get(&info.key));
     move |candidate| {
         let disk = candidate.replica.disk;

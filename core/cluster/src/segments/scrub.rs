@@ -1,9 +1,9 @@
 //! The scrub schedule. Each segment is due at a fixed offset in the scrub period, derived from its ID. This
 //! needs no stored state, spreads the work over the period, and is unaffected by a change of owner.
 
-use crate::mix::mix;
 use crate::{ClusterMap, UnixSeconds};
 use alloc::vec::Vec;
+use holdfast_placement::mix;
 use holdfast_types::{HostId, SegmentId, SegmentKey};
 
 /// Returns the segments owned by `host` that became due in `(after, until]`, ordered by due time. Each

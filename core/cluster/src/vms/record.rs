@@ -1,12 +1,12 @@
 //! The control plane's records of VMs: hardware, desired state and placement.
 //! The agent in shell/control acts on these records, and core/director decides the placement.
 
-use crate::mix::mix;
 use crate::{
     ClusterMap, DiskBus, InterfaceModel, NewTask, TaskId, USER_NETWORK, VmSettings, VmSettingsPatch,
 };
 use alloc::collections::BTreeSet;
 use alloc::{string::String, vec::Vec};
+use holdfast_placement::mix;
 use holdfast_settings::{Allowance, PortSettings, Rate};
 use holdfast_types::{
     Attachment, DiskRole, Generation, Growing, HostId, ProcessId, SnapshotId, UnixSeconds, VmId, VolumeId,
@@ -88,6 +88,8 @@ pub struct Vm {
     pub failed_migrations: u32,
     /// True if the VM ran when the cluster shut down. Its next start prefers the host on which it ended.
     pub resumes_in_place: bool,
+    /// The host on which the VM was expected to start when its first volumes were placed.
+    pub first_host: Option<HostId>,
 }
 
 /// The operator's own description of a VM. Backups store it as JSON, so its fields are never renamed.
@@ -454,6 +456,9 @@ pub struct NewVm {
     pub imported_from: Option<ImportOrigin>,
     pub labels: Growing<Labels>,
     pub start_order: crate::StartOrder,
+    /// The candidates for [`Vm::first_host`]. The map's `last_vm` selects one, modulo their number. VMs that were
+    /// planned on the same map thus take turns.
+    pub hosts: Vec<HostId>,
 }
 
 impl NewVm {

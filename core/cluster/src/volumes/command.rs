@@ -38,9 +38,10 @@ impl VolumeCommand {
 
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         match self {
-            Self::Create { name, size, copies, pool, created } => {
-                volumes::create(map, volumes::NewVolume { name, size, copies, pool, created, origin: None })
-            }
+            Self::Create { name, size, copies, pool, created } => volumes::create(
+                map,
+                volumes::NewVolume { name, size, copies, pool, created, origin: None, near: None },
+            ),
             Self::Resize { volume, size } => volumes::resize(map, volume, size),
             Self::ReportSizes(sizes) => space::report_sizes(map, sizes),
             Self::Salvage { volume, now } => lost::salvage(map, volume, now),

@@ -13,7 +13,7 @@ fn must(map: &mut ClusterMap, command: Command) {
 }
 
 fn planned(map: &ClusterMap) -> Vec<Replacement> {
-    start_balancing(map, POOL, 0, 2)
+    start_balancing(map, POOL, 0, &mut Slots::default())
 }
 
 /// Returns three hosts with three copies of six segments, and an empty second disk on `host`. It is the first
@@ -223,7 +223,7 @@ proptest! {
             prop_assert!(turn < 200, "copies keep moving");
             contents.report(&mut map, turn);
             let (least, most, squares) = contents.measure(&map);
-            let moves = start_balancing(&map, POOL, turn as u64, 2);
+            let moves = start_balancing(&map, POOL, turn as u64, &mut Slots::default());
             if moves.is_empty() {
                 break;
             }

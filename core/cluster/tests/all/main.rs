@@ -6,6 +6,7 @@ mod copies;
 mod damage;
 mod differences;
 mod evacuate;
+mod locality;
 mod lost;
 mod pair;
 mod random;

@@ -167,23 +167,76 @@ fn owners_take_over(map: &mut ClusterMap) {
     activate(map);
 }
 
+/// Starts every copy that may start, and returns their number.
+fn start_all(map: &mut ClusterMap, given_up: &ExpiredOutages) -> usize {
+    let started = plan_replacements(map, given_up).replacements;
+    started.iter().for_each(|r| assert_eq!(propose(map, r.command.clone()), DONE));
+    started.len()
+}
+
+fn lose_host(map: &mut ClusterMap, host: u16) {
+    down(map, host);
+    owners_drop_and_take_over(map);
+}
+
+/// Returns the source and the target of each copy that is being built.
+fn busy_ends(map: &ClusterMap) -> Vec<ReplicaRef> {
+    let ends = |info: &SegmentInfo| {
+        let source = *info.active.set.iter().find(|copy| copy.host == info.granted.owner)?;
+        Some([source, learner(info).filter(|copy| map.reachable(copy))?])
+    };
+    map.unsettled_segments().filter_map(|info| ends(info)).flatten().collect()
+}
+
 #[test]
-fn only_a_few_copies_are_in_flight_at_a_time() {
-    let mut map = cluster(4, 3, 40);
-    let away = hosts([HostId(4)]);
-    down(&mut map, 4);
-    owners_drop_and_take_over(&mut map);
-    let plan = plan_replacements(&map, &away);
-    assert_eq!(plan.replacements.len(), 4);
-    for r in plan.replacements {
-        assert_eq!(propose(&mut map, r.command), DONE);
+fn a_larger_cluster_rebuilds_more_copies_at_once_but_no_disk_or_host_gets_more_work() {
+    for (size, disks, least) in [(4, 1, 6), (8, 1, 13), (16, 1, 28), (4, 8, 22), (40, 1, 64)] {
+        let mut map = cluster(size, 3, 1);
+        (1..=size).for_each(|host| (1..disks).for_each(|nth| add_disk(&mut map, host, nth)));
+        let (name, pool, bytes) = ("more".into(), "default".into(), (u64::from(size) * 30) << 30);
+        let create = VolumeCommand::Create { name, size: bytes, copies: 3, pool, created: UnixSeconds(1) };
+        apply(&mut map, Command::Volume(create)).expect("a volume");
+        activate(&mut map);
+        lose_host(&mut map, 1);
+        let started = start_all(&mut map, &hosts([HostId(1)]));
+        assert!((least..=64).contains(&started), "{size} hosts with {disks} disks start {started}");
+        start_all(&mut map, &hosts([HostId(1)]));
+        let ends = busy_ends(&map);
+        for end in &ends {
+            assert!(ends.iter().filter(|other| other.disk == end.disk).count() <= 4);
+            assert!(ends.iter().filter(|other| other.host == end.host).count() <= 16);
+        }
     }
-    assert!(plan_replacements(&map, &away).replacements.is_empty(), "four are being resynced");
-    let mut tracker = OutageTracker::default();
-    for (seconds, started) in [(0, 0), (119, 0), (120, 4)] {
-        let plan = plan_replacements(&map, &expired_at(&mut tracker, seconds, &map));
-        assert_eq!(plan.replacements.len(), started, "resyncs that do not finish stop counting");
+}
+
+#[test]
+fn a_last_copy_goes_first_and_waits_for_no_other_rebuild() {
+    let mut map = cluster(6, 3, 120);
+    lose_host(&mut map, 1);
+    assert!(start_all(&mut map, &hosts([HostId(1)])) >= 9);
+    lose_host(&mut map, 2);
+    let started = plan_replacements(&map, &hosts([HostId(1), HostId(2)])).replacements;
+    let left = Vec::from_iter(started.iter().map(|r| map.segments[&r.segment.segment].active.set.len()));
+    assert!(left.len() >= 5 && left.iter().all(|copies| *copies == 1), "{left:?}");
+}
+
+#[test]
+fn stuck_copies_give_up_their_slots_but_slow_disks_are_not_flooded() {
+    let (mut map, mut tracker) = (cluster(4, 3, 40), OutageTracker::default());
+    lose_host(&mut map, 4);
+    assert_eq!(start_all(&mut map, &hosts([HostId(4)])), 6);
+    for (seconds, starts) in [(0, false), (119, false), (120, true), (120, false), (719, false), (720, true)]
+    {
+        let expired = expired_at(&mut tracker, seconds, &map);
+        assert_eq!(start_all(&mut map, &expired) > 0, starts, "after {seconds} s");
     }
+}
+
+#[test]
+fn a_finished_copy_frees_its_slots() {
+    let (mut map, away) = (cluster(4, 3, 40), hosts([HostId(4)]));
+    lose_host(&mut map, 4);
+    assert_eq!([(); 2].map(|()| start_all(&mut map, &away)), [6, 0]);
     // When one resync completes, the next replacement may start.
     let learning = map
         .segments

@@ -60,17 +60,31 @@ impl Rig {
 }
 
 #[test]
-fn a_round_moves_two_copies_and_the_next_waits_until_they_are_freed_and_reported() {
+fn the_next_round_waits_until_the_moved_copies_are_freed_and_reported() {
     let mut rig = Rig::new(TERMS);
     add_disk(&mut rig.map, 1, 1);
     let moves = |rig: &mut Rig, seconds| rig.step(seconds).replacements.len();
-    assert_eq!([0, 9, 10, 100].map(|seconds| moves(&mut rig, seconds)), [0, 0, 2, 0]);
+    assert_eq!([0, 9, 10, 100].map(|seconds| moves(&mut rig, seconds)), [0, 0, 3, 0]);
     finish_moves(&mut rig.map);
     assert_eq!([101, 200].map(|seconds| moves(&mut rig, seconds)), [0, 0]);
     free_tombstones(&mut rig.map);
     set_used(&mut rig.map, disk_of(1, 0), 4 << 30);
     set_used(&mut rig.map, disk_of(1, 1), 2 << 30);
     assert_eq!([300, 309, 310].map(|seconds| moves(&mut rig, seconds)), [0, 0, 1]);
+}
+
+#[test]
+fn a_round_grows_with_the_disks_and_a_stuck_one_does_not_block_the_next() {
+    for (new_disks, expected) in [(1, 4), (2, 8)] {
+        let mut rig = Rig { map: cluster(3, 3, 60), leader: Leader::new(TERMS) };
+        (1..=new_disks).for_each(|host| add_disk(&mut rig.map, host, 1));
+        for disk in Vec::from_iter(rig.map.disks.keys().copied()) {
+            let free = if disk.0 % 10 == 0 { 40 << 30 } else { 100 << 30 };
+            must_apply(&mut rig.map, Command::Disk(DiskCommand::Free { disk, size: 100 << 30, free }));
+        }
+        let moves = [0, 10, 11, 130, 131, 141].map(|seconds| rig.step(seconds).replacements.len());
+        assert_eq!(moves, [0, expected, 0, 0, 0, expected]);
+    }
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod damage;
 mod disks;
 mod ha;
 mod leader;
+mod locality;
 mod majority;
 mod migration;
 mod moves;

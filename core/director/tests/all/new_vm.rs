@@ -9,8 +9,13 @@ fn web(first_boot: Option<&FirstBoot>) -> (NewVm, Vec<Option<u16>>) {
     let disks = [(Uefi, None), (Disk, None), (Seed, None), (Disk, Some(2)), (Disk, Some(1))];
     let disks = disks.map(|(role, rank)| (NewDisk { role, ..NewDisk::default() }, rank));
     let spec = VmSpec { interfaces: vec![Interface::default().into()], ..VmSpec::default() }.into();
-    build(NewVm { name: "web".into(), spec, ..NewVm::default() }, disks.into(), first_boot)
-        .expect("it is valid")
+    build(
+        &ClusterMap::default(),
+        NewVm { name: "web".into(), spec, ..NewVm::default() },
+        disks.into(),
+        first_boot,
+    )
+    .expect("it is valid")
 }
 
 #[test]

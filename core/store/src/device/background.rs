@@ -4,16 +4,23 @@
 //! therefore cuts a resync's reads and writes into small pieces, and the device gets one piece at a time. The more
 //! requests the clients have in flight, the smaller the resync's share becomes. [`MAX_HOLD`] keeps it from starving.
 //!
+//! Without clients, the pieces are larger, but their queue at the device is still short. A long one would delay the
+//! journal so much that the disk counts as slow.
+//!
 //! To the rest of the store, a held piece is a request in flight that the device is slow to execute.
 
-use alloc::collections::{BTreeSet, VecDeque};
-use holdfast_types::{DiskOrder, DiskToken, Duration, Time};
+use super::bytes_of;
+use alloc::collections::{BTreeMap, VecDeque};
+use holdfast_types::{BLOCK_BYTES, DiskOrder, DiskToken, Duration, Time};
 
 /// Maximum number of blocks in a piece. An SSD transfers them in about the time that a small request takes.
-pub(crate) const PIECE_BLOCKS: usize = 8;
+const PIECE_BLOCKS: usize = 8;
+/// The same without clients, and the number of such pieces in flight.
+const IDLE_PIECE_BLOCKS: usize = 32;
+const IDLE_PIECES: usize = 4;
 /// Time after a client's last request from which resyncs have the disk to themselves.
 const IDLE_AFTER: Duration = Duration::from_millis(500);
-/// Time after which a piece no longer waits for its turn.
+/// Time after which a piece no longer yields to clients.
 const MAX_HOLD: Duration = Duration::from_secs(1);
 
 /// The pieces of one disk. It needs no timer, because a piece is held only while another is in flight.
@@ -22,7 +29,8 @@ pub(super) struct Background {
     now: Time,
     clients_until: Time,
     held: VecDeque<(Time, DiskOrder)>,
-    in_flight: BTreeSet<DiskToken>,
+    /// The bytes of each piece that the device has.
+    in_flight: BTreeMap<DiskToken, usize>,
 }
 
 impl Background {
@@ -33,7 +41,11 @@ impl Background {
         }
     }
 
-    pub fn has_clients(&self) -> bool {
+    pub fn piece_blocks(&self) -> usize {
+        if self.has_clients() { PIECE_BLOCKS } else { IDLE_PIECE_BLOCKS }
+    }
+
+    fn has_clients(&self) -> bool {
         self.now < self.clients_until
     }
 
@@ -50,11 +62,13 @@ impl Background {
     /// Returns the next piece, if the device may have it now.
     pub fn release(&mut self) -> Option<DiskOrder> {
         let (since, _) = self.held.front()?;
-        if self.has_clients() && !self.in_flight.is_empty() && self.now < *since + MAX_HOLD {
+        let yields = self.has_clients() && self.now < *since + MAX_HOLD;
+        let blocks = if yields { PIECE_BLOCKS } else { IDLE_PIECES * IDLE_PIECE_BLOCKS };
+        if self.in_flight.values().sum::<usize>() >= blocks * BLOCK_BYTES {
             return None;
         }
         let (_, piece) = self.held.pop_front()?;
-        self.in_flight.insert(piece.token);
+        self.in_flight.insert(piece.token, bytes_of(&piece.kind));
         Some(piece)
     }
 }
@@ -74,8 +88,12 @@ mod tests {
         for (limit, clients_stay) in [(IDLE_AFTER, false), (MAX_HOLD, true)] {
             let mut background = Background::default();
             background.note_order(Time(0), true);
-            (1..=4)
-                .for_each(|n| background.hold(DiskOrder { token: DiskToken(n), kind: DiskOrderKind::Flush }));
+            (1..=40).for_each(|n| {
+                background.hold(DiskOrder {
+                    token: DiskToken(n),
+                    kind: DiskOrderKind::Read { offset: 0, len: 32 << 10 },
+                })
+            });
             assert_eq!(released(&mut background), [1]);
             background.note_order(Time(limit.0 - 1), clients_stay);
             background.completed(Time(limit.0 - 1), DiskToken(9));
@@ -83,7 +101,7 @@ mod tests {
             background.completed(Time(limit.0 - 1), DiskToken(1));
             assert_eq!(released(&mut background), [2]);
             background.completed(Time(limit.0), DiskToken(10));
-            assert_eq!(released(&mut background), [3, 4]);
+            assert_eq!(released(&mut background), Vec::from_iter(3..=17));
         }
     }
 }

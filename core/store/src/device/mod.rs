@@ -7,7 +7,6 @@ mod pace;
 mod silence;
 mod unreadable;
 
-pub(crate) use background::PIECE_BLOCKS;
 pub(crate) use no_space::WriteRetries;
 pub use pace::{CLEAN_PERIODS, SLOW_FROM};
 pub use silence::SILENT_AFTER;
@@ -102,9 +101,9 @@ impl Device {
         self.background.note_order(now, is_client);
     }
 
-    /// Returns true if resyncs should use pieces. A slow device would pay its delay for each of them.
-    pub(crate) fn wants_pieces(&self) -> bool {
-        self.background.has_clients() && !self.is_slow()
+    /// Returns the maximum size of a resync's pieces, or `None` for a slow device, which would pay its delay for each.
+    pub(crate) fn piece_blocks(&self) -> Option<usize> {
+        (!self.is_slow()).then(|| self.background.piece_blocks())
     }
 
     fn release_pieces(&mut self, out: &mut Vec<StoreOutput>) {

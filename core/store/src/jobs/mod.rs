@@ -12,7 +12,7 @@ pub(crate) mod slot;
 pub(crate) use log::needs_data_read;
 
 use crate::api::StoreOutput;
-use crate::device::{PIECE_BLOCKS, Purpose};
+use crate::device::Purpose;
 use crate::disk::{Disk, bad_image_blocks, refuse};
 use crate::layout::BLOCK;
 use crate::segment::{ExtentEntry, Segment};
@@ -288,10 +288,10 @@ impl Disk {
     pub(crate) fn submit_reads(&mut self, id: u64, extent: ExtentIndex, out: &mut Vec<StoreOutput>) {
         let Some(job) = self.jobs.get_mut(&id) else { return };
         let busy: BTreeSet<usize> = job.reads.values().flatten().copied().collect();
-        let in_pieces = matches!(job.kind, JobKind::Image { .. } | JobKind::Digest { .. })
-            && self.device.wants_pieces()
+        let is_resync = matches!(job.kind, JobKind::Image { .. } | JobKind::Digest { .. })
             && job.is_for_resync(self.segments.get(&job.key));
-        let longest = if in_pieces { PIECE_BLOCKS } else { usize::MAX };
+        let piece = self.device.piece_blocks().filter(|_| is_resync);
+        let longest = piece.unwrap_or(usize::MAX);
         let mut runs: Vec<(u64, Vec<usize>)> = Vec::new();
         for (i, slot) in job.slots.iter().enumerate() {
             let SlotState::Reading(at) = slot.state else { continue };
@@ -319,7 +319,7 @@ impl Disk {
         }
         for (read, offset, len) in orders {
             let (kind, purpose) = (DiskOrderKind::Read { offset, len }, Purpose::Blocks { job: id, read });
-            match in_pieces {
+            match piece.is_some() {
                 true => self.device.submit_piece(kind, purpose, out),
                 false => self.device.submit(kind, purpose, out),
             }

@@ -452,7 +452,7 @@ impl Disk {
         // A slow round does not help clients that wait for its end.
         let is_pressed =
             self.dirty_bytes > self.config.dirty_limit_bytes as u64 || self.journal.awaits_writeback();
-        let yields = self.device.wants_pieces() && !is_pressed;
+        let piece = self.device.piece_blocks().filter(|_| !is_pressed);
         for e in &mut round.extents {
             if self.change_page(e).is_none() {
                 e.page = None;
@@ -463,7 +463,7 @@ impl Disk {
                 let mut blocks = core::mem::take(&mut e.blocks);
                 let target = WritebackTarget { location, start };
                 blocks.retain(|(i, b)| !target.has(*i, b));
-                writes.extend(in_place_writes(start, blocks, yields));
+                writes.extend(in_place_writes(start, blocks, piece));
             }
         }
         self.journal.allow_pages(round.extents.iter().filter_map(|e| e.page_number).max());

@@ -2,21 +2,20 @@
 
 use super::{RoundOrder, WRITE_BLOCKS};
 use crate::api::DiskActivity;
-use crate::device::PIECE_BLOCKS;
 use crate::layout::BLOCK;
 use crate::overlay::{Content, OverlayBlock};
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::DiskOrderKind;
 
-/// Returns one write for each run of adjacent blocks. With `yields`, the blocks of a resync become small pieces.
+/// Returns one write for each run of adjacent blocks. `piece` is the maximum length of a resync's runs.
 pub(super) fn in_place_writes(
     start: u64,
     blocks: Vec<(u32, OverlayBlock)>,
-    yields: bool,
+    piece: Option<usize>,
 ) -> impl Iterator<Item = (DiskOrderKind, RoundOrder)> {
-    let in_pieces = yields && blocks.iter().any(|(_, block)| block.image && !block.heal);
-    let longest = if in_pieces { PIECE_BLOCKS } else { WRITE_BLOCKS };
+    let piece = piece.filter(|_| blocks.iter().any(|(_, block)| block.image && !block.heal));
+    let longest = piece.unwrap_or(WRITE_BLOCKS);
     let (mut runs, mut next) = (Vec::<(u64, Vec<Bytes>)>::new(), None);
     for (i, block) in blocks {
         let Content::Memory(data) = block.content else { continue };
@@ -27,7 +26,7 @@ pub(super) fn in_place_writes(
         next = Some(i + 1);
     }
     runs.into_iter().map(move |(offset, data)| {
-        let order = if in_pieces { RoundOrder::Piece } else { RoundOrder::Write(DiskActivity::Data) };
+        let order = if piece.is_some() { RoundOrder::Piece } else { RoundOrder::Write(DiskActivity::Data) };
         (DiskOrderKind::Write { offset, data, durable: false }, order)
     })
 }

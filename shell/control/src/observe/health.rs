@@ -4,8 +4,11 @@ use crate::view::Connectivity;
 use crate::vms::LocalVms;
 use crate::{Shared, unix_seconds};
 use holdfast_alarm::{Alarm, Code, ObjectType, Problem, Subject};
+use holdfast_api::cluster::{Cluster, Rebuild};
 use holdfast_cluster::ClusterMap;
-use holdfast_health::{self as health, ClientWatch, FirstSeen, HealthFacts, SegmentHealth};
+use holdfast_health::{
+    self as health, ClientWatch, FirstSeen, HealthFacts, Outlook, RebuildForecast, SegmentHealth,
+};
 use holdfast_types::HostId;
 use parking_lot::{Mutex, MutexGuard};
 use std::borrow::Cow;
@@ -15,12 +18,18 @@ use std::time::Duration;
 
 /// Interval between two looks at this host's guests and clients.
 const CLIENT_INTERVAL: Duration = Duration::from_secs(2);
+/// Shortest interval between two looks at the missing copies.
+const REBUILD_INTERVAL: Duration = Duration::from_secs(2);
+const MAX_REBUILD_INTERVAL: Duration = Duration::from_secs(20);
+/// Within these limits, the interval is this multiple of the time that a look takes.
+const REBUILD_REST_FACTOR: u32 = 100;
 
 /// The evidence for problems that this host has gathered, beside the map and the heartbeats.
 #[derive(Default)]
 pub struct Findings {
     shutdown: Arc<crate::vms::shutdown::LocalShutdown>,
     problems_since: Mutex<FirstSeen>,
+    rebuild: Mutex<RebuildForecast>,
     /// The guests and clients that this host does not serve.
     pub clients: tokio::sync::watch::Sender<holdfast_cluster::ClientReport>,
     pub(super) alarms: super::alarms::LocalAlarmState,
@@ -154,4 +163,31 @@ pub fn add_forecasts(findings: &Findings, map: &ClusterMap, pools: &mut [holdfas
     for pool in pools {
         pool.full_ms = history.pool_full_at(unix_seconds(), map, &pool.name).map(|at| at.as_millis());
     }
+}
+
+/// Records the progress of rebuilds, until the host stops.
+pub async fn watch_rebuilds(shared: Arc<Shared>, findings: Arc<Findings>) -> anyhow::Result<()> {
+    loop {
+        let (map, began) = (shared.map(), std::time::Instant::now());
+        let backlog = tokio::task::spawn_blocking(move || SegmentHealth::new(&map).backlog).await?;
+        findings.rebuild.lock().observe(holdfast_data::boot_time(), backlog);
+        let rest = began.elapsed() * REBUILD_REST_FACTOR;
+        tokio::time::sleep(rest.clamp(REBUILD_INTERVAL, MAX_REBUILD_INTERVAL)).await;
+    }
+}
+
+/// Sets the copies that have yet to be built, and their remaining time.
+pub fn add_rebuild(findings: &Findings, segments: &SegmentHealth, cluster: &mut Cluster) {
+    let backlog = segments.backlog;
+    let mut rebuild = Rebuild { copies: backlog.copies, bytes: backlog.bytes, ..Rebuild::default() };
+    let lacks_disk = cluster.problems.iter().any(|problem| problem.code == Code::CopiesUnplaceable);
+    let seconds = |time: holdfast_types::Duration| Some(Duration::from_nanos(time.0).as_secs().max(1));
+    match findings.rebuild.lock().outlook(holdfast_data::boot_time(), backlog) {
+        _ if lacks_disk || !cluster.control_quorum => rebuild.waiting = true,
+        Outlook::Waiting => rebuild.waiting = true,
+        Outlook::Starting => {}
+        Outlook::Stalled(time) => rebuild.stalled_seconds = seconds(time),
+        Outlook::Remaining(time) => rebuild.remaining_seconds = seconds(time),
+    }
+    cluster.rebuild = (backlog.copies > 0).then_some(rebuild);
 }

@@ -45,7 +45,10 @@ pub fn balance_state(map: &ClusterMap, pool: &str) -> (BalanceState, String) {
         return (BalanceState::Paused, reason);
     }
     if map.running_moves(pool).next().is_some() {
-        return moving;
+        return (
+            BalanceState::Rebalancing,
+            "copies move to emptier disks, or to the hosts of their VMs".into(),
+        );
     }
     if !map.is_uneven(pool) {
         return (BalanceState::Balanced, "the disks are about equally full".into());
@@ -391,6 +394,7 @@ pub fn cluster_summary(
         health: api_health(health(&problems)),
         problems,
         segments: segment_counts(map, segments),
+        rebuild: None,
     }
 }
 

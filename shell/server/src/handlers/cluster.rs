@@ -63,6 +63,7 @@ impl Context {
             shared.host,
             problems,
         );
+        health::add_rebuild(&self.services.findings, &segments, &mut status.whole);
         health::add_forecasts(&self.services.findings, &map, &mut status.pools);
         Ok(status)
     }

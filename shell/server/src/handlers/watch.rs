@@ -114,7 +114,9 @@ impl Context {
         let (segments, leader) = (&SegmentHealth::new(&map), shared.control.leader());
         let problems =
             health::problems(shared, &self.services.findings, &map, segments, alone.as_ref(), Vec::new());
-        let summary = view::cluster_summary(&map, segments, leader, alone.as_ref(), shared.host, problems);
+        let mut summary =
+            view::cluster_summary(&map, segments, leader, alone.as_ref(), shared.host, problems);
+        health::add_rebuild(&self.services.findings, segments, &mut summary);
         let (reports, progress) = self.fetch_vm_reports(&map).await;
         let (reports, clock) = (&reports, unix_seconds());
         let voters = self.shared.control.metrics().voters;

@@ -96,6 +96,35 @@ fn a_rebuild_pauses_while_its_disk_is_nearly_full() {
 }
 
 #[test]
+fn all_disks_share_a_rebuild_within_their_limits() {
+    play(0..1, Options { hosts: 6, ..with(FaultKind::Gone) }, |world| {
+        for n in 0..32 {
+            let (name, pool) = (format!("small{n}"), "default".into());
+            let create =
+                VolumeCommand::Create { name, size: 1 << 20, copies: 3, pool, created: UnixSeconds(0) };
+            world.control.apply(Command::Volume(create)).expect("a volume");
+        }
+        each(world, Verb::Write, 0..2)?;
+        let lost = first_segment(world).members[2];
+        world.lose(PermanentLoss::Disk(lost.disk));
+        let most = std::cell::Cell::new(0);
+        world.run_until(LIMIT, "every copy is rebuilt", |w| {
+            let (map, mut ends) = (w.map(), Vec::new());
+            for info in map.unsettled_segments() {
+                let new =
+                    info.members.iter().filter(|copy| **copy != lost && !info.active.set.contains(copy));
+                ends.extend(new.flat_map(|copy| [info.granted.owner, copy.host]));
+            }
+            assert!(ends.iter().all(|host| ends.iter().filter(|end| *end == host).count() <= 4), "{ends:?}");
+            most.set(most.get().max(ends.len() / 2));
+            ends.is_empty() && !map.segments.count_by_member().contains_key(&lost)
+        })?;
+        assert!(most.get() >= 7, "only {most:?} copies were built at once");
+        Ok(())
+    });
+}
+
+#[test]
 fn a_host_that_missed_an_fstrim_rejoins() {
     play(0..2, Options { wide: true, ..Options::default() }, |world| {
         trim_while_host_3_is_down(world)?;

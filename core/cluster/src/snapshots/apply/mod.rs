@@ -291,7 +291,7 @@ pub(crate) fn mark_doubtful(map: &mut ClusterMap, volume: VolumeId) {
 fn clone(map: &mut ClusterMap, origin: SnapshotId, name: String, created: UnixSeconds) -> Outcome {
     let size = check_origin(map, origin)?;
     let Volume { pool, copies, .. } = map.volumes[&origin.volume].clone();
-    volumes::create(map, NewVolume { name, size, copies, pool, created, origin: Some(origin) })
+    volumes::create(map, NewVolume { name, size, copies, pool, created, origin: Some(origin), near: None })
 }
 
 /// Checks that a snapshot can get another clone, and returns its size.

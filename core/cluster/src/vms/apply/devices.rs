@@ -42,7 +42,7 @@ pub(crate) fn change(map: &mut ClusterMap, id: VmId, change: &VmChange) -> Outco
     new_name.iter().try_for_each(|name| naming::check_rename(map, vm, name))?;
     if needs_variables {
         let disk = change.uefi_variables.as_ref().ok_or(CommandError::MapChanged)?;
-        let volume = create_derived_volume(map, &vm.name, disk, None, change.now)?;
+        let volume = create_derived_volume(map, &vm.name, disk, None, vm.data_host(), change.now)?;
         set_writer(map, volume, vm.run.map(|run| run.process));
         vm.spec.make_mut().uefi_variables = Some(volume);
     }
@@ -159,8 +159,9 @@ pub(crate) fn add_disk(map: &mut ClusterMap, id: VmId, disk: &AddedDisk) -> Outc
     check(VmResource::Disks, disks.len() as u64 + 1, 1, MAX_VM_DISKS as u64)?;
     let slot = free_slot(disks.iter().map(|disk| disk.slot));
     let process = vm.run.map(|run| run.process);
+    let near = vm.data_host();
     let volume = match disk.volume {
-        None => create_volume(map, &disk.new, None, disk.created)?,
+        None => create_volume(map, &disk.new, None, near, disk.created)?,
         Some(volume) => unused(map, volume)?,
     };
     set_writer(map, volume, process);

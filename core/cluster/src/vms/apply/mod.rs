@@ -49,10 +49,11 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
     let mut spec = new.spec.clone();
     let VmSpec { settings, disks, interfaces, uefi_variables, .. } = spec.make_mut();
     devices::assign_slots(interfaces);
+    let first_host = new.hosts.get(map.last_vm as usize % new.hosts.len().max(1)).copied();
     for disk in &new.disks {
         let NewDisk { role, read_only, bus, slot, content, .. } = NewDisk::clone(disk);
         let origin = if let Some(DiskContent::Clone(origin)) = content { Some(origin) } else { None };
-        let volume = create_derived_volume(map, &new.name, disk, origin, new.created)?;
+        let volume = create_derived_volume(map, &new.name, disk, origin, first_host, new.created)?;
         if role == DiskRole::Uefi {
             *uefi_variables = Some(volume);
         } else {
@@ -90,6 +91,7 @@ fn make(map: &mut ClusterMap, new: &NewVm) -> Outcome {
         labels: new.labels.clone(),
         start_order: new.start_order.clone(),
         creation_task: made_by,
+        first_host,
         imported_from: new.imported_from,
         created: new.created,
         ..Vm::default()
@@ -127,10 +129,11 @@ pub(crate) fn create_derived_volume(
     owner: &str,
     disk: &NewDisk,
     origin: Option<SnapshotId>,
+    near: Option<HostId>,
     created: UnixSeconds,
 ) -> Result<VolumeId, CommandError> {
     let name = map.free_volume_name(owner, &disk.name);
-    create_volume(map, &NewDisk { name, ..disk.clone() }, origin, created)
+    create_volume(map, &NewDisk { name, ..disk.clone() }, origin, near, created)
 }
 
 /// Creates a volume that belongs to a VM or an image.
@@ -138,10 +141,11 @@ pub(crate) fn create_volume(
     map: &mut ClusterMap,
     disk: &NewDisk,
     origin: Option<SnapshotId>,
+    near: Option<HostId>,
     created: UnixSeconds,
 ) -> Result<VolumeId, CommandError> {
     let NewDisk { name, size, copies, pool, .. } = disk.clone();
-    match volumes::create(map, NewVolume { name, size, copies, pool, created, origin })? {
+    match volumes::create(map, NewVolume { name, size, copies, pool, created, origin, near })? {
         (SingleResult::Volume(volume), _) => Ok(volume),
         _ => Err(CommandError::NoSuchName { what: ObjectType::Volume, name: disk.name.clone() }),
     }

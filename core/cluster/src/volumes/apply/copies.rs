@@ -137,7 +137,7 @@ fn place(
     let apart = || disks.iter().filter(|disk| !hosts.contains(&disk.replica.host));
     let free = || apart().filter(|disk| disk.up && !map.has_tombstone(info.key, &disk.replica));
     let roomy = free().filter(|disk| room.on(disk.replica.disk) >= bytes);
-    replacement(roomy, &info.members[0], hosts).ok_or_else(|| {
+    replacement(roomy, &info.members[0], hosts, false, |_| Some(0)).ok_or_else(|| {
         let roomiest = free().map(|disk| disk.replica.disk).max_by_key(|disk| room.on(*disk));
         if let Some(shortage) = roomiest.and_then(|disk| room.shortage(disk, bytes)) {
             return CommandError::NoSpace(shortage.into());

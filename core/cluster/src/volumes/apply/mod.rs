@@ -5,16 +5,16 @@ pub(crate) mod copies;
 pub(crate) mod space;
 
 use crate::apply::{Changed, Outcome, check_name};
-use crate::mix::mix;
 use crate::volumes::space::Room;
 use crate::{
     ClusterMap, CommandError, MAX_COPIES, MAX_VOLUME_BYTES, OVERCOMMIT, ObjectType, SingleResult, Subject,
     UnixSeconds, Volume, pools::candidates::candidates, snapshots,
 };
 use alloc::{format, string::String, sync::Arc, vec::Vec};
+use holdfast_placement::mix;
 use holdfast_placement::{Placement, place_segments};
 use holdfast_types::{
-    ActiveConfig, BLOCK_BYTES, ClusterId, DiskId, Epoch, Grant, Lineage, LogPosition, SEGMENT_BYTES,
+    ActiveConfig, BLOCK_BYTES, ClusterId, DiskId, Epoch, Grant, HostId, Lineage, LogPosition, SEGMENT_BYTES,
     SegmentId, SegmentIncarnation, SegmentInfo, SegmentKey, SnapshotId, VolumeId,
 };
 
@@ -27,6 +27,8 @@ pub(crate) struct NewVolume {
     pub(crate) created: UnixSeconds,
     /// The snapshot of which the volume is a clone.
     pub(crate) origin: Option<SnapshotId>,
+    /// The host of the volume's VM, which should get a copy of each segment.
+    pub(crate) near: Option<HostId>,
 }
 
 pub(crate) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
@@ -46,11 +48,11 @@ pub(crate) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
         return Err(CommandError::CannotShrink { name: new.name, current: inherited, asked: new.size });
     }
     check_capacity(map, &new.pool, new.copies, (new.size, inherited), None)?;
-    let plan = plan_segments(map, &new.pool, new.copies, 0, new.size)?;
+    let plan = plan_segments(map, &new.pool, new.copies, 0, new.size, new.near)?;
     map.next_volume += 1;
     let unique_id = unique_id(map.cluster, id);
     add_segments(map, id, new.copies, 0, plan);
-    let NewVolume { name, size, copies, pool, created, origin } = new;
+    let NewVolume { name, size, copies, pool, created, origin, .. } = new;
     map.lineages.extend(origin.map(|_| (id, Lineage { origin, ..Lineage::default() }.into())));
     map.volumes.insert(
         id,
@@ -81,7 +83,8 @@ pub(crate) fn resize(map: &mut ClusterMap, volume: VolumeId, size: u64) -> Outco
     let have = segment_count(v.size);
     let copies = v.copies;
     check_capacity(map, &v.pool, copies, (size, inherited_bytes(map, volume)), Some(volume))?;
-    let plan = plan_segments(map, &v.pool, copies, have, size)?;
+    let near = map.vm_with_disk(volume).and_then(|vm| vm.data_host());
+    let plan = plan_segments(map, &v.pool, copies, have, size, near)?;
     add_segments(map, volume, copies, have, plan);
     if let Some(v) = map.volumes.get_mut(&volume) {
         v.size = size;
@@ -264,22 +267,23 @@ fn plan_segments(
     copies: u8,
     first: u32,
     size: u64,
+    near: Option<HostId>,
 ) -> Result<Vec<Placement>, CommandError> {
     let owned = map.owned_by_host();
     let candidates = candidates(map, pool);
     let room = Room::new(map);
     let lengths =
         (first..segment_count(size)).map(|index| SEGMENT_BYTES.min(size - u64::from(index) * SEGMENT_BYTES));
-    place_segments(&candidates, |disk| room.on(disk), &owned, usize::from(copies), lengths).map_err(|e| {
-        CommandError::NotEnoughDisks {
+    place_segments(&candidates, |disk| room.on(disk), &owned, usize::from(copies), lengths, near).map_err(
+        |e| CommandError::NotEnoughDisks {
             pool: pool.into(),
             copies,
             need: e.need,
             have: e.have,
             up: e.up,
             need_up: e.need_up,
-        }
-    })
+        },
+    )
 }
 
 fn add_segments(map: &mut ClusterMap, volume: VolumeId, copies: u8, first: u32, plan: Vec<Placement>) {

@@ -4,7 +4,9 @@
 #[path = "../../../../cluster/tests/all/common/mod.rs"]
 mod clusters;
 
-pub use clusters::{add_disk, cluster, disk_of, finish_moves, free_tombstones, new_host, set_size, set_used};
+pub use clusters::{
+    activate, add_disk, cluster, disk_of, finish_moves, free_tombstones, new_host, set_size, set_used,
+};
 use holdfast_cluster::*;
 use holdfast_director::{
     ACTIVATION_TIMEOUT, BALANCE_PAUSE, Decision, DecisionOutcome, HostObservation, LeaderTimeouts,
@@ -18,6 +20,7 @@ pub const TERMS: LeaderTimeouts = LeaderTimeouts {
     replace_after: Duration::from_secs(600),
     balance_pause: Some(BALANCE_PAUSE),
     evacuate_after: Some(Duration::from_secs(3600)),
+    localize_after: None,
 };
 
 pub const CLOCK: UnixSeconds = UnixSeconds(1000);

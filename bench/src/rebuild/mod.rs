@@ -1,0 +1,215 @@
+//! `./x bench rebuild`: measures how fast real daemons rebuild a lost disk, and what a client feels of it.
+//!
+//! Each host has one throttled disk, so that the processor is not the limit. All disks hold the same amount of data, with
+//! four hosts and with eight. A rebuild lasts from the first request that the broken disk refuses until the last transfer
+//! of data. The cluster of eight then loses a second disk, under a client.
+
+mod disk;
+
+use crate::cluster::{Cluster, Disks, VOLUME};
+use crate::error::BenchError;
+use disk::ThrottledDisk;
+use holdfast_tests::nbd::Client;
+use holdfast_types::{BLOCK_BYTES, SEGMENT_BYTES};
+use serde_json::{Value, json};
+use std::hash::{BuildHasher, RandomState};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+const NETWORK: &str = "127.0.11";
+const MIB: u64 = 1 << 20;
+/// Time without a transfer of data after which the disks count as idle.
+const IDLE_AFTER: Duration = Duration::from_secs(1);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Measure the rebuild of a lost disk with four and eight hosts, on throttled disks (needs root)
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct Options {
+    /// Number of copies on each disk
+    #[arg(long, default_value_t = 48, value_parser = clap::value_parser!(u64).range(3..=300))]
+    copies: u64,
+    /// Data in each copy, in MiB
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=64))]
+    copy_mib: u64,
+    /// Speed of each disk, in MiB per second
+    #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u64).range(1..=1000))]
+    disk_speed: u64,
+    /// Duration of the client's load, once without and once with a rebuild
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    client_seconds: u64,
+}
+
+/// A filled cluster. The daemons end before their disks are unmounted.
+struct Rig {
+    cluster: Cluster,
+    disks: Vec<ThrottledDisk>,
+    options: Options,
+}
+
+impl Rig {
+    fn start(options: Options, binary: &Path, folder: &Path, hosts: u64) -> Result<Self, BenchError> {
+        let size = options.copies.div_ceil(8) * SEGMENT_BYTES;
+        let mount = |n| {
+            let path = folder.join(format!("disk-{n}-of-{hosts}"));
+            ThrottledDisk::mount(&path, size).map_err(BenchError::io(&path))
+        };
+        let disks: Vec<_> = (1..=hosts).map(mount).collect::<Result<_, _>>()?;
+        let paths = Vec::from_iter(disks.iter().map(|disk| disk.path.as_path()));
+        let mut cluster =
+            Cluster::start_empty(binary, folder, NETWORK, paths.len(), Disks::Given(&paths), None)?;
+        cluster.create_volume(VOLUME, options.copies * hosts / 3 * SEGMENT_BYTES / MIB)?;
+        let mut rig = Self { cluster, disks, options };
+        let (mut client, data) = (rig.client()?, vec![0x5a; MIB as usize]);
+        for start in (0..client.size()).step_by(SEGMENT_BYTES as usize) {
+            (0..options.copy_mib)
+                .try_for_each(|n| client.write(start + n * MIB, &data))
+                .map_err(BenchError::io(VOLUME))?;
+        }
+        rig.wait_for_health()?;
+        rig.disks.iter().for_each(|disk| disk.state().rate = Some((options.disk_speed * MIB) as f64));
+        Ok(rig)
+    }
+
+    fn client(&self) -> Result<Client, BenchError> {
+        Client::connect(&self.cluster.address(1), VOLUME, REPLY_TIMEOUT).map_err(BenchError::io(VOLUME))
+    }
+
+    /// Waits until the disks are idle and all copies are in sync. Returns the end of the last transfer of data.
+    fn wait_for_health(&mut self) -> Result<Instant, BenchError> {
+        let began = Instant::now();
+        let last = || self.disks.iter().filter_map(|disk| disk.state().last_data).fold(began, Instant::max);
+        loop {
+            // The wait begins anew after each transfer, so only a rebuild without progress times out.
+            let seen = last();
+            let has_ended = |cluster: &Cluster| seen.elapsed() >= IDLE_AFTER && cluster.is_in_sync(VOLUME);
+            self.cluster.wait("every copy is rebuilt", |cluster| last() != seen || has_ended(cluster))?;
+            if last() == seen {
+                return Ok(seen);
+            }
+        }
+    }
+
+    /// Breaks a host's disk, and lets the host notice it. Returns the time at which it did, and the number of lost copies.
+    fn break_disk(&mut self, host: usize) -> Result<(Instant, u64), BenchError> {
+        let volume = self.cluster.json(1, &["volume", "show", VOLUME])?;
+        let is_hit = |segment: &&Value| {
+            segment["copies"].as_array().into_iter().flatten().any(|copy| copy["host"] == host)
+        };
+        let hit = volume["segments"].as_array().into_iter().flatten().filter(is_hit);
+        let hit: Vec<u64> = hit.filter_map(|segment| segment["index"].as_u64()).collect();
+        let (mut client, disk) = (self.client()?, &self.disks[host - 1]);
+        disk.state().is_broken = true;
+        client
+            .write(hit.first().unwrap_or(&0) * SEGMENT_BYTES, &[1; BLOCK_BYTES])
+            .map_err(BenchError::io(VOLUME))?;
+        self.cluster.wait("the host notices its broken disk", |_| disk.state().refused_at.is_some())?;
+        Ok((disk.state().refused_at.unwrap_or_else(Instant::now), hit.len() as u64))
+    }
+
+    fn transferred(&self) -> u64 {
+        self.disks.iter().map(|disk| disk.state().bytes).sum()
+    }
+
+    /// Returns the share that `bytes` are of what the working disks can transfer in `time`.
+    fn share(&self, bytes: u64, time: Duration) -> f64 {
+        let working = self.disks.iter().filter(|disk| !disk.state().is_broken).count() as u64;
+        bytes as f64 / (working * self.options.disk_speed * MIB) as f64 / time.as_secs_f64()
+    }
+
+    fn rebuild_idle(&mut self) -> Result<Value, BenchError> {
+        let (began, copies) = self.break_disk(self.disks.len())?;
+        let used = self.cluster.cpu();
+        let (took, mib) = (self.wait_for_health()? - began, copies * self.options.copy_mib);
+        Ok(json!({
+            "lost_mib": mib,
+            "seconds": took.as_secs_f64(),
+            "mib_per_second": mib as f64 / took.as_secs_f64(),
+            "disk_share": self.share(self.transferred(), took),
+            "cores": self.cluster.cpu().saturating_sub(used).div_duration_f64(began.elapsed()),
+        }))
+    }
+
+    /// Reads and writes random blocks in turn, one at a time. Returns the latencies.
+    fn load(&self) -> Result<Value, BenchError> {
+        let (mut client, random) = (self.client()?, RandomState::new());
+        let (began, before, mut times) = (Instant::now(), self.transferred(), [Vec::new(), Vec::new()]);
+        let goes_on =
+            || began.elapsed().as_secs() < self.options.client_seconds && !crate::interrupt::is_requested();
+        for n in (0..).take_while(|n: &usize| *n < 2 || goes_on()) {
+            let at = random.hash_one(n) % client.size() / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
+            let offset = at / SEGMENT_BYTES * SEGMENT_BYTES + at % (self.options.copy_mib * MIB);
+            let sent = Instant::now();
+            let done = match n % 2 {
+                0 => client.read(offset, BLOCK_BYTES).map(drop),
+                _ => client.write(offset, &[2; BLOCK_BYTES]),
+            };
+            done.map_err(BenchError::io(VOLUME))?;
+            times[n % 2].push(sent.elapsed());
+        }
+        times.iter_mut().for_each(|list| list.sort_unstable());
+        let ms =
+            |kind: usize, percent: usize| times[kind][times[kind].len() * percent / 100].as_secs_f64() * 1e3;
+        Ok(json!({
+            "requests": times[0].len() + times[1].len(),
+            "read_p50_ms": ms(0, 50),
+            "read_p99_ms": ms(0, 99),
+            "write_p50_ms": ms(1, 50),
+            "write_p99_ms": ms(1, 99),
+            "disk_share": self.share(self.transferred() - before, began.elapsed()),
+        }))
+    }
+
+    /// Returns the client's figures during a rebuild. They begin after the takeovers, which are no part of it.
+    fn load_during_rebuild(&mut self) -> Result<Value, BenchError> {
+        self.break_disk(self.disks.len() - 1)?;
+        self.cluster.wait("the rebuild begins", |cluster| {
+            let segments = &cluster.json(1, &["status"]).unwrap_or_default()["segments"];
+            segments["stalled"] == 0 && segments["resyncing"] != 0
+        })?;
+        let figures = self.load()?;
+        if self.cluster.is_in_sync(VOLUME) {
+            let said =
+                "the rebuild ended before the client; raise --copy-mib, or lower --client-seconds".into();
+            return Err(BenchError::Failed { program: "the measurement".into(), said });
+        }
+        Ok(figures)
+    }
+}
+
+/// Runs the benchmark and returns its report.
+pub fn measure(options: Options, binary: &Path, folder: &Path, as_json: bool) -> Result<String, BenchError> {
+    let four = Rig::start(options, binary, folder, 4)?.rebuild_idle()?;
+    let mut rig = Rig::start(options, binary, folder, 8)?;
+    let (eight, alone, beside) = (rig.rebuild_idle()?, rig.load()?, rig.load_during_rebuild()?);
+    let idle: &[_] = &[
+        ("lost_mib", "lost data, MiB"),
+        ("seconds", "seconds"),
+        ("mib_per_second", "rebuilt MiB/s"),
+        ("disk_share", "used share of the disks' speed"),
+        ("cores", "processor cores of the daemons"),
+    ];
+    let client: &[_] = &[
+        ("requests", "requests"),
+        ("read_p50_ms", "read, median, ms"),
+        ("read_p99_ms", "read, 99th percentile, ms"),
+        ("write_p50_ms", "write, median, ms"),
+        ("write_p99_ms", "write, 99th percentile, ms"),
+        ("disk_share", "used share of the disks' speed"),
+    ];
+    let (mut report, mut tables) = (json!({}), Vec::new());
+    for (name, rows, [(first, a), (second, b)]) in [
+        ("idle", idle, [("four_hosts", four), ("eight_hosts", eight)]),
+        ("client", client, [("no_rebuild", alone), ("rebuild", beside)]),
+    ] {
+        let mut table = comfy_table::Table::new();
+        table.load_preset(comfy_table::presets::NOTHING);
+        table.set_header([name, first, second, "ratio"].map(|title| title.replace('_', " ")));
+        for &(key, label) in rows {
+            let [a, b] = [&a, &b].map(|side| side[key].as_f64().unwrap_or(f64::NAN));
+            report[name][key] = json!({ first: a, second: b, "ratio": b / a });
+            table.add_row([label.to_owned(), format!("{a:.2}"), format!("{b:.2}"), format!("{:.2}", b / a)]);
+        }
+        tables.push(table.to_string());
+    }
+    Ok(if as_json { format!("{report:#}") } else { tables.join("\n\n") })
+}

@@ -1,0 +1,105 @@
+//! Chooses which of the wanted copies start now, and on which disks (docs/decisions/0137).
+//!
+//! Segments with the fewest copies go first. Among equals, the work is spread so that all disks finish together: the
+//! least busy source goes next, and sends to the disk with the least work ahead.
+
+use crate::pools::candidates::candidates;
+use crate::segments::replace::{fits, other_hosts};
+use crate::segments::slots::{MAX_STARTS, Slots, Urgency, source, working_copies};
+use crate::volumes::space::Room;
+use crate::{ClusterMap, CopyCommand, Replacement, ReplacementReason, SingleCommand};
+use alloc::collections::{BTreeMap, BinaryHeap, VecDeque};
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+use holdfast_placement::{Candidate, replacement};
+use holdfast_types::{DiskId, ReplicaRef, SegmentInfo};
+
+/// Maximum number of disks that one plan examines as targets, summed over its searches.
+const MAX_EXAMINED: usize = 100_000;
+
+/// A copy that must be replaced, and for which some disk has room.
+pub(crate) struct Wanted<'a> {
+    pub info: &'a SegmentInfo,
+    pub pool: &'a str,
+    pub from: ReplicaRef,
+    pub reason: ReplacementReason,
+}
+
+/// Wanted copies by their source.
+type Queues<'a> = BTreeMap<ReplicaRef, VecDeque<Wanted<'a>>>;
+
+struct Scheduler<'a> {
+    map: &'a ClusterMap,
+    slots: Slots,
+    room: Room<'a>,
+    pools: BTreeMap<&'a str, Vec<Candidate>>,
+    /// The number of wanted copies that each disk has yet to send.
+    backlog: BTreeMap<DiskId, usize>,
+    examined: usize,
+    started: Vec<Replacement>,
+}
+
+/// Returns the replacements for which there are slots. `wanted` lists a segment at most once.
+pub(crate) fn schedule<'a>(map: &'a ClusterMap, slots: Slots, wanted: Vec<Wanted<'a>>) -> Vec<Replacement> {
+    let (mut ranks, mut backlog) = (BTreeMap::<_, Queues>::new(), BTreeMap::new());
+    for copy in wanted {
+        let (urgency, source) = (Urgency::of(map, copy.info), source(copy.info));
+        *backlog.entry(source.disk).or_default() += 1;
+        let queues = ranks.entry((urgency, working_copies(map, copy.info))).or_default();
+        queues.entry(source).or_default().push_back(copy);
+    }
+    let (room, pools) = (Room::new(map), BTreeMap::new());
+    let mut scheduler = Scheduler { map, slots, room, pools, backlog, examined: 0, started: Vec::new() };
+    ranks.into_iter().for_each(|((urgency, _), queues)| scheduler.serve(urgency, queues));
+    scheduler.started
+}
+
+impl<'a> Scheduler<'a> {
+    /// Starts copies of equal rank, until their sources are busy or the plan has reached a limit.
+    fn serve(&mut self, urgency: Urgency, mut queues: Queues<'a>) {
+        let mut turns: BinaryHeap<_> =
+            queues.iter().map(|(source, queue)| (Reverse(0), queue.len(), *source)).collect();
+        while self.started.len() < MAX_STARTS
+            && self.examined < MAX_EXAMINED
+            && let Some((Reverse(assumed), _, source)) = turns.pop()
+        {
+            let (Some(load), Some(queue)) = (self.slots.load(source, urgency), queues.get_mut(&source))
+            else {
+                continue;
+            };
+            // A source that is busier than its place in the heap assumed must queue again.
+            if load == assumed {
+                let Some(copy) = queue.pop_front() else { continue };
+                let replacement = self.start(urgency, &copy);
+                self.started.extend(replacement);
+            }
+            turns.push((Reverse(load), queue.len(), source));
+        }
+    }
+
+    fn start(&mut self, urgency: Urgency, copy: &Wanted<'a>) -> Option<Replacement> {
+        let (map, &Wanted { info, pool, from, reason }) = (self.map, copy);
+        // The space that one copy frees may suffice for the next.
+        if reason == ReplacementReason::NoRoom
+            && self.started.iter().any(|other| other.from.disk == from.disk)
+        {
+            return None;
+        }
+        let disks = self.pools.entry(pool).or_insert_with(|| candidates(map, pool));
+        self.examined += disks.len();
+        let work =
+            |to: ReplicaRef| Some(self.slots.load(to, urgency)? + self.backlog.get(&to.disk).unwrap_or(&0));
+        let roomy = disks.iter().filter(fits(map, info, &self.room));
+        let to = replacement(roomy, &from, &other_hosts(info, &from), urgency != Urgency::Move, work)?;
+        self.slots.take(map, info, to).ok()?;
+        disks.iter_mut().filter(|disk| disk.replica == to).for_each(|disk| disk.copies += 1);
+        self.room.promise(to.disk, map.max_copy_bytes(info.key.segment));
+        self.backlog.entry(source(info).disk).and_modify(|count| *count -= 1);
+        let (segment, expect) = (info.key, info.granted.epoch);
+        let command = SingleCommand::Copy(match reason {
+            ReplacementReason::Evacuating => CopyCommand::Move { segment, expect, from, to },
+            _ => CopyCommand::Replace { segment, expect, from, to },
+        });
+        Some(Replacement { command, segment, from, to, reason })
+    }
+}

@@ -1,0 +1,87 @@
+//! Says how much of a VM's data is on its host, and starts the moves that bring the rest there (docs/decisions/0139).
+//!
+//! Only a VM's own disks follow it. The origin of a clone may serve VMs on many hosts, which would fight over its copies.
+
+use crate::pools::balance::{MAX_SEARCHED_SEGMENTS, may_balance, movable, rotated, start_move, usages};
+use crate::pools::candidates::candidates;
+use crate::volumes::space::Room;
+use crate::{ClusterMap, Replacement, ReplacementReason, Slots, Vm, Volume};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use holdfast_placement::{Shares, localize, mix};
+use holdfast_types::{DiskId, HostId, SnapshotId, VolumeId};
+
+/// Weight of a reported extent. Each segment also weighs 1, which decides for a VM whose data is too small to be reported.
+const EXTENT_WEIGHT: u64 = 1 << 20;
+
+impl Vm {
+    /// Returns the host that should have the VM's data: where it runs, last ran, or is expected to start.
+    pub(crate) fn data_host(&self) -> Option<HostId> {
+        self.run.map(|run| run.host).or(self.ended.as_ref().map(|ended| ended.host)).or(self.first_host)
+    }
+}
+
+impl ClusterMap {
+    /// Returns the percentage of a running VM's data that has an in-sync copy on its host. It is an estimate from the
+    /// reported sizes, which include the blocks of snapshots. The origins of clones count in full.
+    pub fn local_data_percent(&self, vm: &Vm) -> Option<u8> {
+        let (host, mut local, mut all) = (vm.run?.host, 0, 0);
+        let layers =
+            |volume| core::iter::successors(Some(SnapshotId::live(volume)), |state| self.origin_at(*state));
+        let states = vm.spec.disks.iter().flat_map(|disk| layers(disk.volume));
+        for volume in states.filter_map(|state| self.volumes.get(&state.volume)) {
+            let mut sizes = volume.space.extents.iter().peekable();
+            for (index, is_local) in (0..).zip(self.segments.in_sync_on(volume.id, host)) {
+                let extents = sizes.next_if(|(at, _)| **at == index).map_or(0, |(_, extents)| *extents);
+                let weight = u128::from(1 + u64::from(extents) * EXTENT_WEIGHT);
+                all += weight;
+                local += if is_local { weight } else { 0 };
+            }
+        }
+        Some((100 * local + all / 2).checked_div(all)? as u8)
+    }
+
+    /// Returns the [`Vm::data_host`] of each disk of a VM.
+    pub(crate) fn data_hosts(&self) -> BTreeMap<VolumeId, HostId> {
+        self.real_vms().flat_map(|vm| disks_with_host(vm)).collect()
+    }
+}
+
+fn disks_with_host(vm: &Vm) -> impl Iterator<Item = (VolumeId, HostId)> {
+    vm.spec.disks.iter().filter_map(|disk| Some((disk.volume, vm.data_host()?)))
+}
+
+/// Returns the commands for one round of moves to the hosts of `vms`, unless the pool must wait. The disks must have
+/// reported the effects of all earlier moves. `turn` selects the segments that are tried first.
+pub fn start_localizing(
+    map: &ClusterMap,
+    pool: &str,
+    vms: &[&Vm],
+    turn: u64,
+    slots: &mut Slots,
+) -> Vec<Replacement> {
+    let in_pool = |id| map.volumes.get(&id).filter(|volume: &&Volume| volume.pool == pool);
+    let disks = rotated(vms, mix(0, turn)).flat_map(|vm| disks_with_host(vm));
+    let segments = disks.filter_map(|(id, host)| Some((in_pool(id)?, host))).flat_map(|(volume, host)| {
+        rotated(map.segments.of_volume(volume.id), mix(volume.id.0, turn))
+            .map(move |info| (volume, info, host))
+    });
+    let remote: Vec<_> = (segments.take(MAX_SEARCHED_SEGMENTS))
+        .filter(|(_, info, host)| {
+            info.members.iter().all(|copy| copy.host != *host) && may_balance(map, info)
+        })
+        .map(|(volume, info, host)| movable(map, volume, info, Some(host)))
+        .collect();
+    if remote.is_empty() || map.is_balancing_paused(pool) || map.move_obstacle(pool).is_some() {
+        return Vec::new();
+    }
+    let (room, candidates) = (Room::new(map), candidates(map, pool));
+    let shares = Shares::new(&candidates);
+    let open: BTreeSet<DiskId> =
+        candidates.iter().filter(|d| shares.allow_local_copy(d)).map(|d| d.replica.disk).collect();
+    let disks =
+        usages(map, pool, |d| if map.is_good_target(d) && open.contains(&d.id) { room.on(d.id) } else { 0 });
+    let mut moves = localize(&disks, &remote);
+    moves.retain(|planned| slots.take(map, &map.segments[&planned.segment.segment], planned.to).is_ok());
+    moves.into_iter().map(|planned| start_move(map, planned, ReplacementReason::Locality)).collect()
+}

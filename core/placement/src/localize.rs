@@ -1,0 +1,56 @@
+//! Chooses the copies that move to the host of their VM (docs/decisions/0139).
+//!
+//! A move must leave both of its disks so close to all others that [`crate::balance`] has no reason to answer it,
+//! whatever the copy's real size and the errors of the reports. The two planners therefore never undo each other.
+
+use crate::balance::{FILLING_FROM, PERCENT, TOLERANCE, fill};
+use crate::{BalanceMove, DiskUsage, MovableSegment, USAGE_ERROR_PERCENT};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use holdfast_types::HostId;
+
+/// Largest difference between two reports of the same fill.
+const NOISE: u64 = 2 * USAGE_ERROR_PERCENT * PERCENT;
+/// Difference between two fills that no later pair of reports can turn into a reason to balance.
+const BAND: u64 = TOLERANCE - 2 * NOISE;
+
+/// Plans one round of moves. Each host receives at most one copy and sends at most one, and each disk takes part in
+/// at most one move. Earlier entries of `segments` are preferred.
+pub fn localize(disks: &[DiskUsage], segments: &[MovableSegment]) -> Vec<BalanceMove> {
+    let fills = || disks.iter().map(|disk| fill(disk.used, disk.size));
+    let (mut lowest, mut highest) = (fills().min().unwrap_or(0), fills().max().unwrap_or(0));
+    let mut idle: BTreeMap<HostId, Vec<&DiskUsage>> = BTreeMap::new();
+    disks.iter().for_each(|disk| idle.entry(disk.replica.host).or_default().push(disk));
+    let (mut receivers, mut senders, mut moves) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
+    for &MovableSegment { key, max_bytes, owner, user, copies } in segments {
+        let Some(user) = user.filter(|user| copies.iter().all(|copy| copy.host != *user)) else { continue };
+        if receivers.contains(&user) || senders.contains(&owner) {
+            continue;
+        }
+        let on = |host: HostId| idle.get(&host).into_iter().flatten();
+        let targets = on(user).filter(|disk| max_bytes <= disk.room);
+        let Some((raised, to)) = targets.map(|d| (fill(d.used + max_bytes, d.size), d.replica)).min() else {
+            continue;
+        };
+        let top = highest.max(raised);
+        // Balancing tolerates less once a disk is filling up.
+        if raised >= lowest + BAND || top + NOISE >= FILLING_FROM {
+            continue;
+        }
+        // The owner's copy leaves last, because its successor may have to wait for the read leases.
+        let sources = copies.iter().filter_map(|copy| on(copy.host).find(|disk| disk.replica == *copy));
+        let ranked = sources
+            .map(|d| (d.replica.host != owner, fill(d.used.saturating_sub(max_bytes), d.size), d.replica));
+        let Some((_, lowered, from)) = ranked.filter(|(_, lowered, _)| top < lowered + BAND).max() else {
+            continue;
+        };
+        (lowest, highest) = (lowest.min(lowered), top);
+        for busy in [from, to] {
+            idle.entry(busy.host).or_default().retain(|disk| disk.replica != busy);
+        }
+        receivers.insert(user);
+        senders.insert(owner);
+        moves.push(BalanceMove { segment: key, from, to });
+    }
+    moves
+}
