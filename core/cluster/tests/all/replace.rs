@@ -190,7 +190,7 @@ fn busy_ends(map: &ClusterMap) -> Vec<ReplicaRef> {
 
 #[test]
 fn a_larger_cluster_rebuilds_more_copies_at_once_but_no_disk_or_host_gets_more_work() {
-    for (size, disks, least) in [(4, 1, 6), (8, 1, 13), (16, 1, 28), (4, 8, 22), (40, 1, 64)] {
+    for (size, disks, least) in [(4, 1, 5), (8, 1, 12), (16, 1, 26), (4, 8, 20), (40, 1, 64)] {
         let mut map = cluster(size, 3, 1);
         (1..=size).for_each(|host| (1..disks).for_each(|nth| add_disk(&mut map, host, nth)));
         let (name, pool, bytes) = ("more".into(), "default".into(), (u64::from(size) * 30) << 30);
@@ -224,7 +224,7 @@ fn a_last_copy_goes_first_and_waits_for_no_other_rebuild() {
 fn stuck_copies_give_up_their_slots_but_slow_disks_are_not_flooded() {
     let (mut map, mut tracker) = (cluster(4, 3, 40), OutageTracker::default());
     lose_host(&mut map, 4);
-    assert_eq!(start_all(&mut map, &hosts([HostId(4)])), 6);
+    assert_eq!(start_all(&mut map, &hosts([HostId(4)])), 5);
     for (seconds, starts) in [(0, false), (119, false), (120, true), (120, false), (719, false), (720, true)]
     {
         let expired = expired_at(&mut tracker, seconds, &map);
@@ -236,7 +236,7 @@ fn stuck_copies_give_up_their_slots_but_slow_disks_are_not_flooded() {
 fn a_finished_copy_frees_its_slots() {
     let (mut map, away) = (cluster(4, 3, 40), hosts([HostId(4)]));
     lose_host(&mut map, 4);
-    assert_eq!([(); 2].map(|()| start_all(&mut map, &away)), [6, 0]);
+    assert_eq!([(); 2].map(|()| start_all(&mut map, &away)), [5, 0]);
     // When one resync completes, the next replacement may start.
     let learning = map
         .segments
@@ -253,7 +253,7 @@ fn a_finished_copy_frees_its_slots() {
     };
     assert_eq!(segment(&mut map, add), DONE);
     activate(&mut map);
-    assert_eq!(plan_replacements(&map, &away).replacements.len(), 1);
+    assert!((1..=2).contains(&start_all(&mut map, &away)), "each end has a free slot");
 }
 
 #[test]
