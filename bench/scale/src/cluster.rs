@@ -2,9 +2,9 @@
 
 use crate::cpu_time;
 use holdfast_cluster::{
-    ClusterMap, Command, DesiredState, DiskCommand, HostCapabilities, HostCommand, Interface, Network,
-    NetworkCommand, NewDisk, NewHost, NewVm, PlacementCommand, Rule, RuleKind, SingleCommand, UnixSeconds,
-    VmCommand, VmExit, VmExitKind, VmSpec, apply,
+    ClusterMap, Command, CopyCommand, DesiredState, DiskCommand, HostCapabilities, HostCommand, Interface,
+    Network, NetworkCommand, NewDisk, NewHost, NewVm, PlacementCommand, ReplacementReason, Rule, RuleKind,
+    SingleCommand, UnixSeconds, VmCommand, VmExit, VmExitKind, VmSpec, apply,
 };
 use holdfast_director::{ACTIVATION_TIMEOUT, Decision, HostObservation, Leader, LeaderTimeouts};
 use holdfast_liveness::Liveness;
@@ -95,6 +95,7 @@ impl Cluster {
             // Let every decision plan a round of balancing.
             balance_pause: Some(holdfast_types::Duration::ZERO),
             evacuate_after: None,
+            localize_after: Some(holdfast_types::Duration::ZERO),
         };
         let mut cluster =
             Self { map: Arc::new(map), leader: Leader::new(terms), dead: None, now: Duration::ZERO };
@@ -126,12 +127,16 @@ impl Cluster {
     pub fn step(&mut self) -> Duration {
         let (decision, deciding) = cpu_time(|| self.decide());
         let ((), applying) = cpu_time(|| {
-            // No host would finish a migration.
+            // No host would finish a migration, or bring a copy to its VM.
             let moved = decision.mover.as_ref().map(|(command, _)| command);
-            self.commit(decision.commands.iter().filter(|command| Some(*command) != moved).cloned());
+            let follows = decision.replacements.iter().filter(|it| it.reason == ReplacementReason::Locality);
+            let skipped = Vec::from_iter(follows.map(|it| &it.command).chain(moved));
+            self.commit(decision.commands.iter().filter(|command| !skipped.contains(command)).cloned());
             self.activate_grants();
         });
-        self.now += if decision.commands.is_empty() { Duration::from_secs(1) } else { deciding + applying };
+        let is_idle =
+            decision.commands.iter().all(|it| matches!(it, SingleCommand::Copy(CopyCommand::Balance { .. })));
+        self.now += if is_idle { Duration::from_secs(1) } else { deciding + applying };
         deciding
     }
 

@@ -73,10 +73,11 @@ pub fn status(cluster: &Cluster) -> Duration {
     })
 }
 
-/// Measures the check of the failover capacity for a new VM, and its creation.
+/// Measures the choice of a new VM's host, the check of the failover capacity, and its creation.
 pub fn vm_run(cluster: &Cluster) -> Duration {
-    let new = new_vm(cluster.map.vms.len());
+    let mut new = new_vm(cluster.map.vms.len());
     median_time(|| {
+        new.hosts = holdfast_director::new_vm::expected_hosts(&cluster.map, &new);
         let fits = has_failover_capacity_for(&cluster.map, &new, cluster.clock());
         cluster.clone().commit([SingleCommand::Vm(VmCommand::Create(new.clone().into()))]);
         fits

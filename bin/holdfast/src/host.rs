@@ -25,6 +25,8 @@ use std::time::Duration;
 const REPLACE_AFTER_SECONDS: u64 = 600;
 /// Default time for which a disk must be slow before it is evacuated. It outlasts a burst of load.
 const EVACUATE_AFTER_SECONDS: u64 = 3600;
+/// Default time after which copies follow a VM. It outlasts a reboot of the VM's former host.
+const LOCALIZE_AFTER_SECONDS: u64 = 3600;
 const SCRUB_EVERY_SECONDS: u64 = 7 * 24 * 3600;
 
 /// Run, stop, remove and inspect hosts
@@ -51,6 +53,10 @@ sockets.")]
         /// only the value on the control plane's leader is used
         #[arg(long, value_name = "SECONDS", default_value_t = EVACUATE_AFTER_SECONDS, env = "HOLDFAST_EVACUATE_AFTER")]
         evacuate_after: u64,
+        /// Seconds for which a VM must run on a host before copies of its disks move there; 0 disables these moves;
+        /// only the value on the control plane's leader is used
+        #[arg(long, value_name = "SECONDS", default_value_t = LOCALIZE_AFTER_SECONDS, env = "HOLDFAST_LOCALIZE_AFTER")]
+        localize_after: u64,
         /// Seconds between scrubs, which read and compare all copies of each segment that this host owns; 0
         /// disables scrubbing
         #[arg(long, value_name = "SECONDS", default_value_t = SCRUB_EVERY_SECONDS, env = "HOLDFAST_SCRUB_EVERY")]
@@ -207,12 +213,21 @@ domains. The copies of volumes are not placed by them.")]
 impl Host {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
-            Host::Run { log_format, replace_after, evacuate_after, scrub_every, demo, guard_socket } => {
+            Host::Run {
+                log_format,
+                replace_after,
+                evacuate_after,
+                localize_after,
+                scrub_every,
+                demo,
+                guard_socket,
+            } => {
                 let _log = log::start(log_format)?;
                 let options = RunOptions {
                     dir: context.dir().path().to_owned(),
                     replace_after: Duration::from_secs(replace_after),
                     evacuate_after: Duration::from_secs(evacuate_after),
+                    localize_after: Duration::from_secs(localize_after),
                     scrub_every: Duration::from_secs(scrub_every),
                     guard_socket,
                     is_demo: demo,

@@ -448,6 +448,9 @@ fn text(vm: &vms::Vm) -> String {
     let mut rows = vec![("name", format!("{} (ID {})", vm.name, vm.id)), ("state", state_text(vm.state))];
     rows.extend(vm.reason.clone().map(|reason| ("reason", reason)));
     rows.extend(vm.host_name.clone().map(|host| ("host", host)));
+    rows.extend(
+        vm.local_data_percent.map(|percent| ("data", format!("{percent} % has a copy on this host"))),
+    );
     rows.extend((!vm.tags.is_empty()).then(|| ("tags", vm.tags.join(", "))));
     rows.extend(vm.note.lines().map(|line| ("note", line.to_owned())));
     rows.extend(vm.image.clone().map(|image| ("image", image)));

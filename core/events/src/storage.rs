@@ -163,6 +163,7 @@ pub enum RebuildCause {
     HostAway,
     Evacuation,
     Rebalancing,
+    Locality,
 }
 
 /// A change to the copies of segments, or a check of them.
@@ -222,10 +223,14 @@ impl CopyEvent {
                     }
                     RebuildCause::Evacuation => "its disk is being evacuated",
                     RebuildCause::Rebalancing => "rebalancing moves it to an emptier disk",
+                    RebuildCause::Locality => "it moves to the host on which its VM runs",
                 };
                 let [from, to] = [from, to].map(|(host, disk)| format!("{}, disk {disk}", hosts.name(host)));
                 let message = format!("segment {segment}: its copy on {from}, is being rebuilt on {to}");
-                let is_planned = matches!(cause, RebuildCause::Evacuation | RebuildCause::Rebalancing);
+                let is_planned = matches!(
+                    cause,
+                    RebuildCause::Evacuation | RebuildCause::Rebalancing | RebuildCause::Locality
+                );
                 let level = if is_planned { EventLevel::Info } else { EventLevel::Warning };
                 Entry::new(level, "copy-replaced", message).by("control").because(reason)
             }

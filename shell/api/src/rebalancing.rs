@@ -11,7 +11,7 @@ pub enum BalanceState {
     /// The disks are about equally full.
     #[default]
     Balanced,
-    /// Copies are moving from fuller disks to emptier ones.
+    /// Copies are moving from fuller disks to emptier ones, or to the hosts of their VMs.
     Rebalancing,
     /// Copies will move when all hosts of the pool are up and all repairs have ended.
     Waiting,

@@ -83,6 +83,8 @@ pub struct Vm {
     pub image: Option<String>,
     /// Attached disks, in boot order.
     pub disks: Vec<VmDisk>,
+    /// Estimated percentage of its data that has a copy on its host, including data shared with an image; null while it is off.
+    pub local_data_percent: Option<u8>,
     /// True if the running guest does not have the images in `cdroms` yet.
     pub changing_cdroms: bool,
     /// Network interfaces.

@@ -44,6 +44,7 @@ impl TestHost {
             dir: options.dir,
             replace_after: Duration::from_secs(600),
             evacuate_after: Duration::ZERO,
+            localize_after: Duration::ZERO,
             scrub_every: Duration::ZERO,
         };
         std::thread::spawn(move || crate::run(&options).expect("the host runs"));

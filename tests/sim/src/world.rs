@@ -141,6 +141,7 @@ impl World {
             replace_after,
             balance_pause: balances.then_some(Duration::from_millis(200)),
             evacuate_after: balances.then_some(Duration::from_secs(1)),
+            localize_after: balances.then_some(Duration::from_secs(1)),
         });
         // Choose a random timeout for declaring a host down. It can be shorter than a read lease, so some
         // runs have a host that is declared down but still serves reads.

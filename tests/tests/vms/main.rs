@@ -6,6 +6,7 @@ mod disk_formats;
 mod import_command;
 mod import_sources;
 mod lifecycle;
+mod locality;
 mod migration;
 mod networks;
 mod one_guest;

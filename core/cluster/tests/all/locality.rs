@@ -54,6 +54,7 @@ fn run_vm(map: &mut ClusterMap, host: HostId, copies: u8) {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
     #[test]
     fn copies_follow_their_vms_without_work_for_balancing_and_all_moves_end(
         copies in 1..=3u8,

@@ -5,13 +5,17 @@
 //!
 //! Requests are counted per host in one-second windows. A move is proposed when the same host dominates two
 //! consecutive windows. A cooldown follows, so that clients that share a volume do not make ownership bounce.
+//!
+//! The disk of a running VM has only one client, which spreads its requests over many segments. A window of such a
+//! segment therefore lasts until it has enough requests (docs/decisions/0139).
 
 use crate::Engine;
 use crate::io::Outputs;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use holdfast_cluster::ClusterMap;
 use holdfast_store::HintedMap;
-use holdfast_types::{Duration, GrantReason, HostId, SegmentKey, Time};
+use holdfast_types::{Duration, GrantReason, HostId, ProcessId, SegmentKey, Time};
 
 const WINDOW: Duration = Duration::from_secs(1);
 /// Minimum number of requests that a segment must receive in a `WINDOW` for that window to count towards an
@@ -24,6 +28,8 @@ const SHARE_PERCENT: u64 = 90;
 const WINDOWS_TO_MOVE: u32 = 2;
 /// Minimum time between two proposals to move a segment's ownership.
 const COOLDOWN: Duration = Duration::from_secs(10);
+/// Maximum number of moves per window for the disks of VMs. All segments of a migrated VM would otherwise move at once.
+const MAX_VM_MOVES: usize = 16;
 
 /// Request counts by source host for each segment that this host owns.
 #[derive(Debug, Default)]
@@ -39,13 +45,15 @@ struct Counts {
     by_host: BTreeMap<HostId, u64>,
     candidate: Option<(HostId, u32)>,
     cooldown_until: Time,
+    /// True if the segment has had a request since the last window ended.
+    is_used: bool,
 }
 
 impl IoSourceTracker {
     /// Counts a request for `segment` from the host `from`.
     pub fn note(&mut self, now: Time, segment: SegmentKey, from: HostId) {
         let counts = self.segments.get_or_default(segment);
-        self.active.extend(counts.by_host.is_empty().then_some(segment));
+        self.active.extend((!core::mem::replace(&mut counts.is_used, true)).then_some(segment));
         *counts.by_host.entry(from).or_insert(0) += 1;
         self.window_ends.get_or_insert(now + WINDOW);
     }
@@ -61,7 +69,11 @@ impl IoSourceTracker {
     }
 
     /// Ends the current window and returns the segments that should move, with their target hosts.
-    pub fn end_window(&mut self, now: Time) -> Vec<(SegmentKey, HostId)> {
+    pub fn end_window(
+        &mut self,
+        now: Time,
+        has_one_client: impl Fn(SegmentKey) -> bool,
+    ) -> Vec<(SegmentKey, HostId)> {
         let mut moves = Vec::new();
         let mut busy = false;
         self.active.sort_unstable();
@@ -69,9 +81,12 @@ impl IoSourceTracker {
         for segment in core::mem::take(&mut self.active) {
             let Some(counts) = self.segments.get_mut(&segment) else { continue };
             let total: u64 = counts.by_host.values().sum();
+            busy |= core::mem::take(&mut counts.is_used);
+            if total < MIN_REQUESTS && has_one_client(segment) {
+                continue;
+            }
             let most = counts.by_host.iter().max_by_key(|(_, n)| **n).map(|(host, n)| (*host, *n));
             counts.by_host.clear();
-            busy |= total > 0;
             let clear = most.filter(|(_, n)| total >= MIN_REQUESTS && n * 100 >= total * SHARE_PERCENT);
             counts.candidate = clear.map(|(host, _)| match counts.candidate {
                 Some((same, windows)) if same == host => (host, windows + 1),
@@ -91,11 +106,23 @@ impl IoSourceTracker {
     }
 }
 
+/// Returns true if a VM, or a task that fills the volume, is the segment's only writer.
+fn has_one_client(map: &ClusterMap, key: SegmentKey) -> bool {
+    map.writers
+        .get(&key.segment.volume)
+        .and_then(|writer| writer.process)
+        .is_some_and(|it| it != ProcessId::NOBODY)
+}
+
 impl Engine {
     pub(crate) fn follow_timer(&mut self, now: Time, out: &mut Outputs) {
-        for (segment, host) in self.follow.end_window(now) {
+        let mut vm_moves = 0..MAX_VM_MOVES;
+        for (segment, host) in self.follow.end_window(now, |key| has_one_client(&self.map, key)) {
             let Some(info) = self.map.segments.get(&segment.segment) else { continue };
             if !self.owner_candidates(info).any(|n| n == host) || self.has_slow_disk(info, host) {
+                continue;
+            }
+            if has_one_client(&self.map, segment) && vm_moves.next().is_none() {
                 continue;
             }
             let Some(incarnation) = self.map.hosts.get(&host).map(|n| n.incarnation) else { continue };
@@ -115,7 +142,7 @@ mod tests {
         for (host, n) in counts {
             (0..*n).for_each(|_| follow.note(Time(at), SegmentKey::default(), HostId(*host)));
         }
-        follow.end_window(Time(at)).into_iter().map(|(_, host)| host).collect()
+        follow.end_window(Time(at), |_| false).into_iter().map(|(_, host)| host).collect()
     }
 
     #[test]
@@ -136,6 +163,20 @@ mod tests {
     }
 
     #[test]
+    fn the_rare_requests_of_a_vm_add_up_and_its_idle_segment_needs_no_timer() {
+        let mut follow = IoSourceTracker::default();
+        for request in 1..=2 * MIN_REQUESTS {
+            follow.note(Time(request), SegmentKey::default(), HostId(2));
+            assert_eq!(
+                follow.end_window(Time(request), |_| true).len(),
+                usize::from(request == 2 * MIN_REQUESTS)
+            );
+            assert!(follow.end_window(Time(request), |_| true).is_empty());
+            assert_eq!((follow.next_timer(), follow.active.len()), (None, 0));
+        }
+    }
+
+    #[test]
     fn a_shared_or_quiet_segment_stays() {
         let mut follow = IoSourceTracker::default();
         for at in 1..5 {
@@ -145,7 +186,7 @@ mod tests {
             assert!(window(&mut follow, at, &[(2, 3)]).is_empty());
         }
         assert_eq!(follow.next_timer(), Some(Time(8) + WINDOW));
-        follow.end_window(Time(10));
+        follow.end_window(Time(10), |_| false);
         assert_eq!(follow.next_timer(), None);
     }
 }

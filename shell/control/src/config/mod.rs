@@ -555,6 +555,8 @@ pub struct RunOptions {
     pub replace_after: std::time::Duration,
     /// Time for which a disk must be slow before it is evacuated. Zero disables all automatic evacuations.
     pub evacuate_after: std::time::Duration,
+    /// Time for which a VM must run on a host before copies follow it there. Zero disables these moves.
+    pub localize_after: std::time::Duration,
     /// Period within which the scrub reads and compares the copies of every segment once. Zero disables
     /// scrubbing.
     pub scrub_every: std::time::Duration,

@@ -476,6 +476,7 @@ fn rebuild_cause(reason: ReplacementReason) -> RebuildCause {
         ReplacementReason::Away => RebuildCause::HostAway,
         ReplacementReason::Evacuating => RebuildCause::Evacuation,
         ReplacementReason::Balancing => RebuildCause::Rebalancing,
+        ReplacementReason::Locality => RebuildCause::Locality,
     }
 }
 

@@ -254,7 +254,7 @@ impl Blueprint {
             (NewDisk { role, slot, bus, read_only, ..source.clone() }, None)
         });
         let first_boot = FirstBoot { user_data: Some(USER_DATA.into()), ..FirstBoot::default() };
-        new_vm::build(new, disks.collect(), is_new.then_some(&first_boot))
+        new_vm::build(map, new, disks.collect(), is_new.then_some(&first_boot))
             .map_err(|error| ApiError::new(ErrorKind::Invalid, error.to_string()))
     }
 }

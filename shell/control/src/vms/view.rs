@@ -69,6 +69,7 @@ pub fn vm(
         running_cpu: vm.run.map(|_| vm.cpu.name().into()),
         emulated: vm.run.and_then(|run| map.capabilities(run.host)).is_some_and(|host| !host.kvm),
         disks: vm.spec.disks.iter().map(|d| disk(d)).collect(),
+        local_data_percent: map.local_data_percent(vm),
         changing_cdroms: !vm.ejecting.is_empty()
             || process.is_some_and(|process| !has_cdroms(map, vm, &process.plugged.cdroms)),
         interfaces: vm

@@ -161,7 +161,7 @@ impl Context {
             imported_from,
             ..NewVm::default()
         };
-        let (new, _) = new_vm::build(new, disks, first_boot.as_ref())
+        let (new, _) = new_vm::build(&map, new, disks, first_boot.as_ref())
             .map_err(|error| ApiError::new(ErrorKind::Invalid, error.to_string()))?;
         let created = self.propose_vm(new, owner, request.overcommit, &pool).await?;
         if self.caller().dry_run {

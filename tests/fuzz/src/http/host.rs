@@ -73,6 +73,7 @@ impl Host {
             dir,
             replace_after: Duration::from_secs(600),
             evacuate_after: Duration::ZERO,
+            localize_after: Duration::ZERO,
             scrub_every: Duration::ZERO,
         };
         std::thread::spawn(move || holdfast_daemon::run(&options).expect("the host runs"));
