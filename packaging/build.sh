@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Packs the release build as a Debian package and prints its path. `./x package` calls this script.
+# Packs the build of the profile `dist` as a Debian package and prints its path. `./x package` calls this script.
 #
 # usage: build.sh TARGET_DIR
 # The result is TARGET_DIR/package/holdfast_VERSION_ARCHITECTURE.deb.
@@ -8,7 +8,7 @@
 set -euo pipefail
 umask 022
 cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.."
-release=${1:?the folder of the build}/release out=$1/package
+release=${1:?the folder of the build}/dist out=$1/package
 mapfile -t PROGRAMS <packaging/programs
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -98,7 +98,7 @@ maintainer="${DEBFULLNAME:-Holdfast} <${DEBEMAIL:-holdfast@localhost}>"
 mkdir -p "$tree"/{DEBIAN,usr/bin,usr/lib/systemd/system,usr/lib/udev/rules.d,usr/share/man/man1} "$doc" \
     "$tree"/usr/share/{bash-completion/completions,zsh/vendor-completions,fish/vendor_completions.d}
 for program in "${PROGRAMS[@]}"; do
-    # Keep function names for backtraces. Strip file names and line numbers, which are three quarters of the size.
+    # Keep function names for backtraces.
     strip --strip-debug -o "$tree/usr/bin/$program" "$release/$program"
 done
 install -m 644 packaging/*.{service,socket,slice} "$tree/usr/lib/systemd/system/"

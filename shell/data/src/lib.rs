@@ -131,7 +131,7 @@ pub async fn start(options: DataOptions) -> anyhow::Result<(DataHandle, mpsc::Un
         latest_map: handle.latest_map(),
     });
     for (id, mail) in ShardId::all(shards).zip(mail) {
-        shard::start(id, setup.clone(), mail)?.await??;
+        shard::start(id, setup.clone(), mail).await?;
     }
     Ok((handle, receive_reports))
 }

@@ -34,15 +34,12 @@ pub(crate) struct Setup {
     pub(crate) reports: mpsc::UnboundedSender<Report>,
 }
 
-/// Starts the thread `data-ID`, which answers when it is ready.
-///
-/// This function must not be `async`. The whole loop would then be compiled in the crate that awaits it, with that
-/// crate's low optimisation level.
-pub(crate) fn start(
+/// Starts the thread `data-ID`, and waits until it is ready.
+pub(crate) async fn start(
     id: ShardId,
     setup: Arc<Setup>,
     mail: mpsc::UnboundedReceiver<Mail>,
-) -> anyhow::Result<oneshot::Receiver<anyhow::Result<()>>> {
+) -> anyhow::Result<()> {
     let (started, wait_started) = oneshot::channel();
     std::thread::Builder::new().name(format!("data-{}", id.0)).spawn(move || {
         let runtime = match tokio::runtime::Builder::new_current_thread()
@@ -67,7 +64,7 @@ pub(crate) fn start(
         let _ = runtime.block_on(main);
         let _ = reports.send(Report::Ended(id));
     })?;
-    Ok(wait_started)
+    wait_started.await?
 }
 
 struct Shard {
