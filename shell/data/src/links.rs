@@ -9,19 +9,20 @@
 //! the end of a connection.
 
 use crate::inbox::Inbox;
-use bytes::Bytes;
 use holdfast_engine::shards::ShardId;
 use holdfast_engine::{Input, Lane};
-use holdfast_net::{Dialled, FrameError, Identity, Purpose, Route, SealedWriter, dial, outdated};
+use holdfast_net::{Dialled, FrameWriter, HostStream, Identity, Purpose, Route, dial, outdated};
 use holdfast_replication::wire::Frame;
 use holdfast_types::HostId;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::rc::Rc;
-use std::task::{Context, Poll, Waker, ready};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::task::JoinHandle;
 
 /// Initial delay after a failed connection attempt. The delay doubles up to [`MAX_RETRY_DELAY`].
@@ -33,8 +34,6 @@ const HANDSHAKE_TIME: Duration = Duration::from_millis(2);
 /// Maximum bytes queued on a connection before the link counts as lost. Each owner already limits its
 /// in-flight data per copy. This limit covers a peer that reads nothing at all, such as a stopped process.
 const MAX_QUEUED_BYTES: usize = 48 << 20;
-/// Bytes from which no further frame is encrypted for the same system call.
-const SEND_BYTES: usize = 256 << 10;
 
 /// The links that one shard dials.
 pub struct Links {
@@ -57,9 +56,10 @@ struct Peer {
 type LaneSlot = Rc<RefCell<Option<Connection>>>;
 
 struct Connection {
-    writer: SealedWriter,
-    frames: VecDeque<Frame>,
-    queued_bytes: usize,
+    writer: FrameWriter<WriteHalf<HostStream>>,
+    reader: ReadHalf<HostStream>,
+    /// True if a frame was lost. No later one may be sent then.
+    has_failed: bool,
     /// The waker of the link's task.
     task: Waker,
 }
@@ -117,12 +117,12 @@ impl Links {
         let Some(peer) = self.peers.get(&to) else { return };
         let slot = &peer.lanes[lane_index(lane)];
         let Some(connection) = &mut *slot.borrow_mut() else { return };
-        if connection.frames.is_empty() {
+        if connection.writer.queued_bytes() == 0 {
             self.unflushed.push(slot.clone());
         }
-        connection.queued_bytes += size(&frame);
-        connection.frames.push_back(frame);
-        if connection.queued_bytes > MAX_QUEUED_BYTES {
+        connection.has_failed |= connection.writer.queue(frame.header, frame.payload).is_err()
+            || connection.writer.queued_bytes() > MAX_QUEUED_BYTES;
+        if connection.has_failed {
             connection.task.wake_by_ref();
         }
     }
@@ -131,8 +131,7 @@ impl Links {
     pub fn flush(&mut self) {
         for slot in self.unflushed.drain(..) {
             let Some(connection) = &mut *slot.borrow_mut() else { continue };
-            // The task repeats a call that has not succeeded, and then waits or ends the link.
-            if !matches!(connection.poll_send(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(()))) {
+            if !connection.send_queued(&mut Context::from_waker(Waker::noop())) {
                 connection.task.wake_by_ref();
             }
         }
@@ -140,38 +139,25 @@ impl Links {
 }
 
 impl Connection {
-    /// Sends all queued frames. A frame that cannot be sealed stays first, so that none overtakes it.
-    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FrameError>> {
-        loop {
-            ready!(self.writer.poll_flush(cx))?;
-            let (mut count, mut bytes) = (0, 0);
-            while let Some(frame) = self.frames.get(count).filter(|_| bytes < SEND_BYTES) {
-                (count, bytes) = (count + 1, bytes + size(frame));
-            }
-            if count == 0 {
-                return Poll::Ready(Ok(()));
-            }
-            self.writer.reserve(count, bytes);
-            for _ in 0..count {
-                let frame = &self.frames[0];
-                self.writer.seal(&frame.header, &frame.payload)?;
-                self.queued_bytes -= size(frame);
-                self.frames.pop_front();
-            }
+    /// Returns true if the socket has taken all frames.
+    fn send_queued(&mut self, cx: &mut Context<'_>) -> bool {
+        if !self.has_failed {
+            let Poll::Ready(sent) = pin!(self.writer.flush()).poll(cx) else { return false };
+            self.has_failed = sent.is_err();
         }
+        !self.has_failed
     }
 
-    /// Sends what the main loop has left. Returns true if the connection has ended, or its queue has overflowed.
+    /// Sends what the main loop has left. Returns true if the connection has ended. The peer never sends on it.
     fn drive(&mut self, cx: &mut Context<'_>) -> bool {
         self.task.clone_from(cx.waker());
-        matches!(self.poll_send(cx), Poll::Ready(Err(_)))
-            || self.queued_bytes > MAX_QUEUED_BYTES
-            || self.writer.poll_closed(cx).is_ready()
+        self.send_queued(cx);
+        self.has_failed || pin!(self.reader.read_u8()).poll(cx).is_ready()
     }
 }
 
 struct Dial {
-    /// The header of the first frame on each connection: this shard, and the number of shards.
+    /// The first bytes of each connection: this shard, and the number of shards.
     greeting: [u8; 2],
     extra_delay: Duration,
     identity: Identity,
@@ -209,15 +195,15 @@ impl Dial {
     async fn dial(&self) -> anyhow::Result<[(Connection, Route); 2]> {
         let [data, bulk] = PURPOSES.map(|purpose| dial(&self.identity, self.host, self.address, purpose));
         let (data, bulk) = tokio::try_join!(data, bulk)?;
-        Ok([self.greet(data)?, self.greet(bulk)?])
+        Ok([self.greet(data).await?, self.greet(bulk).await?])
     }
 
     /// The greeting also tells the peer that all further replies use this connection.
-    fn greet(&self, dialled: Dialled) -> anyhow::Result<(Connection, Route)> {
-        let mut writer = SealedWriter::new(dialled.stream)?;
-        writer.seal(&self.greeting, &[])?;
-        let task = Waker::noop().clone();
-        Ok((Connection { writer, frames: VecDeque::new(), queued_bytes: 0, task }, dialled.route))
+    async fn greet(&self, dialled: Dialled) -> std::io::Result<(Connection, Route)> {
+        let (reader, mut writer) = dialled.stream.into_split();
+        writer.write_all(&self.greeting).await?;
+        let (writer, task) = (FrameWriter::new(writer), Waker::noop().clone());
+        Ok((Connection { writer, reader, has_failed: false, task }, dialled.route))
     }
 
     fn poll_ended(&self, cx: &mut Context<'_>) -> Poll<()> {
@@ -237,8 +223,4 @@ impl Dial {
         }
         self.inbox.put(if up { Input::LinkUp(self.host) } else { Input::LinkDown(self.host) });
     }
-}
-
-fn size(frame: &Frame) -> usize {
-    frame.header.len() + frame.payload.iter().map(Bytes::len).sum::<usize>()
 }

@@ -5,11 +5,13 @@ use crate::inbox::Inbox;
 use crate::mail::{Mail, Mailboxes};
 use holdfast_engine::shards::ShardId;
 use holdfast_engine::{Input, Lane, PeerConnection};
-use holdfast_net::{Accepted, Listener, Purpose, SealedReader};
+use holdfast_net::{Accepted, FrameReader, HostStream, Listener, Purpose};
+use std::io;
 use std::net::TcpStream;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::AsyncReadExt;
 
 /// Bytes that a connection receives between two looks at the other shards.
 const BYTES_PER_LOOK: usize = 256 << 10;
@@ -19,7 +21,7 @@ const CONGESTION_PAUSE: Duration = Duration::from_millis(1);
 /// An accepted connection.
 pub(crate) struct Incoming {
     from: PeerConnection,
-    stream: SealedReader,
+    stream: HostStream,
     /// The argument for [`Mailboxes::working_shard`].
     preferred: usize,
     /// A second handle, through which another thread can close the connection.
@@ -63,8 +65,8 @@ impl Receivers {
         if from.lane == Lane::Io {
             self.inbox.put(Input::PeerUp(from.host));
         }
-        let mut bytes = 0;
-        while let Some(frame) = stream.read().await? {
+        let (mut reader, mut bytes) = (FrameReader::new(stream), 0);
+        while let Some(frame) = reader.read().await? {
             bytes += frame.header.len() + frame.payload.len();
             self.inbox.put(Input::Frame { from, header: frame.header, payload: frame.payload });
             if bytes >= BYTES_PER_LOOK {
@@ -83,16 +85,14 @@ impl Receivers {
 }
 
 /// Reads which of how many shards has dialled, and posts the connection to its reader.
-async fn assign(accepted: Accepted, mailboxes: Mailboxes) -> anyhow::Result<()> {
-    let Accepted { host, purpose, number, stream, .. } = accepted;
+async fn assign(accepted: Accepted, mailboxes: Mailboxes) -> io::Result<()> {
+    let Accepted { host, purpose, number, mut stream, .. } = accepted;
     let lane = match purpose {
         Purpose::Data => Lane::Io,
         Purpose::Bulk => Lane::Bulk,
         _ => return Ok(()),
     };
-    let mut stream = SealedReader::new(stream)?;
-    let [shard, shards] = stream.read().await?.unwrap_or_default().header[..] else { return Ok(()) };
-    let shard = ShardId(shard);
+    let (shard, shards) = (ShardId(stream.read_u8().await?), stream.read_u8().await?);
     let preferred = usize::from(host.0) * usize::from(shards) + shard.index();
     let (reader, socket) = (mailboxes.working_shard(preferred), Arc::new(stream.duplicate_socket()?));
     mailboxes.watch_socket(reader, &socket);

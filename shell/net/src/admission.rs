@@ -57,7 +57,7 @@ impl Admission {
         polled
     }
 
-    pub(crate) fn check(&self) -> io::Result<()> {
+    fn check(&self) -> io::Result<()> {
         if !self.is_revoked.load(Ordering::SeqCst) {
             return Ok(());
         }

@@ -15,7 +15,12 @@ pub const MAX_HEADER_BYTES: usize = 1 << 20;
 pub const MAX_PAYLOAD_BYTES: usize = 8 << 20;
 /// Maximum amount of unsent data in a writer. This is far more than the core keeps in flight.
 pub const MAX_QUEUED_BYTES: usize = 64 << 20;
-pub(crate) const LENGTHS: usize = 8;
+const LENGTHS: usize = 8;
+/// Memory alignment that most disks require for direct I/O: the sector size.
+const ALIGN: usize = 512;
+/// Minimum payload size that gets a buffer aligned for direct I/O. Shorter payloads need none: they are
+/// merged into one buffer before the disk write, which is cheaper than one I/O vector each.
+const ALIGNED_FROM: usize = 16 << 10;
 /// Maximum number of slices per system call. `IOV_MAX` is 1024.
 const MAX_SLICES: usize = 64;
 
@@ -43,9 +48,6 @@ pub enum FrameError {
     /// The connection closed in the middle of a frame.
     #[error("the connection ended inside a frame")]
     Truncated,
-    /// A sealed frame is not the next one that the peer has sent.
-    #[error("a frame was damaged or forged on its way")]
-    Forged,
     /// The send queue is full, which does not happen with a responsive peer.
     #[error("{MAX_QUEUED_BYTES} bytes are queued already")]
     QueueFull,
@@ -89,7 +91,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                     }
                 }
                 Reading::Lengths { bytes, .. } => {
-                    let (header_len, payload_len) = decode_lengths(bytes)?;
+                    let (header_len, payload_len) = lengths(bytes)?;
                     let buffer = BytesMut::with_capacity(header_len);
                     self.state = Reading::Header { buffer, header_len, payload_len };
                 }
@@ -98,7 +100,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 }
                 Reading::Header { buffer, payload_len, .. } => {
                     let (header, payload_len) = (buffer.split().freeze(), *payload_len);
-                    let buffer = BytesMut::with_capacity(payload_len);
+                    let buffer = payload_buffer(payload_len);
                     self.state = Reading::Payload { header, buffer, payload_len };
                 }
                 Reading::Payload { buffer, payload_len, .. } if buffer.len() < *payload_len => {
@@ -115,26 +117,30 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 }
 
-pub(crate) fn encode_lengths(header: usize, payload: usize) -> Result<[u8; LENGTHS], FrameError> {
-    check_lengths(header, payload)?;
-    Ok((header as u64 | (payload as u64) << 32).to_le_bytes())
-}
-
-pub(crate) fn decode_lengths(bytes: &[u8; LENGTHS]) -> Result<(usize, usize), FrameError> {
+fn lengths(bytes: &[u8; LENGTHS]) -> Result<(usize, usize), FrameError> {
     let [a, b, c, d, e, f, g, h] = *bytes;
     let header = u32::from_le_bytes([a, b, c, d]) as usize;
     let payload = u32::from_le_bytes([e, f, g, h]) as usize;
-    check_lengths(header, payload).map(|()| (header, payload))
-}
-
-fn check_lengths(header: usize, payload: usize) -> Result<(), FrameError> {
     if header > MAX_HEADER_BYTES {
         return Err(FrameError::HeaderTooLong { announced: header as u64 });
     }
     if payload > MAX_PAYLOAD_BYTES {
         return Err(FrameError::PayloadTooLong { announced: payload as u64 });
     }
-    Ok(())
+    Ok((header, payload))
+}
+
+/// Allocates an empty buffer for a payload. Large buffers are aligned for direct I/O, so that the data
+/// reaches the disk without another copy.
+fn payload_buffer(len: usize) -> BytesMut {
+    if len < ALIGNED_FROM {
+        return BytesMut::with_capacity(len);
+    }
+    let mut buffer = BytesMut::with_capacity(len + ALIGN - 1);
+    let pad = buffer.as_ptr().addr().wrapping_neg() % ALIGN;
+    buffer.resize(pad, 0);
+    buffer.advance(pad);
+    buffer
 }
 
 /// Reads once into `buffer`, up to a total length of `want`.
@@ -172,7 +178,12 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
     /// [`Self::flush`]. On error the queue is unchanged.
     pub fn queue(&mut self, header: Bytes, payload: Vec<Bytes>) -> Result<(), FrameError> {
         let payload_len: usize = payload.iter().map(Bytes::len).sum();
-        let lengths = encode_lengths(header.len(), payload_len)?;
+        if header.len() > MAX_HEADER_BYTES {
+            return Err(FrameError::HeaderTooLong { announced: header.len() as u64 });
+        }
+        if payload_len > MAX_PAYLOAD_BYTES {
+            return Err(FrameError::PayloadTooLong { announced: payload_len as u64 });
+        }
         let total = LENGTHS + header.len() + payload_len;
         if self.queued_bytes + total > MAX_QUEUED_BYTES {
             return Err(FrameError::QueueFull);
@@ -180,7 +191,8 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         // Copy the lengths and the header into one buffer. Headers are small, and this saves one slice in the
         // vectored write.
         let mut first = BytesMut::with_capacity(LENGTHS + header.len());
-        first.extend_from_slice(&lengths);
+        first.extend_from_slice(&(header.len() as u32).to_le_bytes());
+        first.extend_from_slice(&(payload_len as u32).to_le_bytes());
         first.extend_from_slice(&header);
         self.queue.push_back(first.freeze());
         self.queue.extend(payload.into_iter().filter(|p| !p.is_empty()));

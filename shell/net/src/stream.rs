@@ -48,23 +48,6 @@ pub(crate) enum Wire {
     Relayed(Box<HostStream>),
 }
 
-impl Wire {
-    pub(crate) fn duplicate_socket(&self) -> io::Result<std::net::TcpStream> {
-        match self {
-            Wire::Tcp(socket) => Ok(socket.as_fd().try_clone_to_owned()?.into()),
-            Wire::Relayed(_) => Err(io::ErrorKind::Unsupported.into()),
-        }
-    }
-
-    pub(crate) fn move_to_this_runtime(&mut self) -> io::Result<()> {
-        if let Wire::Relayed(to_relay) = self {
-            return to_relay.move_to_this_runtime();
-        }
-        *self = Wire::Tcp(TcpStream::from_std(self.duplicate_socket()?)?);
-        Ok(())
-    }
-}
-
 /// A [`Wire`] with a read buffer.
 pub(crate) type Socket = BufReader<Wire>;
 
@@ -92,27 +75,22 @@ impl HostStream {
         }
     }
 
+    /// Returns a second handle of an accepted connection's socket.
+    pub fn duplicate_socket(&self) -> io::Result<std::net::TcpStream> {
+        match self.tls.get_ref().0.get_ref() {
+            Wire::Tcp(socket) => Ok(socket.as_fd().try_clone_to_owned()?.into()),
+            Wire::Relayed(_) => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+
     /// Makes the calling thread's runtime poll a connection that another runtime has opened.
     pub fn move_to_this_runtime(&mut self) -> io::Result<()> {
-        self.tls.get_mut().0.get_mut().move_to_this_runtime()
-    }
-
-    pub(crate) fn is_dialled(&self) -> bool {
-        matches!(self.tls, TlsStream::Client(_))
-    }
-
-    /// Returns the transport, and the secret that TLS exports for `label`. Nothing is buffered right after the
-    /// hello, because the dialling host waits for its answer.
-    pub(crate) fn leave_tls(self, label: &[u8]) -> io::Result<(Wire, Arc<Admission>, [u8; 32])> {
-        let (secret, socket) = match self.tls {
-            TlsStream::Client(tls) => {
-                (tls.get_ref().1.export_keying_material([0; 32], label, None), tls.into_inner().0)
-            }
-            TlsStream::Server(tls) => {
-                (tls.get_ref().1.export_keying_material([0; 32], label, None), tls.into_inner().0)
-            }
-        };
-        Ok((socket.into_inner(), self.admission, secret.map_err(io::Error::other)?))
+        if let Wire::Relayed(to_relay) = self.tls.get_mut().0.get_mut() {
+            return to_relay.move_to_this_runtime();
+        }
+        let socket = TcpStream::from_std(self.duplicate_socket()?)?;
+        *self.tls.get_mut().0.get_mut() = Wire::Tcp(socket);
+        Ok(())
     }
 
     /// Splits the stream into a read half and a write half for use by separate tasks.

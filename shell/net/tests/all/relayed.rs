@@ -2,8 +2,8 @@
 
 use holdfast_net::connect::{ConnectError, PeerMismatch};
 use holdfast_net::{
-    Authority, Dialled, FrameReader, FrameWriter, Identity, Listener, Purpose, Refusals, Roster, Route,
-    SealedReader, SealedWriter, dial, dial_relayed, outdated,
+    Authority, Dialled, FrameReader, FrameWriter, Identity, Listener, Purpose, Refusals, Roster, Route, dial,
+    dial_relayed, outdated,
 };
 use holdfast_types::{ClusterId, HostId, PeerPath};
 use std::collections::BTreeMap;
@@ -79,28 +79,6 @@ async fn a_relay_forwards_frames_in_both_directions() {
         }
     };
     tokio::time::timeout(Duration::from_secs(5), ended).await.expect("what ended is not carried any more");
-}
-
-#[tokio::test]
-async fn sealed_frames_pass_a_relay_until_their_sender_is_removed() {
-    let hosts = cluster(3).await;
-    let [one, two, _] = &hosts[..] else { unreachable!() };
-    let dialled = dial_relayed(&one.identity, HostId(2), two.listener.address(), Purpose::Control);
-    let (dialled, accepted) = tokio::join!(dialled, two.listener.accept());
-    let mut writer = SealedWriter::new(dialled.unwrap().stream).unwrap();
-    let mut reader = SealedReader::new(accepted.stream).unwrap();
-    let payload = [bytes::Bytes::from(vec![7; 8 << 20])];
-    writer.seal(b"large", &payload).unwrap();
-    writer.seal(b"small", &[]).unwrap();
-    writer.seal(b"late", &[]).unwrap();
-    let (flushed, large) = tokio::join!(std::future::poll_fn(|cx| writer.poll_flush(cx)), reader.read());
-    assert!(flushed.is_ok() && large.unwrap().unwrap().payload == payload[0]);
-    assert_eq!(reader.read().await.unwrap().unwrap().header, "small");
-    two.identity.members().set(Roster { version: 100, next_host: 4, members: BTreeMap::new() });
-    assert!(reader.read().await.is_err(), "a frame that has already arrived must be refused too");
-    drop(reader);
-    let closed = std::future::poll_fn(|cx| writer.poll_closed(cx));
-    tokio::time::timeout(Duration::from_secs(60), closed).await.expect("[timeout] the sender notices");
 }
 
 /// Taps the relay's connection to the target. The relay copies these bytes unchanged, so they are what it sees.
