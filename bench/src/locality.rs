@@ -28,6 +28,7 @@ const FIGURES: [(&str, &str); 5] = [
 
 type Round = [f64; FIGURES.len()];
 
+/// The options of `./x bench locality`.
 #[derive(Debug, clap::Args)]
 pub struct Options {
     /// Speed of the limited link in Mbit/s

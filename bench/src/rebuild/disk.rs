@@ -39,6 +39,7 @@ pub struct State {
     busy_until: Option<Instant>,
 }
 
+/// A mounted disk. Dropping it unmounts the file system.
 pub struct ThrottledDisk {
     pub path: PathBuf,
     state: Arc<Mutex<State>>,
