@@ -66,7 +66,8 @@ fn nbd_clients_count_as_unregistered(cluster: &Cluster) {
         assert_eq!(refused_with(&result.expect_err("this type allows no reads")), NOT_PERMITTED);
     }
     holder.change(&[Clear]);
-    client.write(0, &content(0, 3)).expect("the same connection writes again at once");
+    // A change waits only for the maps of hosts with iSCSI sessions (replication.md P8).
+    until("the same connection writes again", LIMIT, || client.write(0, &content(0, 3)).is_ok());
 }
 
 fn a_reset_on_another_host_ends_a_reserve_6(cluster: &Cluster) {
