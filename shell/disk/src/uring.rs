@@ -154,13 +154,14 @@ impl Uring {
     /// Returns false only if the eventfd will signal the next completion.
     pub(crate) fn has_done(&mut self) -> bool {
         self.run_deferred();
-        if self.may_have_leftover
+        // The flag is only a hint. The kernel may set it after this thread has run the work, and then leaves it set.
+        if (self.may_have_leftover || self.ring.submission().taskrun())
             && self.ring.completion().is_empty()
             && self.ring.params().is_setup_single_issuer()
         {
             self.run_all_deferred();
         }
-        self.unsent || !self.ring.completion().is_empty() || self.ring.submission().taskrun()
+        self.unsent || !self.ring.completion().is_empty()
     }
 
     pub(crate) fn reap(&mut self, out: &mut Vec<(Job, Outcome)>) {

@@ -358,3 +358,21 @@ fn the_last_sectors_of_a_disk_with_an_odd_size_are_left_unused() {
     std::fs::write(&path, vec![1; 4096 + 33 * 512]).unwrap();
     assert_eq!(holdfast_disk::OpenDisk::open(&path).unwrap().size(), 5 * 4096);
 }
+
+/// The kernel can set its flag for deferred work just after a polling thread has run that work.
+#[test]
+fn a_ring_that_was_polled_to_the_end_reports_no_further_completion() {
+    let (folder, mut disks) = (folder(), Disks::new(Backend::Uring).unwrap());
+    let path = folder.path().join("disk");
+    std::fs::write(&path, vec![1; 64 * BLOCK as usize]).unwrap();
+    let (slot, _) = disks.open(&path).unwrap();
+    for burst in 0..10_000 {
+        (0..2 + burst % 3).for_each(|n| disks.submit(slot, read(n, n * 8, 1)));
+        disks.kick();
+        while disks.in_flight() > 0 {
+            disks.has_done();
+            disks.poll(&mut Vec::new());
+        }
+        assert!(!disks.has_done(), "the thread would not sleep after burst {burst}");
+    }
+}
