@@ -32,7 +32,7 @@ impl Processes {
             DeviceChange::AddDisk(disk) => process.add_disk(disk).await?,
             DeviceChange::AddInterface(interface) => {
                 let added = async {
-                    self.connect_taps(from_ref(interface)).await?;
+                    self.connect_taps(&process.launch(), from_ref(interface)).await?;
                     process.add_interface(interface).await
                 };
                 if let Err(error) = added.await {
@@ -51,7 +51,7 @@ impl Processes {
                     return process.mark_unplugging(interface).await.map(|()| false);
                 }
                 process.mark_pending(interface.slot);
-                self.connect_taps(from_ref(interface)).await?;
+                self.connect_taps(&process.launch(), from_ref(interface)).await?;
                 process.set_link(interface).await?;
             }
             DeviceChange::RemoveDisk(disk) => {

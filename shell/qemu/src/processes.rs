@@ -194,7 +194,7 @@ impl Processes {
         self.open_disk_socket(launch.process, folder).await?;
         variables::fetch(launch, folder).await?;
         tpm::fetch(launch, folder).await?;
-        self.connect_taps(&launch.interfaces).await.map_err(StartError::Network)?;
+        self.connect_taps(launch, &launch.interfaces).await.map_err(StartError::Network)?;
         match self.host().systemd {
             true => {
                 let resolv_conf = self.filters.lock().resolv_conf.clone();

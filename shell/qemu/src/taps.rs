@@ -5,16 +5,20 @@
 
 use crate::{Processes, unit};
 use holdfast_bridges::links;
-use holdfast_vm::{INTERFACE_PORTS, LaunchInterface, LaunchNetwork, tap_name};
+use holdfast_vm::{INTERFACE_PORTS, Launch, LaunchInterface, LaunchNetwork, tap_name};
 use std::io;
 
 impl Processes {
     /// Creates the taps of these interfaces, or applies their new networks and settings.
-    pub(crate) async fn connect_taps(&self, interfaces: &[LaunchInterface]) -> io::Result<()> {
-        let group = self.host().systemd.then_some(unit::GROUP);
+    pub(crate) async fn connect_taps(
+        &self,
+        launch: &Launch,
+        interfaces: &[LaunchInterface],
+    ) -> io::Result<()> {
+        let group = self.host().systemd.then(|| unit::own_group(launch));
         for interface in interfaces {
             let Some(port) = interface.port() else { continue };
-            self.bridges().connect(&port, group, interface.queues.is_some()).await?;
+            self.bridges().connect(&port, group.as_deref(), interface.queues.is_some()).await?;
         }
         Ok(())
     }

@@ -15,6 +15,7 @@ use holdfast_atomic as atomic;
 use holdfast_bridges::program;
 use holdfast_vm::{AddressFilter, CONSOLE_LOG, Launch, command_line, uuid_text};
 use std::io::Write;
+use std::ops::Range;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -39,8 +40,10 @@ pub(crate) const SLICE: &str = "system.slice";
 const NAME_SERVERS: &str = "/run/systemd/resolve/resolv.conf";
 /// The option that blocks a unit's access to the host's loopback.
 const NO_LOOPBACK: &str = "--property=IPAddressDeny=localhost";
-/// The group that may use `/dev/kvm` and the guests' taps. udev's package creates it.
-pub(crate) const GROUP: &str = "kvm";
+/// The group that may use `/dev/kvm` and `/dev/vhost-net`. udev's package creates it.
+const GROUP: &str = "kvm";
+/// The IDs of the processes' own groups. They lie above the ranges of containers and SSSD (systemd's UIDS-GIDS.md).
+const OWN_GROUPS: Range<u64> = 2_010_000_000..2_110_000_000;
 /// Time that a guest gets to shut down at host shutdown.
 const SHUTDOWN_SECONDS: u32 = 60;
 const JOB_QUERY_ATTEMPTS: usize = 5;
@@ -165,6 +168,12 @@ pub(crate) fn prepare_root(resolv_conf: &str) -> std::io::Result<()> {
     })
 }
 
+/// Returns the ID of the group that has only this process, and owns its taps. Every member of a tap's group can add a
+/// queue to it, and so read and forge the guest's frames. The unit's user would do too, but is unknown before the start.
+pub(crate) fn own_group(launch: &Launch) -> String {
+    (OWN_GROUPS.start + launch.process % (OWN_GROUPS.end - OWN_GROUPS.start)).to_string()
+}
+
 /// Returns true if the host has [`GROUP`].
 fn has_group() -> bool {
     let groups = std::fs::read_to_string("/etc/group").unwrap_or_default();
@@ -185,6 +194,7 @@ fn arguments(launch: &Launch, folder: &ProcessDir, filter: &AddressFilter, in_gr
         // The unit gets its own user, which cannot gain privileges. It can write only in its directory, and in a
         // private `/tmp` and `/run`.
         "DynamicUser=yes".into(),
+        format!("Group={}", own_group(launch)),
         format!("RootDirectory={SANDBOX_ROOT}"),
         "MountAPIVFS=yes".into(),
         format!("BindReadOnlyPaths={SYSTEM_FILES}"),
@@ -213,7 +223,7 @@ fn arguments(launch: &Launch, folder: &ProcessDir, filter: &AddressFilter, in_gr
         "SuccessExitStatus=SIGKILL".into(),
     ];
     properties.extend(filter_properties(filter));
-    // Any guest may get a tap while it runs. A unit with an unknown group would not start.
+    // A unit with an unknown group would not start.
     properties.extend(in_group.then(|| format!("SupplementaryGroups={GROUP}")));
     arguments.extend(properties.into_iter().map(|p| format!("--property={p}")));
     arguments.push("--".into());

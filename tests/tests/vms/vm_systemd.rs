@@ -54,6 +54,7 @@ fn a_guest_cannot_reach_the_hosts_and_leaves_in_order_when_its_host_shuts_down()
         check_only_own_disk_socket_is_visible(&host);
         check_name_servers_follow_the_host(&host);
         check_tpm_is_confined_with_its_vm(&cluster, &host);
+        check_no_other_vm_can_add_a_queue_to_a_tap(&cluster, &host);
         host.succeed(&["sh", "-c", "kill $(cat /run/hung.pid)"]);
         check_shutdown(&cluster, &mut host);
     });
@@ -204,6 +205,27 @@ fn check_tpm_is_confined_with_its_vm(cluster: &Cluster, host: &SystemdHost) {
     until("the firmware's use of the TPM is saved", LIMIT, || header() != before);
     cluster.run(1, "vm stop safe");
     until("the emulator ends", LIMIT, || host.run(&["pgrep", "swtpm"]).is_err());
+}
+
+fn check_no_other_vm_can_add_a_queue_to_a_tap(cluster: &Cluster, host: &SystemdHost) {
+    cluster.namespaces().ip(host.host, &["link", "add", "br0", "up", "type", "bridge"]);
+    cluster.run(1, "network add lan --bridge br0");
+    cluster.run(1, "vm create wide --disk 16M --memory 128M --overcommit --cpus 2 --network lan");
+    cluster.run(1, "vm start wide");
+    cluster.wait_vm_runs("wide", None);
+    let open_as = |vm| {
+        let script = format!(
+            "read user group others < <(ps -o uid:12=,gid:12=,supgid:99= $(systemctl show -P MainPID {}))
+            tap=$(ip tuntap | grep multi_queue | cut -d: -f1)
+            echo quit | setpriv --reuid=$user --regid=$group --groups=${{others/-/$group}} qemu-system-x86_64 -M none \
+                -display none -monitor stdio -netdev tap,id=n,ifname=$tap,queues=2,script=no,downscript=no",
+            host.unit_of(vm)
+        );
+        host.run(&["bash", "-ec", &script])
+    };
+    assert!(open_as("web").is_err_and(|said| said.contains("not permitted")));
+    open_as("wide").expect("the VM's own user may");
+    cluster.run(1, "vm stop wide");
 }
 
 fn check_shutdown(cluster: &Cluster, host: &mut SystemdHost) {
