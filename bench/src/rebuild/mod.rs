@@ -20,6 +20,8 @@ const NETWORK: &str = "127.0.11";
 const MIB: u64 = 1 << 20;
 /// Time without a transfer of data after which the disks count as idle.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
+/// Time in which the disks finish the large requests that they accepted before the client came.
+const WARM_UP_SECONDS: u64 = 3;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Measure the rebuild of a lost disk with four and eight hosts, on throttled disks (needs root)
@@ -130,11 +132,10 @@ impl Rig {
     }
 
     /// Reads and writes random blocks in turn, one at a time. Returns the latencies.
-    fn load(&self) -> Result<Value, BenchError> {
+    fn load(&self, seconds: u64) -> Result<Value, BenchError> {
         let (mut client, random) = (self.client()?, RandomState::new());
         let (began, before, mut times) = (Instant::now(), self.transferred(), [Vec::new(), Vec::new()]);
-        let goes_on =
-            || began.elapsed().as_secs() < self.options.client_seconds && !crate::interrupt::is_requested();
+        let goes_on = || began.elapsed().as_secs() < seconds && !crate::interrupt::is_requested();
         for n in (0..).take_while(|n: &usize| *n < 2 || goes_on()) {
             let at = random.hash_one(n) % client.size() / BLOCK_BYTES as u64 * BLOCK_BYTES as u64;
             let offset = at / SEGMENT_BYTES * SEGMENT_BYTES + at % (self.options.copy_mib * MIB);
@@ -166,7 +167,8 @@ impl Rig {
             let segments = &cluster.json(1, &["status"]).unwrap_or_default()["segments"];
             segments["stalled"] == 0 && segments["resyncing"] != 0
         })?;
-        let figures = self.load()?;
+        self.load(WARM_UP_SECONDS)?;
+        let figures = self.load(self.options.client_seconds)?;
         if self.cluster.is_in_sync(VOLUME) {
             let said =
                 "the rebuild ended before the client; raise --copy-mib, or lower --client-seconds".into();
@@ -180,7 +182,8 @@ impl Rig {
 pub fn measure(options: Options, binary: &Path, folder: &Path, as_json: bool) -> Result<String, BenchError> {
     let four = Rig::start(options, binary, folder, 4)?.rebuild_idle()?;
     let mut rig = Rig::start(options, binary, folder, 8)?;
-    let (eight, alone, beside) = (rig.rebuild_idle()?, rig.load()?, rig.load_during_rebuild()?);
+    let (eight, alone, beside) =
+        (rig.rebuild_idle()?, rig.load(options.client_seconds)?, rig.load_during_rebuild()?);
     let idle: &[_] = &[
         ("lost_mib", "lost data, MiB"),
         ("seconds", "seconds"),

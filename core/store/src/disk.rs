@@ -82,7 +82,10 @@ impl Disk {
             }
             return;
         }
-        let is_client = matches!(order, StoreOrder::Read { .. } | StoreOrder::Append { .. });
+        let is_client = match &order {
+            StoreOrder::Append { records, .. } => records.iter().any(|record| record.range().is_some()),
+            other => matches!(other, StoreOrder::Read { .. }),
+        };
         self.device.note_order(now, is_client || token.source == OrderSource::Reader);
         match order {
             // An image writes to the journal only if its copy has no state entry yet.

@@ -129,7 +129,9 @@ impl Engine {
 fn is_client_io(message: &Message) -> bool {
     match message {
         Message::Request(_) | Message::SnapshotRequest { .. } => true,
-        Message::Replication(Envelope { body: Body::Append { records, .. }, .. }) => !records.is_empty(),
+        Message::Replication(Envelope { body: Body::Append { records, .. }, .. }) => {
+            records.iter().any(|record| record.range().is_some())
+        }
         Message::Replication(_) | Message::Reply(_) | Message::SnapshotReply { .. } => false,
     }
 }

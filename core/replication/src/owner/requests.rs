@@ -15,8 +15,9 @@ use holdfast_types::{
     RequestId, SECTOR_BYTES, SEGMENT_BYTES, SessionId, Time,
 };
 
-/// Time after a client request during which resyncs and checks are throttled.
-const CLIENT_ACTIVITY_WINDOW: Duration = Duration::from_millis(100);
+/// Time after a client request during which resyncs and checks are throttled. It must outlast the wait behind an
+/// unthrottled resync, or a client with one request at a time would count as idle because it waits.
+const CLIENT_ACTIVITY_WINDOW: Duration = Duration::from_millis(500);
 
 /// A queued request, with its reply address and arrival time.
 #[derive(Clone, Debug)]

@@ -1,8 +1,9 @@
 //! Makes the disk requests of resyncs yield to clients (docs/decisions/0137).
 //!
 //! A client's request waits for everything that the device has accepted before it. While clients use a disk, the store
-//! therefore cuts a resync's reads and writes into small pieces, and the device gets one piece at a time. The more
-//! requests the clients have in flight, the smaller the resync's share becomes. [`MAX_HOLD`] keeps it from starving.
+//! therefore cuts a resync's reads and writes into small pieces, and the device gets one batch of them at a time. A batch
+//! is as large as the device can transfer in half of the time that any request waits. That is one piece for an SSD, and
+//! more for a hard disk, a network disk or a long queue.
 //!
 //! Without clients, the pieces are larger, but their queue at the device is still short. A long one would delay the
 //! journal so much that the disk counts as slow.
@@ -18,19 +19,40 @@ const PIECE_BLOCKS: usize = 8;
 /// The same without clients, and the number of such pieces in flight.
 const IDLE_PIECE_BLOCKS: usize = 32;
 const IDLE_PIECES: usize = 4;
-/// Time after a client's last request from which resyncs have the disk to themselves.
-const IDLE_AFTER: Duration = Duration::from_millis(500);
-/// Time after which a piece no longer yields to clients.
-const MAX_HOLD: Duration = Duration::from_secs(1);
+/// Time after a client's last request from which resyncs have the disk to themselves. A client that waits for
+/// other disks comes rarely, and must not find this one flooded too.
+const IDLE_AFTER: Duration = Duration::from_secs(2);
+/// Number of sizes of a batch. Level `n` has 2ⁿ pieces.
+const LEVELS: usize = 5;
+/// Number of batches in which the lowest level, and the one above the chosen level, are each measured once.
+const PROBE_PERIOD: u64 = 64;
 
 /// The pieces of one disk. It needs no timer, because a piece is held only while another is in flight.
 #[derive(Debug, Default)]
 pub(super) struct Background {
     now: Time,
     clients_until: Time,
-    held: VecDeque<(Time, DiskOrder)>,
+    held: VecDeque<DiskOrder>,
     /// The bytes of each piece that the device has.
     in_flight: BTreeMap<DiskToken, usize>,
+    batch: Batch,
+    /// The moving average of each level's time in nanoseconds, or 0 before its first batch.
+    times: [u64; LEVELS],
+}
+
+/// The pieces that were released since the device last had none.
+#[derive(Debug, Default)]
+struct Batch {
+    number: u64,
+    level: usize,
+    began: Time,
+    bytes: usize,
+}
+
+impl Batch {
+    fn limit(&self) -> usize {
+        (PIECE_BLOCKS * BLOCK_BYTES) << self.level
+    }
 }
 
 impl Background {
@@ -50,26 +72,51 @@ impl Background {
     }
 
     pub fn hold(&mut self, piece: DiskOrder) {
-        self.held.push_back((self.now, piece));
+        self.held.push_back(piece);
     }
 
     /// Notes the completion of any request.
     pub fn completed(&mut self, now: Time, token: DiskToken) {
         self.now = now;
-        self.in_flight.remove(&token);
+        let has_ended = self.in_flight.remove(&token).is_some() && self.in_flight.is_empty();
+        if has_ended && (self.batch.limit() * 3 / 4..=self.batch.limit()).contains(&self.batch.bytes) {
+            let (mean, took) = (&mut self.times[self.batch.level], now.since(self.batch.began).0.max(1));
+            // One stalled batch must not shape the average for long.
+            *mean = if *mean == 0 { took } else { ((7 * *mean + took.min(2 * *mean)) / 8).min(2 * took) };
+        }
     }
 
     /// Returns the next piece, if the device may have it now.
     pub fn release(&mut self) -> Option<DiskOrder> {
-        let (since, _) = self.held.front()?;
-        let yields = self.has_clients() && self.now < *since + MAX_HOLD;
-        let blocks = if yields { PIECE_BLOCKS } else { IDLE_PIECES * IDLE_PIECE_BLOCKS };
-        if self.in_flight.values().sum::<usize>() >= blocks * BLOCK_BYTES {
+        let bytes = bytes_of(&self.held.front()?.kind);
+        if self.in_flight.is_empty() {
+            let number = self.batch.number + 1;
+            self.batch = Batch { number, level: self.level_of(number), began: self.now, bytes: 0 };
+        } else if !self.has_room(bytes) {
             return None;
         }
-        let (_, piece) = self.held.pop_front()?;
-        self.in_flight.insert(piece.token, bytes_of(&piece.kind));
+        let piece = self.held.pop_front()?;
+        self.batch.bytes += bytes;
+        self.in_flight.insert(piece.token, bytes);
         Some(piece)
+    }
+
+    fn has_room(&self, bytes: usize) -> bool {
+        match self.has_clients() {
+            true => self.batch.began == self.now && self.batch.bytes + bytes <= self.batch.limit(),
+            false => self.in_flight.values().sum::<usize>() < IDLE_PIECES * IDLE_PIECE_BLOCKS * BLOCK_BYTES,
+        }
+    }
+
+    fn level_of(&self, number: u64) -> usize {
+        // A batch of n pieces takes wait + n × transfer. This solves n × transfer ≤ wait / 2 for two measured times.
+        let is_short = |level: usize| self.times[level] * ((2 << level) + 1) <= self.times[0] * (3 << level);
+        let chosen = (1..LEVELS).take_while(|level| self.times[level - 1] > 0 && is_short(*level)).count();
+        match number % PROBE_PERIOD {
+            0 => 0,
+            1 if self.times[chosen] > 0 => (chosen + 1).min(LEVELS - 1),
+            _ => chosen,
+        }
     }
 }
 
@@ -79,29 +126,44 @@ mod tests {
     use alloc::vec::Vec;
     use holdfast_types::DiskOrderKind;
 
+    fn with_pieces(count: u64) -> Background {
+        let piece =
+            |n| DiskOrder { token: DiskToken(n), kind: DiskOrderKind::Read { offset: 0, len: 32 << 10 } };
+        Background { held: (1..=count).map(piece).collect(), ..Background::default() }
+    }
+
     fn released(background: &mut Background) -> Vec<u64> {
         core::iter::from_fn(|| background.release()).map(|piece| piece.token.0).collect()
     }
 
     #[test]
-    fn pieces_go_one_by_one_until_the_clients_leave_or_they_have_waited_too_long() {
-        for (limit, clients_stay) in [(IDLE_AFTER, false), (MAX_HOLD, true)] {
-            let mut background = Background::default();
-            background.note_order(Time(0), true);
-            (1..=40).for_each(|n| {
-                background.hold(DiskOrder {
-                    token: DiskToken(n),
-                    kind: DiskOrderKind::Read { offset: 0, len: 32 << 10 },
-                })
-            });
-            assert_eq!(released(&mut background), [1]);
-            background.note_order(Time(limit.0 - 1), clients_stay);
-            background.completed(Time(limit.0 - 1), DiskToken(9));
-            assert!(released(&mut background).is_empty(), "that was a client's request");
-            background.completed(Time(limit.0 - 1), DiskToken(1));
-            assert_eq!(released(&mut background), [2]);
-            background.completed(Time(limit.0), DiskToken(10));
-            assert_eq!(released(&mut background), Vec::from_iter(3..=17));
+    fn the_next_batch_waits_for_the_last_one_until_the_clients_leave() {
+        let mut background = with_pieces(40);
+        background.note_order(Time(0), true);
+        assert_eq!(released(&mut background), [1]);
+        background.completed(Time(IDLE_AFTER.0 - 1), DiskToken(98));
+        assert!(released(&mut background).is_empty(), "that was a client's request");
+        background.completed(Time(IDLE_AFTER.0), DiskToken(99));
+        assert_eq!(released(&mut background), Vec::from_iter(2..=16));
+    }
+
+    #[test]
+    fn the_size_of_a_batch_follows_the_device_and_its_queue() {
+        let (mut background, mut now) = (with_pieces(200_000), Time(0));
+        for (wait_us, transfer_us, batches, expected, device) in [
+            (8000, 210, 10, 16, "a hard disk"),
+            (60, 60, 1000, 1, "an SSD"),
+            (800, 60, 3000, 4, "an SSD with a long queue"),
+            (60, 60, 1000, 1, "its queue is gone"),
+        ] {
+            let mut last = Vec::new();
+            for _ in 0..batches {
+                background.note_order(now, true);
+                last = released(&mut background);
+                now = Time(now.0 + (wait_us + transfer_us * last.len() as u64) * 1000);
+                last.iter().for_each(|token| background.completed(now, DiskToken(*token)));
+            }
+            assert_eq!(last.len(), expected, "{device}");
         }
     }
 }

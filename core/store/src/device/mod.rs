@@ -101,9 +101,9 @@ impl Device {
         self.background.note_order(now, is_client);
     }
 
-    /// Returns the maximum size of a resync's pieces, or `None` for a slow device, which would pay its delay for each.
-    pub(crate) fn piece_blocks(&self) -> Option<usize> {
-        (!self.is_slow()).then(|| self.background.piece_blocks())
+    /// Returns the maximum size of a resync's pieces.
+    pub(crate) fn piece_blocks(&self) -> usize {
+        self.background.piece_blocks()
     }
 
     fn release_pieces(&mut self, out: &mut Vec<StoreOutput>) {

@@ -290,8 +290,7 @@ impl Disk {
         let busy: BTreeSet<usize> = job.reads.values().flatten().copied().collect();
         let is_resync = matches!(job.kind, JobKind::Image { .. } | JobKind::Digest { .. })
             && job.is_for_resync(self.segments.get(&job.key));
-        let piece = self.device.piece_blocks().filter(|_| is_resync);
-        let longest = piece.unwrap_or(usize::MAX);
+        let longest = if is_resync { self.device.piece_blocks() } else { usize::MAX };
         let mut runs: Vec<(u64, Vec<usize>)> = Vec::new();
         for (i, slot) in job.slots.iter().enumerate() {
             let SlotState::Reading(at) = slot.state else { continue };
@@ -319,7 +318,7 @@ impl Disk {
         }
         for (read, offset, len) in orders {
             let (kind, purpose) = (DiskOrderKind::Read { offset, len }, Purpose::Blocks { job: id, read });
-            match piece.is_some() {
+            match is_resync {
                 true => self.device.submit_piece(kind, purpose, out),
                 false => self.device.submit(kind, purpose, out),
             }

@@ -452,7 +452,7 @@ impl Disk {
         // A slow round does not help clients that wait for its end.
         let is_pressed =
             self.dirty_bytes > self.config.dirty_limit_bytes as u64 || self.journal.awaits_writeback();
-        let piece = self.device.piece_blocks().filter(|_| !is_pressed);
+        let piece = (!is_pressed).then(|| self.device.piece_blocks());
         for e in &mut round.extents {
             if self.change_page(e).is_none() {
                 e.page = None;

@@ -235,7 +235,7 @@ fn a_log_reset_reports_the_last_written_back_lsn() {
 }
 
 #[test]
-fn beside_a_client_a_resync_gives_the_disk_one_small_request_at_a_time() {
+fn beside_a_client_a_resync_gives_the_disk_one_small_batch_at_a_time() {
     for has_client in [false, true] {
         let mut rig = rig();
         let base = LogPosition::new(Epoch(1), Lsn(10));
@@ -260,7 +260,7 @@ fn beside_a_client_a_resync_gives_the_disk_one_small_request_at_a_time() {
             while rig.step() {
                 most = rig.disk.orders().iter().map(bytes).sum::<usize>().max(most);
             }
-            assert_eq!(most < 64 << 10, has_client, "{most} bytes were in flight");
+            assert_eq!(most < 128 << 10, has_client, "{most} bytes were in flight");
             let is_good = |block: &&BlockDigest| matches!(block.content, BlockContent::Good(_));
             match &rig.outcomes[&number] {
                 StoreOutcome::Digest { blocks, .. } => assert_eq!(blocks.iter().filter(is_good).count(), 100),

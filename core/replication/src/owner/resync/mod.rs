@@ -38,6 +38,9 @@ use holdfast_types::{
 /// otherwise a step on a slow disk would restart forever.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_STEP_TIMEOUT: Duration = Duration::from_secs(64);
+/// Multiple of the timeout that images and comparisons get. They queue behind clients and other resyncs, and a retry
+/// only lengthens that queue.
+const QUEUED_STEP_FACTOR: u64 = 5;
 /// Time to which a shorter resync step timeout is extended while the learner keeps acknowledging records, and
 /// so may just be slow. The extension is limited because the awaited reply may have been lost.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -181,7 +184,10 @@ impl Resync {
         !waits && self.in_flight() < window
     }
     fn note_progress(&mut self, now: Time) {
-        (self.last_progress, self.step_until) = (now, now + self.step_timeout);
+        let factor =
+            if matches!(self.stage, Stage::Copying | Stage::Comparing) { QUEUED_STEP_FACTOR } else { 1 };
+        let timeout = Duration(self.step_timeout.0 * factor).min(MAX_STEP_TIMEOUT);
+        (self.last_progress, self.step_until) = (now, now + timeout);
     }
     /// Extends the step deadline, up to a limit, because the learner is still acknowledging records.
     fn extend_deadline(&mut self, now: Time) {
