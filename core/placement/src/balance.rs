@@ -15,8 +15,8 @@ pub(crate) const PERCENT: u64 = 10_000;
 pub(crate) const TOLERANCE: u64 = 10 * PERCENT;
 /// Fill from which a disk counts as filling up.
 pub(crate) const FILLING_FROM: u64 = 85 * PERCENT;
-/// Tolerance for a disk that is filling up. It is small, because writes fail as soon as one disk is full.
-const FILLING_TOLERANCE: u64 = 4 * PERCENT;
+/// Tolerance for a disk that is filling up, because writes fail as soon as one disk is full, and for [`Goal::Locality`].
+const NARROW_TOLERANCE: u64 = 4 * PERCENT;
 /// Number of moves with a busy end after which a plan ends.
 const MAX_REFUSALS: usize = 128;
 /// Maximum error of [`DiskUsage::used`], in percent of the disk's size.
@@ -54,6 +54,15 @@ pub struct BalanceMove {
     pub to: ReplicaRef,
 }
 
+/// The purpose of a plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Goal {
+    /// No disk is much fuller than another.
+    Balance,
+    /// The disks are so even that [`crate::localize`] can move copies. No VM loses the copy on its host for that.
+    Locality,
+}
+
 /// The end of a copy's way that can take no further work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Busy {
@@ -88,8 +97,9 @@ impl<'a> Estimate<'a> {
     }
 
     /// Returns how much fuller this disk is than `target`, unless the difference is tolerated.
-    fn gap_to(&self, target: &Estimate) -> Option<u64> {
-        let tolerance = if self.least_fill() >= FILLING_FROM { FILLING_TOLERANCE } else { TOLERANCE };
+    fn gap_to(&self, target: &Estimate, goal: Goal) -> Option<u64> {
+        let is_narrow = goal == Goal::Locality || self.least_fill() >= FILLING_FROM;
+        let tolerance = if is_narrow { NARROW_TOLERANCE } else { TOLERANCE };
         self.least_fill().checked_sub(target.most_fill()).filter(|gap| *gap >= tolerance)
     }
 }
@@ -98,11 +108,11 @@ pub(crate) fn fill(bytes: u64, size: u64) -> u64 {
     (u128::from(bytes) * u128::from(100 * PERCENT) / u128::from(size.max(1))) as u64
 }
 
-/// Returns true if the disks differ by more than the tolerance. Otherwise no plan has a move.
+/// Returns true if the disks differ by more than the tolerance. Otherwise [`Goal::Balance`] needs no move.
 pub fn is_uneven(disks: &[DiskUsage]) -> bool {
     let all = || disks.iter().map(Estimate::new);
     let ends = all().max_by_key(Estimate::least_fill).zip(all().min_by_key(Estimate::most_fill));
-    ends.is_some_and(|(fullest, emptiest)| fullest.gap_to(&emptiest).is_some())
+    ends.is_some_and(|(fullest, emptiest)| fullest.gap_to(&emptiest, Goal::Balance).is_some())
 }
 
 /// Plans at most `limit` moves, each of another segment. Earlier entries of `segments` are preferred.
@@ -110,6 +120,7 @@ pub fn is_uneven(disks: &[DiskUsage]) -> bool {
 pub fn balance(
     disks: &[DiskUsage],
     segments: &[MovableSegment],
+    goal: Goal,
     limit: usize,
     mut admit: impl FnMut(&BalanceMove) -> Result<(), Busy>,
 ) -> Vec<BalanceMove> {
@@ -121,7 +132,8 @@ pub fn balance(
     let (mut moves, mut refusals) = (Vec::new(), 0);
     while moves.len() < limit
         && refusals < MAX_REFUSALS
-        && let Some((segment, from, to)) = next_move(&disks, &mut on_disk, refusals == 0)
+        && let Some((segment, from, to)) =
+            next_move(&disks, &mut on_disk, goal, goal == Goal::Balance && refusals == 0)
     {
         let planned = BalanceMove { segment: segment.key, from, to };
         let verdict = admit(&planned);
@@ -151,6 +163,7 @@ pub fn balance(
 fn next_move<'a>(
     disks: &[Estimate],
     on_disk: &mut BTreeMap<DiskId, Vec<&'a MovableSegment<'a>>>,
+    goal: Goal,
     may_leave_vm: bool,
 ) -> Option<(&'a MovableSegment<'a>, ReplicaRef, ReplicaRef)> {
     let mut sources: Vec<&Estimate> = disks.iter().collect();
@@ -162,7 +175,7 @@ fn next_move<'a>(
         let from = source.disk.replica;
         let segments = on_disk.get(&from.disk)?;
         let search = |stays_on: fn(&MovableSegment, HostId) -> bool| {
-            let mut emptier = targets.iter().map_while(|target| Some((target, source.gap_to(target)?)));
+            let mut emptier = targets.iter().map_while(|target| Some((target, source.gap_to(target, goal)?)));
             emptier.find_map(|(target, gap)| {
                 let (to, smaller) = (target.disk.replica, target.disk.size.min(source.disk.size));
                 let fits = |segment: &&&MovableSegment| {

@@ -27,7 +27,7 @@ fn plan(disks: &[DiskUsage], segments: &[&[u16]]) -> String {
         user: None,
         copies,
     });
-    let moves = balance(disks, &segments.collect::<Vec<_>>(), 3, |_| Ok(()));
+    let moves = balance(disks, &segments.collect::<Vec<_>>(), Goal::Balance, 3, |_| Ok(()));
     assert!(moves.is_empty() || is_uneven(disks));
     let draw = |m: &BalanceMove| format!("{}:{}>{}", m.segment.segment.index, m.from.disk.0, m.to.disk.0);
     moves.iter().map(draw).collect::<Vec<_>>().join(" ")
@@ -54,7 +54,9 @@ fn the_copy_on_the_host_of_a_vm_leaves_last_and_not_because_others_are_busy() {
     let order = |busy: u32| {
         let admit =
             |m: &BalanceMove| if m.segment.segment.index == busy { Err(Busy::Source) } else { Ok(()) };
-        Vec::from_iter(balance(&disks, &segments, 3, admit).iter().map(|m| m.segment.segment.index))
+        Vec::from_iter(
+            balance(&disks, &segments, Goal::Balance, 3, admit).iter().map(|m| m.segment.segment.index),
+        )
     };
     assert_eq!(order(9), [2, 1, 0]);
     assert_eq!(order(1), [2]);

@@ -17,7 +17,9 @@ mod place;
 mod replace;
 mod takeover;
 
-pub use balance::{BalanceMove, Busy, DiskUsage, MovableSegment, USAGE_ERROR_PERCENT, balance, is_uneven};
+pub use balance::{
+    BalanceMove, Busy, DiskUsage, Goal, MovableSegment, USAGE_ERROR_PERCENT, balance, is_uneven,
+};
 pub use localize::localize;
 pub use mix::mix;
 pub use place::{Candidate, PlaceError, Placement, Shares, place_segments};

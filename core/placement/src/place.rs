@@ -35,16 +35,15 @@ pub struct Shares {
 }
 
 impl Shares {
-    pub fn new(disks: &[Candidate]) -> Self {
-        Self {
-            copies: disks.iter().map(|d| d.copies).sum(),
-            size: disks.iter().map(|d| u128::from(d.size)).sum(),
-        }
+    pub fn new<'a>(disks: impl IntoIterator<Item = &'a Candidate>) -> Self {
+        let (copies, size) =
+            disks.into_iter().fold((0, 0), |sum, d| (sum.0 + d.copies, sum.1 + u128::from(d.size)));
+        Self { copies, size }
     }
 
-    /// Returns true if the disk may take one more copy for the sake of a VM on its host. Thin segments fill later, so
-    /// the used space alone would let a large VM gather more of them than its host can hold.
-    pub fn allow_local_copy(&self, disk: &Candidate) -> bool {
+    /// Returns true if the disk may take one more copy for the sake of speed. Thin segments fill later, so the used
+    /// space alone would let a disk gather more of them than it can hold.
+    pub fn allow_another_copy(&self, disk: &Candidate) -> bool {
         let share = (u128::from(self.copies) * u128::from(disk.size) / self.size.max(1)) as u64;
         disk.copies < share + (disk.size / SEGMENT_BYTES / SURPLUS_FRACTION).max(MIN_SURPLUS)
     }
@@ -101,7 +100,7 @@ pub fn place_segments(
             if nth == copies && chosen.iter().all(|copy| Some(copy.host) != near) {
                 let overcommit = |index: usize| spaces[index].overcommit(length);
                 let is_allowed =
-                    |i: &usize| overcommit(*i) <= overcommit(best) && shares.allow_local_copy(&disks[*i]);
+                    |i: &usize| overcommit(*i) <= overcommit(best) && shares.allow_another_copy(&disks[*i]);
                 let allowed = nearby.iter().copied().filter(is_allowed);
                 best =
                     allowed.reduce(|a, b| if lighter(&disks[b], &disks[a]) { b } else { a }).unwrap_or(best);

@@ -1,9 +1,11 @@
 //! Chooses the replacement disk for a lost copy.
 //!
 //! Another disk on the same host is preferred, because this preserves the distribution of copies. The next choice is the
-//! disk with the least work ahead, and then the one with the fewest copies relative to its size.
+//! disk with the least work ahead, and then the one with the fewest copies relative to its size. A disk that has far
+//! more than its share gets no copy, or a small disk would fill as fast as a large one.
 
-use crate::place::{Candidate, lighter};
+use crate::place::{Candidate, Shares, lighter};
+use alloc::vec::Vec;
 use holdfast_types::{HostId, ReplicaRef};
 
 /// Returns the disk that replaces `lost`, or `None` if no eligible host is up and has space. `others` lists
@@ -20,7 +22,11 @@ pub fn replacement<'a>(
     work: impl Fn(ReplicaRef) -> Option<usize>,
 ) -> Option<ReplicaRef> {
     let may = |c: &&Candidate| c.up && c.replica.disk != lost.disk && !others.contains(&c.replica.host);
-    let ranked = candidates.into_iter().filter(may).map(|c| {
+    let disks = Vec::from_iter(candidates.into_iter().filter(may));
+    // A disk is compared only with equally preferred ones, so one of them always remains.
+    let class = |c: &Candidate| usize::from(c.slow) * 2 + usize::from(c.replica.host != lost.host);
+    let shares = [0, 1, 2, 3].map(|n| Shares::new(disks.iter().copied().filter(|c| class(c) == n)));
+    let ranked = disks.into_iter().filter(|c| shares[class(c)].allow_another_copy(c)).map(|c| {
         let (work, leaves) = (work(c.replica), c.replica.host != lost.host);
         ((c.slow, is_urgent && work.is_none(), leaves, work.unwrap_or(usize::MAX)), c)
     });
@@ -50,9 +56,23 @@ mod tests {
     }
 
     #[test]
+    fn a_small_disk_gets_little_more_than_its_share_even_if_it_alone_is_idle() {
+        for hosts in [[1, 1], [2, 3]] {
+            let sized = |n: usize, gib: u64| Candidate { size: gib << 30, ..disk(hosts[n], n as u128, 0) };
+            let mut disks = [sized(0, 1000), sized(1, 8000)];
+            for _ in 0..4500 {
+                let to =
+                    super::replacement(&disks, &copy(1, 10), &[], true, |to| (to.disk.0 == 0).then_some(0));
+                disks[to.expect("a disk").disk.0 as usize].copies += 1;
+            }
+            assert_eq!(disks[0].copies, 599, "its share of 499, and a tenth of its size");
+        }
+    }
+
+    #[test]
     fn only_an_urgent_copy_leaves_its_busy_host_and_never_for_a_slow_disk() {
         let disks =
-            [disk(1, 11, 0), Candidate { slow: true, ..disk(2, 20, 0) }, disk(3, 30, 0), disk(4, 40, 9)];
+            [disk(1, 11, 0), Candidate { slow: true, ..disk(2, 20, 0) }, disk(3, 30, 0), disk(4, 40, 3)];
         let work = |to: ReplicaRef| [None, Some(0), Some(2), Some(1)][usize::from(to.host.0) - 1];
         let choice =
             |count, is_urgent| super::replacement(&disks[..count], &copy(1, 10), &[], is_urgent, work);

@@ -13,7 +13,7 @@ use crate::{
 use alloc::vec::Vec;
 use holdfast_placement::mix;
 use holdfast_placement::{
-    BalanceMove, Busy, DiskUsage, MovableSegment, USAGE_ERROR_PERCENT, balance, is_uneven,
+    BalanceMove, Busy, DiskUsage, Goal, MovableSegment, USAGE_ERROR_PERCENT, balance, is_uneven,
 };
 use holdfast_types::{EXTENT_BYTES, HostId, ReplicaRef, SEGMENT_BYTES, SegmentId, SegmentInfo};
 
@@ -85,19 +85,20 @@ impl ClusterMap {
 /// Returns up to `limit` moves that would balance the pool, even if it is paused or has a [`MoveObstacle`].
 /// `turn` selects the segments that are tried first, which spreads the moves over the volumes.
 pub fn plan_balance(map: &ClusterMap, pool: &str, turn: u64, limit: usize) -> Vec<BalanceMove> {
-    plan_moves(map, pool, turn, limit, |_| Ok(()))
+    if !map.is_uneven(pool) {
+        return Vec::new();
+    }
+    plan_moves(map, pool, turn, Goal::Balance, limit, |_| Ok(()))
 }
 
 fn plan_moves(
     map: &ClusterMap,
     pool: &str,
     turn: u64,
+    goal: Goal,
     limit: usize,
     admit: impl FnMut(&BalanceMove) -> Result<(), Busy>,
 ) -> Vec<BalanceMove> {
-    if !map.is_uneven(pool) {
-        return Vec::new();
-    }
     let room = Room::new(map);
     let mut disks = usages(map, pool, |d| if map.is_good_target(d) { room.on(d.id) } else { 0 });
     // Count the running moves as done, so that no further move closes the same gap.
@@ -114,7 +115,7 @@ fn plan_moves(
     let settled = segments.take(MAX_SEARCHED_SEGMENTS).filter(|(_, info)| may_balance(map, info));
     let users = map.data_hosts();
     let movable = settled.map(|(volume, info)| movable(map, volume, info, users.get(&volume.id).copied()));
-    balance(&disks, &movable.collect::<Vec<_>>(), limit, admit)
+    balance(&disks, &movable.collect::<Vec<_>>(), goal, limit, admit)
 }
 
 /// Returns the commands that start the moves for which there are slots, unless the pool must wait.
@@ -122,9 +123,20 @@ pub fn start_balancing(map: &ClusterMap, pool: &str, turn: u64, slots: &mut Slot
     if map.is_balancing_paused(pool) || !map.is_uneven(pool) || map.move_obstacle(pool).is_some() {
         return Vec::new();
     }
+    start_moves(map, pool, turn, Goal::Balance, MAX_STARTS, slots)
+}
+
+pub(crate) fn start_moves(
+    map: &ClusterMap,
+    pool: &str,
+    turn: u64,
+    goal: Goal,
+    limit: usize,
+    slots: &mut Slots,
+) -> Vec<Replacement> {
     let start = |planned| start_move(map, planned, ReplacementReason::Balancing);
     let admit = |planned: &BalanceMove| slots.take(map, &map.segments[&planned.segment.segment], planned.to);
-    plan_moves(map, pool, turn, MAX_STARTS, admit).into_iter().map(start).collect()
+    plan_moves(map, pool, turn, goal, limit.min(MAX_STARTS), admit).into_iter().map(start).collect()
 }
 
 pub(crate) fn movable<'a>(

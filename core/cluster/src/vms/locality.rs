@@ -2,17 +2,21 @@
 //!
 //! Only a VM's own disks follow it. The origin of a clone may serve VMs on many hosts, which would fight over its copies.
 
-use crate::pools::balance::{MAX_SEARCHED_SEGMENTS, may_balance, movable, rotated, start_move, usages};
+use crate::pools::balance::{
+    MAX_SEARCHED_SEGMENTS, may_balance, movable, rotated, start_move, start_moves, usages,
+};
 use crate::pools::candidates::candidates;
 use crate::volumes::space::Room;
 use crate::{ClusterMap, Replacement, ReplacementReason, Slots, Vm, Volume};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use holdfast_placement::{Shares, localize, mix};
+use holdfast_placement::{Goal, Shares, localize, mix};
 use holdfast_types::{DiskId, HostId, SnapshotId, VolumeId};
 
 /// Weight of a reported extent. Each segment also weighs 1, which decides for a VM whose data is too small to be reported.
 const EXTENT_WEIGHT: u64 = 1 << 20;
+/// Number of a volume's remote segments that one plan considers, so that a few large VMs do not hide all others.
+const MAX_SEARCHED_PER_VOLUME: usize = 16;
 
 impl Vm {
     /// Returns the host that should have the VM's data: where it runs, last ran, or is expected to start.
@@ -53,6 +57,8 @@ fn disks_with_host(vm: &Vm) -> impl Iterator<Item = (VolumeId, HostId)> {
 
 /// Returns the commands for one round of moves to the hosts of `vms`, unless the pool must wait. The disks must have
 /// reported the effects of all earlier moves. `turn` selects the segments that are tried first.
+///
+/// If no copy can follow its VM, the round evens out the disks instead, with one move for each waiting host.
 pub fn start_localizing(
     map: &ClusterMap,
     pool: &str,
@@ -61,15 +67,18 @@ pub fn start_localizing(
     slots: &mut Slots,
 ) -> Vec<Replacement> {
     let in_pool = |id| map.volumes.get(&id).filter(|volume: &&Volume| volume.pool == pool);
-    let disks = rotated(vms, mix(0, turn)).flat_map(|vm| disks_with_host(vm));
+    let hosts = BTreeSet::from_iter(map.disks_to_balance(pool).map(|disk| disk.host));
+    let disks = rotated(vms, mix(0, turn))
+        .flat_map(|vm| disks_with_host(vm))
+        .filter(|(_, host)| hosts.contains(host));
     let segments = disks.filter_map(|(id, host)| Some((in_pool(id)?, host))).flat_map(|(volume, host)| {
-        rotated(map.segments.of_volume(volume.id), mix(volume.id.0, turn))
-            .map(move |info| (volume, info, host))
+        let all = map.segments.of_volume(volume.id).iter().zip(map.segments.in_sync_on(volume.id, host));
+        let remote = Vec::from_iter(all.filter_map(|(info, is_local)| (!is_local).then_some(info)));
+        let some = rotated(&remote, mix(volume.id.0, turn)).take(MAX_SEARCHED_PER_VOLUME);
+        Vec::from_iter(some.map(|info| (volume, *info, host)))
     });
     let remote: Vec<_> = (segments.take(MAX_SEARCHED_SEGMENTS))
-        .filter(|(_, info, host)| {
-            info.members.iter().all(|copy| copy.host != *host) && may_balance(map, info)
-        })
+        .filter(|(_, info, _)| may_balance(map, info))
         .map(|(volume, info, host)| movable(map, volume, info, Some(host)))
         .collect();
     if remote.is_empty() || map.is_balancing_paused(pool) || map.move_obstacle(pool).is_some() {
@@ -78,10 +87,14 @@ pub fn start_localizing(
     let (room, candidates) = (Room::new(map), candidates(map, pool));
     let shares = Shares::new(&candidates);
     let open: BTreeSet<DiskId> =
-        candidates.iter().filter(|d| shares.allow_local_copy(d)).map(|d| d.replica.disk).collect();
+        candidates.iter().filter(|d| shares.allow_another_copy(d)).map(|d| d.replica.disk).collect();
     let disks =
         usages(map, pool, |d| if map.is_good_target(d) && open.contains(&d.id) { room.on(d.id) } else { 0 });
     let mut moves = localize(&disks, &remote);
+    if moves.is_empty() {
+        let waiting = BTreeSet::from_iter(remote.iter().map(|segment| segment.user));
+        return start_moves(map, pool, turn, Goal::Locality, waiting.len(), slots);
+    }
     moves.retain(|planned| slots.take(map, &map.segments[&planned.segment.segment], planned.to).is_ok());
     moves.into_iter().map(|planned| start_move(map, planned, ReplacementReason::Locality)).collect()
 }

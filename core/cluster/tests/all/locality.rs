@@ -53,6 +53,39 @@ fn run_vm(map: &mut ClusterMap, host: HostId, copies: u8) {
         .expect("a start");
 }
 
+#[test]
+fn copies_follow_a_vm_although_balancing_has_left_a_new_disk_emptier() {
+    let mut map = cluster(HOSTS, 2, 100);
+    let mut contents = Contents { disks: vec![(200, 0); 5], written: vec![SEGMENT_BYTES] };
+    contents.report(&mut map, std::iter::repeat(0));
+    run_vm(&mut map, HostId(2), 2);
+    add_disk(&mut map, 1, 1);
+    contents.disks.push((200, 0));
+    activate(&mut map);
+    let local = |map: &ClusterMap| map.local_data_percent(&map.vms[&VmId(1)]);
+    assert!(local(&map) < Some(100));
+    for turn in 0..60 {
+        contents.report(&mut map, std::iter::repeat(0));
+        play_round(&mut map, turn);
+    }
+    assert_eq!(local(&map), Some(100));
+    assert_eq!(play_round(&mut map, 0), []);
+}
+
+/// Plans and finishes one round of moves, and returns them.
+fn play_round(map: &mut ClusterMap, turn: u64) -> Vec<Replacement> {
+    let slots = &mut Slots::default();
+    let mut moves = start_balancing(map, POOL, turn, slots);
+    if moves.is_empty() {
+        let vms = Vec::from_iter(map.vms.values().map(|vm| &**vm));
+        moves = start_localizing(map, POOL, &vms, turn, slots);
+    }
+    moves.iter().for_each(|planned| assert_eq!(propose(map, planned.command.clone()), DONE));
+    finish_moves(map);
+    free_tombstones(map);
+    moves
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
     #[test]
@@ -79,18 +112,11 @@ proptest! {
                 break;
             }
             contents.report(&mut map, errors.iter().copied().cycle().skip(turn));
-            let (before, slots) = (contents.high_disks(&map), &mut Slots::default());
-            let mut moves = start_balancing(&map, POOL, turn as u64, slots);
-            if moves.is_empty() {
-                let vms = Vec::from_iter(map.vms.values().map(|vm| &**vm));
-                moves = start_localizing(&map, POOL, &vms, turn as u64, slots);
-            }
-            for planned in &moves {
-                prop_assert_eq!(propose(&mut map, planned.command.clone()), DONE);
+            let before = contents.high_disks(&map);
+            let moves = play_round(&mut map, turn as u64);
+            if !moves.is_empty() {
                 last_move = turn;
             }
-            finish_moves(&mut map);
-            free_tombstones(&mut map);
             let after = contents.high_disks(&map);
             for Replacement { segment, to, .. } in moves.iter().filter(|it| it.reason == ReplacementReason::Locality) {
                 let vm = map.vm_with_disk(segment.segment.volume).expect("only the disks of VMs follow");

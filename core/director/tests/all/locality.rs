@@ -120,7 +120,11 @@ fn no_copy_follows_during_a_pause_maintenance_or_a_fault_or_to_a_slow_or_fuller_
             start_localizing(map, "default", &[&map.vms[&FIRST]], 0, &mut Slots::default())
         };
         assert_eq!(plan(&map).len(), 1);
+        let is_fuller = matches!(obstacle, Command::Disk(DiskCommand::Free { .. }));
         must_apply(&mut map, obstacle);
-        assert_eq!(plan(&map), []);
+        assert!(
+            plan(&map).iter().all(|it| is_fuller && it.from.disk == disk),
+            "a fuller disk only gives up copies"
+        );
     }
 }
