@@ -333,12 +333,16 @@ impl Events {
             }
             DirectorEvent::Replaced(replaced) => {
                 for copy in replaced {
-                    self.record(CopyEvent::Rebuilding {
+                    let event = CopyEvent::Rebuilding {
                         segment: copy.segment.segment,
                         from: (copy.from.host, copy.from.disk),
                         to: (copy.to.host, copy.to.disk),
                         cause: rebuild_cause(copy.reason),
-                    });
+                    };
+                    match matches!(copy.reason, ReplacementReason::Balancing | ReplacementReason::Locality) {
+                        true => self.append_unless_repeated(None, Topic::Moves, self.describe(event.into())),
+                        false => self.record(event),
+                    }
                 }
             }
             DirectorEvent::Unplaced(unplaced) => self.record(CopyEvent::Unplaceable {
@@ -382,6 +386,10 @@ impl Events {
             _ => CopyEvent::Replication { segment, level, report }.into(),
         };
         let logged = with_change(self.describe(logged), event, |host| self.host_name(host));
+        let is_moving = self.map.as_ref().is_some_and(|map| map.borrow().balancing.contains_key(&segment));
+        if self.repeats().is_step_of_move(Instant::now(), segment, is_moving, event) {
+            return self.append_unless_repeated(None, Topic::Moves, logged);
+        }
         match Topic::of(event) {
             Some(topic) => self.append_unless_repeated(Some(segment), topic, logged),
             None => self.append_all([logged]),

@@ -17,6 +17,10 @@ const MAX_TOPICS: usize = 32;
 /// Number of the leader's decisions about grants that are logged before the counting starts. They look alike,
 /// but may concern different segments.
 const LOGGED_GRANTS: u64 = 20;
+/// Number of events about the balancer's moves that are logged before the counting starts. It can work for days.
+const LOGGED_MOVES: u64 = 200;
+/// Time after the end of a move in which its last events arrive.
+const MOVE_ENDS_WITHIN: Duration = Duration::from_secs(30);
 /// Number of a token's login links, and of its logins, that are logged before the counting starts.
 const LOGGED_LOGINS: u64 = 5;
 /// Time for which a token's login links and logins are counted. It is long, because an attacker can go on for weeks.
@@ -27,6 +31,8 @@ const COUNT_LOGINS_FOR: Duration = Duration::from_secs(3600);
 pub(crate) enum Topic {
     /// The leader's grants while no host has come or gone.
     Grants,
+    /// The ordinary steps of the balancer's moves, of all segments.
+    Moves,
     /// A token's login links or logins.
     Login {
         token: String,
@@ -82,11 +88,36 @@ impl Counted {
     }
 }
 
-/// The recently logged topics, by segment. `None` stands for the whole cluster.
 #[derive(Default)]
-pub(crate) struct Repeats(BTreeMap<Option<SegmentId>, BTreeMap<Topic, Counted>>);
+pub(crate) struct Repeats {
+    /// The recently logged topics, by segment. `None` stands for the whole cluster.
+    topics: BTreeMap<Option<SegmentId>, BTreeMap<Topic, Counted>>,
+    /// The time of the last event during each segment's move.
+    moves: BTreeMap<SegmentId, Instant>,
+}
 
 impl Repeats {
+    /// Returns true if the event belongs to [`Topic::Moves`]. `is_moving` is true while the map shows the segment's move.
+    pub(crate) fn is_step_of_move(
+        &mut self,
+        now: Instant,
+        segment: SegmentId,
+        is_moving: bool,
+        event: &ReplicationEvent,
+    ) -> bool {
+        use ReplicationEvent as E;
+        self.moves.extend(is_moving.then_some((segment, now)));
+        self.moves.contains_key(&segment)
+            && matches!(
+                event,
+                E::ResyncStarted { .. }
+                    | E::ResyncFinished { .. }
+                    | E::Adding { .. }
+                    | E::Superseded { .. }
+                    | E::Activated { .. }
+            )
+    }
+
     /// Returns the event if it should be logged now. Otherwise counts it.
     pub(crate) fn admit(
         &mut self,
@@ -95,13 +126,14 @@ impl Repeats {
         topic: Topic,
         event: Entry,
     ) -> Option<Entry> {
-        let topics = self.0.entry(segment).or_default();
+        let topics = self.topics.entry(segment).or_default();
         // The topics of the whole cluster are bounded by the number of tokens and people.
         let has_room = segment.is_none() || topics.len() < MAX_TOPICS || topics.contains_key(&topic);
         let topic = if has_room { topic } else { Topic::Other };
         let Some(counted) = topics.get_mut(&topic) else {
             let allowance = match topic {
                 Topic::Grants => LOGGED_GRANTS - 1,
+                Topic::Moves => LOGGED_MOVES - 1,
                 Topic::Login { .. } => LOGGED_LOGINS - 1,
                 _ => 0,
             };
@@ -118,14 +150,15 @@ impl Repeats {
 
     /// Ends the counting for a segment that has made progress. Returns the summaries to log.
     pub(crate) fn end(&mut self, now: Instant, segment: SegmentId) -> Vec<Entry> {
-        let topics = self.0.remove(&Some(segment)).unwrap_or_default();
+        let topics = self.topics.remove(&Some(segment)).unwrap_or_default();
         topics.into_values().filter_map(|mut counted| counted.take_summary(now)).collect()
     }
 
     /// Returns the summaries that are due, and forgets the topics that did not repeat.
     pub(crate) fn take_due(&mut self, now: Instant) -> Vec<Entry> {
         let mut due = Vec::new();
-        self.0.retain(|_, topics| {
+        self.moves.retain(|_, seen| now - *seen < MOVE_ENDS_WITHIN);
+        self.topics.retain(|_, topics| {
             topics.retain(|topic, counted| {
                 let period = if matches!(topic, Topic::Login { .. }) { COUNT_LOGINS_FOR } else { COUNT_FOR };
                 now - counted.since < period || counted.take_summary(now).map(|e| due.push(e)).is_some()
@@ -162,7 +195,21 @@ mod tests {
         let messages: Vec<&str> = logged.iter().map(|e| e.message.as_str()).collect();
         assert_eq!(messages, ["no copy of block 7 is readable", summary, summary]);
         assert!(repeats.take_due(start + COUNT_FOR * 3).is_empty());
-        assert!(repeats.0.is_empty(), "a topic that stopped repeating is forgotten");
+        assert!(repeats.topics.is_empty(), "a topic that stopped repeating is forgotten");
+    }
+
+    #[test]
+    fn the_steps_of_a_move_are_counted_until_shortly_after_it_but_its_faults_are_not() {
+        let (mut repeats, now) = (Repeats::default(), Instant::now());
+        let step = ReplicationEvent::Adding { replica: Default::default() };
+        let is_step =
+            [false, true, false].map(|is_moving| repeats.is_step_of_move(now, SEGMENT, is_moving, &step));
+        assert_eq!(is_step, [false, true, true]);
+        assert!(!repeats.is_step_of_move(now, SEGMENT, true, &ReplicationEvent::OwnCopyIncomplete));
+        let logged = (0..5000).filter_map(|_| repeats.admit(now, None, Topic::Moves, Entry::default()));
+        assert_eq!(logged.count() as u64, LOGGED_MOVES);
+        repeats.take_due(now + MOVE_ENDS_WITHIN);
+        assert!(!repeats.is_step_of_move(now + MOVE_ENDS_WITHIN, SEGMENT, false, &step));
     }
 
     #[test]
