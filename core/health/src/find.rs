@@ -339,7 +339,7 @@ mod tests {
     use super::*;
     use holdfast_cluster::HostCommand;
     use holdfast_cluster::{Command, Disk, DiskState, Host, HostCapabilities, apply};
-    use holdfast_types::{DiskId, DiskIncarnation, KeyHash, ProcessIncarnation};
+    use holdfast_types::{DiskId, DiskIncarnation, KeyHash, ProcessIncarnation, ReplicaRef, SegmentInfo};
     use std::string::ToString;
 
     fn map(states: &[HostState]) -> ClusterMap {
@@ -425,12 +425,10 @@ mod tests {
         assert!(said.contains("since this daemon started"), "{said}");
     }
 
-    #[test]
-    fn the_advice_after_host_lost_is_to_remove_the_host() {
-        let mut map = map(&[HostState::Up, HostState::Down]);
-        let disk = Disk {
-            id: DiskId(1),
-            host: HostId(2),
+    fn disk_of(host: HostId) -> Disk {
+        Disk {
+            id: DiskId(host.0.into()),
+            host,
             incarnation: DiskIncarnation(1),
             state: DiskState::Ok,
             size: 1 << 40,
@@ -442,7 +440,31 @@ mod tests {
             is_evacuating: false,
             wear: Default::default(),
             reclaimable: Default::default(),
-        };
+        }
+    }
+
+    #[test]
+    fn a_copy_that_joins_or_leaves_blocks_a_segment_only_after_a_failed_attempt() {
+        let mut map = map(&[HostState::Up, HostState::Up, HostState::Up, HostState::Down]);
+        let disks = [1, 2, 3, 4].map(|host| disk_of(HostId(host)));
+        let copies =
+            disks.each_ref().map(|d| ReplicaRef { host: d.host, disk: d.id, incarnation: d.incarnation });
+        map.disks.extend(disks.map(|disk| (disk.id, disk)));
+        for (before, after, attempt, stalled) in
+            [(2, 3, 1, 0), (3, 2, 1, 0), (2, 3, 2, 1), (3, 3, 1, 1), (4, 3, 1, 1)]
+        {
+            let (mut info, mut counts) = (SegmentInfo::default(), crate::UnhealthySegments::default());
+            (info.active.set, info.granted.set) = (copies[..before].into(), copies[..after].into());
+            (info.granted.owner, info.granted.epoch.0) = (HostId(1), attempt);
+            counts.add(&map, &info, 2);
+            assert_eq!(counts.stalled, stalled, "attempt {attempt} to go from {before} to {after} copies");
+        }
+    }
+
+    #[test]
+    fn the_advice_after_host_lost_is_to_remove_the_host() {
+        let mut map = map(&[HostState::Up, HostState::Down]);
+        let disk = disk_of(HostId(2));
         map.cluster = holdfast_types::ClusterId(1);
         let pool = holdfast_cluster::Pool {
             name: disk.pool.clone(),

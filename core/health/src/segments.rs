@@ -29,7 +29,7 @@ pub struct UnhealthySegments {
     to_salvage: u64,
     /// Number of segments whose copies differ.
     differing: u64,
-    /// Number of segments, healthy or not, with a reachable copy outside the in-sync set S.
+    /// Number of segments, healthy or not, with a reachable copy outside the in-sync set S, or just leaving it.
     pub resyncing: u64,
     /// True while the cluster awaits its hosts after a shutdown. No volume is served then, whatever its copies.
     is_halted: bool,
@@ -55,21 +55,32 @@ impl UnhealthySegments {
     }
 
     /// Counts a segment that should have `copies` copies.
-    fn add(&mut self, map: &ClusterMap, info: &SegmentInfo, copies: u8) {
+    pub(crate) fn add(&mut self, map: &ClusterMap, info: &SegmentInfo, copies: u8) {
         let set = &info.active.set;
         let reachable = set.iter().filter(|r| map.reachable(r)).count();
         let needs_salvage = map.needs_salvage(info);
+        let is_changing = is_changing_set(map, info);
         let is_stalled = reachable < write_quorum(set.len())
             || set.len() < usize::from(info.min_copies)
-            || info.active.epoch != info.granted.epoch
+            || info.active.epoch != info.granted.epoch && !is_changing
             || !map.is_responsive(info.granted.owner)
             || needs_salvage;
         self.stalled += u64::from(is_stalled);
         self.degraded += u64::from(!is_stalled && reachable < usize::from(copies));
         self.differing += u64::from(map.differences.contains_key(&info.key.segment));
         self.to_salvage += u64::from(needs_salvage);
-        self.resyncing += u64::from(info.members.iter().any(|r| !set.contains(r) && map.reachable(r)));
+        self.resyncing +=
+            u64::from(is_changing || info.members.iter().any(|r| !set.contains(r) && map.reachable(r)));
     }
+}
+
+/// Returns true during the first attempt to add or drop a working copy. A large rebuild nearly always has such a step in
+/// progress. If it takes too long, the leader grants the next epoch, and the segment counts as stalled.
+fn is_changing_set(map: &ClusterMap, info: &SegmentInfo) -> bool {
+    let SegmentInfo { active, granted, .. } = info;
+    granted.epoch.0 == active.epoch.0 + 1
+        && granted.set != active.set
+        && active.set.iter().chain(&granted.set).all(|copy| map.reachable(copy))
 }
 
 impl SegmentHealth {
