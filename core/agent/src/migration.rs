@@ -4,10 +4,12 @@
 //! fences every segment of the disks (docs/replication.md, W2) and sends the rest. The target cannot run without that
 //! rest. Until it is sent, the source may therefore resume, whatever the outcome of the proposal.
 
+use crate::{HostFeatures, launch};
 use alloc::{string::String, vec::Vec};
 use core::num::NonZeroU64;
 use holdfast_cluster::{ClusterMap, Command, FenceTarget, Migration, TaskId, Vm, VmCommand};
 use holdfast_types::{Duration, ProcessId, SegmentKey, VmId};
+use holdfast_vm::LaunchInterface;
 
 /// The longest pause of a guest with small disks while these pass to the target.
 const HANDOVER_LIMIT: Duration = Duration::from_secs(2);
@@ -68,6 +70,17 @@ impl OutgoingMigration {
             NonZeroU64::new(limit.div_ceil(sharing.count() as u64))
         };
         (0..own.len()).filter_map(share).min()
+    }
+
+    /// Returns an adapter of the source that has other queues on the target, which could therefore not load the guest.
+    pub fn outdated_adapter<'a>(
+        &self,
+        map: &ClusterMap,
+        plugged: &'a [LaunchInterface],
+    ) -> Option<&'a LaunchInterface> {
+        let wanted =
+            launch(map, &HostFeatures::default(), map.vms.get(&self.vm)?, self.target.process).interfaces;
+        plugged.iter().find(|has| wanted.iter().any(|it| it.slot == has.slot && it.queues != has.queues))
     }
 
     /// Returns the command that passes the disks to the target.

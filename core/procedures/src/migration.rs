@@ -64,7 +64,7 @@ pub enum MigrationError {
     #[error("QEMU did not wait for the disk handover")]
     NoPause,
     #[error(
-        "for {CONVERGE_MINUTES} minutes the guest changed its memory faster than it could be sent: try again when it is less busy"
+        "for {CONVERGE_MINUTES} minutes the guest changed its memory faster than it could be sent: raise the cluster's limit for migrations, or try again when the guest is less busy"
     )]
     TooBusy,
     #[error(transparent)]

@@ -114,6 +114,11 @@ impl Link {
             && active.is_none_or(|it| it == ad_aggregator_id)
     }
 
+    /// Returns true if the device is a member of a bond that sends over other members.
+    pub(crate) fn is_standby(&self) -> bool {
+        self.info.info_slave_data.state == "BACKUP"
+    }
+
     pub fn holds(&self, address: IpAddr) -> bool {
         self.addresses.iter().any(|it| it.local.parse() == Ok(address))
     }

@@ -136,12 +136,11 @@ pub async fn link_speed(address: IpAddr) -> Option<NonZeroU64> {
     survey.refresh().await.ok()?;
     let (mut devices, mut open) = (survey.devices(), vec![survey.holder_of(address)?.name.clone()]);
     let mut cards = Vec::new();
+    let carries = |link: &Link| may_be_uplink(link) && !link.is_standby();
     while let Some(name) = open.pop() {
         match devices.remove(&name) {
             Some(device) if !device.lower.is_empty() => open.extend(device.lower),
-            Some(device) if device.is_working && survey.link(&name).is_some_and(may_be_uplink) => {
-                cards.push(name)
-            }
+            Some(device) if device.is_working && survey.link(&name).is_some_and(carries) => cards.push(name),
             _ => {}
         }
     }

@@ -47,6 +47,12 @@ pub(crate) async fn send(
     migration: &OutgoingMigration,
 ) -> Result<(), String> {
     let process = vms.process(migration.source).ok_or("the VM has no process on this host yet")?;
+    if let Some(adapter) = migration.outdated_adapter(&shared.map(), &process.launch().interfaces) {
+        let mac = holdfast_vm::mac_text(adapter.mac);
+        return Err(format!(
+            "the guest has not released the old adapter of interface {mac}: wait for that, or restart the VM"
+        ));
+    }
     let events = Mutex::new(process.events());
     let (streams, links, transfer) = Default::default();
     let source = Source { shared, vms, migration, process, events, streams, links, transfer };
@@ -126,8 +132,9 @@ impl Source<'_> {
 
     async fn send_memory(&self) -> anyhow::Result<()> {
         let (streams, limit) = (std::mem::take(&mut *self.streams.lock().await), self.limit());
-        let rate =
-            limit.map_or("no limit".into(), |bits| format!("at most {} Mbit/s", bits.get() / 1_000_000));
+        let rate = limit.map_or("no limit".into(), |bits| {
+            format!("at most {} Mbit/s", (bits.get() / 1000) as f64 / 1000.0)
+        });
         tracing::info!(
             vm = self.migration.name,
             streams = streams.len(),
