@@ -192,3 +192,23 @@ async fn receive(mut from: impl AsyncRead + Unpin, mut turn: Turn<UnixStream>) -
         _ = turn.next.try_send(socket);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_source_keeps_its_limit_and_makes_up_for_no_long_pause() {
+        let (mut writer, socket) = UnixStream::pair().unwrap();
+        let ten_chunks_per_second = NonZeroU64::new(MIN_CHUNK_BYTES as u64 * 8 * 10);
+        let mut source =
+            Source { socket, limit: watch::channel(ten_chunks_per_second).1, due: Instant::now() };
+        tokio::time::advance(Duration::from_secs(60)).await;
+        let (began, mut chunk) = (Instant::now(), vec![0; MAX_CHUNK_BYTES]);
+        for _ in 0..=10 {
+            writer.write_all(&[1; MIN_CHUNK_BYTES]).unwrap();
+            assert_eq!(source.read(&mut chunk).await.unwrap(), MIN_CHUNK_BYTES);
+        }
+        assert_eq!(began.elapsed(), Duration::from_secs(1) - MAX_CATCH_UP);
+    }
+}

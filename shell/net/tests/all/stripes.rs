@@ -5,7 +5,6 @@ use holdfast_net::stripes::{Carriers, Limit, THREADS, Transfer};
 use holdfast_net::{HostStream, Purpose, dial, dial_relayed};
 use holdfast_types::HostId;
 use std::num::NonZeroU64;
-use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
@@ -34,7 +33,7 @@ async fn rest(socket: &mut UnixStream) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn bytes_arrive_in_order_in_both_directions_and_no_faster_than_the_limit() {
+async fn bytes_arrive_in_order_in_both_directions() {
     let (hosts, carriers) = (cluster(3).await, Carriers::default());
     let (near, far) = streams(&hosts).await;
     let ((mut a, first), (mut b, second)) =
@@ -44,9 +43,7 @@ async fn bytes_arrive_in_order_in_both_directions_and_no_faster_than_the_limit()
         let send = async { from.write_all(&bytes).await.and(from.shutdown().await).unwrap() };
         assert!(tokio::join!(send, rest(to)).1 == bytes);
     };
-    let began = Instant::now();
     pass(&mut a, &mut b).await;
-    assert!(began.elapsed() > Duration::from_millis(480), "16 Mbit took {:?}", began.elapsed());
     pass(&mut b, &mut a).await;
     first.finish().await.unwrap();
     second.finish().await.unwrap();
