@@ -58,7 +58,7 @@ DEFAULT linux
 LABEL linux
     LINUX vmlinuz
     INITRD initramfs
-    APPEND console=tty0 console=ttyS0,115200 quiet panic=5 $skipped
+    APPEND console=tty0 console=ttyS0,115200 quiet panic=5 maxcpus=1 $skipped
 END
 cp unpacked/boot/vmlinuz-* vmlinuz
 # The file system fills the image except for the last block. The disk checker (disk.rs) uses that block, and finds it

@@ -12,9 +12,9 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// Timeout for one guest operation. The CPU is emulated, and on a busy host both guests share a fraction of
+/// Time for which a guest may print nothing. The CPU is emulated, and on a busy host both guests share a fraction of
 /// one core.
 const GUEST_TIMEOUT: Duration = Duration::from_secs(400);
 const MARK: &str = "-- ended with ";
@@ -128,10 +128,9 @@ impl Guest {
             .write_all(line.as_bytes())
             .and_then(|()| self.input.flush())
             .expect("the guest still runs; else its kernel rebooted, and said why in kernelN.log");
-        let (mut said, end) = (String::new(), Instant::now() + GUEST_TIMEOUT);
+        let mut said = String::new();
         loop {
-            let limit = end.saturating_duration_since(Instant::now());
-            let line = self.lines.recv_timeout(limit);
+            let line = self.lines.recv_timeout(GUEST_TIMEOUT);
             assert_in_time(line != Err(RecvTimeoutError::Timeout), format!("the guest's {script}\n{said}"));
             let line = line.unwrap_or_else(|_| panic!("the guest ended during {script}\n{said}"));
             match line.trim_end().strip_prefix(MARK) {

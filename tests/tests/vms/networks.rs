@@ -284,7 +284,7 @@ fn a_guest_on_open_vswitch_changes_its_network_and_its_port_follows_a_migration(
             cluster.cli(1, &["vm", "migrate", "db"]);
         }
         wait_reached(&cluster, "web", "db");
-        // One adapter has migrated, and the other was plugged in.
+        // `web` has kept its queues through the migration, and `db` got them when it left the network `user`.
         for vm in ["web", "db"] {
             let queues = cluster.type_into(vm, 1, "echo $(ls /sys/class/net/eth0/queues).\n");
             assert!(queues.contains("rx-0 rx-1 tx-0 tx-1."), "{vm}: {queues}");
