@@ -34,7 +34,7 @@ function verdict() {
 }
 function outlook({ remaining_seconds: left, stalled_seconds: stalled, waiting }) {
     if (left)
-        return `about ${span(left * 1000)} left`;
+        return left < 60 ? "less than a minute left" : `about ${span(left * 1000)} left`;
     if (stalled)
         return `no copy was finished for ${span(stalled * 1000)}`;
     return waiting ? "waiting for a host or a disk" : "no estimate yet";

@@ -75,9 +75,11 @@ export const migrationActions: Action<ClusterSettings>[] = [
         fields: [{ name: "migration_rate", label: "Rate limit", value: now ? now / 1e6 : undefined, hint: "Mbit/s; empty for half of the link's speed" }],
         verb: "Apply",
         act: async (values) => {
-          const rate = Math.round(Number(values.migration_rate ?? 0) * 1e6);
-          if (!Number.isSafeInteger(rate) || rate < 0) throw new Refused(0, "Rate limit: enter a number, like 4000", "", "migration_rate");
-          await callApi("PATCH", "/cluster/settings", { migration_rate: rate });
+          const megabits = Number(values.migration_rate ?? 0);
+          if (values.migration_rate != null && !(megabits >= 0.1 && megabits <= 100_000)) {
+            throw new Refused(0, "Rate limit: enter a number from 0.1 to 100000, or leave the field empty", "", "migration_rate");
+          }
+          await callApi("PATCH", "/cluster/settings", { migration_rate: Math.round(megabits * 1e6) });
         },
       }),
   },
