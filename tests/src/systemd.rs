@@ -90,7 +90,7 @@ impl SystemdHost {
         command.arg("--system-call-filter=bpf fanotify_init fanotify_mark perf_event_open");
         command.arg(format!("--machine={name}")).arg(format!("--network-namespace-path=/run/netns/{name}"));
         // The daemon creates taps and their filters in that namespace.
-        command.arg("--capability=CAP_NET_ADMIN");
+        command.arg("--capability=CAP_NET_ADMIN").env("SYSTEMD_NSPAWN_API_VFS_WRITABLE", "network");
         command.arg("--directory").arg(folder.join("root"));
         command.arg(format!("--overlay-ro=/usr:{}:/usr", folder.join("usr").display()));
         command.arg(format!("--bind-ro={}:/usr/bin/holdfast", binary().display()));

@@ -133,7 +133,7 @@ fn damage_in_a_block_older_than_its_image_is_ignored() {
 fn a_resync_with_late_replies_keeps_its_progress() {
     let mut script = listed(None);
     script.orders.clear();
-    script.advance(milliseconds(3000));
+    script.advance(milliseconds(11_000));
     learns(&mut script, Lsn(1));
     list(&mut script);
     assert_eq!(read(&script), [], "it may have installed what it did not acknowledge");
@@ -147,7 +147,7 @@ fn a_resync_with_late_replies_keeps_its_progress() {
 #[test]
 fn a_copy_whose_answers_are_late_gets_more_time_each_time() {
     let mut script = listed(None);
-    for seconds in [2, 4, 8, 16, 32, 64, 64] {
+    for seconds in [10, 20, 40, 64, 64] {
         script.orders.clear();
         let asked = learn_count(&script);
         script.advance(milliseconds(seconds * 1000 - 100));
