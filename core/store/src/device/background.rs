@@ -81,7 +81,7 @@ impl Background {
         let has_ended = self.in_flight.remove(&token).is_some() && self.in_flight.is_empty();
         if has_ended && (self.batch.limit() * 3 / 4..=self.batch.limit()).contains(&self.batch.bytes) {
             let (mean, took) = (&mut self.times[self.batch.level], now.since(self.batch.began).0.max(1));
-            // One stalled batch must not shape the average for long.
+            // Limit the sample and the average, so that a stalled batch is soon forgotten.
             *mean = if *mean == 0 { took } else { ((7 * *mean + took.min(2 * *mean)) / 8).min(2 * took) };
         }
     }
