@@ -108,11 +108,11 @@ pub(crate) fn fill(bytes: u64, size: u64) -> u64 {
     (u128::from(bytes) * u128::from(100 * PERCENT) / u128::from(size.max(1))) as u64
 }
 
-/// Returns true if the disks differ by more than the tolerance. Otherwise [`Goal::Balance`] needs no move.
-pub fn is_uneven(disks: &[DiskUsage]) -> bool {
+/// Returns true if the disks differ by more than the tolerance. Otherwise the goal needs no move.
+pub fn is_uneven(disks: &[DiskUsage], goal: Goal) -> bool {
     let all = || disks.iter().map(Estimate::new);
     let ends = all().max_by_key(Estimate::least_fill).zip(all().min_by_key(Estimate::most_fill));
-    ends.is_some_and(|(fullest, emptiest)| fullest.gap_to(&emptiest, Goal::Balance).is_some())
+    ends.is_some_and(|(fullest, emptiest)| fullest.gap_to(&emptiest, goal).is_some())
 }
 
 /// Plans at most `limit` moves, each of another segment. Earlier entries of `segments` are preferred.

@@ -28,7 +28,7 @@ fn plan(disks: &[DiskUsage], segments: &[&[u16]]) -> String {
         copies,
     });
     let moves = balance(disks, &segments.collect::<Vec<_>>(), Goal::Balance, 3, |_| Ok(()));
-    assert!(moves.is_empty() || is_uneven(disks));
+    assert!(moves.is_empty() || is_uneven(disks, Goal::Balance));
     let draw = |m: &BalanceMove| format!("{}:{}>{}", m.segment.segment.index, m.from.disk.0, m.to.disk.0);
     moves.iter().map(draw).collect::<Vec<_>>().join(" ")
 }

@@ -8,6 +8,13 @@ use crate::place::{Candidate, Shares, lighter};
 use alloc::vec::Vec;
 use holdfast_types::{HostId, ReplicaRef};
 
+impl Candidate {
+    /// Returns true if this disk may take the place of `lost`. `others` lists the hosts of the other copies.
+    pub fn may_replace(&self, lost: &ReplicaRef, others: &[HostId]) -> bool {
+        self.up && self.replica.disk != lost.disk && !others.contains(&self.replica.host)
+    }
+}
+
 /// Returns the disk that replaces `lost`, or `None` if no eligible host is up and has space. `others` lists
 /// the hosts of the segment's other copies.
 ///
@@ -21,8 +28,7 @@ pub fn replacement<'a>(
     is_urgent: bool,
     work: impl Fn(ReplicaRef) -> Option<usize>,
 ) -> Option<ReplicaRef> {
-    let may = |c: &&Candidate| c.up && c.replica.disk != lost.disk && !others.contains(&c.replica.host);
-    let disks = Vec::from_iter(candidates.into_iter().filter(may));
+    let disks = Vec::from_iter(candidates.into_iter().filter(|c| c.may_replace(lost, others)));
     // A disk is compared only with equally preferred ones, so one of them always remains.
     let class = |c: &Candidate| usize::from(c.slow) * 2 + usize::from(c.replica.host != lost.host);
     let shares = [0, 1, 2, 3].map(|n| Shares::new(disks.iter().copied().filter(|c| class(c) == n)));

@@ -83,7 +83,7 @@ impl Disk {
             return;
         }
         let is_client = match &order {
-            StoreOrder::Append { records, .. } => records.iter().any(|record| record.range().is_some()),
+            StoreOrder::Append { records, .. } => records.iter().any(|record| record.is_client_io()),
             other => matches!(other, StoreOrder::Read { .. }),
         };
         self.device.note_order(now, is_client || token.source == OrderSource::Reader);

@@ -69,6 +69,10 @@ impl Record {
             RecordBody::Start | RecordBody::Fence { .. } => None,
         }
     }
+    /// Returns true if the record comes from a client's write or discard, rather than from the protocol.
+    pub fn is_client_io(&self) -> bool {
+        self.range().is_some()
+    }
     /// Returns the payload size in bytes.
     pub fn data_bytes(&self) -> usize {
         match &self.body {

@@ -39,7 +39,7 @@ impl ClusterMap {
 
     /// Returns true if the pool's disks differ by more than balancing tolerates.
     pub fn is_uneven(&self, pool: &str) -> bool {
-        is_uneven(&usages(self, pool, |_| 0))
+        is_uneven(&usages(self, pool, |_| 0), Goal::Balance)
     }
 
     /// Returns the pool's balancing moves that are in progress.
@@ -107,6 +107,9 @@ fn plan_moves(
         for disk in disks.iter_mut().filter(|disk| [from, to].contains(&disk.replica)) {
             disk.used = if disk.replica == to { disk.used + bytes } else { disk.used.saturating_sub(bytes) };
         }
+    }
+    if !is_uneven(&disks, goal) {
+        return Vec::new();
     }
     let volumes: Vec<&Volume> = map.volumes.values().filter(|volume| volume.pool == pool).collect();
     let segments = rotated(&volumes, mix(0, turn)).flat_map(|volume| {

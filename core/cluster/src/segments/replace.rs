@@ -31,7 +31,7 @@ use alloc::{
     vec::Vec,
 };
 use core::cell::LazyCell;
-use holdfast_placement::{Candidate, replacement};
+use holdfast_placement::Candidate;
 use holdfast_types::{
     DiskId, GrantReason, HostId, ReplicaRef, SegmentCommand, SegmentId, SegmentInfo, SegmentKey, seal_quorum,
     write_quorum,
@@ -281,7 +281,7 @@ fn first_place(
     room: &Room,
 ) -> Option<ReplicaRef> {
     let (others, fits) = (other_hosts(info, from), fits(map, info, room));
-    disks.iter().filter(fits).find_map(|disk| replacement([disk], from, &others, false, |_| None))
+    disks.iter().filter(fits).find(|disk| disk.may_replace(from, &others)).map(|disk| disk.replica)
 }
 
 pub(super) fn other_hosts(info: &SegmentInfo, from: &ReplicaRef) -> Vec<HostId> {

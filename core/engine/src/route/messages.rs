@@ -130,7 +130,7 @@ fn is_client_io(message: &Message) -> bool {
     match message {
         Message::Request(_) | Message::SnapshotRequest { .. } => true,
         Message::Replication(Envelope { body: Body::Append { records, .. }, .. }) => {
-            records.iter().any(|record| record.range().is_some())
+            records.iter().any(|record| record.is_client_io())
         }
         Message::Replication(_) | Message::Reply(_) | Message::SnapshotReply { .. } => false,
     }

@@ -38,9 +38,9 @@ use holdfast_types::{
 /// otherwise a step on a slow disk would restart forever.
 const STEP_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_STEP_TIMEOUT: Duration = Duration::from_secs(64);
-/// Multiple of the timeout that images and comparisons get. They queue behind clients and other resyncs, and a retry
-/// only lengthens that queue.
-const QUEUED_STEP_FACTOR: u64 = 5;
+/// Multiple of the timeout that images and comparisons get, so that theirs begins at [`REPLY_TIMEOUT`]. They queue
+/// behind other resyncs even if no record is acknowledged, and a retry only lengthens that queue.
+const QUEUED_STEP_FACTOR: u64 = REPLY_TIMEOUT.0 / STEP_TIMEOUT.0;
 /// Time to which a shorter resync step timeout is extended while the learner keeps acknowledging records, and
 /// so may just be slow. The extension is limited because the awaited reply may have been lost.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
