@@ -21,11 +21,12 @@ readonly BUILD_PACKAGES="gcc libc6-dev libcrypt-dev pkg-config ca-certificates c
 readonly CLIENT_PACKAGES="qemu-utils qemu-block-extra libnbd-bin libiscsi-bin fio"
 readonly VM_PACKAGES="qemu-system-x86 ovmf swtpm syslinux syslinux-common syslinux-efi mtools dosfstools busybox-static cpio kmod"
 readonly IMAGE=tiny
+readonly FUZZERS="iscsi nbd frames http import"
 readonly BACKUP_WORKER=holdfast-backup-worker
 # Time for which a request of the web console waits for the backup worker's build. The daemon gives it 50 s in all.
 readonly WORKER_WAIT_SECONDS=40
 readonly BROWSER=chromium-headless-shell # the name of both the Debian package and the program
-readonly TEST_PACKAGES="libiscsi-dev fuse3 systemd iproute2 nftables openssl ethtool procps libxml2-utils cron"
+readonly TEST_PACKAGES="libiscsi-dev fuse3 systemd iproute2 nftables openssl ethtool procps libxml2-utils cron python3"
 readonly SCENARIO_PACKAGES="systemd-container openvswitch-switch isolinux genisoimage python3-aiosmtpd python3-venv prometheus faketime restic rclone openssh-server ansible-core"
 readonly INCIDENT_PACKAGES="qemu-utils libiscsi-dev fuse3 e2fsprogs iproute2 nftables ethtool openvswitch-switch procps cron"
 readonly LAB_PACKAGES="python3 qemu-utils iproute2 openssh-client dnsmasq-base e2fsprogs fdisk faketime"
@@ -106,6 +107,7 @@ Development:
   lint             check formatting, clippy, project conventions and dependencies
   sim              run the simulator's tests with all fixed seeds, and then new seeds
     --minutes N      time for the new seeds, which use one core (default: 2); taskset -c 0 ./x sim confines the rest too
+  seeds            simulate only new seeds; takes --minutes too
   fuzz [TARGET]    fuzz the parsers of untrusted input, and store the corpus: iscsi, nbd, frames, http, import (default: all)
     --minutes N      time for each target (default: 20)
   scale [HOSTS]    measure the control plane's work for clusters of 5 to HOSTS hosts (default: 100; about 8 minutes)
@@ -118,6 +120,10 @@ Development:
   bench migration  compare a live migration with QEMU's own, or measure the storage beside it (--mbit 1000)
   bench guard      compare the benchmark with and without a guard (about 15 minutes)
   package          build target/package/holdfast_VERSION_ARCHITECTURE.deb
+  deny             check the dependencies' licences, and look for security advisories (needs the internet)
+  release [CHECK...]    run the checks of a release that have not passed yet, and write docs/verification.md (many hours)
+    --status         only list the checks with their results
+    --from BINARY    absolute path of the last release's program, for the suite upgrade (default: this build)
   dependencies     only install the Debian packages that the tests need; no command starts or enables their services
 
 Suites, which CI does not run:
@@ -297,8 +303,8 @@ show_progress() {
 # tests, so `./x test` reuses all of this work.
 build_programs() { [ -n "${HOLDFAST_BIN:-}" ] || build "$*" --workspace "${@/#/--bin=}" "${WITH_CLIPPY[@]}"; }
 
-# The package and the benchmark set this to `dist`, which takes longer to build.
-release_profile=release
+# The package, the benchmark and `./x release` set this to `dist`, which takes longer to build.
+release_profile=${HOLDFAST_PROFILE:-release}
 
 # Builds these of the package's programs, fully optimised. Selecting all of them gives each library the same features in
 # every command, so none is built twice. The whole workspace would add the features that only tests need.
@@ -822,7 +828,8 @@ lint() {
     check_format
     build_and_lint
     check_habits
-    deny
+    # Linting skips the advisories, so that it needs no network.
+    check_dependencies bans licenses sources
 }
 
 # Builds every target. Warnings fail only here, so that they cannot keep `./x up` from starting.
@@ -900,11 +907,16 @@ install_login_provider() {
     cp $pins "$at/installed"
 }
 
-# Skips advisories, so that linting needs no network.
 deny() {
-    say "dependencies (licences, bans, sources)"
+    [ $# = 0 ] || bad "deny takes no arguments"
+    install_toolchain
+    check_dependencies advisories bans licenses sources
+}
+
+check_dependencies() {
+    say "dependencies ($*)"
     install_deny
-    cargo deny --log-level error --all-features check --hide-inclusion-graph bans licenses sources || fail "a dependency breaks deny.toml"
+    cargo deny --log-level error --all-features check --hide-inclusion-graph "$@" || fail "a dependency breaks deny.toml"
 }
 
 # Reads nextest's output; prints its totals as "passed failed skipped".
@@ -963,8 +975,8 @@ build_tests_beside() {
     "$@" | { build_and_lint </dev/null; cat; }
     export HOLDFAST_BIN HOLDFAST_RECORD
     HOLDFAST_BIN=$(target_dir)/debug/holdfast
-    # Tests record measurements and wrong results in this directory.
-    HOLDFAST_RECORD=$(target_dir)/record
+    # Tests record measurements and wrong results in this directory. Suites that run at once need different ones.
+    HOLDFAST_RECORD=$(target_dir)/record${HOLDFAST_RECORD_NAME:+-$HOLDFAST_RECORD_NAME}
     rm -rf "$HOLDFAST_RECORD"
     mkdir -p "$HOLDFAST_RECORD"
 }
@@ -998,9 +1010,9 @@ keep_what_failed() {
 
 # Runs the simulator for $1 seconds on one core, with seeds that no earlier run has used. Prints each failure at once.
 try_new_seeds() {
-    local line status=0
+    local line status=0 TIMEFORMAT='figure: %0U processor seconds'
     say "" "Simulating new seeds for $1 s"
-    "$(target_dir)/release/holdfast-sim" --mixed --seed "$(date +%s)000" --seconds "$1" |
+    time "$(target_dir)/release/holdfast-sim" --mixed --seed "$(date +%s%6N)" --seconds "$1" |
         grep --line-buffered -E '^(FAILED|[0-9]+ runs)' | while IFS= read -r line; do
             say "${line:0:200}"
             sed -n 's/^FAILED seed \([0-9]*\):.*/\1/p' <<<"$line" >>tests/sim/tests/failed_seeds.txt
@@ -1111,7 +1123,7 @@ run_suite() {
 run_selected() { cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 "$@"; }
 # Runs tests of the program $1 without nextest, whose time limits are too short for them.
 run_unlimited() { cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test "$1" -- --nocapture "${@:2}"; }
-show_figures() { sed -un 's/.*figure: //p; /FAILED/p'; }
+show_figures() { sed -un 's/.*figure: /figure: /p; /FAILED/p'; }
 
 # Runs one test at a time against the release build.
 suite_stalls() {
@@ -1331,17 +1343,27 @@ bench_diagnose() {
     exec tools/diagnose/bench.sh "$(target_dir)" "$@"
 }
 
-sim() {
-    local minutes=2 failed=0
+# Builds the simulator, and sets the caller's variable `minutes` from the arguments.
+prepare_simulator() {
     if [ $# -gt 0 ]; then
-        [ $# = 2 ] && [ "$1" = --minutes ] && [[ $2 =~ ^[1-9][0-9]{0,4}$ ]] || bad "sim takes --minutes and a number, such as --minutes 60"
+        [ $# = 2 ] && [ "$1" = --minutes ] && [[ $2 =~ ^[1-9][0-9]{0,4}$ ]] || bad "$verb takes --minutes and a number, such as --minutes 60"
         minutes=$2
     fi
     # shellcheck disable=SC2086 # a list of words
     install_packages $BUILD_PACKAGES
     install_toolchain
-    # This also builds the simulator's program.
-    cargo test --release --locked -p holdfast-sim -p holdfast-cluster --no-run
+    build "holdfast-sim (release)" --release -p holdfast-sim
+}
+
+seeds() {
+    local minutes=2
+    prepare_simulator "$@"
+    try_new_seeds $((minutes * 60))
+}
+
+sim() {
+    local minutes=2 failed=0
+    prepare_simulator "$@"
     HOLDFAST_SIM_SEARCH=1 cargo test --release --locked -p holdfast-sim -p holdfast-cluster --no-fail-fast || failed=1
     try_new_seeds $((minutes * 60))
     [ $failed = 0 ] || fail "the new seeds passed, but a test with fixed seeds failed; see the output above"
@@ -1352,12 +1374,11 @@ fuzz() {
     while [ $# -gt 0 ]; do
         case $1 in
         --minutes) [[ ${2:-} =~ ^[1-9][0-9]{0,4}$ ]] || bad "--minutes takes a number, such as 20"; minutes=$2; shift ;;
-        iscsi | nbd | frames | http | import) targets+=("$1") ;;
-        *) bad "fuzz does not take '$1'; ./x help shows what it takes" ;;
+        *) [[ $1 =~ ^(${FUZZERS// /|})$ ]] || bad "fuzz does not take '$1'; ./x help shows what it takes"; targets+=("$1") ;;
         esac
         shift
     done
-    [ ${#targets[@]} -gt 0 ] || targets=(iscsi nbd frames http import)
+    [ ${#targets[@]} -gt 0 ] || read -ra targets <<<"$FUZZERS"
     # shellcheck disable=SC2086 # a list of words
     install_packages $BUILD_PACKAGES $VM_PACKAGES g++
     install_toolchain
@@ -1369,10 +1390,15 @@ fuzz() {
     done
 }
 
+release() {
+    install_packages git python3
+    exec python3 -B tests/release.py "$(target_dir)" "$(suites | cut -d '|' -f 1)" "$FUZZERS" "$@"
+}
+
 verb=${1:-help}
 [ $# = 0 ] || shift
 case $verb in
-up | down | clean | status | intrude | lint | bench | sim | scale | fuzz | incident | lab) "$verb" "$@" ;;
+up | down | clean | status | intrude | lint | deny | bench | sim | seeds | scale | fuzz | incident | lab | release) "$verb" "$@" ;;
 package) make_package "$@" ;;
 dependencies) [ $# = 0 ] || bad "dependencies takes no arguments"; install_all_packages ;;
 backup-worker) run_backup_worker ;;

@@ -74,6 +74,7 @@ fn bad_input_is_one_line_and_exit_code_2() {
         &["lint", "surplus"],
         &["test", "surplus"],
         &["sim", "surplus"],
+        &["release", "surplus"],
         &["test", "--all", "surplus"],
         &["test", "upgrade"],
         &["test", "upgrade", "--from", "nothing-there"],

@@ -2,4 +2,5 @@
 
 mod formats;
 mod harness;
+mod release;
 mod tidy;

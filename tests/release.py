@@ -1,0 +1,212 @@
+"""Runs the checks of a release, and writes their results to docs/verification.md. `./x release` calls this script.
+
+Each finished run is appended to docs/verification.json, so an interruption loses only the running check. A result counts
+until a later commit affects its check. A commit affects all checks, unless it changes only documents, or its message
+has a trailer such as `Affects: lab, package` or `Affects: none`.
+
+usage: release.py TARGET_DIR SUITES FUZZERS [ARGUMENTS], in the root of the tree
+"""
+import argparse
+import fcntl
+import functools
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+PAGE, RUNS = Path("docs/verification.md"), Path("docs/verification.json")
+MARK = "<!-- ./x release writes the rest of this page. -->\n"
+# All paths except the documents, and the corpus that the fuzzers renew.
+CODE = [".", ":!*.md", ":!docs/*.png", f":!{RUNS}", ":!tests/fuzz/corpus/*.tar.gz"]
+SEED_SECONDS, PROGRESS_SECONDS = 4 * 3600, 60
+# The lines of a log that the page repeats.
+FIGURE = re.compile(
+    r"^(?:.*figure: |(?=(?:ok|over) .*\(goal |\d+ (?:passed,|runs,|steps passed)|#\d+\s+DONE|FAILED seed|x: |lab: ))(.*)", re.M
+)
+
+
+def fail(message, status=1):
+    print(f"x: {message}", file=sys.stderr)
+    sys.exit(status)
+
+
+def git(*arguments):
+    done = subprocess.run(["git", *arguments], text=True, capture_output=True)
+    if done.returncode:
+        fail(f"git {arguments[0]} failed, and a release needs the whole history: {done.stderr.strip()}")
+    return done.stdout.strip()
+
+
+def all_checks(suites, fuzzers, earlier):
+    """Returns the arguments of ./x for each check, in the order in which they run."""
+    checks = {"deny": ["deny"], "tests": ["test", "--all"], "incident": ["incident"]}
+    checks |= {suite: ["test", suite] for suite in suites}
+    checks["upgrade"] += ["--from", earlier]
+    checks |= {f"fuzz-{name}": ["fuzz", name, "--minutes", "10"] for name in fuzzers}
+    return checks | {"sim": ["sim", "--minutes", "1"], "seeds": ["seeds", "--minutes", "10"]}
+
+
+def head():
+    return git("rev-parse", "--short=9", "HEAD")
+
+
+@functools.cache
+def changes(old, new):
+    """Returns the commits that differ and change code: the hash, the subject, and the affected checks or None for all."""
+    layout = "--format=%h%x00%s%x00%(trailers:key=Affects,valueonly,unfold,separator=%x2C)"
+    rows = (line.split("\0") for line in git("log", "--reverse", "--abbrev=9", layout, f"{old}...{new}", "--", *CODE).splitlines())
+    return [(commit, subject, set(re.findall(r"[\w-]+", names)) or None) for commit, subject, names in rows]
+
+
+class Results:
+    """The recorded runs, judged for the commit that is checked out."""
+
+    def __init__(self, checks):
+        self.checks, self.head = checks, head()
+        self.runs = json.loads(RUNS.read_text()) if RUNS.exists() else []
+
+    def affected(self, names):
+        # A misspelt name must not save a check from running.
+        return set(self.checks) if names is None or names - {"none", *self.checks} else names - {"none"}
+
+    def current(self, check):
+        runs = (run for run in self.runs if run["check"] == check)
+        return [run for run in runs if not any(check in self.affected(names) for *_, names in changes(run["commit"], self.head))]
+
+    def seed_totals(self):
+        """Returns the number of simulated seeds, of those that failed, and of the simulator's processor seconds."""
+        text = "\n".join(line for run in self.current("seeds") for line in run["figures"])
+        return [sum(map(int, re.findall(rf"(\d+) {unit}", text))) for unit in ("runs,", "failed\n", "processor seconds")]
+
+    def verdict(self, check):
+        runs = self.current(check)
+        if not runs:
+            return "not run"
+        if check != "seeds":
+            return "passed" if runs[-1]["passed"] else "failed"
+        # Other seeds prove nothing about a failed one. The check `sim` repeats it.
+        repeated = max((run["began"] for run in self.current("sim") if run["passed"]), default=0)
+        if any(not run["passed"] and run["began"] + run["seconds"] > repeated for run in runs):
+            return "failed"
+        return "passed" if self.seed_totals()[2] >= SEED_SECONDS else "unfinished"
+
+    def page(self):
+        table, figures, counted = [], [], []
+        for check in self.checks:
+            runs, verdict = self.current(check)[0 if check == "seeds" else -1:], self.verdict(check)
+            counted += runs
+            commits = ", ".join(dict.fromkeys(run["commit"] for run in runs))
+            minutes = f"{sum(run['seconds'] for run in runs) / 60:.0f}" if runs else ""
+            failures = sum(run["check"] == check and not run["passed"] for run in self.runs) or ""
+            shown = verdict if verdict == "passed" else f"**{verdict}**"
+            command = re.sub("--from .*", "--from EARLIER", " ".join(self.checks[check]))
+            table.append(f"| {check} | `./x {command}` | {shown} | {commits} | {minutes} | {failures} |")
+            lines = runs[-1]["figures"] if runs else []
+            if check == "seeds" and runs:
+                total, failed, seconds = self.seed_totals()
+                lines = [f"{total} seeds, {failed} failed, in {seconds // 60} of {SEED_SECONDS // 60} processor minutes"]
+            if lines:
+                figures += ["", f"### {check}", "", *(f"    {line}" for line in lines)]
+        passed = sum(self.verdict(check) == "passed" for check in self.checks)
+        text = ["", "## Results", "", f"{passed} of {len(self.checks)} checks have passed.", ""]
+        text += ["| check | command | result | commit | minutes | failed runs so far |", "| --- " * 6 + "|", *table]
+        if counted:
+            text += ["", "The checks ran on:", "", *sorted({f"- {run['machine']}" for run in counted})]
+            text += self.later_commits(min(counted, key=lambda run: run["began"])["commit"])
+            text += ["", "## Figures", *figures]
+        return "\n".join(text) + "\n"
+
+    def later_commits(self, first):
+        rows = [f"| {commit} | {subject} | {', '.join(sorted(self.affected(names))) or 'none'} |" for commit, subject, names in changes(first, self.head)]
+        return rows and ["", f"## Changes after {first}", "", "| commit | change | checks that must run after it |", "| --- " * 3 + "|", *rows]
+
+
+def replace(path, text):
+    temporary = path.with_suffix(".tmp")
+    with temporary.open("w") as file:
+        file.write(text)
+        file.flush()
+        os.fsync(file.fileno())
+    temporary.replace(path)
+
+
+def record(checks, folder, runs):
+    """Adds these runs, and renews the page. Several processes may do so at once."""
+    with (folder / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        results = Results(checks)
+        results.runs += runs
+        replace(RUNS, json.dumps(results.runs, indent=1) + "\n")
+        replace(PAGE, PAGE.read_text().partition(MARK)[0] + MARK + results.page())
+    return results
+
+
+def machine():
+    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
+    memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
+    return f"{model[1] if model else os.uname().machine}, {os.cpu_count()} cores, {memory:.0f} GiB, Linux {os.uname().release.split('-')[0]}"
+
+
+def changed_code(commit):
+    return (git("diff", "--name-only", commit, "--", *CODE) or git("ls-files", "--others", "--exclude-standard", "--", *CODE)).splitlines()
+
+
+def run_check(check, arguments, folder):
+    commit, began = head(), time.time()
+    if changed := changed_code(commit):
+        fail(f"a result must belong to a commit, but {changed[0]} is not committed")
+    log = folder / f"{check}-{time.strftime('%m%d-%H%M%S')}-{os.getpid()}.log"
+    print(f"{check}: ./x {' '.join(arguments)} >{log}", flush=True)
+    # The suites test the package's own programs.
+    environment = os.environ | {"HOLDFAST_PROFILE": "dist", "HOLDFAST_RECORD_NAME": check, "NO_COLOR": "1"}
+    environment.pop("HOLDFAST_BIN", None)
+    with log.open("w") as output:
+        process = subprocess.Popen(["./x", *arguments], stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=environment)
+    while process.returncode is None:
+        try:
+            process.wait(PROGRESS_SECONDS)
+        except subprocess.TimeoutExpired:
+            last = log.read_text(errors="replace").strip().rpartition("\n")[2]
+            print(f"  {(time.time() - began) / 60:.0f} min  {last.strip()[:100]}", flush=True)
+    if -process.returncode in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        raise KeyboardInterrupt
+    if process.returncode == 0 and (changed := changed_code(commit)):
+        fail(f"{changed[0]} changed while {check} ran, so its result was not recorded")
+    figures = FIGURE.findall(log.read_text(errors="replace").replace(f"{Path.cwd()}/", ""))
+    return {
+        "check": check, "commit": commit, "passed": process.returncode == 0, "began": round(began, 3),
+        "seconds": round(time.time() - began, 3), "machine": machine(), "figures": list(dict.fromkeys(line[:240] for line in figures)),
+    }
+
+
+def main():
+    target, suites, fuzzers = Path(sys.argv[1]), sys.argv[2].split(), sys.argv[3].split()
+    parser = argparse.ArgumentParser(add_help=False)
+    parser.error = lambda message: fail(f"release: {message}; ./x help shows what it takes", 2)
+    parser.add_argument("names", nargs="*")
+    parser.add_argument("--status", action="store_true")
+    parser.add_argument("--from", dest="earlier", default=str(target / "dist/holdfast"))
+    given = parser.parse_intermixed_args(sys.argv[4:])
+    checks, folder = all_checks(suites, fuzzers, given.earlier), target / "verification"
+    for name in set(given.names) - set(checks):
+        fail(f"there is no check '{name}'; the checks are {', '.join(checks)}", 2)
+    folder.mkdir(parents=True, exist_ok=True)
+    names, results = given.names or checks, record(checks, folder, [])
+    for check in [] if given.status else names:
+        is_due = results.verdict(check) != "passed"
+        while is_due:
+            results = record(checks, folder, [run_check(check, checks[check], folder)])
+            is_due = results.verdict(check) == "unfinished"
+    for check in names:
+        print(f"{check:14}{results.verdict(check)}")
+    return any(results.verdict(check) != "passed" for check in names)
+
+
+try:
+    sys.exit(main())
+except KeyboardInterrupt:
+    fail("interrupted; ./x release continues with the checks that have not passed", 130)

@@ -1,0 +1,41 @@
+//! Tests the bookkeeping of `./x release` in a small repository, whose checks pass or fail as the test says.
+
+use std::process::Command;
+
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/release.py");
+/// An `x` that records its calls. Each run of seeds counts as two of the four hours.
+const SETUP: &str = r#"
+    git init -q; git config user.name test; git config user.email test@localhost; git config commit.gpgsign false
+    mkdir docs target; echo /target >.gitignore; echo Preface >docs/verification.md
+    printf '%s\n' '#!/bin/sh' 'echo $1 >>target/calls' '[ $1 != "$KILLED" ] || kill -9 $PPID' \
+        'echo figure: 7200 processor seconds' '[ $1 != "$FAILS" ]' >x
+    chmod +x x; git add .; git commit -qm First"#;
+
+#[test]
+fn a_check_runs_until_it_has_passed_and_again_after_each_commit_that_affects_it() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let read = |file| std::fs::read_to_string(folder.path().join(file)).expect("the file exists");
+    let fix = |trailer| format!("echo >>code; git add .; git commit -qm Fix -m '{trailer}'");
+    let all = "deny test incident test sim seeds seeds";
+    for (before, calls, passes) in [
+        (format!("{SETUP}; export FAILS=deny KILLED=incident"), "deny test incident", false),
+        ("export FAILS=seeds".into(), "deny incident test sim seeds", false),
+        (String::new(), "seeds", false),
+        (fix("Affects: sim"), "sim", true),
+        ("echo >README.md; git add .; git commit -qm Words".into(), "", true),
+        (fix("Affects: none"), "", true),
+        (fix("Affects: dney"), all, true),
+        (fix("No trailer"), all, true),
+        (fix("Affects: deny") + "; echo >>code", "", false),
+        ("git checkout -q code".into(), "deny", true),
+    ] {
+        let line = format!("{before}\n: >target/calls; python3 -B \"$0\" target upgrade ''");
+        let output = Command::new("sh").args(["-ec", &line, SCRIPT]).current_dir(&folder).output();
+        let output = output.expect("a shell runs");
+        assert_eq!(read("target/calls").trim().replace('\n', " "), calls, "{before}: {output:?}");
+        assert_eq!(output.status.success(), passes, "{before}: {output:?}");
+        assert_eq!(read("docs/verification.md").contains("6 of 6 checks have passed"), passes, "{before}");
+    }
+    let page = read("docs/verification.md");
+    assert!(page.starts_with("Preface\n") && page.contains("| Fix | deny |"), "{page}");
+}
