@@ -91,6 +91,7 @@ pub enum CommandOf<B> {
     Placement(crate::PlacementCommand),
     Shutdown(crate::ShutdownCommand),
     Reservation(crate::ReservationCommand),
+    Update(crate::UpdateCommand),
 }
 
 impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
@@ -125,6 +126,17 @@ impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
                 commands.as_ref().iter().map(SingleCommand::format).max().unwrap_or_default()
             }
             _ => Format::FIRST,
+        }
+    }
+
+    /// Returns true if a cluster that has agreed on this format may get the command.
+    pub fn is_allowed_in(&self, agreed: Format) -> bool {
+        match self {
+            CommandOf::RaiseFormat { .. } => true,
+            CommandOf::Batch(commands) | CommandOf::AtVersion { commands, .. } => {
+                commands.as_ref().iter().all(|command| command.is_allowed_in(agreed))
+            }
+            _ => self.format() <= agreed,
         }
     }
 }

@@ -251,6 +251,10 @@ pub enum CommandError {
     ShutdownGoesOn,
     #[error("virtual machine {name} would now break the strict rule {rule} on {host}")]
     BreaksRule { name: String, rule: String, host: String },
+    #[error("this change needs a later version of Holdfast on every host")]
+    FormatNotAgreed,
+    #[error("another update is running, or has stopped")]
+    UpdateIsOpen,
 }
 
 /// A part of a VM whose amount is limited.

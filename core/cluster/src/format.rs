@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 pub struct Format(pub u8);
 
 impl Format {
-    /// The format of a new cluster. Lower numbers mark the data of development builds, which is refused.
-    pub const FIRST: Format = Format(53);
+    /// The format of version 0.1, in which every new cluster begins. Lower numbers are refused.
+    pub const FIRST: Format = Format(54);
     /// The latest format that this build supports.
     pub const KNOWN: Format = Format::FIRST;
 
@@ -76,6 +76,9 @@ mod tests {
         let (to, other) =
             (Format(Format::KNOWN.0 + 1), SingleCommand::Host(HostCommand::Remove { host: HostId(1) }));
         assert_eq!(Command::Batch(vec![other.clone()]).format(), Format::FIRST);
-        assert_eq!(Command::Batch(vec![other, SingleCommand::RaiseFormat { to }]).format(), to);
+        let raising = Command::Batch(vec![other, SingleCommand::RaiseFormat { to }]);
+        assert_eq!(raising.format(), to);
+        assert!(raising.is_allowed_in(Format::FIRST));
+        assert!(!raising.is_allowed_in(Format(Format::FIRST.0 - 1)), "the other command is too new");
     }
 }

@@ -21,7 +21,6 @@ const MAX_TRIED_NONCES: usize = 1024;
 
 /// The nonces with which a disk was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct OpenNonces {
     /// The last nonce that the control plane is known to have accepted.
     accepted: u64,

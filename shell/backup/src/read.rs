@@ -156,12 +156,18 @@ fn entry<'a>(entries: &'a Entries, name: &str) -> Result<&'a Node> {
 }
 
 pub(crate) fn parse_manifest(data: &[u8]) -> Result<Manifest> {
-    let ManifestFile { version, manifest } = serde_json::from_slice(data)
-        .map_err(|cause| Error::damaged(format!("a manifest is not valid: {cause}")))?;
+    // The version comes first, so that a later layout does not count as damage.
+    #[derive(serde::Deserialize)]
+    struct Versioned {
+        version: u32,
+    }
+    let invalid = |cause: serde_json::Error| Error::damaged(format!("a manifest is not valid: {cause}"));
+    let Versioned { version } = serde_json::from_slice(data).map_err(invalid)?;
     if version != layout::VERSION {
         let message = format!("the backup has format {version}; upgrade Holdfast to read it");
         return Err(Error::new(ErrorKind::Invalid, message));
     }
+    let ManifestFile { manifest, .. } = serde_json::from_slice(data).map_err(invalid)?;
     let disks = &manifest.disks;
     if disks.len() > layout::DISKS_MAX || disks.iter().any(|disk| disk.size > layout::DISK_BYTES_MAX) {
         return Err(Error::damaged("a manifest lists too many or too large disks"));

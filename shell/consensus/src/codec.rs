@@ -8,6 +8,7 @@
 //! The version byte is the [`Format`] that a build must support to read the value.
 
 use crate::recover::GroupGeneration;
+use crate::wire::Request;
 use holdfast_checksum::crc32c;
 use holdfast_cluster::Format;
 use holdfast_types::read_grown;
@@ -54,11 +55,8 @@ pub(crate) fn encode_around<T: Serialize>(encoded: &[u8], value: &T) -> Result<V
 }
 
 /// Encodes a message for the Raft group with the given generation.
-pub(crate) fn encode_message<T: Serialize>(
-    generation: GroupGeneration,
-    value: &T,
-) -> Result<Vec<u8>, CodecError> {
-    encode(&(generation.0, value))
+pub(crate) fn encode_message(generation: GroupGeneration, request: &Request) -> Result<Vec<u8>, CodecError> {
+    encode_in(request.format(), &(generation.0, request))
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
@@ -104,8 +102,8 @@ mod tests {
     #[test]
     fn a_message_carries_the_generation_of_its_group() {
         for generation in [GroupGeneration::default(), GroupGeneration(1 << 32 | 7)] {
-            let bytes = encode_message(generation, &7u8).expect("it can be written");
-            assert_eq!(decode_message::<u8>(&bytes), Ok((generation, 7)));
+            let bytes = encode_message(generation, &Request::Elect).expect("it can be written");
+            assert!(matches!(decode_message(&bytes), Ok((read, Request::Elect)) if read == generation));
         }
     }
 

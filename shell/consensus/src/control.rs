@@ -14,7 +14,7 @@ use crate::wire::{
 };
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
-use holdfast_cluster::{ClusterMap, Command, CommandResult, ProposeError};
+use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, ProposeError};
 use holdfast_director::LeaderSearch;
 use holdfast_types::HostId;
 use openraft::error::{InitializeError, InstallSnapshotError, RaftError};
@@ -321,6 +321,10 @@ impl Control {
             if bytes > MAX_COMMAND_BYTES {
                 return Err(ProposeError::TooLong { bytes, max: MAX_COMMAND_BYTES });
             }
+            // The leader cannot check this, because an older build does not see the new fields of a command.
+            if !command.is_allowed_in(self.peers.map.borrow().format) {
+                return Err(ProposeError::Rejected(CommandError::FormatNotAgreed));
+            }
             let repeatable = command.is_idempotent();
             let mut maybe_done = false;
             let answer =
@@ -441,6 +445,13 @@ impl Control {
             let readable = request.len() <= MAX_MESSAGE_BYTES;
             let response = match readable.then(|| codec::decode_message::<Request>(&request)) {
                 Some(Ok((group, request))) => self.answer(from, group, request).await,
+                Some(Err(codec::CodecError::Version { found })) => {
+                    tracing::error!(
+                        format = found,
+                        "this version cannot read the cluster's changes; install the version of the other hosts"
+                    );
+                    Response::Fault(Fault::Malformed)
+                }
                 Some(Err(_)) | None => Response::Fault(Fault::Malformed),
             };
             // Encoding cannot fail: a response contains only decoded values and the map's own types.

@@ -72,7 +72,7 @@ pub enum HeartbeatEvent {
 }
 
 /// The content of a heartbeat.
-#[derive(Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Beat {
     pub incarnation: ProcessIncarnation,
     /// True if the sender considers its direct path to the receiver faulty.

@@ -1,7 +1,8 @@
 //! openraft's generic types, instantiated for Holdfast. They are private to this crate.
 
-use holdfast_cluster::{Command, CommandError, CommandResult};
+use holdfast_cluster::{Command, CommandError, CommandResult, Format};
 use holdfast_types::HostId;
+use openraft::EntryPayload;
 use std::io::Cursor;
 
 openraft::declare_raft_types!(
@@ -23,6 +24,14 @@ pub(crate) type Vote = openraft::Vote<u64>;
 pub(crate) type StorageError = openraft::StorageError<u64>;
 pub(crate) type SnapshotMeta = openraft::SnapshotMeta<u64, openraft::BasicNode>;
 pub(crate) type StoredMembership = openraft::StoredMembership<u64, openraft::BasicNode>;
+
+/// Returns the format that a build must support to read the entry.
+pub(crate) fn entry_format(entry: &Entry) -> Format {
+    match &entry.payload {
+        EntryPayload::Normal(command) => command.format(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => Format::FIRST,
+    }
+}
 
 /// Converts a host ID to openraft's representation.
 pub(crate) fn raft_id(host: HostId) -> u64 {

@@ -1,14 +1,18 @@
-//! Access to the private messages of the control plane, for the fuzzer.
+//! Access to the private messages of the control plane, for the fuzzer and for the samples of released formats.
 
 use crate::codec::{decode, decode_message, encode, encode_message};
 use crate::heartbeat::{Beat, HeartbeatStatus};
-use crate::raft_types::{Entry, LogId, Vote};
+use crate::raft_types::{Entry, LogId, SnapshotMeta, StoredMembership, Vote};
 use crate::recover::GroupGeneration;
 use crate::wire::{Request, Response};
 use holdfast_cluster::{ClusterMap, Command, CommandError, Format};
 use holdfast_types::{HostId, ProcessIncarnation};
-use openraft::raft::AppendEntriesRequest;
-use openraft::{BasicNode, EntryPayload, Membership};
+use openraft::error::SnapshotMismatch;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
+    VoteRequest, VoteResponse,
+};
+use openraft::{BasicNode, CommittedLeaderId, EntryPayload, Membership};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A kind of value that a host receives from another host.
@@ -58,4 +62,47 @@ pub fn samples(command: Command, map: &ClusterMap) -> [(Received, Vec<u8>); 4] {
         (Received::Snapshot, encode(map)),
     ];
     samples.map(|(kind, encoded)| (kind, encoded.expect("a sample can be encoded")))
+}
+
+/// Decodes `bytes` as a receiver does, and lists all fields. Returns `None` if the bytes are rejected.
+pub fn describe(kind: Received, bytes: &[u8]) -> Option<String> {
+    Some(match kind {
+        Received::Request => format!("{:#?}", decode_message::<Request>(bytes).ok()?),
+        Received::Response => format!("{:#?}", decode::<Response>(bytes).ok()?),
+        Received::Heartbeat => format!("{:#?}", decode::<Beat>(bytes).ok()?),
+        Received::Snapshot => format!("{:#?}", decode::<ClusterMap>(bytes).ok()?),
+    })
+}
+
+/// Returns each message whose layout openraft defines. The fields have different values, so that a swap shows.
+pub fn raft_samples() -> Vec<(Received, Vec<u8>)> {
+    let (vote, at) = (Vote::new_committed(7, 2), |index| LogId::new(CommittedLeaderId::new(6, 3), index));
+    let members = Membership::new(vec![BTreeSet::from([4])], BTreeMap::from([(4, BasicNode::new("h4"))]));
+    let meta = SnapshotMeta {
+        last_log_id: Some(at(10)),
+        last_membership: StoredMembership::new(Some(at(9)), members),
+        snapshot_id: "10-8".into(),
+    };
+    let requests = [
+        Request::Append(AppendEntriesRequest {
+            vote,
+            prev_log_id: Some(at(12)),
+            entries: vec![Entry { log_id: at(13), payload: EntryPayload::Blank }],
+            leader_commit: Some(at(11)),
+        }),
+        Request::Vote(VoteRequest { vote, last_log_id: Some(at(14)) }),
+        Request::Snapshot(InstallSnapshotRequest { vote, meta, offset: 15, data: vec![16], done: false }),
+    ];
+    let responses = [
+        Response::Append(AppendEntriesResponse::Success),
+        Response::Append(AppendEntriesResponse::PartialSuccess(Some(at(17)))),
+        Response::Append(AppendEntriesResponse::Conflict),
+        Response::Append(AppendEntriesResponse::HigherVote(vote)),
+        Response::Vote(VoteResponse { vote, vote_granted: false, last_log_id: Some(at(18)) }),
+        Response::Snapshot(InstallSnapshotResponse { vote }),
+        Response::SnapshotMismatch(SnapshotMismatch { expect: ("a", 19).into(), got: ("b", 20).into() }),
+    ];
+    let requests = requests.iter().map(|it| (Received::Request, encode_message(GroupGeneration(5), it)));
+    let all = requests.chain(responses.iter().map(|it| (Received::Response, encode(it))));
+    all.map(|(kind, encoded)| (kind, encoded.expect("a sample can be encoded"))).collect()
 }

@@ -1,8 +1,8 @@
 //! Messages between control plane hosts: openraft's RPCs, and requests forwarded to the leader. Each exchange
 //! is one request and one response, encoded by codec.rs.
 
-use crate::raft_types::{LogId, TypeConfig, Vote};
-use holdfast_cluster::{Command, CommandError, CommandResult};
+use crate::raft_types::{LogId, TypeConfig, Vote, entry_format};
+use holdfast_cluster::{Command, CommandError, CommandResult, Format};
 use openraft::error::SnapshotMismatch;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
@@ -67,6 +67,18 @@ pub(crate) enum Request {
 }
 
 impl Request {
+    /// Returns the format that the receiver must support. A host that is downgraded just as the format is raised
+    /// would otherwise store the later entries without their new fields.
+    pub(crate) fn format(&self) -> Format {
+        let needed = match self {
+            Request::Append(rpc) => rpc.entries.iter().map(entry_format).max().unwrap_or_default(),
+            Request::Propose(command) => command.format(),
+            _ => Format::FIRST,
+        };
+        // A build can read whatever it has encoded itself.
+        needed.min(Format::KNOWN)
+    }
+
     /// Returns the message's vote, if it has one. Only the leader or candidate named in the vote may send the
     /// message.
     pub(crate) fn vote(&self) -> Option<&Vote> {

@@ -122,6 +122,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         }
         E::TieBreaker { .. } => (Refused, "use another host for disks, virtual machines and backups"),
         E::ClusterIsShutDown => (Refused, "wait, or run `holdfast cluster resume`"),
+        E::UpdateIsOpen => (Refused, "`holdfast cluster update --status` shows it, and says how to go on"),
         E::ShutdownGoesOn => (Refused, "wait until the daemons have stopped, and start them again"),
         E::HostIsOn { .. } => {
             (Refused, "power the host off, and wait until `holdfast host ls` shows it as down")
@@ -210,6 +211,7 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
             fault: RuleFault::VmCount { .. } | RuleFault::NeedsHosts | RuleFault::TakesNoHosts,
             ..
         } => (Invalid, "correct the list; `holdfast rule rm` removes a rule that is no longer needed"),
+        E::FormatNotAgreed => (Conflict, "update the other hosts, and remove those that will not return"),
         E::BreaksRule { .. } => {
             (Conflict, "another VM or the rule has just changed; see `holdfast vm ls`, and try again")
         }

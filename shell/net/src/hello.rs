@@ -8,8 +8,11 @@ use holdfast_types::{HostId, PeerPath, ProcessIncarnation};
 use std::fmt;
 use std::net::SocketAddr;
 
-/// Version of the protocol between hosts, including the frames.
+/// Version of the protocol between hosts, including the frames. The hello and its answer each name the sender's
+/// version, and the connection uses the lower one.
 pub const WIRE_VERSION: u16 = 9;
+/// The earliest version that this build can still use.
+const FIRST_WIRE_VERSION: u16 = 9;
 const HELLO_MAGIC: [u8; 4] = *b"HFhi";
 const ANSWER_MAGIC: [u8; 4] = *b"HFok";
 /// Offset of a host's data port from its main port.
@@ -113,7 +116,7 @@ pub struct Hello {
 pub enum BadHello {
     /// The bytes are not a hello.
     Garbage,
-    /// The peer uses another protocol version.
+    /// The peer's protocol version is too old.
     Version(u16),
     /// An unknown purpose, presumably from a newer version.
     Purpose(u8),
@@ -141,7 +144,7 @@ impl Hello {
             return Err(BadHello::Garbage);
         }
         let version = u16::from_le_bytes([bytes[4], bytes[5]]);
-        if version != WIRE_VERSION {
+        if version < FIRST_WIRE_VERSION {
             return Err(BadHello::Version(version));
         }
         let purpose = Purpose::from_code(bytes[6]).ok_or(BadHello::Purpose(bytes[6]))?;
@@ -224,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hello_of_another_version_or_shape_is_refused_by_name() {
+    fn a_later_version_is_welcome_and_an_earlier_one_or_another_shape_is_refused_by_name() {
         let hello = Hello {
             purpose: Purpose::Data,
             host: HostId(1),
@@ -233,7 +236,11 @@ mod tests {
         };
         let mut later = hello.encode();
         later[4] = 99;
-        assert_eq!(Hello::decode(&later), Err(BadHello::Version(99)));
+        assert_eq!(Hello::decode(&later), Ok(hello));
+        assert_eq!(HelloResponse::decode(b"HFok\x63\0\0\0"), Some(HelloResponse::Welcome));
+        let mut earlier = hello.encode();
+        earlier[4] = 8;
+        assert_eq!(Hello::decode(&earlier), Err(BadHello::Version(8)));
         let mut purpose = hello.encode();
         purpose[6] = 77;
         assert_eq!(Hello::decode(&purpose), Err(BadHello::Purpose(77)));

@@ -242,6 +242,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_volume_keeps_the_released_layout() {
+        let copy = encode_copy(7, b"state");
+        assert!(copy.starts_with(b"HFUEFIVR\x07\0\0\0\0\0\0\0\x05\0\0\0\x14\xca\xe7\x49"));
+        assert!(copy[4096..].starts_with(b"state"));
+        assert_eq!((COPIES, TPM_AREA), (2, 1_089_536..2_138_112));
+    }
+
+    #[test]
     fn the_newer_intact_copy_is_used() {
         let (older, later) = (encode_copy(7, b"older"), encode_copy(8, b"later"));
         let volume = [later.clone(), older.clone()].concat();

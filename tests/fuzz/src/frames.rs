@@ -112,7 +112,8 @@ fn stream(argument: &[u8]) -> bool {
 
 fn hello(argument: &[u8]) -> bool {
     let (bytes, _) = take(argument);
-    let hello = Hello::decode(&bytes).inspect(|hello| assert_eq!(hello.encode(), bytes));
+    // The first six bytes end with the version, which may be a later one.
+    let hello = Hello::decode(&bytes).inspect(|hello| assert_eq!(hello.encode()[6..], bytes[6..]));
     let response = HelloResponse::decode(&take(argument).0);
     assert!(response.is_none_or(|response| HelloResponse::decode(&response.encode()) == Some(response)));
     hello.is_ok() || response.is_some()

@@ -2,11 +2,10 @@
 
 use super::writer::{Loaded, Writer};
 use crate::codec;
-use crate::raft_types::{Entry, LogId, StorageError, TypeConfig, Vote};
+use crate::raft_types::{Entry, LogId, StorageError, TypeConfig, Vote, entry_format};
 use crate::wire::MAX_COMMAND_BYTES;
-use holdfast_cluster::Format;
 use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader, StorageIOError};
+use openraft::{LogState, OptionalSend, RaftLogReader, StorageIOError};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -115,10 +114,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut memory = self.memory.lock();
         for entry in entries {
             let log_id = entry.log_id;
-            let format = match &entry.payload {
-                EntryPayload::Normal(command) => command.format(),
-                EntryPayload::Blank | EntryPayload::Membership(_) => Format::FIRST,
-            };
+            let format = entry_format(&entry);
             let bytes =
                 codec::encode_in(format, &entry).map_err(|e| StorageIOError::write_log_entry(log_id, &e))?;
             rows.push((log_id.index, bytes));
