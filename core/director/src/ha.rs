@@ -6,6 +6,7 @@ use crate::migration::PlannedMigration;
 use crate::outage::has_majority_without;
 use crate::vms::PendingReason;
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -31,6 +32,8 @@ pub fn predict_failover(
 /// The things besides capacity that the cluster lacks while one host is down.
 #[derive(Default)]
 struct Outage {
+    /// The host, or `None` if only capacity counts.
+    host: Option<HostId>,
     lacks_majority: bool,
     /// The volumes with data that only this host has.
     lost_volumes: BTreeSet<VolumeId>,
@@ -41,6 +44,7 @@ impl Outage {
         let only_here =
             map.segments.on_host(host).filter(|info| info.active.set.iter().all(|copy| copy.host == host));
         Self {
+            host: Some(host),
             lacks_majority: !has_majority_without(map, voters, host),
             lost_volumes: only_here.map(|info| info.key.segment.volume).collect(),
         }
@@ -109,6 +113,15 @@ fn restart<'a>(
         }
         if vm.spec.volumes().any(|volume| outage.lost_volumes.contains(&volume)) {
             return (vm, Err("this host has the only copy of some of its data".to_string()), None);
+        }
+        if let Some(host) = outage.host
+            && hosts.pinned_host(vm).is_none()
+            && needs_confirmation(hosts.map, host, vm)
+        {
+            let name = hosts.map.host_name(host);
+            let why =
+                format!("its guest may keep running, so it waits for `holdfast host confirm-off {name}`");
+            return (vm, Err(why), None);
         }
         let to = hosts.place(vm, clock).inspect(|host| hosts.start(vm, *host));
         let breaks = to.as_ref().ok().and_then(|to| hosts.wishes(vm).broken_at(*to));

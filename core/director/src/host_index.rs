@@ -191,7 +191,12 @@ impl<'a> HostIndex<'a> {
         let first =
             self.hosts.iter().find(|host| host.is_available).filter(|_| self.usable().next().is_none());
         let lacks = first.map(|host| host.capabilities.lacks.clone());
-        PendingReason::NoHost { memory_mib: needed_mib(vm.memory_at_start()), requirement, lacks }
+        let memory_mib = needed_mib(vm.memory_at_start());
+        let fits =
+            |host: &HostLoad| host.free_mib() >= memory_mib && self.obstacle_to_start(vm, host).is_none();
+        let in_maintenance =
+            self.map.in_maintenance().find(|id| self.is_up(*id) && self.host(*id).is_some_and(fits));
+        PendingReason::NoHost { memory_mib, requirement, lacks, in_maintenance }
     }
 
     /// Returns the first reason, other than memory, why the VM cannot start on the host.

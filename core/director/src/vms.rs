@@ -57,6 +57,8 @@ pub enum PendingReason {
         /// The reason why the first host cannot run VMs, such as a missing QEMU. Set only if no available
         /// host can run VMs at all.
         lacks: Option<String>,
+        /// A host that could run the VM after its maintenance.
+        in_maintenance: Option<HostId>,
     },
     /// No eligible host has a network that the VM needs.
     Network {
@@ -113,6 +115,9 @@ impl PendingReason {
             PendingReason::HostDown(host) => format!("it stays on {}, which does not answer", name_of(host)),
             PendingReason::Maintenance(host) => {
                 format!("it stays on {}, which is in maintenance", name_of(host))
+            }
+            PendingReason::NoHost { in_maintenance: Some(host), .. } => {
+                format!("{} is in maintenance, and no host in service has room for it", name_of(host))
             }
             PendingReason::NoHost { lacks: Some(lacks), .. } => {
                 format!("no host can run virtual machines: {lacks}")

@@ -217,3 +217,16 @@ fn a_host_that_returns_from_a_partition_with_a_stuck_thread_keeps_its_vm_until_t
     scheduler.observe_map(at(100), &map);
     assert_eq!([109, 110].map(|second| scheduler.plan(at(second), CLOCK, &map).len()), [0, 1]);
 }
+
+#[test]
+fn no_restart_is_promised_while_it_needs_a_confirmation() {
+    // The second of two hosts keeps its guests running when it is cut off.
+    let mut map = cluster(2, 2, 2);
+    vms_with_copies(&mut map, &["a"], 100, 2);
+    start(&mut map, 1, 2);
+    down(&mut map, HostId(2));
+    let predict = |map: &ClusterMap| predict_failover(map, &[HostId(1)], HostId(2), CLOCK).remove(0).to;
+    assert!(predict(&map).unwrap_err().contains("confirm-off n2"));
+    map.hosts.get_mut(&HostId(2)).unwrap().is_confirmed_off = true;
+    assert_eq!(predict(&map), Ok(HostId(1)));
+}

@@ -210,3 +210,17 @@ fn a_host_with_a_broken_network_is_the_last_choice_but_stays_a_choice() {
         "a working VM is not moved onto a dead network"
     );
 }
+
+#[test]
+fn a_pending_vm_blames_maintenance_only_if_that_host_has_room() {
+    for (memory_mib, reason) in [(400, "n1 is in maintenance"), (4000, "no host has")] {
+        let mut map = cluster(1, 1, 1);
+        vms(&mut map, &["a"], memory_mib);
+        must_apply(
+            &mut map,
+            Command::Host(HostCommand::SetMaintenance { host: HostId(1), on: true, now: CLOCK }),
+        );
+        let said = HostIndex::new(&map).place(&map.vms[&VmId(1)], CLOCK).unwrap_err().describe(&map);
+        assert!(said.starts_with(reason), "{said}");
+    }
+}

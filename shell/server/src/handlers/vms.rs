@@ -387,8 +387,13 @@ impl Context {
         let map = self.newest_map().await;
         let vm = self.find_vm(&map, name)?;
         let refused = |why: String, next: &str| ApiError::new(ErrorKind::Refused, why).hint(next);
-        if vm.run.is_none() {
-            return Err(does_not_run(name));
+        let source = vm.run.ok_or_else(|| does_not_run(name))?.host;
+        if !map.is_responsive(source) {
+            let why = format!(
+                "virtual machine {name} cannot migrate: its host {} does not answer",
+                map.host_name(source)
+            );
+            return Err(refused(why, &format!("`holdfast vm show {name}` tells how it can start elsewhere")));
         }
         migration::check_can_leave(vm).map_err(|why| {
             ApiError::new(ErrorKind::Refused, format!("virtual machine {name} cannot migrate: {why}"))
