@@ -7,10 +7,10 @@ import { State, UsageBar } from "./parts.js";
 import { all, one } from "./store.js";
 export const hostState = (host) => (_jsxs(_Fragment, { children: [_jsx(State, { of: host.state }), host.maintenance && _jsx(State, { of: "maintenance" }), host.tie_breaker && _jsx("small", { class: "tag", title: "This host only votes. It has no disks and runs no VMs.", children: "tie-breaker" }), host.leader && _jsx("small", { class: "tag", title: "Control plane leader", children: "leader" })] }));
 export const file = (path) => path.split("/").at(-1) ?? path;
-/** Returns a disk's last reported state, or "unknown" while its host is down. */
-export const diskState = (disk) => (one("host", disk.host)?.state === "down" ? "unknown" : disk.state);
-/** Shows a disk's usage and state in its host's row. */
-const DiskMark = ({ of: disk }) => (_jsxs("span", { class: `disk ${diskState(disk)}`, title: `${disk.path}: ${diskState(disk)}, ${bytes(disk.free)} of ${bytes(disk.size)} free`, children: [diskState(disk) !== "ok" && _jsx(State, { of: diskState(disk) }), file(disk.path), " ", _jsx(UsageBar, { free: disk.free, size: disk.size })] }));
+/** Returns a disk's last reported state, or "unknown" while its host is down. A failed disk stays failed. */
+export const diskState = (disk) => (disk.state !== "failed" && one("host", disk.host)?.state === "down" ? "unknown" : disk.state);
+/** Shows a disk in its host's row. Any state but "ok" takes the place of the usage. */
+const DiskMark = ({ of: disk }) => (_jsxs("span", { class: `disk ${diskState(disk)}`, title: `${disk.path}: ${diskState(disk)}, ${bytes(disk.free)} of ${bytes(disk.size)} free`, children: [file(disk.path), " ", diskState(disk) === "ok" ? _jsx(UsageBar, { free: disk.free, size: disk.size }) : _jsx(State, { of: diskState(disk) })] }));
 const vmCounts = computed(() => all("vm").reduce((counts, { host }) => counts.set(host, (counts.get(host) ?? 0) + 1), new Map()));
 export const summaryOf = (host, summary) => summary?.hosts.find((it) => it.host === host.id);
 /** Returns the columns with which each table of hosts begins. */

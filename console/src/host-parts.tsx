@@ -18,14 +18,13 @@ export const hostState = (host: Host) => (
 
 export const file = (path: string) => path.split("/").at(-1) ?? path;
 
-/** Returns a disk's last reported state, or "unknown" while its host is down. */
-export const diskState = (disk: Disk) => (one("host", disk.host)?.state === "down" ? "unknown" : disk.state);
+/** Returns a disk's last reported state, or "unknown" while its host is down. A failed disk stays failed. */
+export const diskState = (disk: Disk) => (disk.state !== "failed" && one("host", disk.host)?.state === "down" ? "unknown" : disk.state);
 
-/** Shows a disk's usage and state in its host's row. */
+/** Shows a disk in its host's row. Any state but "ok" takes the place of the usage. */
 const DiskMark = ({ of: disk }: { of: Disk }) => (
   <span class={`disk ${diskState(disk)}`} title={`${disk.path}: ${diskState(disk)}, ${bytes(disk.free)} of ${bytes(disk.size)} free`}>
-    {diskState(disk) !== "ok" && <State of={diskState(disk)} />}
-    {file(disk.path)} <UsageBar free={disk.free} size={disk.size} />
+    {file(disk.path)} {diskState(disk) === "ok" ? <UsageBar free={disk.free} size={disk.size} /> : <State of={diskState(disk)} />}
   </span>
 );
 

@@ -184,7 +184,7 @@ export type CloudInit = { gateway?: string | null; ip?: string | null; name_serv
 export type ClusterSettings = { migration_rate?: number | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
-export type Code = "no-quorum" | "control-slow" | "host-rejected" | "control-state-lost" | "writes-blocked" | "copies-stale" | "writes-in-doubt" | "data-lost" | "host-down" | "host-stopping" | "host-stopped" | "host-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "cluster-shutdown" | "vm-forced-off" | "clock-skew" | "certificate-expiring" | "logins-failing" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-password-unconfirmed" | "backup-description-failed" | "rehearsal-failed" | "rehearsal-overdue" | "backup-prune-failed" | "vm-unresponsive" | "tpm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-unusable" | "cpu-below-baseline" | "clock-unsynchronised" | "data-threads-missing" | "smart-unreadable" | "disk-hot" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "host-stuck" | "host-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "login-provider-failing" | "address-unusable" | "host-expelled" | "io-waiting" | "vm-frozen" | "vm-down" | "failover-unconfirmed" | "host-quarantined" | "rule-broken" | "vm-started-early" | "vm-restart-waiting";
+export type Code = "no-quorum" | "control-slow" | "host-rejected" | "control-state-lost" | "writes-blocked" | "copies-stale" | "writes-in-doubt" | "data-lost" | "host-down" | "host-stopping" | "host-stopped" | "host-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "cluster-shutdown" | "update-stopped" | "vm-forced-off" | "clock-skew" | "certificate-expiring" | "logins-failing" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-password-unconfirmed" | "backup-description-failed" | "rehearsal-failed" | "rehearsal-overdue" | "backup-prune-failed" | "vm-unresponsive" | "tpm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-unusable" | "cpu-below-baseline" | "clock-unsynchronised" | "data-threads-missing" | "smart-unreadable" | "disk-hot" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "host-stuck" | "host-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "login-provider-failing" | "address-unusable" | "trust-reset-unfinished" | "host-expelled" | "io-waiting" | "vm-frozen" | "vm-down" | "failover-unconfirmed" | "host-quarantined" | "rule-broken" | "vm-started-early" | "vm-restart-waiting";
 
 /** The move of a segment's copy to an emptier disk. */
 export type CopyMove = { from: DiskFill; max_bytes: number; running: boolean; segment: number; to: DiskFill; volume: string; };
@@ -381,6 +381,9 @@ export type HostSummary = { cpus: number; host: number; live?: LiveHost | null; 
 /** A host's key. */
 export type HostTrust = { id: number; key?: string | null; name: string; state: TrustState; };
 
+/** A host's part of an update. */
+export type HostUpdate = { downtime: (string)[]; installed: number; kept_back: number; name: string; needs_reboot: boolean; rebooted: boolean; state: UpdateState; summary: string; };
+
 /** A disk image or an ISO from which virtual machines can be created. */
 export type Image = { checksum?: string | null; created_ms: number; inserted_in: (string)[]; kind: ImageKind; name: string; size: number; source: string; task?: number | null; vms: (string)[]; volume: string; };
 
@@ -406,10 +409,10 @@ export type ImportedVm = { boot_disk?: string | null; changed: (string)[]; elaps
 export type InterfaceModel = "virtio" | "e1000e" | "vmxnet3" | "e1000" | "pcnet" | "rtl8139";
 
 /** The identity and credentials issued to a newly admitted host. */
-export type JoinAnswer = { admin_token: string; authority: string; authority_key: string; certificate: string; cluster: string; cluster_name: string; format: number; host: number; map_version?: number; outgrown_volumes?: number; peers: Record<string, unknown>; };
+export type JoinAnswer = { admin_token: string; authority: string; authority_key: string; certificate: string; cluster: string; cluster_name: string; host: number; map_version?: number; outgrown_volumes?: number; peers: Record<string, unknown>; };
 
 /** A host's request to join the cluster, authorised by the secret of a join token. */
-export type JoinRequest = { address: string; disks_to_wipe?: (string)[]; host_port: number; name: string; public_key: string; rejoin?: Rejoin | null; secret: string; tie_breaker?: boolean; };
+export type JoinRequest = { address: string; disks_to_wipe?: (string)[]; formats?: (number)[]; host_port: number; name: string; public_key: string; rejoin?: Rejoin | null; secret: string; tie_breaker?: boolean; };
 
 /** A line of a chart. */
 export type Line = { name: string; points: (number | null)[]; };
@@ -597,6 +600,9 @@ export type RestoreFromBin = { force?: boolean; name?: string | null; new_identi
 /** A request to restore everything that a cluster had. The first six fields default to those of the last such request. */
 export type RestoreSite = { accept_loss?: boolean; afresh?: boolean; before_ms?: number | null; cluster?: string | null; copies?: number | null; except?: (string)[]; force?: boolean; networks?: Record<string, string>; pool?: string | null; start?: boolean; };
 
+/** A request to go on with an update that has stopped. */
+export type ResumeUpdate = { skip_host?: boolean; };
+
 /** The progress of a resync. */
 export type ResyncProgress = { done_bytes: number; kind: string; total_bytes: number; };
 
@@ -773,6 +779,18 @@ export type TrustStatus = { authority?: string | null; cluster_name: string; hos
 
 /** The unit of a chart's data points. - `per-second`: Count per second. - `bytes-per-second`: Bytes per second. - `bytes`: Bytes. - `milliseconds`: Milliseconds. - `percent`: Percentage. */
 export type Unit = "per-second" | "bytes-per-second" | "bytes" | "milliseconds" | "percent";
+
+/** A request to update the hosts, one after the other. */
+export type UpdateCluster = { allow_downtime?: boolean; boot_timeout_seconds?: number | null; hosts?: (string)[]; reboot?: UpdateReboot; };
+
+/** The choice of the hosts that reboot. */
+export type UpdateReboot = "if-needed" | "always" | "never";
+
+/** The state of an update, or of one host in it. Only a host can be `pending` or `skipped`. */
+export type UpdateState = "pending" | "running" | "stopped" | "cancelled" | "skipped" | "done";
+
+/** The progress of the last update, or the plan of a dry run. */
+export type UpdateStatus = { hosts: (HostUpdate)[]; number: number; reason?: string | null; sequence: number; started_ms: number; state: UpdateState; };
 
 /** An unfinished upload. Only the host that has begun it knows it. */
 export type Upload = { id: string; idle_timeout_ms: number; received: number; size: number; };

@@ -1,6 +1,7 @@
 //! `holdfast cluster`.
 
 mod shutdown;
+mod update;
 
 use crate::failure::Failure;
 use crate::global::Context;
@@ -64,6 +65,16 @@ that ran start again on their hosts. `holdfast cluster resume` cancels it. The h
     #[command(after_help = "Examples:
   holdfast cluster resume")]
     Resume,
+    /// Install the updates of each host, one host after the other, and reboot those that need it
+    #[command(after_help = "Examples:
+  holdfast cluster update --dry-run
+  holdfast cluster update
+  holdfast cluster update --host beta --reboot always
+  holdfast cluster update --resume
+
+Each host uses its own apt sources. Its VMs migrate away before a reboot, and return afterwards. The update
+stops at the first failure. It continues if you interrupt the command.")]
+    Update(update::Update),
 }
 
 impl Cluster {
@@ -76,6 +87,7 @@ impl Cluster {
             }
             Cluster::Test { image, memory, uefi } => TestCluster { image, memory, uefi },
             Cluster::Shutdown(shutdown) => return shutdown.run(context),
+            Cluster::Update(update) => return update.run(context),
             Cluster::Resume => {
                 let text = "The cluster is in service. VMs that a shutdown has stopped start again.";
                 return output::done(context.json(), &context.ask(&RESUME_CLUSTER, ())?, text);

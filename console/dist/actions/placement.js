@@ -57,10 +57,10 @@ export const migrationActions = [
             verb: "Apply",
             act: async (values) => {
                 const megabits = Number(values.migration_rate ?? 0);
-                if (values.migration_rate != null && !(megabits >= 0.1 && megabits <= 100_000)) {
-                    throw new Refused(0, "Rate limit: enter a number from 0.1 to 100000, or leave the field empty", "", "migration_rate");
+                if (values.migration_rate != null && !(megabits > 0 && Number.isFinite(megabits))) {
+                    throw new Refused(0, "Rate limit: enter a number above 0, or leave the field empty", "", "migration_rate");
                 }
-                await callApi("PATCH", "/cluster/settings", { migration_rate: Math.round(megabits * 1e6) });
+                await callApi("PATCH", "/cluster/settings", { migration_rate: Math.max(1, Math.round(megabits * 1e6)) });
             },
         }),
     },

@@ -7,7 +7,8 @@ import { mayOn } from "../rights.js";
 import { DEFAULTS } from "../rules.js";
 import { ShutdownPlan } from "../shutdown.js";
 import { all } from "../store.js";
-import type { HaStatus, ShutdownStatus, Task } from "../types.js";
+import type { HaStatus, ShutdownStatus, Task, UpdateStatus } from "../types.js";
+import { UpdatePlan } from "../update.js";
 import { withNumbers } from "./shared.js";
 
 export const taskActions: Action<Task>[] = [
@@ -50,6 +51,25 @@ export const clusterCreations: Creation[] = [
         act: () => callApi("POST", "/cpus/update").then(() => "the baseline is updated"),
       }),
   },
+  {
+    type: "host", label: "Update the hosts…", role: "admin",
+    run: () =>
+      openDialog({
+        title: "Update the hosts", verb: "Update",
+        about: "The hosts take turns. VMs migrate away before a reboot, and return afterwards. The update stops at the first failure, and before a reboot that would cause downtime.",
+        fields: [
+          { name: "reboot", label: "Reboot", kind: "choice", options: [["if-needed", "If needed"], ["always", "Always"], ["never", "Never"]] },
+          { name: "hosts", label: "Only these hosts", kind: "several", options: all("host").map((host) => host.name), isRare: true },
+          { name: "boot_timeout_seconds", label: "Seconds for a reboot", kind: "number", fallback: DEFAULTS.reboot_time, isRare: true },
+          { name: "allow_downtime", label: "Reboot even if that causes downtime", kind: "check", isRare: true },
+        ],
+        plan: async (values) => <UpdatePlan of={await dryRun<UpdateStatus>("PUT", "/cluster/update", values)} />,
+        request: (values) => ["PUT", "/cluster/update", values], done: () => go("/hosts"),
+      }),
+  },
+  { type: "stopped-update", label: "Resume the update", role: "admin", order: () => ["PATCH", "/cluster/update", "The update goes on", {}] },
+  { type: "stopped-update", label: "Resume without this host", role: "admin", order: () => ["PATCH", "/cluster/update", "The update goes on", { skip_host: true }] },
+  { type: "update", label: "Cancel the update", role: "admin", order: () => ["DELETE", "/cluster/update", "No update runs any more"] },
   {
     type: "host", label: "Shut down the cluster…", role: "admin", isDangerous: true,
     run: () =>

@@ -220,6 +220,12 @@ codes! {
         impact: "No VM starts or moves. Absent hosts and stopped VMs raise no alarm meanwhile.",
         advice: "`holdfast cluster resume` cancels the shutdown, or ends the wait",
     }
+    UpdateStopped = "update-stopped", Warning after 0 s, Healthy {
+        title: "An update of the cluster has stopped",
+        impact: "The remaining hosts are not updated. The host at which it stopped may still be in maintenance.",
+        advice: "remove the cause, then run `holdfast cluster update --resume`; `holdfast cluster update --cancel` \
+            ends the update",
+    }
     VmForcedOff = "vm-forced-off", Warning after 0 s, Healthy {
         title: "A guest was forced off when the cluster shut down",
         impact: "The guest has lost what it had not written to its disks, as in a power cut.",
@@ -529,6 +535,12 @@ codes! {
         impact: "Clients of this address cannot reach the host. Its VMs and local clients are not affected.",
         advice: "free the port, give the host this address, or correct `[listen]` in holdfast.toml",
         is_leader_only: true,
+    }
+    TrustResetUnfinished = "trust-reset-unfinished", Warning after 120 s, Healthy {
+        title: "A trust reset has not finished",
+        impact: "Stolen keys of hosts may still be valid, and nobody can create a token.",
+        advice: "see `holdfast trust show`; if a host stays away, give it up with \
+            `holdfast trust reset --lock-out HOST`",
     }
     HostExpelled = "host-expelled", Warning after 0 s, Healthy {
         title: "A host was expelled",

@@ -132,6 +132,7 @@ pub struct ClusterMap {
     pub reservations: BTreeMap<VolumeId, Growing<crate::VolumeReservations>>,
     /// The limit for all migrations from or to one host, if an operator has set it.
     pub migration_rate: Option<holdfast_settings::Rate>,
+    pub update: Growing<crate::Update>,
 }
 
 /// Encodes each record of a table as a [`Growing`] one, so that it can gain fields.

@@ -40,6 +40,8 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<HostId>) {
     map.next_volume += VOLUME_LEAP;
     map.next_host = map.next_host.saturating_add(HOST_LEAP);
     map.tokens.clear();
+    map.stop_update("the cluster was recovered");
+    map.update.make_mut().attempt += LEAP;
     map.disks.values_mut().filter(|d| lost.contains(&d.host)).for_each(|d| d.state = DiskState::Failed);
     // The lost part of the log may have repaired these copies. Hosts report again what is still true.
     map.copy_reports.clear();

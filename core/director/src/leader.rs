@@ -113,7 +113,9 @@ impl Leader {
         }
         // Plan the replacement of lost copies on `next`, which lacks the grants planned above. If one of
         // these grants makes a replacement stale, the next decision plans that replacement again.
-        let lost = plan_replacements(&next, &self.outages.expired(now, self.terms.replace_after));
+        let mut expired = self.outages.expired(now, self.terms.replace_after);
+        expired.hosts.retain(|host| Some(*host) != next.rebooting_host());
+        let lost = plan_replacements(&next, &expired);
         decision.unplaced = lost.unplaced;
         decision.commands.extend(lost.drops);
         decision.commands.extend(lost.replacements.iter().map(|r| r.command.clone()));

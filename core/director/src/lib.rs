@@ -35,6 +35,7 @@ pub mod schedules;
 mod service;
 mod start_order;
 mod stays;
+pub mod update;
 mod uptime;
 pub mod vms;
 mod voters;

@@ -84,10 +84,11 @@ impl Mover {
 fn next_step(map: &ClusterMap, clock: UnixSeconds) -> Option<(SingleCommand, MoverStep)> {
     let balancing = &map.vm_balancing;
     let is_requested = map.has_requested_moves();
-    if !is_requested && !balancing.is_automatic && map.rules.is_empty() {
+    let is_automatic = balancing.is_automatic && map.updating_host().is_none();
+    if !is_requested && !is_automatic && map.rules.is_empty() {
         return None;
     }
-    let Some(next) = Plan::new(map, balancing.is_requested || balancing.is_automatic).next() else {
+    let Some(next) = Plan::new(map, balancing.is_requested || is_automatic).next() else {
         let end = SingleCommand::Placement(PlacementCommand::EndRequests { requests: balancing.requests });
         let away = map.real_vms().filter(|vm| vm.recalled_to().is_some_and(|home| !vm.hosts().eq([home])));
         let stranded = away.map(|vm| vm.name.clone()).collect();

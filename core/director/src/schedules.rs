@@ -27,7 +27,8 @@ pub fn due_snapshots(map: &ClusterMap, host: HostId, now: UnixSeconds) -> Vec<Su
 /// Returns the job that `host` must start now. The one that has been due longest comes first.
 pub fn due_backup_job(map: &ClusterMap, host: HostId, now: UnixSeconds) -> Option<BackupJob> {
     let open = targets_with_room(map, host);
-    if open.is_empty() {
+    // An update waits for the tasks of its host, and would interrupt one that starts later.
+    if open.is_empty() || map.updating_host() == Some(host) {
         return None;
     }
     let up = hosts_up(map);

@@ -15,6 +15,7 @@ mod network;
 mod people;
 mod reservation;
 mod storage;
+mod update;
 mod vm;
 
 pub use alarm::AlarmEvent;
@@ -26,6 +27,7 @@ pub use network::{ConnectionEvent, PathChange, RelayCause};
 pub use people::{LoginFault, PeopleAction};
 pub use reservation::ReservationEvent;
 pub use storage::{CopyEvent, DiskEvent, DiskRecovery, RebuildCause, StallEvent};
+pub use update::UpdateEvent;
 pub use vm::{Exit, PowerRequest, VmEvent};
 
 use alloc::string::String;
@@ -53,6 +55,7 @@ pub enum Event {
     Path(PathChange),
     Connection(ConnectionEvent),
     Reservation(ReservationEvent),
+    Update(UpdateEvent),
 }
 
 /// An event that `holdfast why` reads. The log stores it as JSON beside its texts, so renaming a variant or a
@@ -98,6 +101,7 @@ impl Event {
             Self::Copy(event) => event.describe(hosts),
             Self::Path(event) => event.describe(hosts).by("network"),
             Self::Connection(event) => event.describe(hosts),
+            Self::Update(event) => event.describe(hosts),
             Self::Reservation(event) => event.describe(),
         };
         Entry { host_name: hosts.own_name(), ..entry }
@@ -132,4 +136,5 @@ event_from! {
     PathChange => Self::Path,
     ConnectionEvent => Self::Connection,
     ReservationEvent => Self::Reservation,
+    UpdateEvent => Self::Update,
 }

@@ -153,6 +153,7 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     found.extend(map.console_certificate.as_ref().and_then(|it| console_certificate(it, facts.now)));
     found.extend(facts.space_history.problems(facts.now, map));
     found.extend(guard_findings(map));
+    found.extend(unfinished_reset(map));
     found.extend(paths(facts));
     found.extend(facts.preparing.iter().map(|(host, path)| {
         let what =
@@ -166,6 +167,8 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
             problem.advice = format!("bring back the absent host; if that does not help, {}", problem.advice);
         }
     }
+    crate::update::excuse(map, &mut found);
+    found.extend(crate::update::stopped(map));
     // The sort is stable, so problems of equal severity keep their order.
     found.sort_by_key(|problem| core::cmp::Reverse(problem.severity));
     found
@@ -274,6 +277,15 @@ fn limit_quiet(facts: &HealthFacts<'_>, mut problem: Problem) -> Problem {
     problem
 }
 
+fn unfinished_reset(map: &ClusterMap) -> Option<Problem> {
+    map.trust.reset.as_ref()?;
+    let awaited = Vec::from_iter(map.awaited_by_reset());
+    let names = crate::coverage_problems::name_some(&awaited, |host| map.host_name(*host));
+    let what =
+        format!("the trust reset waits for {}", if awaited.is_empty() { "the leader" } else { &names });
+    Some(Problem::new(Code::TrustResetUnfinished, Subject::cluster(), what))
+}
+
 fn expelled(map: &ClusterMap, holdfast_cluster::Host { id, name, .. }: &holdfast_cluster::Host) -> Problem {
     let first = if map.volume_needing_host(*id).is_some() { "add a replacement host, then " } else { "" };
     let advice = format!(
@@ -331,7 +343,21 @@ fn raft_write_problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
         let what = format!("{} is slow to write its control plane state", facts.map.host_name(*host));
         Problem::new(Code::ControlWritesSlow, of(host), what)
     });
-    cannot.chain(slow).collect()
+    unwritable_majority(facts).into_iter().chain(cannot).chain(slow).collect()
+}
+
+/// Reports a majority that answers, but commits nothing because some of its voters cannot write.
+fn unwritable_majority(facts: &HealthFacts<'_>) -> Option<Problem> {
+    let heard = facts.voters.iter().filter(|voter| facts.clients.contains_key(voter));
+    let can_write = |voter: &&HostId| facts.write_failures.iter().all(|(host, _)| host != *voter);
+    let (writing, of) = (heard.clone().filter(can_write).count(), facts.voters.len());
+    let is_reported = matches!(facts.isolation, Some(Isolation::NoQuorum { .. }));
+    (!is_reported && 2 * heard.count() > of && 2 * writing <= of).then(|| {
+        let what =
+            format!("the control plane has no majority: {writing} of its {of} members answer and can write");
+        Problem::new(Code::NoQuorum, Subject::cluster(), what)
+            .advice("changes and failovers wait; repair the data directories of the hosts that cannot write")
+    })
 }
 
 #[cfg(test)]
@@ -408,6 +434,20 @@ mod tests {
     }
 
     #[test]
+    fn a_voter_that_cannot_write_does_not_count_for_the_majority() {
+        let (map, voters) = (map(&[HostState::Up; 3]), [1, 2, 3].map(HostId));
+        for (heard, failing, is_lost) in [(3, 1, false), (3, 2, true), (2, 0, false), (2, 1, true)] {
+            let found = problems(&HealthFacts {
+                voters: &voters,
+                clients: voters[..heard].iter().map(|host| (*host, ClientReport::default())).collect(),
+                write_failures: voters[..failing].iter().map(|host| (*host, None)).collect(),
+                ..HealthFacts::from_map(&map, HostId(1))
+            });
+            assert_eq!(found.iter().any(|it| it.code == Code::NoQuorum), is_lost, "{found:?}");
+        }
+    }
+
+    #[test]
     fn without_a_majority_the_first_line_says_how_old_the_rest_is() {
         let map = map(&[HostState::Up, HostState::Down, HostState::Down]);
         let alone = |seconds| Some(Isolation::NoQuorum { heard: 1, of: 3, seconds });
@@ -444,20 +484,24 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_joins_or_leaves_blocks_a_segment_only_after_a_failed_attempt() {
+    fn a_change_of_copies_or_owner_blocks_a_segment_only_after_a_failed_attempt() {
         let mut map = map(&[HostState::Up, HostState::Up, HostState::Up, HostState::Down]);
         let disks = [1, 2, 3, 4].map(|host| disk_of(HostId(host)));
         let copies =
             disks.each_ref().map(|d| ReplicaRef { host: d.host, disk: d.id, incarnation: d.incarnation });
         map.disks.extend(disks.map(|disk| (disk.id, disk)));
         for (before, after, attempt, stalled) in
-            [(2, 3, 1, 0), (3, 2, 1, 0), (2, 3, 2, 1), (3, 3, 1, 1), (4, 3, 1, 1)]
+            [(2, 3, 1, 0), (3, 2, 1, 0), (2, 3, 2, 1), (3, 3, 1, 0), (3, 3, 2, 1), (1, 1, 1, 1), (4, 3, 1, 1)]
         {
             let (mut info, mut counts) = (SegmentInfo::default(), crate::UnhealthySegments::default());
             (info.active.set, info.granted.set) = (copies[..before].into(), copies[..after].into());
             (info.granted.owner, info.granted.epoch.0) = (HostId(1), attempt);
+            info.granted.owner_incarnation = ProcessIncarnation(1);
             counts.add(&map, &info, 2);
             assert_eq!(counts.stalled, stalled, "attempt {attempt} to go from {before} to {after} copies");
+            info.granted.owner_incarnation = ProcessIncarnation(0);
+            counts.add(&map, &info, 2);
+            assert_eq!(counts.stalled, stalled + 1, "the owner has restarted");
         }
     }
 
@@ -520,6 +564,17 @@ mod tests {
         apply(&mut map, Command::Host(HostCommand::EndQuarantine { host: HostId(2) }))
             .expect("the host exists");
         assert_eq!(problems(&HealthFacts::from_map(&map, HostId(1))), []);
+    }
+
+    #[test]
+    fn an_unfinished_trust_reset_names_the_hosts_that_it_waits_for() {
+        use holdfast_cluster::{ResetPhase, ResetStage, TrustReset};
+        let mut map = map(&[HostState::Up, HostState::Up]);
+        let stage = ResetStage { reset: 1, phase: ResetPhase::LearnKeys };
+        map.trust.make_mut().reset =
+            Some(TrustReset { stage, keys: BTreeMap::new(), finished: [HostId(1)].into() });
+        let found = problems(&HealthFacts::from_map(&map, HostId(1)));
+        assert_eq!(found[0].summary, "the trust reset waits for n2");
     }
 
     #[test]

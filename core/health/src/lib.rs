@@ -22,6 +22,7 @@ mod rehearsal_problems;
 mod segments;
 mod shutdown;
 mod stale;
+mod update;
 mod vm_problems;
 mod vm_summary;
 
@@ -37,5 +38,6 @@ pub use rebuild::{Backlog, Outlook, RebuildForecast};
 pub use segments::{SegmentHealth, UnhealthySegments};
 pub use shutdown::excuse_for_shutdown;
 pub use stale::stale_losses;
+pub use update::{update_delay, warnings_before_update};
 pub use vm_problems::unfit_hosts;
 pub use vm_summary::{Protection, Restart, last_backup, protection, recent_restart};

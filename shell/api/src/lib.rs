@@ -56,6 +56,7 @@ pub mod summary;
 pub mod tasks;
 pub mod token;
 pub mod trust;
+pub mod update;
 pub mod users;
 pub mod vm_devices;
 pub mod vms;

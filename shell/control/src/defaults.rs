@@ -21,6 +21,8 @@ pub const LOGIN_SCOPES: [&str; 3] = ["profile", "email", "groups"];
 pub const SHUTDOWN_DEADLINE_SECONDS: u64 = 300;
 /// Time for which the start after a shutdown waits for missing hosts.
 pub const SHUTDOWN_WAIT_SECONDS: u64 = 600;
+/// Time that a host gets for its reboot in an update.
+pub const REBOOT_SECONDS: u64 = 1800;
 /// Period that a query for statistics covers.
 pub const STATS_HOURS: u16 = 1;
 
@@ -81,6 +83,8 @@ pub fn texts() -> Vec<(&'static str, String)> {
         ("network", defaults::network()),
         ("physical_block_size", vm.physical_block_size.to_string()),
         ("pool", DEFAULT_POOL.into()),
+        ("reboot_time", duration(REBOOT_SECONDS)),
+        ("reboots", word(holdfast_api::update::UpdateReboot::default())),
         ("role", word(Role::default())),
         ("readiness", word(holdfast_cluster::Readiness::default())),
         ("start_wait", duration(holdfast_cluster::DEFAULT_WAIT_SECONDS.into())),

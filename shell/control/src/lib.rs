@@ -25,6 +25,7 @@ pub mod services;
 pub mod snapshots;
 pub mod system;
 pub mod tasks;
+pub mod update;
 pub mod view;
 pub mod vms;
 pub mod volumes;

@@ -21,7 +21,7 @@ use holdfast_control::events::refused_connections;
 use holdfast_control::liveness::Liveness;
 use holdfast_control::liveness::probes::Probed;
 use holdfast_control::membership::members::{self, renew_certificate};
-use holdfast_control::membership::raft_group;
+use holdfast_control::membership::{raft_group, update_orders};
 use holdfast_control::observe::{alarms, guard, health, network_check, recorder, usage};
 use holdfast_control::rpc::peers::OwnRequest;
 use holdfast_control::services::Services;
@@ -96,6 +96,8 @@ pub async fn run(
         control.follow_while_stalled().await;
         Ok(())
     });
+    tasks.spawn(update_orders::follow(shared.clone()));
+    tasks.spawn(holdfast_control::update::lead(shared.clone(), findings.clone()));
     tasks.spawn(renew_certificate(shared.clone()));
     tasks.spawn(reports::report(shared.clone(), services.disk_reports.clone()));
     tasks.spawn(holdfast_control::disks::smart::report(shared.clone()));

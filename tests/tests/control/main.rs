@@ -17,4 +17,5 @@ mod rename;
 mod service;
 mod stop;
 mod unwritable;
+mod update;
 mod voters;

@@ -81,6 +81,7 @@ fn route<B>(map: &mut ClusterMap, command: CommandOf<B>) -> Outcome {
         CommandOf::Network(command) => command.apply(map),
         CommandOf::Task(command) => command.apply(map),
         CommandOf::Shutdown(command) => command.apply(map),
+        CommandOf::Update(command) => command.apply(map),
         CommandOf::Bin(command) => command.apply(map),
         CommandOf::Access(command) => command.apply(map),
         CommandOf::CountUptime { to } => {

@@ -29,6 +29,8 @@ pub enum MoveObstacle {
     HostAway(HostId),
     /// A segment of the pool lacks a copy, or copies are being rebuilt or evacuated in any pool.
     Repair,
+    /// The hosts are being updated.
+    Update,
 }
 
 impl ClusterMap {
@@ -70,7 +72,7 @@ impl ClusterMap {
         let needs_repair = disks().any(|d| !d.serves() && self.copies_on_disk(d) > 0)
             || self.unsettled_segments().any(|info| is_degraded(info))
             || resyncing(self).any(|(key, _)| !self.balancing.contains_key(&key.segment));
-        needs_repair.then_some(MoveObstacle::Repair)
+        needs_repair.then_some(MoveObstacle::Repair).or(self.updating_host().map(|_| MoveObstacle::Update))
     }
 
     /// Returns the size that balancing assumes for a copy. It is at least the segment's length, because clients can

@@ -18,5 +18,6 @@ mod rehearsals;
 mod rules;
 mod service;
 mod start_order;
+mod update;
 mod vms;
 mod voters;

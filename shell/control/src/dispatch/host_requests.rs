@@ -10,6 +10,7 @@ use crate::rpc::peers::OwnRequest;
 use crate::rpc::{HostRequest, fences};
 use crate::services::Services;
 use crate::snapshots;
+use crate::update;
 use crate::vms::{self, guest_agent, shutdown};
 use crate::volumes::{check, reservations, sessions};
 use bytes::Bytes;
@@ -104,6 +105,7 @@ async fn handle_request(services: &Services, request: Bytes) -> Option<Bytes> {
         reservations::NotifyGateway { notice } => reservations::take_notice(shared, notice).await,
         shutdown::ExchangeShutdown { from, report } => vms.shutdown.exchange(shared, from, report),
         shutdown::GetClientVolumes {} => shutdown::client_volumes(shared).await,
+        update::GetClientsIfReady {} => update::clients_if_ready(shared, vms).await,
         vms::ResetVm { process } => vms.reset(process).await,
         guest_agent::Freeze { process, seconds } => {
             guest_agent::freeze(vms, process, Duration::from_secs(seconds)).await

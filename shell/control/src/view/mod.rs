@@ -63,6 +63,7 @@ pub fn balance_state(map: &ClusterMap, pool: &str) -> (BalanceState, String) {
         Some(MoveObstacle::HostAway(host)) => {
             format!("{} is not up, or is in maintenance", map.host_name(host))
         }
+        Some(MoveObstacle::Update) => "the hosts are being updated".into(),
         Some(MoveObstacle::Repair) => "copies must first be rebuilt or evacuated".into(),
     };
     (BalanceState::Waiting, reason)

@@ -48,6 +48,11 @@ pub struct LocalShutdown {
 }
 
 impl LocalShutdown {
+    /// Returns true if the daemon has opened its disks, and can start VMs.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.has_opened_disks.load(Ordering::Relaxed) && self.has_reported_host.load(Ordering::Relaxed)
+    }
+
     /// Loads what the last daemon has left. Call this before any exit of a VM is reported.
     pub async fn load(&self, shared: &Shared) {
         let memory = shared.with_dir(|dir| dir.load_shutdown()).await;
@@ -260,8 +265,7 @@ fn facts<'a>(shared: &Shared, vms: &LocalVms, map: &'a ClusterMap, clients: BTre
         processes: vms.all().map(|all| all.into_iter().map(life).collect()),
         heard: map.members().map(|host| host.id).filter(|host| !contact.silent.contains(host)).collect(),
         has_majority: contact.age.is_some_and(|age| age < MAJORITY_TIMEOUT),
-        is_ready: local.has_opened_disks.load(Ordering::Relaxed)
-            && local.has_reported_host.load(Ordering::Relaxed),
+        is_ready: local.is_ready(),
         clients,
     }
 }

@@ -45,6 +45,7 @@ mod stats;
 mod summary;
 mod tasks;
 mod trust;
+mod update;
 mod users;
 mod vm_defaults;
 mod vm_devices;
@@ -89,6 +90,7 @@ pub(crate) fn routes() -> Routes {
         ha::routes,
         placement::routes,
         shutdown::routes,
+        update::routes,
         watch::routes,
         why::routes,
         diagnosis::routes,

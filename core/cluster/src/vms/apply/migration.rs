@@ -42,9 +42,14 @@ pub(crate) fn begin(
         return Err(CommandError::NoSuchHost(host));
     }
     map.check_rules_of_migration(vm, host)?;
+    // An operator who moves an evacuated VM on has chosen its place, so it no longer returns.
+    let leaves_home = |home: &crate::Home| vm.hosts().eq([home.host]);
+    let home = vm.home.filter(|home| task.actor.is_none() || leaves_home(home));
     let task = tasks::begin(map, task, TaskWork::Migrate(id), now)?;
     let process = ProcessId(map.version + 1);
-    change(map, id, |vm| vm.migration = Some(Migration { process, host, task, has_exited: false }));
+    change(map, id, |vm| {
+        (vm.migration, vm.home) = (Some(Migration { process, host, task, has_exited: false }), home)
+    });
     allow_reads(map, id, Some(process));
     Ok((SingleResult::Task(task), Changed::Yes))
 }

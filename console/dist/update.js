@@ -1,0 +1,27 @@
+import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
+// The plan and the progress of an update of the hosts.
+import { Creations } from "./actions.js";
+import { useAnswer } from "./answer.js";
+import { now, time } from "./format.js";
+import { Section, State, Text } from "./parts.js";
+import { link } from "./store.js";
+import { Table } from "./table.js";
+const POLL_MS = 3000;
+const TONES = { pending: "off", running: "info", stopped: "warning", cancelled: "off", skipped: "warning", done: "ok" };
+export const UpdatePlan = ({ of }) => (_jsxs(_Fragment, { children: [of.reason && _jsxs("p", { children: [_jsx("b", { children: of.state === "stopped" ? "Cause:" : "Waiting:" }), " ", _jsx(Text, { of: of.reason })] }), _jsx(Table, { rows: of.hosts, id: (host) => host.name, empty: "", sort: "turn", texts: true, columns: [
+                { title: "Turn", by: (host) => of.hosts.indexOf(host) + 1 },
+                { title: "Host", by: (host) => host.name },
+                { title: "State", by: (host) => host.state, show: (host) => _jsx(State, { of: host.state, tone: TONES[host.state] }) },
+                {
+                    title: "Details", by: (host) => host.summary,
+                    show: (host) => _jsxs(_Fragment, { children: [host.summary, host.downtime.map((loss) => _jsxs("div", { children: [_jsx("b", { children: "Downtime if it reboots:" }), " ", _jsx(Text, { of: loss })] }, loss))] }),
+                },
+            ] })] }));
+export function UpdateProgress() {
+    const { is } = useAnswer(link.value === "live" ? "/cluster/update" : undefined, Math.floor(now.value / POLL_MS));
+    if (is?.state !== "running" && is?.state !== "stopped") {
+        return is?.number ? _jsx(Section, { title: `Last update, ${time(is.started_ms)}`, children: _jsx(UpdatePlan, { of: is }) }) : null;
+    }
+    const tools = _jsxs(_Fragment, { children: [is.state === "stopped" && _jsx(Creations, { of: "stopped-update" }), _jsx(Creations, { of: "update" })] });
+    return _jsx(Section, { title: is.state === "stopped" ? "The update has stopped" : "The hosts are being updated", tools: tools, children: _jsx(UpdatePlan, { of: is }) });
+}

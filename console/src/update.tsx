@@ -1,0 +1,36 @@
+// The plan and the progress of an update of the hosts.
+import { Creations } from "./actions.js";
+import { useAnswer } from "./answer.js";
+import { now, time } from "./format.js";
+import { Section, State, Text } from "./parts.js";
+import { link } from "./store.js";
+import { Table } from "./table.js";
+import type { UpdateStatus } from "./types.js";
+
+const POLL_MS = 3000;
+const TONES = { pending: "off", running: "info", stopped: "warning", cancelled: "off", skipped: "warning", done: "ok" } as const;
+
+export const UpdatePlan = ({ of }: { of: UpdateStatus }) => (
+  <>
+    {of.reason && <p><b>{of.state === "stopped" ? "Cause:" : "Waiting:"}</b> <Text of={of.reason} /></p>}
+    <Table rows={of.hosts} id={(host) => host.name} empty="" sort="turn" texts
+      columns={[
+        { title: "Turn", by: (host) => of.hosts.indexOf(host) + 1 },
+        { title: "Host", by: (host) => host.name },
+        { title: "State", by: (host) => host.state, show: (host) => <State of={host.state} tone={TONES[host.state]} /> },
+        {
+          title: "Details", by: (host) => host.summary,
+          show: (host) => <>{host.summary}{host.downtime.map((loss) => <div key={loss}><b>Downtime if it reboots:</b> <Text of={loss} /></div>)}</>,
+        },
+      ]} />
+  </>
+);
+
+export function UpdateProgress() {
+  const { is } = useAnswer<UpdateStatus>(link.value === "live" ? "/cluster/update" : undefined, Math.floor(now.value / POLL_MS));
+  if (is?.state !== "running" && is?.state !== "stopped") {
+    return is?.number ? <Section title={`Last update, ${time(is.started_ms)}`}><UpdatePlan of={is} /></Section> : null;
+  }
+  const tools = <>{is.state === "stopped" && <Creations of="stopped-update" />}<Creations of="update" /></>;
+  return <Section title={is.state === "stopped" ? "The update has stopped" : "The hosts are being updated"} tools={tools}><UpdatePlan of={is} /></Section>;
+}

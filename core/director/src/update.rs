@@ -1,0 +1,287 @@
+//! Chooses the steps of an update of the hosts (docs/decisions/0140).
+//!
+//! ```text
+//! Checking > Refreshing > Preparing > Draining > Rebooting > Settling > Returning
+//!                           ^   v        v
+//!                           Installing <-+
+//! ```
+//!
+//! A host that needs no reboot goes from Preparing to Settling. Maintenance and the mover migrate the VMs.
+//!
+//! Promise: the cluster is checked right before each order, and every wait has a limit. The planner keeps only timers.
+
+use crate::migration::evacuation;
+use crate::moves::hold;
+use crate::outage::{has_majority_without, volumes_blocked_without};
+use alloc::collections::BTreeSet;
+use alloc::{format, string::String, vec::Vec};
+use holdfast_cluster::{
+    ClusterMap, HostState, MAX_FAILED_MIGRATIONS, RebootPolicy, TurnEnd, UpdateChange, UpdateStep,
+    UpdateTurn, Vm,
+};
+use holdfast_types::text::name_some;
+use holdfast_types::{Duration, HostId, ProcessIncarnation, Time, UnixSeconds, VolumeId};
+
+/// Time for which an obstacle may last.
+const OBSTACLE_SECONDS: u64 = 10 * 60;
+const REFRESH_SECONDS: u64 = 15 * 60;
+const INSTALL_SECONDS: u64 = 60 * 60;
+/// Time for a step that waits for migrations, tasks or copies.
+const WORK_SECONDS: u64 = 6 * 3600;
+/// Time for which an updated host must keep its daemon in a healthy cluster.
+const STABLE_FOR: Duration = Duration::from_secs(10);
+/// Least time between two changes of a wait's reason, each of which changes the map.
+const REASON_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The reason why an update cannot take its next step.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Delay {
+    /// The cluster is doing something that will end by itself.
+    Work(String),
+    /// An operator may have to act.
+    Obstacle(String),
+}
+
+impl Delay {
+    pub fn into_reason(self) -> String {
+        let (Self::Work(reason) | Self::Obstacle(reason)) = self;
+        reason
+    }
+}
+
+/// The leader's knowledge of the cluster and of the host in question.
+#[derive(Clone, Debug)]
+pub struct UpdateFacts<'a> {
+    pub map: &'a ClusterMap,
+    pub clock: UnixSeconds,
+    pub voters: &'a [HostId],
+    /// The problem for which an update waits (holdfast-health).
+    pub problem: Option<Delay>,
+    /// The volumes that clients other than VMs use through the host. `None` if the host is not ready.
+    pub clients: Option<BTreeSet<VolumeId>>,
+}
+
+/// The timers of the current step. A daemon that has lost them waits longer.
+#[derive(Clone, Debug, Default)]
+pub struct Updater {
+    attempt: u64,
+    began: Time,
+    obstructed_since: Option<Time>,
+    stable_since: Option<(ProcessIncarnation, Time)>,
+    next_reason: Time,
+}
+
+impl Updater {
+    /// Notes when a step begins, on a host that is not the leader.
+    pub fn follow(&mut self, now: Time, map: &ClusterMap) {
+        let began = if self.attempt == map.update.attempt { self.began } else { now };
+        *self = Self { attempt: map.update.attempt, began, ..Self::default() };
+    }
+
+    /// Returns the change to propose now.
+    pub fn plan(&mut self, now: Time, facts: &UpdateFacts) -> Option<UpdateChange> {
+        let update = &facts.map.update;
+        let turn = update.running_turn()?;
+        if self.attempt != update.attempt {
+            self.follow(now, facts.map);
+        }
+        let (obstructed_since, stable_since) = (self.obstructed_since.take(), self.stable_since.take());
+        let delay = match facts.next(turn) {
+            Ok(change) if update.step == UpdateStep::Settling => {
+                let run = facts.map.hosts.get(&turn.host)?.incarnation;
+                let since = stable_since.filter(|(known, _)| *known == run).map_or(now, |(_, since)| since);
+                self.stable_since = Some((run, since));
+                if now.since(since) >= STABLE_FOR {
+                    return Some(change);
+                }
+                Delay::Work("its daemon has yet to prove stable".into())
+            }
+            Ok(change) => return Some(change),
+            Err(delay) => delay,
+        };
+        self.obstructed_since = matches!(delay, Delay::Obstacle(_)).then(|| obstructed_since.unwrap_or(now));
+        let limit = match update.step {
+            UpdateStep::Refreshing => REFRESH_SECONDS,
+            UpdateStep::Installing => INSTALL_SECONDS,
+            UpdateStep::Rebooting => update.terms.boot_seconds,
+            _ => WORK_SECONDS,
+        };
+        let reason = delay.into_reason();
+        for (since, seconds) in [(self.obstructed_since, OBSTACLE_SECONDS), (Some(self.began), limit)] {
+            if since.is_some_and(|since| now.since(since).as_millis() / 1000 >= seconds) {
+                return Some(UpdateChange::Stop(format!("after {} min, {reason}", seconds / 60)));
+            }
+        }
+        if now < self.next_reason || update.reason.as_ref() == Some(&reason) {
+            return None;
+        }
+        self.next_reason = now + REASON_INTERVAL;
+        Some(UpdateChange::Wait(reason))
+    }
+}
+
+/// Returns the reason why the update leaves a host out when its turn comes.
+pub fn why_skipped(map: &ClusterMap, turn: &UpdateTurn) -> Option<&'static str> {
+    if map.is_former_member(turn.host) || map.is_lost(turn.host) {
+        return Some("it is lost, or has left the cluster");
+    }
+    // Somebody may be working on such a host, and would not expect its reboot.
+    let is_reserved = map.is_in_maintenance(turn.host) && !turn.holds_maintenance;
+    (is_reserved && !map.update.terms.includes_maintenance).then_some("it is in maintenance")
+}
+
+impl UpdateFacts<'_> {
+    /// Returns the next change. This is the transition table of [`UpdateStep`].
+    fn next(&self, turn: &UpdateTurn) -> Result<UpdateChange, Delay> {
+        use UpdateChange::{End, Enter, Stop};
+        use UpdateStep::*;
+        let (map, update, host) = (self.map, &self.map.update, turn.host);
+        let must_drain = match update.terms.reboot {
+            RebootPolicy::IfNeeded => turn.needs_reboot,
+            RebootPolicy::Always => turn.needs_reboot || !turn.has_rebooted,
+            // The installation itself may disturb the guests.
+            RebootPolicy::Never => turn.needs_reboot && turn.pending > 0,
+        };
+        match update.step {
+            Checking => match why_skipped(map, turn) {
+                Some(reason) => Ok(End(TurnEnd::Skipped(reason.into()))),
+                None => self.check_health(host).map(|()| Enter(Refreshing)),
+            },
+            Refreshing | Installing | Rebooting => match &update.outcome {
+                Some(Ok(())) => Ok(Enter(if update.step == Rebooting { Settling } else { Preparing })),
+                Some(Err(error)) => Ok(Stop(error.clone())),
+                None if map.is_former_member(host) => Ok(Stop("it has left the cluster".into())),
+                None if update.step == Rebooting => Err(Delay::Work("it is not back from its reboot".into())),
+                None => self.check_up(host).and(Err(Delay::Work("apt has not finished".into()))),
+            },
+            Preparing if must_drain => self.check_reboot(host).map(|()| Enter(Draining)),
+            Preparing if turn.pending > 0 => self.check_restart(host).map(|()| Enter(Installing)),
+            Preparing if turn.installed > 0 || turn.holds_maintenance => Ok(Enter(Settling)),
+            Preparing => Ok(End(TurnEnd::Done)),
+            Draining if !map.is_in_maintenance(host) => {
+                Ok(Stop("an operator has ended its maintenance".into()))
+            }
+            Draining => {
+                self.check_reboot(host)?;
+                self.check_drained(host)?;
+                Ok(Enter(if turn.pending > 0 { Installing } else { Rebooting }))
+            }
+            Settling if turn.holds_maintenance => self.check_health(host).map(|()| Enter(Returning)),
+            Settling => self.check_health(host).map(|()| End(TurnEnd::Done)),
+            Returning => self.check_health(host).and(self.check_returned(host)).map(|()| End(TurnEnd::Done)),
+        }
+    }
+
+    fn check_up(&self, host: HostId) -> Result<(), Delay> {
+        let is_up = self.map.hosts.get(&host).is_some_and(|it| it.state == HostState::Up);
+        if is_up && self.clients.is_some() {
+            Ok(())
+        } else {
+            Err(Delay::Obstacle("its daemon does not answer, or is still starting".into()))
+        }
+    }
+
+    fn check_health(&self, host: HostId) -> Result<(), Delay> {
+        self.check_up(host).and(self.problem.clone().map_or(Ok(()), Err))
+    }
+
+    /// Checks that the host's daemon may restart, which ends its tasks.
+    fn check_restart(&self, host: HostId) -> Result<(), Delay> {
+        self.check_health(host)?;
+        // Fewer than three voters can never spare one. Their clients wait for the restart.
+        let must_keep_majority = self.voters.len() > 2 && !self.map.update.terms.allows_downtime;
+        if let Some(loss) = self.majority_loss(host).filter(|_| must_keep_majority) {
+            return Err(Delay::Obstacle(loss));
+        }
+        if self.map.unsettled_segments().any(|info| info.active.epoch != info.granted.epoch) {
+            return Err(Delay::Work("segments are changing their owners or copies".into()));
+        }
+        let arrivals = self.map.vms.values().filter(|vm| is_on(vm, host)).filter_map(|vm| vm.migration);
+        let arrivals = BTreeSet::from_iter(arrivals.map(|it| it.task));
+        let mut running = self.map.tasks.values().filter(|task| task.ended.is_none());
+        match running.find(|task| task.host == host || arrivals.contains(&task.id)) {
+            Some(task) => {
+                Err(Delay::Work(format!("task {} has not ended ({})", task.id.0, task.description)))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn check_reboot(&self, host: HostId) -> Result<(), Delay> {
+        self.check_health(host)?;
+        let fails = |vm: &&Vm| is_on(vm, host) && vm.failed_migrations >= MAX_FAILED_MIGRATIONS;
+        let failing = self.map.real_vms().map(|vm| &**vm).find(fails);
+        if let Some(vm) = failing.filter(|_| self.map.update.step == UpdateStep::Draining) {
+            let reason = format!("the migrations of {} fail; `holdfast task ls` shows why", vm.name);
+            return Err(Delay::Obstacle(reason));
+        }
+        // Tasks come before the downtime, because their workers count as clients.
+        self.check_restart(host)?;
+        match self.downtime(host) {
+            losses if losses.is_empty() || self.map.update.terms.allows_downtime => Ok(()),
+            losses => Err(Delay::Obstacle(format!("a reboot would cause downtime: {}", losses.join("; ")))),
+        }
+    }
+
+    /// Checks that only the VMs are left whose downtime [`Self::check_reboot`] has accepted.
+    fn check_drained(&self, host: HostId) -> Result<(), Delay> {
+        let staying = evacuation(self.map, host).into_iter().filter(|it| it.to.is_err());
+        let staying = BTreeSet::from_iter(staying.map(|it| it.vm));
+        match self.map.vms.values().find(|vm| is_on(vm, host) && !staying.contains(&vm.id)) {
+            Some(vm) => Err(Delay::Work(format!("virtual machine {} has not left", vm.name))),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that the mover has ended the recall. It also does so for VMs that cannot return.
+    fn check_returned(&self, host: HostId) -> Result<(), Delay> {
+        let is_away = |vm: &&Vm| vm.recalled_to() == Some(host);
+        let Some(vm) = self.map.real_vms().map(|vm| &**vm).find(is_away) else { return Ok(()) };
+        Err(match hold(self.map, self.clock) {
+            Some(hold) => Delay::Obstacle(format!("no virtual machine returns while {hold}")),
+            None => Delay::Work(format!("virtual machine {} has not returned", vm.name)),
+        })
+    }
+
+    fn majority_loss(&self, host: HostId) -> Option<String> {
+        (!has_majority_without(self.map, self.voters, host))
+            .then(|| "the control plane has no majority without it".into())
+    }
+
+    /// Describes everything that a reboot of the host would interrupt in spite of an evacuation.
+    pub fn downtime(&self, host: HostId) -> Vec<String> {
+        let list = |what: &str, volumes: BTreeSet<VolumeId>| {
+            let names = name_some(volumes.iter().filter_map(|id| Some(&self.map.volumes.get(id)?.name)), 5);
+            (!volumes.is_empty()).then(|| format!("{what} ({names})"))
+        };
+        let cut_off = self.clients.iter().flatten().copied().filter(|it| !self.has_other_paths(host, *it));
+        let of_storage = [
+            self.majority_loss(host),
+            list("volumes have too few copies on other hosts", volumes_blocked_without(self.map, host)),
+            list("iSCSI or NBD clients have no other path to their volumes", cut_off.collect()),
+        ];
+        let of_vms = evacuation(self.map, host)
+            .into_iter()
+            .filter_map(|it| Some(format!("virtual machine {} cannot leave ({})", it.name, it.to.err()?)));
+        of_storage.into_iter().flatten().chain(of_vms).collect()
+    }
+
+    /// Returns true if the volume has initiators on the host, and each of them has a session on another host too.
+    fn has_other_paths(&self, host: HostId, volume: VolumeId) -> bool {
+        let initiators = |is_here: bool| {
+            let open = self.map.sessions.iter().filter(|(key, it)| {
+                key.volume == volume
+                    && !it.ended
+                    && !self.map.is_gateway_dead(it.gateway)
+                    && (it.gateway.host == host) == is_here
+            });
+            BTreeSet::from_iter(open.map(|(key, _)| key.initiator()))
+        };
+        let here = initiators(true);
+        !here.is_empty() && here.is_subset(&initiators(false))
+    }
+}
+
+fn is_on(vm: &Vm, host: HostId) -> bool {
+    vm.hosts().any(|it| it == host)
+}

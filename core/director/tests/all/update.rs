@@ -1,0 +1,190 @@
+//! Tests of the update of the hosts, together with the leader's other decisions.
+
+use crate::common::{CLOCK, activate, at, must_apply};
+use crate::rules::Rig;
+use holdfast_cluster::UpdateStep::*;
+use holdfast_cluster::*;
+use holdfast_director::migration::command;
+use holdfast_director::update::{Delay, UpdateFacts, Updater};
+use holdfast_types::*;
+use std::collections::BTreeSet;
+
+/// A cluster whose hosts each have two updates, and learn only from the installation that they need a reboot.
+struct Site {
+    rig: Rig,
+    updater: Updater,
+    second: u64,
+    problem: Option<Delay>,
+    clients: BTreeSet<VolumeId>,
+    error: Option<String>,
+    predicts_reboot: bool,
+    /// The installations and reboots so far, each with its host and the places of the VMs.
+    done: Vec<String>,
+}
+
+impl Site {
+    fn new(layout: &str, terms: UpdateTerms) -> Self {
+        let mut rig = Rig::new(layout, "");
+        let (hosts, terms) =
+            (rig.map.hosts.keys().copied().collect(), UpdateTerms { boot_seconds: 1800, ..terms }.into());
+        must_apply(
+            &mut rig.map,
+            Command::Update(UpdateCommand::Begin { number: 1, hosts, terms, now: CLOCK }),
+        );
+        let (updater, clients, done) = Default::default();
+        Self { rig, updater, second: 0, problem: None, clients, error: None, predicts_reboot: false, done }
+    }
+
+    fn order(&mut self, command: UpdateCommand) {
+        must_apply(&mut self.rig.map, Command::Update(command));
+    }
+
+    fn resume(&mut self, skips_host: bool) {
+        self.order(UpdateCommand::Resume { attempt: self.rig.map.update.attempt, skips_host });
+    }
+
+    fn report(&mut self) -> Option<()> {
+        let host = self.rig.map.updating_host().filter(|host| !self.rig.dead.contains(&host.0))?;
+        let UpdateOrder { attempt, action } = self.rig.map.update_order(host)?;
+        let (word, needs_reboot, boot) = match action {
+            UpdateAction::Refresh => (None, self.predicts_reboot, BootId(1)),
+            UpdateAction::Install => (Some("install"), true, BootId(1)),
+            UpdateAction::Reboot { .. } => (Some("boot"), false, BootId(2)),
+        };
+        self.done.extend(word.map(|word| format!("{word} {} {}", host.0, self.rig.run(0))));
+        let report = UpdateReport { error: self.error.take(), packages: 2, kept_back: 0, needs_reboot, boot };
+        self.order(UpdateCommand::Report { host, attempt, report: report.into() });
+        Some(())
+    }
+
+    /// Lets five seconds pass.
+    fn tick(&mut self) {
+        self.second += 5;
+        assert!(self.second < 4000, "{:?}", self.rig.map.update);
+        self.report();
+        self.rig.run(5);
+        activate(&mut self.rig.map);
+        let (map, problem, clients) = (&self.rig.map, self.problem.clone(), Some(self.clients.clone()));
+        let facts = UpdateFacts { map, clock: CLOCK, voters: &[1, 2, 3].map(HostId), problem, clients };
+        let attempt = map.update.attempt;
+        if let Some(change) = self.updater.plan(at(self.second), &facts) {
+            self.order(UpdateCommand::Advance { attempt, change, now: CLOCK });
+        }
+    }
+
+    fn reach(&mut self, step: UpdateStep) {
+        while self.rig.map.update.step != step {
+            self.tick();
+        }
+    }
+
+    /// Runs until the update ends or stops, and returns the reason for a stop.
+    fn finish(&mut self) -> String {
+        while self.rig.map.updating_host().is_some() {
+            self.tick();
+        }
+        self.rig.map.update.reason.clone().unwrap_or_default()
+    }
+}
+
+#[test]
+fn each_host_reboots_empty_and_gets_its_vms_back_whichever_leader_goes_on() {
+    let mut site = Site::new("ab|c|", UpdateTerms::default());
+    for step in [Refreshing, Installing, Draining, Rebooting, Settling, Returning] {
+        site.reach(step);
+        site.updater = Updater::default();
+        assert!(site.rig.map.move_obstacle("default").is_some());
+    }
+    site.predicts_reboot = true;
+    assert_eq!((site.finish().as_str(), site.rig.run(0).as_str()), ("", "ab|c|"));
+    assert_eq!(site.done[0], "install 1 ab|c|");
+    assert!(site.done[1].starts_with("boot 1 |"), "{:?}", site.done);
+    assert_eq!(site.done[2..], ["install 2 ab||c", "boot 2 ab||c", "install 3 ab|c|", "boot 3 ab|c|"]);
+    assert_eq!((site.rig.map.in_maintenance().count(), site.rig.map.move_obstacle("default")), (0, None));
+}
+
+#[test]
+fn a_fault_during_the_evacuation_prevents_the_reboot_and_a_cancellation_brings_the_vms_back() {
+    type Fault = fn(&mut Site);
+    let faults: [(Fault, &str); 4] = [
+        (
+            |site| site.problem = Some(Delay::Obstacle("a disk is slow".into())),
+            "after 10 min, a disk is slow",
+        ),
+        (|site| site.rig.dead = vec![2], "no majority"),
+        (|site| site.clients = [VolumeId(1)].into(), "no other path"),
+        (|site| site.rig.migrations_fail = true, "the migrations of a fail"),
+    ];
+    for (fault, expected) in faults {
+        let mut site = Site::new("a||", UpdateTerms::default());
+        site.reach(Draining);
+        fault(&mut site);
+        assert!(site.finish().contains(expected), "{}", site.finish());
+        assert_eq!(site.done, ["install 1 a||"]);
+        site.rig.dead.clear();
+        site.order(UpdateCommand::Cancel { number: 1 });
+        assert_eq!((site.rig.run(60).as_str(), site.rig.map.in_maintenance().count()), ("a||", 0));
+    }
+}
+
+#[test]
+fn a_vm_that_cannot_leave_goes_down_only_with_permission() {
+    for allows_downtime in [false, true] {
+        let mut site = Site::new("a||", UpdateTerms { allows_downtime, ..UpdateTerms::default() });
+        site.rig.settings('a').high_availability = false;
+        assert_eq!(site.finish().contains("virtual machine a cannot leave"), !allows_downtime);
+        assert_eq!(site.done.contains(&"boot 1 a||".into()), allows_downtime);
+    }
+}
+
+#[test]
+fn a_slow_boot_causes_no_rebuild_but_a_host_that_stays_away_stops_the_update_and_is_rebuilt() {
+    let mut site = Site::new("a|||", UpdateTerms::default());
+    let copies = |site: &Site| {
+        site.rig.map.segments.values().flat_map(|it| &it.members).filter(|it| it.host == HostId(1)).count()
+    };
+    site.reach(Rebooting);
+    let before = copies(&site);
+    site.rig.dead = vec![1];
+    assert_eq!(site.finish(), "after 30 min, it is not back from its reboot");
+    assert_eq!((copies(&site), site.rig.map.update_order(HostId(1))), (before, None));
+    site.tick();
+    assert!(copies(&site) < before);
+}
+
+#[test]
+fn a_failed_host_is_retried_or_skipped_and_one_in_maintenance_is_left_alone() {
+    let mut site = Site::new("||", UpdateTerms { reboot: RebootPolicy::Never, ..UpdateTerms::default() });
+    site.rig.maintain(2, true);
+    for skips_host in [false, true] {
+        site.reach(Installing);
+        let attempt = site.rig.map.update.attempt - 1;
+        site.order(UpdateCommand::Report { host: HostId(1), attempt, report: Growing::default() });
+        site.error = Some("dpkg has failed".into());
+        assert_eq!(site.finish(), "dpkg has failed");
+        site.resume(skips_host);
+    }
+    assert_eq!(site.finish(), "");
+    assert_eq!(site.done, ["install 1 ||", "install 1 ||", "install 3 ||"]);
+    assert!(site.rig.map.in_maintenance().eq([HostId(2)]));
+}
+
+#[test]
+fn a_vm_that_an_operator_has_moved_stays_and_a_shutdown_withdraws_the_order() {
+    let mut site = Site::new("a||", UpdateTerms::default());
+    site.reach(Rebooting);
+    let to = HostId(5 - site.rig.vm('a').run.unwrap().host.0);
+    let mut begin: Command = command(&site.rig.map, site.rig.vm('a'), to, CLOCK).unwrap();
+    if let Command::Vm(VmCommand::Migrate { task, .. }) = &mut begin {
+        task.make_mut().actor = Some("ada".into());
+    }
+    must_apply(&mut site.rig.map, begin);
+    site.reach(Installing);
+    assert_eq!(site.rig.vm('a').run.unwrap().host, to);
+    let order = ShutdownOrder { number: 1, ..ShutdownOrder::default() };
+    must_apply(&mut site.rig.map, Command::Shutdown(ShutdownCommand::Begin { order, now: CLOCK }));
+    assert_eq!(
+        (site.rig.map.update.phase, site.rig.map.update_order(HostId(2))),
+        (UpdatePhase::Stopped, None)
+    );
+}

@@ -1,0 +1,142 @@
+//! The problems for which an update waits, those that it excuses, and its own (docs/decisions/0140).
+
+use alloc::{collections::BTreeSet, format, vec::Vec};
+use holdfast_alarm::{Alarm, Code, Health, Problem, Severity, Subject};
+use holdfast_cluster::{ClusterMap, UpdatePhase, UpdateStep};
+use holdfast_director::update::Delay;
+
+/// The warnings that a bad kernel or QEMU can cause in a cluster that still counts as healthy.
+const REGRESSIONS: &[Code] = &[
+    Code::HostUnusable,
+    Code::HostWithoutKvm,
+    Code::CpuBelowBaseline,
+    Code::DiskMissing,
+    Code::DiskFailed,
+    Code::DiskSilent,
+    Code::NetworkUnreachable,
+    Code::BondDegraded,
+    Code::MtuMismatch,
+    Code::AddressUnusable,
+];
+const MAX_KNOWN_WARNINGS: usize = 512;
+
+/// Returns the warnings that an update which begins now must not take for its own effects.
+pub fn warnings_before_update(problems: &[Problem]) -> Vec<(Code, Subject)> {
+    let known = problems.iter().filter(|it| REGRESSIONS.contains(&it.code)).take(MAX_KNOWN_WARNINGS);
+    known.map(|it| (it.code, it.subject.clone())).collect()
+}
+
+fn alarms(map: &ClusterMap) -> impl Iterator<Item = &Alarm> {
+    map.alarms.iter().flat_map(|book| book.active())
+}
+
+/// Returns the problem for which the update must wait. An acknowledgement lifts any but missing copies and stalls.
+pub fn update_delay(map: &ClusterMap, problems: &[Problem]) -> Option<Delay> {
+    let accepted =
+        BTreeSet::from_iter(alarms(map).filter(|it| !it.acknowledged_by.is_empty()).map(Alarm::key));
+    let is_drained = map.updating_host().is_some_and(|host| map.is_in_maintenance(host));
+    let is_obstacle = |it: &&Problem| match (it.code, crate::health(core::slice::from_ref(*it))) {
+        (_, Health::Stalled) => true,
+        (Code::CopiesMissing, _) => false,
+        _ if accepted.contains(&it.key()) => false,
+        // The planner checks the host whose turn it is, and the majority.
+        (Code::HostStopped | Code::HostDown, _) => {
+            !it.subject.hosts().all(|host| map.is_in_maintenance(host))
+        }
+        // A VM that cannot leave its host starts only after the maintenance.
+        (Code::VmPending | Code::VmDown, _) => !is_drained,
+        (code, Health::Healthy) => {
+            REGRESSIONS.contains(&code)
+                && !map.update.terms.known_warnings.contains(&(code, it.subject.clone()))
+        }
+        _ => true,
+    };
+    if let Some(problem) = problems.iter().find(is_obstacle) {
+        return Some(Delay::Obstacle(problem.summary.clone()));
+    }
+    let missing = problems.iter().find(|it| it.code == Code::CopiesMissing)?.summary.clone();
+    let is_stuck = problems.iter().any(|it| it.code == Code::CopiesUnplaceable);
+    Some(if is_stuck { Delay::Obstacle(missing) } else { Delay::Work(missing) })
+}
+
+/// Makes the expected effects of a host's turn informational, unless another host is away too. They still count for
+/// the health. An alarm that is already a warning stays one.
+pub(crate) fn excuse(map: &ClusterMap, problems: &mut [Problem]) {
+    let Some(host) = map.updating_host() else { return };
+    let is_alone =
+        map.members().all(|it| it.id == host || it.state.is_responsive() || it.maintenance_since.is_some());
+    if !is_alone || !map.is_in_maintenance(host) && map.update.step != UpdateStep::Returning {
+        return;
+    }
+    let raised = BTreeSet::from_iter(alarms(map).filter(|it| it.severity > Severity::Info).map(Alarm::key));
+    for problem in problems {
+        let is_expected = match problem.code {
+            Code::CopiesMissing | Code::CopiesUnplaceable => {
+                matches!(map.update.step, UpdateStep::Rebooting | UpdateStep::Settling)
+            }
+            code => matches!(code, Code::HaNoCapacity | Code::RuleBroken),
+        };
+        if is_expected && !raised.contains(&problem.key()) {
+            problem.severity = Severity::Info;
+            problem.advice = format!("wait until {} is updated", map.host_name(host));
+        }
+    }
+}
+
+/// Returns the problem of a stopped update. It is critical while its host is away, because maintenance hides that.
+pub(crate) fn stopped(map: &ClusterMap) -> Option<Problem> {
+    let host = map.update.turn().filter(|_| map.update.phase == UpdatePhase::Stopped)?.host;
+    let what = format!("the update has stopped at {}: {}", map.host_name(host), map.update.reason.as_ref()?);
+    let problem = Problem::new(Code::UpdateStopped, Subject::cluster(), what);
+    let is_away = map.is_in_maintenance(host) && !map.is_responsive(host);
+    Some(if is_away { Problem { severity: Severity::Critical, ..problem } } else { problem })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::string::String;
+    use holdfast_cluster::{Host, NewHost, UnixSeconds, UpdateTurn};
+    use holdfast_types::HostId;
+
+    fn problem(code: Code) -> Problem {
+        Problem::new(code, Subject::cluster(), String::new())
+    }
+
+    #[test]
+    fn old_warnings_and_acknowledged_alarms_delay_no_update_but_missing_copies_do() {
+        use Code::*;
+        let mut map = ClusterMap::default();
+        let codes = [BackupOverdue, HostWithoutKvm, VmCrashing, CopiesMissing, WritesBlocked];
+        let delays = |map: &ClusterMap| codes.map(|code| update_delay(map, &[problem(code)]).is_some());
+        assert_eq!(delays(&map), [false, true, true, true, true]);
+        map.update.make_mut().terms.make_mut().known_warnings = warnings_before_update(&codes.map(problem));
+        assert_eq!(delays(&map), [false, false, true, true, true]);
+        for (id, code) in (1..).zip(codes) {
+            let alarm =
+                Alarm { acknowledged_by: "ada".into(), ..Alarm::new(id, problem(code), UnixSeconds(0)) };
+            map.alarms.get_or_insert_default().make_mut().alarms.insert(id, alarm.into());
+        }
+        assert_eq!(delays(&map), [false, false, false, true, true]);
+    }
+
+    #[test]
+    fn a_reboot_is_quiet_until_the_update_stops() {
+        let (mut map, host) = (ClusterMap::default(), HostId(1));
+        let new = NewHost { name: "n1".into(), address: String::new(), key: Default::default() };
+        map.hosts.insert(host, Host { maintenance_since: Some(UnixSeconds(0)), ..Host::new(host, new) });
+        let update = map.update.make_mut();
+        update.turns.push(UpdateTurn { host, ..UpdateTurn::default() }.into());
+        (update.step, update.reason) = (UpdateStep::Rebooting, Some("it is late".into()));
+        for (phase, of_copies, of_update) in [
+            (UpdatePhase::Running, Severity::Info, None),
+            (UpdatePhase::Stopped, Severity::Warning, Some(Severity::Critical)),
+        ] {
+            map.update.make_mut().phase = phase;
+            let mut problems = [Code::CopiesMissing, Code::DiskFailed].map(problem);
+            excuse(&map, &mut problems);
+            assert_eq!(problems.map(|it| it.severity), [of_copies, Severity::Warning]);
+            assert_eq!(stopped(&map).map(|it| it.severity), of_update);
+        }
+    }
+}
