@@ -31,6 +31,8 @@ pub struct UnhealthySegments {
     differing: u64,
     /// Number of segments, healthy or not, with a reachable copy outside the in-sync set S, or just leaving it.
     pub resyncing: u64,
+    /// Number of segments that are about to get a new owner, with the same copies.
+    pub changing_owner: u64,
     /// True while the cluster awaits its hosts after a shutdown. No volume is served then, whatever its copies.
     is_halted: bool,
 }
@@ -59,27 +61,29 @@ impl UnhealthySegments {
         let set = &info.active.set;
         let reachable = set.iter().filter(|r| map.reachable(r)).count();
         let needs_salvage = map.needs_salvage(info);
-        let is_changing = is_changing_set(map, info);
+        let is_changing = is_routine_change(map, info);
         let is_stalled = reachable < write_quorum(set.len())
             || set.len() < usize::from(info.min_copies)
             || info.active.epoch != info.granted.epoch && !is_changing
-            || !map.is_responsive(info.granted.owner)
+            || !map.owner_lives(info)
             || needs_salvage;
         self.stalled += u64::from(is_stalled);
         self.degraded += u64::from(!is_stalled && reachable < usize::from(copies));
         self.differing += u64::from(map.differences.contains_key(&info.key.segment));
         self.to_salvage += u64::from(needs_salvage);
-        self.resyncing +=
-            u64::from(is_changing || info.members.iter().any(|r| !set.contains(r) && map.reachable(r)));
+        self.changing_owner += u64::from(is_changing && info.granted.set == *set);
+        let has_learner = info.members.iter().any(|r| !set.contains(r) && map.reachable(r));
+        self.resyncing += u64::from(has_learner || is_changing && info.granted.set != *set);
     }
 }
 
-/// Returns true during the first attempt to add or drop a working copy. A large rebuild nearly always has such a step in
-/// progress. If it takes too long, the leader grants the next epoch, and the segment counts as stalled.
-fn is_changing_set(map: &ClusterMap, info: &SegmentInfo) -> bool {
+/// Returns true during the first attempt to change the owner, or to add or drop a working copy. A large cluster nearly
+/// always has such a step in progress. If it takes too long, the leader grants the next epoch, and the segment counts as
+/// stalled. A lone copy gets no second attempt, so its first one counts.
+fn is_routine_change(map: &ClusterMap, info: &SegmentInfo) -> bool {
     let SegmentInfo { active, granted, .. } = info;
     granted.epoch.0 == active.epoch.0 + 1
-        && granted.set != active.set
+        && active.set.len().max(granted.set.len()) > 1
         && active.set.iter().chain(&granted.set).all(|copy| map.reachable(copy))
 }
 
@@ -116,6 +120,7 @@ impl SegmentHealth {
             to_salvage: sum.to_salvage + counts.to_salvage,
             differing: sum.differing + counts.differing,
             resyncing: sum.resyncing + counts.resyncing,
+            changing_owner: sum.changing_owner + counts.changing_owner,
             ..sum
         })
     }

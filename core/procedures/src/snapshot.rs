@@ -96,7 +96,9 @@ impl TakeSnapshot {
 
     fn check(&self, now: Time, map: &ClusterMap) -> Result<State, SnapshotError> {
         let volumes = map.volumes_of(self.new.subject);
-        let is_stalled = volumes.iter().any(|volume| UnhealthySegments::of_volume(map, *volume).stalled > 0);
+        let mut segments = volumes.iter().map(|volume| UnhealthySegments::of_volume(map, *volume));
+        // A frozen guest should not wait for a new owner.
+        let is_stalled = segments.any(|it| it.stalled + it.changing_owner > 0);
         let is_pending =
             volumes.iter().any(|volume| map.lineages.get(volume).is_some_and(|l| l.pending().is_some()));
         if self.may_wait(now) && (is_stalled || is_pending) {

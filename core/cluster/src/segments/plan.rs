@@ -85,7 +85,7 @@ fn activating_by_owner(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> BTreeMa
     let mut counts = BTreeMap::new();
     for info in map
         .unsettled_segments()
-        .filter(|info| info.active.epoch != info.granted.epoch && owner_lives(map, info))
+        .filter(|info| info.active.epoch != info.granted.epoch && map.owner_lives(info))
     {
         let reachable = info.active.set.iter().filter(|copy| map.reachable(copy)).count();
         let is_possible = reachable >= seal_quorum(info.active.set.len()) && !map.needs_salvage(info);
@@ -95,9 +95,12 @@ fn activating_by_owner(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> BTreeMa
     counts
 }
 
-fn owner_lives(map: &ClusterMap, info: &SegmentInfo) -> bool {
-    let owner = map.hosts.get(&info.granted.owner);
-    owner.is_some_and(|n| n.state.is_responsive() && n.incarnation == info.granted.owner_incarnation)
+impl ClusterMap {
+    /// Returns true if the daemon that holds the segment's grant still runs.
+    pub fn owner_lives(&self, info: &SegmentInfo) -> bool {
+        let owner = self.hosts.get(&info.granted.owner);
+        owner.is_some_and(|n| n.state.is_responsive() && n.incarnation == info.granted.owner_incarnation)
+    }
 }
 
 fn takeover_input(map: &ClusterMap, info: &SegmentInfo, stuck: bool) -> TakeoverInput {
@@ -113,7 +116,7 @@ fn takeover_input(map: &ClusterMap, info: &SegmentInfo, stuck: bool) -> Takeover
         active: info.active.set.iter().map(copy).collect(),
         granted: info.granted.set.clone(),
         owner: info.granted.owner,
-        owner_lives: owner_lives(map, info),
+        owner_lives: map.owner_lives(info),
         activated: info.active.epoch == info.granted.epoch,
         stuck,
     }

@@ -362,6 +362,7 @@ impl Events {
             | ReplicationEvent::CopiesOutdated { .. }
             | ReplicationEvent::OneCopyLeft { .. } => EventLevel::Error,
             ReplicationEvent::Activated { .. }
+            | ReplicationEvent::Superseded { .. }
             | ReplicationEvent::Adding { .. }
             | ReplicationEvent::ResyncStarted { .. }
             | ReplicationEvent::ResyncFinished { .. }
