@@ -109,13 +109,13 @@ impl DeviceWatch {
         self.devices.values().any(History::is_idle_port)
     }
 
-    /// Returns the faults. `roots` has the top device of each network. `was_raised` tells whether a port has an alarm
+    /// Returns the faults. `roots` has the top device of each network. `has_alarm` tells whether a device has an alarm
     /// already, which must outlast a restart of the daemon.
     pub fn faults(
         &self,
         roots: &[(Scope, &str)],
         raised: &[RaisedLink],
-        was_raised: impl Fn(&str) -> bool,
+        has_alarm: impl Fn(&str) -> bool,
     ) -> Vec<DeviceFault> {
         let mut scopes = self.scopes(roots);
         let faults = self.devices.iter().filter_map(|(name, history)| {
@@ -123,10 +123,10 @@ impl DeviceWatch {
             let (code, text) = match history.device.kind {
                 DeviceKind::InternalPort | DeviceKind::Datapath => {
                     let record = raised.iter().find(|record| record.link == *name);
-                    (Code::SwitchPortRaised, raised_port(history, record, was_raised(name))?)
+                    (Code::SwitchPortRaised, raised_port(history, record, has_alarm(name))?)
                 }
                 _ if scopes.is_empty() => return None,
-                DeviceKind::Bond => (Code::BondDegraded, self.degraded_bond(history)?),
+                DeviceKind::Bond => (Code::BondDegraded, self.degraded_bond(history, has_alarm(name))?),
                 DeviceKind::Other => (Code::LinkFlapping, self.flapping_link(name, history)?),
             };
             Some(DeviceFault { code, device: name.clone(), scopes, text })
@@ -176,13 +176,13 @@ impl DeviceWatch {
         Some(format!("{what} keeps going down and up"))
     }
 
-    fn degraded_bond(&self, bond: &History) -> Option<String> {
+    fn degraded_bond(&self, bond: &History, has_alarm: bool) -> Option<String> {
         let is_steady = |it: &History| self.now.since(it.steady_since) >= MEMBER_DOWN;
         let is_lost = |it: &History| !it.device.is_working && is_steady(it) && !it.flaps(self.now);
         let (lost, left): (Vec<_>, Vec<_>) =
             bond.device.lower.iter().partition(|name| self.devices.get(*name).is_none_or(is_lost));
         let left = match left[..] {
-            _ if !bond.was_redundant || lost.is_empty() && !is_steady(bond) => return None,
+            _ if !has_alarm && (!bond.was_redundant || lost.is_empty() && !is_steady(bond)) => return None,
             [] => "no member".into(),
             [last] => format!("only {last}"),
             _ => return None,

@@ -243,6 +243,22 @@ fn a_member_of_a_bond_is_either_lost_or_flapping() {
 }
 
 #[test]
+fn the_alarm_of_a_bond_whose_card_has_vanished_outlasts_a_restart() {
+    let faults = |members: &[&str], has_alarm| {
+        let (mut watch, link) = (DeviceWatch::default(), Device { is_working: true, ..Device::default() });
+        let lower = members.iter().map(|name| (*name).into()).collect();
+        let bond = ("bond0".into(), Device { kind: DeviceKind::Bond, lower, ..link.clone() });
+        let links = members.iter().map(|name| ((*name).into(), link.clone()));
+        watch.observe(Time(0), UnixSeconds(0), links.chain([bond]).collect());
+        watch.faults(&[(Scope::Storage, "bond0")], &[], |_| has_alarm).len()
+    };
+    assert_eq!(
+        [faults(&["eth0"], true), faults(&["eth0"], false), faults(&["eth0", "eth1"], true)],
+        [1, 0, 0]
+    );
+}
+
+#[test]
 fn a_port_that_was_up_from_the_start_is_a_fault_only_if_a_job_raised_it() {
     let mut watch = DeviceWatch::default();
     let port = Device { kind: DeviceKind::InternalPort, is_up: true, ..Device::default() };

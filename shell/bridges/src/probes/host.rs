@@ -28,8 +28,8 @@ pub struct Situation {
     pub used: BTreeSet<u64>,
     /// False if no other machine could receive this host's probes.
     pub has_peers: bool,
-    /// The internal ports of this host that have an active alarm.
-    pub raised_ports: BTreeSet<String>,
+    /// The internal ports and bonds of this host that have an active alarm.
+    pub alarmed_devices: BTreeSet<String>,
 }
 
 /// A host's sockets and taps, with their latest observations.
@@ -129,7 +129,7 @@ impl HostProbes {
 
     /// Looks at the devices and maintains the taps. Awaits the guard's `authors` only if a port may have been raised.
     pub async fn look(&self, situation: Situation, authors: impl Future<Output = Vec<RaisedLink>>) {
-        let Situation { now, clock, networks, used, has_peers, raised_ports } = situation;
+        let Situation { now, clock, networks, used, has_peers, alarmed_devices } = situation;
         let mut looks = self.looks.lock().await;
         let Some(looks) = looks.as_mut() else { return };
         if self.address.ip().is_loopback() && networks.is_empty() {
@@ -151,7 +151,7 @@ impl HostProbes {
         let mut roots =
             Vec::from_iter(networks.iter().map(|(id, it)| (Scope::Guest(*id), it.bridge.as_str())));
         roots.push((Scope::Storage, &storage));
-        let mut faults = looks.devices.faults(&roots, &raised, |port| raised_ports.contains(port));
+        let mut faults = looks.devices.faults(&roots, &raised, |name| alarmed_devices.contains(name));
         // The daemon has no current list of networks before the first status.
         let status = self.bridges.status();
         if let Some(SwitchFault { bridge, reason }) = status.as_ref().and_then(|it| it.switch_fault.clone()) {

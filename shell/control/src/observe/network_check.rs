@@ -145,9 +145,9 @@ async fn probe(shared: &Shared, vms: &LocalVms, findings: &Findings, listeners: 
 fn situation(map: &ClusterMap, me: HostId) -> Situation {
     let network =
         |it: &Network| (it.id, ProbedNetwork { bridge: it.bridge.clone(), vlans: it.vlans.clone() });
-    let raised = alarmed(map)
-        .into_iter()
-        .filter(|it| it.code == Code::SwitchPortRaised && it.subject.hosts().eq([me]));
+    let raised = alarmed(map).into_iter().filter(|it| {
+        matches!(it.code, Code::SwitchPortRaised | Code::BondDegraded) && it.subject.hosts().eq([me])
+    });
     let own = map.vms.values().filter(|vm| vm.run.is_some_and(|run| run.host == me));
     let used =
         own.flat_map(|vm| &vm.spec.interfaces).filter_map(|it| Some(map.networks.get(&it.network)?.id));
@@ -157,7 +157,7 @@ fn situation(map: &ClusterMap, me: HostId) -> Situation {
         clock: unix_seconds(),
         networks: map.networks.values().filter(|_| !map.is_tie_breaker(me)).map(|it| network(it)).collect(),
         has_peers: map.hosts.len() > 1,
-        raised_ports: raised.filter_map(|it| it.subject.link_name().map(String::from)).collect(),
+        alarmed_devices: raised.filter_map(|it| it.subject.link_name().map(String::from)).collect(),
     }
 }
 
