@@ -31,6 +31,9 @@ pub struct JoinRequest {
     pub host_port: u16,
     /// The host's public key: an uncompressed P-256 point, in hexadecimal.
     pub public_key: String,
+    /// The formats of the control plane that this host supports. The join is rejected if the cluster uses another one.
+    #[serde(default)]
+    pub formats: Vec<u8>,
     /// IDs of disks with existing Holdfast data that the joining host is about to wipe. The join is rejected
     /// if the cluster still depends on any of them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -90,9 +93,6 @@ pub struct JoinAnswer {
     /// Version of the cluster map from which `peers` was taken.
     #[serde(default)]
     pub map_version: u64,
-    /// Version of the data format that the control plane uses. The joining host must support this version to
-    /// take part.
-    pub format: u8,
     /// Number of volumes with fewer copies than new ones get from now on.
     #[serde(default)]
     pub outgrown_volumes: usize,

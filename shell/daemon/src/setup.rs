@@ -114,12 +114,6 @@ pub enum SetupError {
     /// The cluster's response is invalid.
     #[error("invalid response from the cluster: {0}; check that all hosts have the same Holdfast version")]
     BadResponse(BadJoinResponse),
-    /// The cluster uses a format that this version does not support.
-    #[error(
-        "this cluster has format {0}, which this version of Holdfast does not support; install the cluster's \
-         version here and join again with the same token"
-    )]
-    OtherFormat(Format),
     /// Certificates could not be made or stored.
     #[error(transparent)]
     Pki(#[from] PkiError),
@@ -216,6 +210,7 @@ pub async fn join(
         address: options.address.to_string(),
         host_port: options.ports.host,
         public_key: to_hex(key.public()),
+        formats: supported_formats(),
         disks_to_wipe: claimed.iter().filter_map(|disk| Some(disk.formatted_as()?.to_string())).collect(),
         rejoin: None,
         tie_breaker,
@@ -261,6 +256,7 @@ pub async fn rejoin(dir: &DataDir, token: &JoinToken) -> Result<(), SetupError> 
         secret: token.secret.to_hex(),
         address: config.address.to_string(),
         public_key: to_hex(key.public()),
+        formats: supported_formats(),
         rejoin: Some(Rejoin {
             cluster: old.cluster().to_string(),
             host: old.host().0,
@@ -287,6 +283,10 @@ pub async fn rejoin(dir: &DataDir, token: &JoinToken) -> Result<(), SetupError> 
     dir.save_members(&members)?;
     dir.save_admin_token(&admitted.admin_token)?;
     Ok(holdfast_net::replacement::replace(&dir.identity(), &admitted.authority, old.host(), &key)?)
+}
+
+fn supported_formats() -> Vec<u8> {
+    (0..=u8::MAX).filter(|format| Format(*format).is_supported()).collect()
 }
 
 fn past(dir: &DataDir, host: HostId) -> Option<HostPast> {
@@ -318,9 +318,6 @@ struct Admitted {
 impl Admitted {
     fn read(answer: &JoinAnswer, token: &JoinToken) -> Result<Self, SetupError> {
         let bad = SetupError::BadResponse;
-        if !Format(answer.format).is_supported() {
-            return Err(SetupError::OtherFormat(Format(answer.format)));
-        }
         let authority = Authority::from_pem(&answer.authority, &answer.authority_key)
             .map_err(|e| bad(BadJoinResponse::Authority(e)))?;
         if CaPin::from_certificate(authority.certificate()) != token.pin {

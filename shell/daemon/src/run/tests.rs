@@ -99,6 +99,11 @@ async fn without_the_token_nothing_but_join_is_answered() {
         host_port: 7400,
         ..JoinRequest::default()
     };
+    let format = holdfast_cluster::Format::KNOWN.0;
+    let too_new = JoinRequest { name: "too-new".into(), formats: vec![format + 1], ..request.clone() };
+    assert_eq!(nobody.send(&JOIN, (), &too_new).await.unwrap_err().kind, ErrorKind::Refused);
+    // The refusal has used neither the token nor a host ID.
+    let request = JoinRequest { formats: (0..=format).collect(), ..request };
     assert_eq!(nobody.send(&JOIN, (), &request).await.unwrap().host, 2);
     let request = JoinRequest { name: "third".into(), address: "127.0.0.3".into(), ..request };
     assert_eq!(nobody.send(&JOIN, (), &request).await.unwrap_err().kind, ErrorKind::TokenUsed);

@@ -105,6 +105,14 @@ impl Context {
         })?;
         let hash = TokenHash(secret.hash());
         let before = self.check_token(hash).await?;
+        if !request.formats.contains(&before.format.0) {
+            let what =
+                format!("this cluster has format {}, which the joining host does not support", before.format);
+            return Err(ApiError::new(ErrorKind::Refused, what).hint(format!(
+                "install Holdfast {} on that host, and try again with the same token",
+                env!("CARGO_PKG_VERSION")
+            )));
+        }
         let admin = token_sync::current(shared).await.ok_or_else(|| {
             let what = "this host does not have the cluster's admin token yet, which was just replaced";
             ApiError::new(ErrorKind::Unavailable, what).hint("try again in a moment")
@@ -163,7 +171,6 @@ impl Context {
             admin_token: admin.to_string(),
             peers: before.members().map(|n| (n.id.0, peer(n))).collect(),
             map_version: before.version,
-            format: before.format.0,
         })
     }
 
