@@ -5,7 +5,7 @@
 
 use crate::monitor::CommandError;
 use crate::process::Process;
-use holdfast_vm::{MemoryTransfer, MigrationSide, capabilities, parameters};
+use holdfast_vm::{DiskBus, MemoryTransfer, MigrationSide, capabilities, parameters};
 use serde_json::{Value, json};
 use std::io;
 use tokio::net::{UnixListener, UnixStream};
@@ -51,8 +51,22 @@ impl Process {
         Ok(match MemoryTransfer::from_response(&answer) {
             // QEMU has waited for the disks, but not for the TPM. Its last command may still need the volume.
             MemoryTransfer::PreSwitchover if self.is_tpm_busy().await? => MemoryTransfer::AwaitingTpm,
+            MemoryTransfer::PreSwitchover if self.may_have_failed_pvscsi_request().await? => MemoryTransfer::Failed(
+                "a disk error has paused the guest, and its pvscsi disks cannot migrate until that error is gone".into(),
+            ),
             transfer => transfer,
         })
+    }
+
+    /// Returns true if the switchover could make QEMU abort (docs/decisions/0124). The guest must be paused for it, so
+    /// that no further request can fail.
+    async fn may_have_failed_pvscsi_request(&self) -> Result<bool, CommandError> {
+        if self.launch().disks.iter().all(|disk| disk.bus != DiskBus::Pvscsi) {
+            return Ok(false);
+        }
+        let disks = self.execute("query-block", Value::Null).await?;
+        let has_failed = |disk: &Value| disk["io-status"].as_str().is_some_and(|status| status != "ok");
+        Ok(disks.as_array().is_some_and(|disks| disks.iter().any(has_failed)))
     }
 
     /// Sends the remaining state of a guest that is paused before switchover. An error means that nothing was

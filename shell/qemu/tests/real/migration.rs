@@ -136,3 +136,30 @@ async fn a_switchover_whose_answer_is_lost_completes_whether_or_not_qemu_receive
         reach(&source, Lifecycle::Paused(PauseReason::Outgoing)).await;
     }
 }
+
+/// QEMU would abort if it saved the controller.
+#[tokio::test]
+async fn a_failed_pvscsi_request_ends_the_migration_and_not_the_guest() {
+    let stage = Fixture::new();
+    let (processes, mut storage) = (stage.processes(), Storage::new(&stage));
+    storage.start();
+    let disks = vec![LaunchDisk { bus: holdfast_vm::DiskBus::Pvscsi, ..storage.disk() }];
+    let source = processes.start(Launch { disks, boot: vec![Boot::Disk(0)], ..launch(1) }).await.unwrap();
+    let mut console = source.console().await.unwrap();
+    echo(&mut console, b'a').await;
+    let disk = json!({ "instances": [{ "type": "block-node", "node-name": "disk0-nbd0" }] });
+    source.execute_out_of_band("yank", disk).await.unwrap();
+    console.write_all(b"b").await.unwrap();
+    reach(&source, Lifecycle::Paused(PauseReason::IoError)).await;
+    let mut memory = source.send_memory().await.unwrap();
+    tokio::spawn(async move { tokio::io::copy(&mut memory, &mut tokio::io::sink()).await });
+    let progress = async || source.migration_progress().await.unwrap();
+    until("the memory is sent", async || !matches!(progress().await, MemoryTransfer::Copying { .. })).await;
+    let outcome = progress().await;
+    assert!(matches!(&outcome, MemoryTransfer::Failed(why) if why.contains("pvscsi")), "{outcome:?}");
+    source.cancel_migration().await.unwrap();
+    until("the guest retries its request", async || {
+        source.execute("query-status", json!({})).await.unwrap()["status"] == "io-error"
+    })
+    .await;
+}
