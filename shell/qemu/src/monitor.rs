@@ -136,7 +136,12 @@ impl Monitor {
                 }
             };
             if let Err(e) = result {
-                if self.link.take().is_some() {
+                // QEMU closes its monitor when it exits, and the supervisor reports that.
+                let is_closed = matches!(
+                    e.kind(),
+                    io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe
+                );
+                if self.link.take().is_some() && !is_closed {
                     tracing::warn!(folder = %folder.path().display(), error = %e, "lost QEMU's monitor");
                 }
                 self.retry_at = Instant::now() + RETRY;
