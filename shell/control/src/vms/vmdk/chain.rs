@@ -148,7 +148,7 @@ impl Files {
                 continue;
             }
             let descriptor = match self.descriptor(other).await {
-                // A file that cannot be read may be the descriptor of a snapshot.
+                // Only a verdict skips a file. One that cannot be read may be the descriptor of a snapshot.
                 Err(error) if &*error.code == DISK_REFUSED => continue,
                 descriptor => descriptor?,
             };
