@@ -62,7 +62,8 @@ impl Context {
     async fn disarm(self, request: Disarm) -> Result<HaStatus, ApiError> {
         let until = match request.seconds {
             0 => UnixSeconds(0),
-            seconds => UnixSeconds(unix_seconds().0.saturating_add(seconds)),
+            // The limit of 136 years keeps the end a valid date.
+            seconds => UnixSeconds(unix_seconds().0 + seconds.min(u32::MAX.into())),
         };
         self.propose(Command::Vm(VmCommand::DisarmHa { until })).await?;
         self.audit(ClusterAction::HaDisarmed { seconds: request.seconds });

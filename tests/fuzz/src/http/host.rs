@@ -121,8 +121,10 @@ impl Host {
     pub(super) async fn serve(&mut self, caller: u8, request: Request<Bytes>) -> bool {
         let Some(mut request) = make_harmless(caller, request) else { return false };
         // A logout with the cookie would end the session for all later inputs.
-        if let Some((name, value)) =
-            self.credentials.get(&caller).filter(|_| request.uri().path() != "/logout")
+        if let Some((name, value)) = self
+            .credentials
+            .get(&caller)
+            .filter(|_| caller != SESSION || !request.uri().path().ends_with("/logout"))
         {
             request.headers_mut().append(name, value.clone());
         }

@@ -7,8 +7,8 @@
 //!
 //! - Every request gets a response, and none causes an internal error.
 //! - A JSON response is well formed, and every error of the API has the documented form.
-//! - Without credentials, no request to the API succeeds or makes the cluster store its response.
-//! - A viewer can change nothing.
+//! - Without credentials, only the public documents can be read, and the cluster stores no response.
+//! - A viewer can change nothing but its own login.
 
 mod host;
 mod seeds;
@@ -103,11 +103,12 @@ where
 }
 
 fn check_authorisation<B>(caller: u8, method: &Method, path: &str, response: &Response<B>) {
-    let is_open = !path.starts_with("/v1/") || path == "/v1/openapi.json";
+    let is_open = !path.starts_with("/v1/") || ["/v1/openapi.json", "/v1/login-options"].contains(&path);
+    let is_own_login = ["/v1/login-links", "/v1/logout"].contains(&path);
     let is_allowed = match caller {
         ADMIN => true,
         ANONYMOUS => is_open,
-        _ => is_open || method == Method::GET || method == Method::HEAD || path == "/v1/login-links",
+        _ => is_open || method == Method::GET || method == Method::HEAD || is_own_login,
     };
     assert!(is_allowed || !response.status().is_success(), "{method} {path} lacks authorisation");
     let is_replay = response.headers().contains_key("idempotency-replayed");

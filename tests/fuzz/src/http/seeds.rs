@@ -5,7 +5,8 @@ use super::{ADMIN, ANONYMOUS, SESSION, VIEWER};
 use crate::script::Script;
 use serde_json::{Value, json};
 
-/// Returns valid requests for every endpoint, once with only the required fields and once with all.
+/// Returns valid requests for every endpoint, once with only the required fields and once with all. Callers
+/// without the right try each endpoint too.
 pub fn seeds() -> Vec<Vec<u8>> {
     let document = holdfast_server::openapi::document("0");
     let mut requests = Vec::new();
@@ -23,6 +24,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
                 schema => example(&document, "", schema, all).to_string(),
             };
             requests.extend([false, true].map(|all| (ADMIN, format!("{start}\n\n{}", body(all)))));
+            let others = [ANONYMOUS].into_iter().chain((method != "get").then_some(VIEWER));
+            requests.extend(others.map(|caller| (caller, format!("{start}\n\n{}", body(false)))));
             for parameter in operation["parameters"].as_array().into_iter().flatten() {
                 let name = text(&parameter["name"]);
                 let value = text(&example(&document, &name, &parameter["schema"], true));
@@ -59,6 +62,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
             SESSION,
             "GET /v1/vms/web/console\nhost: a\norigin: https://a\nconnection: upgrade\nupgrade: websocket",
         ),
+        (ADMIN, "PUT /v1/ha/disarmed\n\n{\"seconds\":18446744073709551615}"),
         (ADMIN, "POST /v1/networks\n\n{\"name\":\"lan\",\"uplink\":\"eth0\",\"vlan\":7}"),
         (ADMIN, "POST /v1/vms/web/disks\n\n{\"size\":1048576}"),
         (
