@@ -26,8 +26,8 @@ readonly BACKUP_WORKER=holdfast-backup-worker
 # Time for which a request of the web console waits for the backup worker's build. The daemon gives it 50 s in all.
 readonly WORKER_WAIT_SECONDS=40
 readonly BROWSER=chromium-headless-shell # the name of both the Debian package and the program
-readonly TEST_PACKAGES="libiscsi-dev fuse3 systemd iproute2 nftables openssl ethtool procps libxml2-utils cron python3"
-readonly SCENARIO_PACKAGES="systemd-container openvswitch-switch isolinux genisoimage python3-aiosmtpd python3-venv prometheus faketime restic rclone openssh-server ansible-core"
+readonly TEST_PACKAGES="libiscsi-dev fuse3 systemd iproute2 nftables openssl ethtool procps libxml2-utils cron python3 faketime"
+readonly SCENARIO_PACKAGES="systemd-container openvswitch-switch isolinux genisoimage python3-aiosmtpd python3-venv prometheus restic rclone openssh-server ansible-core"
 readonly INCIDENT_PACKAGES="qemu-utils libiscsi-dev fuse3 e2fsprogs iproute2 nftables ethtool openvswitch-switch procps cron"
 readonly LAB_PACKAGES="python3 qemu-utils iproute2 openssh-client dnsmasq-base e2fsprogs fdisk faketime"
 readonly PACKAGE_TEST_PACKAGES="mmdebstrap debian-archive-keyring systemd-container procps"
@@ -1119,6 +1119,12 @@ run_suite() {
     "suite_${name//-/_}"
 }
 
+# Builds all tests, and lets them run the optimised programs.
+build_tests_and_release() {
+    build_tests
+    use_release_build holdfast-{diagnose,guard} $BACKUP_WORKER
+}
+
 # Runs the tests that the arguments select, without a retry.
 run_selected() { cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 "$@"; }
 # Runs tests of the program $1 without nextest, whose time limits are too short for them.
@@ -1127,8 +1133,7 @@ show_figures() { sed -un 's/.*figure: /figure: /p; /FAILED/p'; }
 
 # Runs one test at a time against the release build.
 suite_stalls() {
-    build_tests
-    use_release_build $BACKUP_WORKER
+    build_tests_and_release
     local modules failed=0
     # Run every test module that measures something. Ignored tests, such as those of the suite `console`, stay out.
     modules=$(grep -l record_measurement tests/tests/*/*.rs | xargs basename -s .rs | paste -sd '|')
@@ -1140,22 +1145,19 @@ suite_stalls() {
 }
 
 suite_disasters() {
-    build_tests
-    use_release_build
+    build_tests_and_release
     run_selected --run-ignored only --no-capture -E 'test(/^disasters::/)'
 }
 
 suite_soak() {
     [[ ${option[--hosts]} =~ ^([3-9]|[1-9][0-9])$ ]] || bad "--hosts takes 3 to 99"
-    build_tests
-    use_release_build $BACKUP_WORKER
+    build_tests_and_release
     HOLDFAST_SOAK_HOSTS=${option[--hosts]} HOLDFAST_SOAK_MINUTES=${option[--minutes]} \
         run_unlimited scenarios --ignored --exact soak::no_running_host_is_declared_dead
 }
 
 suite_snapshots() {
-    build_tests
-    use_release_build $BACKUP_WORKER
+    build_tests_and_release
     export HOLDFAST_SNAPSHOT_ROUNDS=8
     run_selected -E 'package(holdfast-tests) and test(/^(snapshots|vm_snapshots|basics)::/)'
     local seed=${HOLDFAST_HISTORY_SEED:-$(date +%s)}
@@ -1166,12 +1168,12 @@ suite_snapshots() {
 }
 
 suite_backups() {
-    build_tests
+    build_tests_and_release
     HOLDFAST_BACKUP_HISTORIES=${option[--histories]} HOLDFAST_BACKUP_SEED=${option[--seed]} run_unlimited backups histories::
 }
 
 suite_site() {
-    build_tests
+    build_tests_and_release
     HOLDFAST_SITE_VMS=${option[--vms]} run_unlimited backups site::
 }
 
@@ -1181,13 +1183,13 @@ suite_backup_cost() {
 }
 
 suite_alarms() {
-    build_tests
+    build_tests_and_release
     run_selected --test-threads $(($(nproc) * 3)) --run-ignored only --success-output final -E 'test(/^alarm_faults::/)'
 }
 
 suite_networks() {
     local silence=network_faults::a_healthy_network_stays_silent
-    build_tests
+    build_tests_and_release
     run_selected --test-threads $(($(nproc) * 2)) --run-ignored only -E "test(/^network_faults::/) and not test(=$silence)"
     cat "$HOLDFAST_RECORD/figures"
     ! grep -qv '^ok' "$HOLDFAST_RECORD/figures" || fail "a fault was not named within a minute"
@@ -1195,7 +1197,7 @@ suite_networks() {
 }
 
 suite_guard() {
-    build_tests
+    build_tests_and_release
     HOLDFAST_GUARD_TRIES=200 run_unlimited operator --test-threads 1 guard::incident:: guard::cluster::each_finding \
         guard::witnesses:: guard::processes:: guard::watch::a_guard_that_has_lost | show_figures
     cat "$HOLDFAST_RECORD/figures"
@@ -1206,13 +1208,12 @@ suite_guard_debian() {
     # shellcheck disable=SC2086 # lists of words
     install_packages $BUILD_PACKAGES $PACKAGE_TEST_PACKAGES
     install_toolchain
-    build holdfast-guard --workspace --bin holdfast-guard "${WITH_CLIPPY[@]}"
-    tests/debian/guard.sh "$(target_dir)"
+    build_release holdfast-guard
+    tests/debian/guard.sh "$(target_dir)" "$(target_dir)/$release_profile/holdfast-guard"
 }
 
 suite_guard_soak() {
-    build_tests
-    use_release_build holdfast-guard $BACKUP_WORKER
+    build_tests_and_release
     # The shell stays as the namespace's first process, which must collect the orphans.
     unshare --pid --fork --mount-proc --kill-child bash -c '"$@"; exit' soak cargo test --workspace --locked "${WITH_CLIPPY[@]}" \
         --test scenarios guard_soak:: -- --ignored --nocapture
@@ -1223,8 +1224,7 @@ suite_console() {
     command -v npm >/dev/null || fail "missing: npm, which installs the accessibility checker (axe-core); install Node 18 or later"
     install_packages $BROWSER
     (cd console && npm ci --no-audit --no-fund --silent) || fail "npm cannot install the packages in console/package-lock.json"
-    build_tests
-    use_release_build $BACKUP_WORKER
+    build_tests_and_release
     HOLDFAST_BROWSER=$BROWSER HOLDFAST_AXE=$PWD/console/node_modules/axe-core/axe.min.js \
         run_selected --run-ignored only --no-capture -E 'test(/^console_rules::/)'
 }

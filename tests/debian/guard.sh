@@ -2,11 +2,11 @@
 # Checks that the guard is silent on fresh Debian 12 and 13, during ordinary administration, and during the upgrade from
 # one to the other. Then times a tree of 200,000 files. `./x test guard-debian` calls this script as root.
 #
-# usage: guard.sh TARGET_DIR
+# usage: guard.sh TARGET_DIR PROGRAM
 #
 # Each change is judged twice: by a guard that watches, and by one that has only a baseline from before.
 set -euo pipefail
-target=${1:?the folder of the build}
+target=${1:?the folder of the build} program=${2:?the path of holdfast-guard}
 readonly INCLUDED=cron,anacron,openssh-server,sudo,systemd-sysv,dbus,logrotate,python3-minimal
 readonly FILES=200000 GOAL_SECONDS=60
 mkdir -p "$target/guard"
@@ -17,7 +17,7 @@ stop_watching() { [ -z "$watcher" ] || { kill "$watcher"; wait "$watcher"; watch
 trap 'stop_watching; rm -rf --one-file-system "$work"' EXIT
 trap 'exit 130' INT TERM
 fail() { printf 'guard: %s\n' "$1" >&2; exit 1; }
-guard() { "$target/debug/holdfast-guard" "$@"; }
+guard() { "$program" "$@"; }
 
 # Runs a script in the tree.
 inside() {
@@ -32,7 +32,7 @@ is_silent() {
         guard check "$root" --state "$work/$state" >"$work/report" || { head -n 100 "$work/report" >&2; fail "$1: the $state guard has findings"; }
     done
     ! grep -E '^(warning|critical) ' "$work/watch.log" >&2 || fail "$1: the watching guard had findings meanwhile"
-    echo "  ok  $1 ($(head -n 1 "$work/report" | cut -d ' ' -f 2-))"
+    echo "figure: $release: no finding after $1 ($(head -n 1 "$work/report" | cut -d ' ' -f 2-))"
 }
 
 start() {
@@ -43,13 +43,13 @@ start() {
     mkdir "$root"
     tar -xf "$base" --numeric-owner --xattrs --xattrs-include='*' -C "$root"
     echo force-unsafe-io >"$root/etc/dpkg/dpkg.cfg.d/fast"
-    echo "$1"
+    release=$1
     guard baseline "$root" --state "$work/unwatched" >/dev/null
     : >"$work/watch.log"
-    "$target/debug/holdfast-guard" watch "$root" --state "$work/watched" --socket "$work/socket" 2>"$work/watch.log" &
+    "$program" watch "$root" --state "$work/watched" --socket "$work/socket" 2>"$work/watch.log" &
     watcher=$!
     until grep -q '^watching' "$work/watch.log"; do kill -0 $watcher || fail "the guard did not start"; sleep 0.1; done
-    is_silent "a fresh system"
+    is_silent "a fresh installation"
 }
 
 administer() {
@@ -101,12 +101,12 @@ time_many_files() {
     done
     (cd "$root" && find usr/lib/many -type f -print0 | xargs -0 md5sum) >"$root/var/lib/dpkg/info/many.md5sums"
     printf 'Package: many\nStatus: install ok installed\nVersion: 1\n\n' >>"$root/var/lib/dpkg/status"
-    echo "$(find "$root" -xdev -type f | wc -l) files, $(du -shx "$root" | cut -f 1), not in the page cache (goal: $GOAL_SECONDS s)"
+    echo "figure: $(find "$root" -xdev -type f | wc -l) files, $(du -shx "$root" | cut -f 1), not in the page cache (goal: $GOAL_SECONDS s)"
     for command in baseline check; do
         sync; echo 3 >/proc/sys/vm/drop_caches
         began=$SECONDS
         guard $command "$root" --state "$work/many" >/dev/null || [ $? = 1 ]
-        echo "  $command: $((SECONDS - began)) s"
+        echo "figure: $command: $((SECONDS - began)) s"
         [ $((SECONDS - began)) -lt $GOAL_SECONDS ] || fail "$command missed its goal"
     done
 }

@@ -53,6 +53,7 @@ for release in $RELEASES; do
     shut_down
     boot "$name"
     check "the next boot has started no service" is_unchanged
+    echo "figure: Debian $number has the same $(wc -l <"$work/before") units, init scripts and cron jobs as before"
     shut_down
     rm -rf --one-file-system "$root"
 done

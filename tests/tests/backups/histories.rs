@@ -337,12 +337,14 @@ fn every_backup_without_a_warning_restores_to_its_snapshot() {
     let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().expect("a number"));
     let first: u64 = number("HOLDFAST_BACKUP_SEED", 1);
     let seeds: Vec<u64> = (first..first + number("HOLDFAST_BACKUP_HISTORIES", 3)).collect();
+    let mut restores = 0;
     for batch in seeds.chunks(BATCH) {
         let cluster = Cluster::start(1);
         cluster.wait_for_snapshots();
         for seed in batch {
             println!("to repeat this history: ./x test backups --seed {seed} --histories 1");
-            println!("history {seed} has passed, with {} restores", History::new(&cluster, *seed).run());
+            restores += History::new(&cluster, *seed).run();
         }
     }
+    println!("figure: {} histories from seed {first} have passed, with {restores} restores", seeds.len());
 }

@@ -124,7 +124,7 @@ fn a_new_cluster_restores_a_site_through_a_power_cut_and_adopts_its_backups() {
     let state = || new.request(1, "GET", &format!("/v1/tasks/{}", task["id"])).unwrap_or_default();
     until("the restore ends by itself", LIMIT * (1 + vms as u32 / 10), || state()["ended_ms"].is_u64());
     assert_eq!((&state()["error"], &state()["result"]["restored"]), (&Value::Null, &json!(vms + 1)));
-    println!("{vms} VMs were restored in {:.0?}, including a power cut", began.elapsed());
+    println!("figure: {vms} VMs were restored in {:.0?}, including a power cut", began.elapsed());
 
     let first = list(&new, "task ls").into_iter().find(|it| it["id"].as_u64() > task["id"].as_u64());
     assert!(first.expect("a task")["description"].to_string().contains("as web"), "the priority decides");

@@ -47,7 +47,7 @@ impl Listener {
         let is_it =
             |message: &(String, Vec<String>)| message.0 == about && message.1.iter().any(|c| c == code);
         until(&format!("{about}: {code}"), NOTIFY_TIMEOUT, || self.messages().iter().any(is_it));
-        println!("{code} {about} after {:.0?}", self.began.elapsed());
+        println!("figure: {code} {about} after {:.0?}", self.began.elapsed());
     }
 
     /// Asserts that exactly one `raised` and one `ended` message arrived.
@@ -334,7 +334,7 @@ fn normal_operation_sends_no_notifications() {
         cluster.json(1, &["alarm", "ls"]) == serde_json::json!([])
     });
     println!(
-        "{restarts} restarts in {:.0?}, and {} messages",
+        "figure: {restarts} restarts in {:.0?}, and {} messages",
         listener.began.elapsed(),
         listener.messages().len()
     );

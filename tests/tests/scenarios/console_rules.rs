@@ -55,17 +55,26 @@ fn choose(browser: &mut Browser, words: &str) {
     browser.press("Enter", false);
 }
 
+/// Presses the Tab key until the focus is on an element that matches the CSS selector.
+fn tab_to(browser: &mut Browser, selector: &str) {
+    until(&format!("the focus is on {selector}"), LIMIT, || {
+        let is_there = browser.evaluate(&format!("document.activeElement.matches('{selector}')")) == true;
+        if !is_there {
+            browser.press("Tab", false);
+        }
+        is_there
+    });
+}
+
+fn confirm(browser: &mut Browser) {
+    tab_to(browser, "dialog footer button:last-child");
+    browser.press("Enter", false);
+}
+
 /// Tabs to each named field, types its value, and submits the form.
 fn fill_form(browser: &mut Browser, fields: &[(&str, &str)]) {
     for (name, text) in fields {
-        let is_there = format!("document.activeElement.name === '{name}'");
-        until(&format!("the cursor is in {name}"), LIMIT, || {
-            let there = browser.evaluate(&is_there) == true;
-            if !there {
-                browser.press("Tab", false);
-            }
-            there
-        });
+        tab_to(browser, &format!("[name={name}]"));
         browser.write(text);
     }
     browser.press("Enter", false);
@@ -146,7 +155,7 @@ fn the_console_keeps_its_rules() {
     let rows = "[...document.querySelectorAll('tbody tr:not(.gap)')].filter((row) => row.getBoundingClientRect().bottom <= innerHeight).length";
     let rows = browser.evaluate(rows).as_u64().expect("a number");
     assert!(rows >= 25, "rule 2: {rows} lines are to be seen on 1280 x 800");
-    println!("ok    rule 2, lines on 1280 x 800: {rows} (25 at least)");
+    println!("figure: rule 2, lines on 1280 x 800: {rows} (25 at least)");
     record_measurement(
         "rule 3, ms until a search in 1,000 volumes is answered",
         search(&mut browser, "many-0777"),
@@ -159,7 +168,7 @@ fn the_console_keeps_its_rules() {
     until("it is loaded anew", LIMIT, || browser.evaluate("window.isFirstPage").is_null());
     browser.wait_text(&["many-0777"]);
     assert_eq!(browser.evaluate(view), seen, "rule 5: a reload shows the same");
-    println!("ok    rule 5, a reload shows the same search");
+    println!("figure: rule 5, a reload shows the same search");
 
     choose(&mut browser, "new volume");
     fill_form(&mut browser, &[("name", "by-keyboard"), ("size", "1G")]);
@@ -181,26 +190,23 @@ fn the_console_keeps_its_rules() {
     browser.wait_text(&["running", "image tiny"]);
     choose(&mut browser, "web: stop");
     browser.wait_text(&["as in a power cut"]);
-    // Skip the first button, which cancels the dialog.
-    browser.press("Tab", false);
-    browser.press("Enter", false);
+    confirm(&mut browser);
     until("the machine is stopped", LIMIT, || cluster.vm("web")["state"] == "stopped");
 
     choose(&mut browser, "add host");
     browser.wait_text(&["You get a command"]);
-    browser.press("Tab", false);
-    browser.press("Enter", false);
+    confirm(&mut browser);
     browser.wait_text(&["Run this on the new host", "holdfast join "]);
 
     // A task started by another client is visible after loading the page.
     cluster.cli(2, &["volume", "check", "by-keyboard"]);
     open(&mut browser, &cluster, 1, "/tasks");
     browser.wait_text(&["by-keyboard"]);
-    println!("ok    rule 6, a task of the command line is on the page");
+    println!("figure: rule 6, a task of the command line is on the page");
 
     choose(&mut browser, "host-2: begin maintenance");
     browser.wait_text(&["No VMs run on this host"]);
-    println!("ok    rule 7, it says what would happen before it asks");
+    println!("figure: rule 7, it says what would happen before it asks");
 
     open(&mut browser, &cluster, 1, "/volumes");
     browser.wait_text(&["many-0000"]);
@@ -226,14 +232,17 @@ fn the_console_keeps_its_rules() {
             );
         }
     }
-    println!("ok    rules 8 and 9, axe-core finds nothing serious on {} pages, light and dark", PAGES.len());
+    println!(
+        "figure: rules 8 and 9, axe-core finds nothing serious on {} pages, light and dark",
+        PAGES.len()
+    );
     for page in PAGES {
         browser.emulate_screen(360, 740, false);
         open(&mut browser, &cluster, 1, page);
         let width = browser.evaluate("document.documentElement.scrollWidth");
         assert_eq!(width, 360, "rule 11: {page} is wider than a phone");
     }
-    println!("ok    rule 11, no page is wider than 360 px");
+    println!("figure: rule 11, no page is wider than 360 px");
 
     // The page keeps working when the leader dies.
     browser.emulate_screen(1280, 800, false);
@@ -257,7 +266,7 @@ fn the_console_keeps_its_rules() {
     choose(&mut browser, "does not answer mute");
     fill_form(&mut browser, &[("reason", "it is being looked at")]);
     until("it is muted", LIMIT, || cluster.json(here, &["alarm", "ls"])[0]["muted_until_ms"].is_u64());
-    println!("ok    rule 4, a volume was made, a machine stopped and an alarm muted without a mouse");
+    println!("figure: rule 4, a volume was made, a machine stopped and an alarm muted without a mouse");
 
     // Without a majority, the page keeps working and reports the lost quorum.
     let third = 6 - leader - here;
@@ -275,17 +284,17 @@ fn the_console_keeps_its_rules() {
     browser.evaluate("window.tabs = [...Array(7)].map(() => open('/volumes')); 0");
     let shown = "tabs.filter((tab) => tab?.document.body?.innerText.includes('many-0000')).length";
     until("seven more tabs live", LIMIT, || browser.evaluate(shown) == 7);
-    println!("ok    rule 10, eight tabs live at the same time");
+    println!("figure: rule 10, eight tabs live at the same time");
 
     let hosts: Vec<String> = (1..=3).map(|n| format!("://{}:7402/", cluster.address(n))).collect();
     let foreign = |url: &&String| !hosts.iter().any(|host| url.contains(host)) && !url.starts_with("data:");
     let foreign: Vec<_> =
         browser.requested_urls().iter().filter(foreign).filter(|url| *url != "about:blank").collect();
     assert_eq!(foreign, [] as [&String; 0], "rule 12: another server was asked");
-    println!("ok    rule 12, {} requests, none to another server", browser.requested_urls().len());
+    println!("figure: rule 12, {} requests, none to another server", browser.requested_urls().len());
 
     cluster.cli(here, &["admin-token", "rotate"]);
     browser.wait_text(&["Your session has ended", "Password"]);
     assert_eq!(accessibility_violations(&mut browser, &axe), [] as [Value; 0], "rule 9: the login form");
-    println!("ok    a session that ended says so");
+    println!("figure: a session that ended says so");
 }

@@ -102,7 +102,7 @@ impl Fixture<'_> {
             }
         }
         let said = self.why_headline(by, since_ms);
-        println!("{disaster}: {without_service:.1?} without service: {said}");
+        println!("figure: {disaster}: {without_service:.1?} without service\n{said}");
         self.rows.push(Row { disaster, without_service, moved: self.home() != home, explanation: said });
     }
 

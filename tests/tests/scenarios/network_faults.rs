@@ -303,6 +303,7 @@ fn a_healthy_network_stays_silent() {
             println!("silent for {minute} min, in round {}", cluster.network_check()["round"]);
         }
         cluster.wait_networks_ok();
+        println!("figure: a healthy network raised no alarm in {minutes} min");
     });
 }
 

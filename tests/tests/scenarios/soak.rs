@@ -154,12 +154,12 @@ fn no_running_host_is_declared_dead() {
     }
     let (report, (starved, mistaken)) = (writer.stop(), soak.judge());
     println!(
-        "{hosts} hosts, {rounds} leaders killed, {rounds} hung data directories, {} requests",
+        "figure: {hosts} hosts, {rounds} leaders killed, {rounds} hung data directories, {} requests",
         report.answered()
     );
-    println!("daemons that sent no heartbeats for a second: {}", soak.pauses.len());
+    println!("figure: daemons that sent no heartbeats for a second: {}", soak.pauses.len());
     println!(
-        "verdicts of death: {} in all, {starved} for lack of CPU time, {mistaken} by mistake",
+        "figure: verdicts of death: {} in all, {starved} for lack of CPU time, {mistaken} by mistake",
         soak.deaths.len()
     );
     report.assert_intact(&soak.cluster, &[1]);

@@ -492,7 +492,10 @@ fn volumes_and_snapshots_match_a_model_and_full_disks_never_stop() {
     println!("seed {seed}");
     let mut history = History::start(seed, setting("HOLDFAST_HISTORY_MIB", 8));
     (0..rounds).for_each(|_| history.run_round());
-    println!("{} requests and commands lacked space", history.shortages);
+    println!(
+        "figure: {rounds} rounds with seed {seed}; {} requests and commands lacked space",
+        history.shortages
+    );
     assert!(rounds == 1 || history.shortages > 0, "the disks were never full");
     history.finish();
 }
