@@ -102,7 +102,7 @@ for program in "${PROGRAMS[@]}"; do
     strip --strip-debug -o "$tree/usr/bin/$program" "$release/$program"
 done
 install -m 644 packaging/*.{service,socket,slice} "$tree/usr/lib/systemd/system/"
-install -D -t "$tree/usr/lib/holdfast" packaging/remove-devices
+install -D -t "$tree/usr/lib/holdfast" packaging/{remove-devices,update}
 install -m 644 packaging/60-holdfast.rules "$tree/usr/lib/udev/rules.d/"
 install -m 644 -D packaging/needrestart.conf "$tree/etc/needrestart/conf.d/holdfast.conf"
 echo /etc/needrestart/conf.d/holdfast.conf >"$tree/DEBIAN/conffiles"

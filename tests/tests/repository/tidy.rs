@@ -140,6 +140,7 @@ const HOST_RESETS: &[&str] = &[
     "/dev/watchdog",
     "systemctl reboot",
     "systemctl poweroff",
+    "restart-host",
     "FailureAction",
     "SuccessAction",
     "StartLimitAction",
@@ -377,7 +378,8 @@ fn has_word(line: &str, word: &str) -> bool {
 }
 
 /// Holdfast fences in the storage, and promises never to reset a host. The analyser in `tools/` is exempt,
-/// because it looks for these words in the logs of other software.
+/// because it looks for these words in the logs of other software. The only reboot is the orderly one that an
+/// administrator orders with `cluster update`, and only the module that follows those orders can ask for it.
 #[test]
 fn nothing_in_the_product_can_reset_a_host() {
     let is_product = |source: &&Source| {
@@ -385,11 +387,19 @@ fn nothing_in_the_product_can_reset_a_host() {
         folders.iter().any(|folder| source.path.starts_with(folder)) && !is_test(&source.path)
     };
     let mut broken = Vec::new();
-    let sources = files(&[".rs", ".service", ".socket", ".rules", "inst", "prerm", "postrm"]);
+    let sources = files(&[".rs", ".service", ".socket", ".rules", "inst", "prerm", "postrm", "update"]);
     for source in sources.iter().filter(is_product) {
         for (number, line) in code(source) {
             // This entry of a table only suggests `vm restart` to somebody who has typed `vm reboot`.
             if line.trim() == r#"(&["reboot"], &["restart"]),"# {
+                continue;
+            }
+            let allowed = match source.path.as_str() {
+                "packaging/update" => ["systemctl reboot ||", "restart-host)"].as_slice(),
+                "shell/control/src/membership/update_orders.rs" => &["UpdateAction::Reboot { from } if"],
+                _ => &[],
+            };
+            if allowed.iter().any(|start| line.trim().starts_with(start)) {
                 continue;
             }
             for reset in HOST_RESETS.iter().filter(|reset| line.contains(**reset)) {

@@ -1,0 +1,135 @@
+//! Follows the orders of `holdfast cluster update` on this host, and reports their results.
+//!
+//! The package's script `packaging/update` does the work, in a unit that outlives the daemon. The script's files and the
+//! unit hold all state, so a restarted daemon continues where the last one was.
+//!
+//! Promises:
+//! - An order starts at most once in each boot, and only just after a majority has confirmed it.
+//! - A step that has begun is never interrupted. The next order waits for it.
+//! - A daemon outside the packaged unit runs nothing, and neither does that of a demo or a test.
+
+use crate::system::unit;
+use crate::{RETRY_DELAY, Shared};
+use holdfast_bridges::program;
+use holdfast_cluster::{BootId, Command, UpdateAction, UpdateCommand, UpdateOrder, UpdateReport};
+use holdfast_consensus::blocking;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+const UNIT: &str = "holdfast-update.service";
+/// The folder of the script's files.
+const STATE: &str = "/run/holdfast-update";
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Runs for as long as the daemon does.
+pub async fn follow(shared: Arc<Shared>) -> anyhow::Result<()> {
+    let is_packaged = !shared.options.is_demo && unit::is_inside();
+    // Each start of a demo's daemon counts as a boot.
+    let mut random = [0; 16];
+    holdfast_net::pin::random(&mut random);
+    let demo_boot = BootId(u128::from_le_bytes(random));
+    let (host, mut maps) = (shared.host, shared.control.map());
+    loop {
+        maps.wait_for(|map| map.update_order(host).is_some()).await?;
+        let Some(order) = shared.map().update_order(host) else { continue };
+        let outcome = if is_packaged {
+            advance(&shared, order).await
+        } else if shared.is_demo() {
+            let is_done = order.action != UpdateAction::Reboot { from: demo_boot };
+            Ok(is_done.then(|| UpdateReport { boot: demo_boot, ..UpdateReport::default() }))
+        } else {
+            Err(io::Error::other(
+                "its daemon does not run as the package's service. Update this host by hand",
+            ))
+        };
+        let failed = |error: io::Error| UpdateReport { error: Some(error.to_string()), ..Default::default() };
+        let Some(report) = outcome.unwrap_or_else(|error| Some(failed(error))) else {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            continue;
+        };
+        let report = UpdateCommand::Report { host, attempt: order.attempt, report: report.into() };
+        if let Err(error) = shared.propose_until_done(Command::Update(report)).await {
+            tracing::warn!(%error, "cannot report on a step of the update");
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+}
+
+/// Starts the order if that is due. Returns `None` until it has ended.
+async fn advance(shared: &Shared, order: UpdateOrder) -> io::Result<Option<UpdateReport>> {
+    let boot = u128::from_str_radix(&holdfast_qemu::boot_id().replace('-', ""), 16)
+        .map(BootId)
+        .map_err(|_| io::Error::other("the daemon cannot read the kernel's boot ID"))?;
+    let action = match order.action {
+        UpdateAction::Refresh => "refresh",
+        UpdateAction::Install => "install",
+        UpdateAction::Reboot { from } if from == boot => "restart-host",
+        UpdateAction::Reboot { .. } => return Ok(Some(UpdateReport { boot, ..UpdateReport::default() })),
+    };
+    if !is_idle().await {
+        return Ok(None);
+    }
+    let request = format!("{action} {:x}-{}\n", shared.map().cluster.0, order.attempt);
+    if read("order").await? == request {
+        let report = parse_result(&read("result").await?, boot)?;
+        // Only the next boot completes a reboot.
+        return Ok((order.action != UpdateAction::Reboot { from: boot }).then_some(report));
+    }
+    // The local map may be old, after a start or in a partition.
+    let confirmed = shared.control.linearizable_map().await;
+    if confirmed.is_some_and(|map| map.update_order(shared.host) == Some(order)) {
+        start(request).await.map_err(|error| io::Error::other(format!("cannot start {UNIT}: {error}")))?;
+    }
+    Ok(None)
+}
+
+/// Returns true if the unit neither runs nor is about to. systemd does not answer during its own upgrade.
+async fn is_idle() -> bool {
+    let said = program::run("systemctl", &["show", "--value", "--property=ActiveState,Job", UNIT]).await;
+    said.is_ok_and(|said| matches!(said.trim_ascii(), b"inactive" | b"failed"))
+}
+
+/// Hands a request to the script, and usually returns when it has ended. Fails if the script has not taken the request.
+async fn start(request: String) -> io::Result<()> {
+    let path = || Path::new(STATE).join("request");
+    blocking(move || std::fs::create_dir_all(STATE).and_then(|()| std::fs::write(path(), request))).await?;
+    let output =
+        program::unlimited_output(tokio::process::Command::new("systemctl").args(["start", UNIT])).await;
+    match blocking(move || std::fs::remove_file(path())).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        _ => {
+            Err(io::Error::other(String::from_utf8_lossy(&output?.stderr).lines().next().unwrap_or_default()))
+        }
+    }
+}
+
+/// Reads one of the script's files. A missing file counts as empty.
+async fn read(name: &'static str) -> io::Result<String> {
+    blocking(move || std::fs::read_to_string(Path::new(STATE).join(name))).await.or_else(|error| match error
+        .kind()
+    {
+        io::ErrorKind::NotFound => Ok(String::new()),
+        _ => Err(io::Error::other(format!("cannot read {STATE}/{name}: {error}"))),
+    })
+}
+
+fn parse_result(result: &str, boot: BootId) -> io::Result<UpdateReport> {
+    let done = result.strip_prefix("done ").and_then(|rest| {
+        let mut words = rest.split_whitespace();
+        let (packages, kept_back) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        Some(UpdateReport {
+            error: None,
+            packages,
+            kept_back,
+            needs_reboot: words.next()?.parse().ok()?,
+            boot,
+        })
+    });
+    done.ok_or_else(|| {
+        let reason = result.strip_prefix("failed ").unwrap_or("the step has ended without a result");
+        let reason = reason.trim_end_matches(['\n', '.']);
+        io::Error::other(format!("{reason}. `journalctl -u holdfast-update` on the host shows the log"))
+    })
+}
