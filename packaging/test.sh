@@ -13,7 +13,7 @@ set -euo pipefail
 target=${1:?the folder of the build} package=$(readlink -f "${2:?the package}")
 # Packages added to the base system: init, tools that read our files, an initiator, and our recommended packages.
 readonly INCLUDED=systemd,systemd-sysv,udev,man-db,needrestart,libnbd-bin,qemu-system-x86,qemu-utils
-readonly DATA=/var/lib/holdfast WRITTEN_BYTES=4194304
+readonly DATA=/var/lib/holdfast WRITTEN_BYTES=4194304 REPOSITORY=/var/tmp/repository
 work=$(mktemp -d "$target/package/test.XXXXXX") image=$target/images/tiny.img
 # shellcheck source=../tests/debian/container.sh
 . "$(dirname "$0")/../tests/debian/container.sh"
@@ -62,6 +62,7 @@ restarted() { [ "$(daemon)" != "$1" ] && inside systemctl is-active holdfast.ser
 unit() { inside systemctl show -P MainPID 'holdfast-vm-web-*.service'; }
 runs() { inside holdfast vm show web | grep -x 'state *running'; }
 has_a_user_of_its_own() { [ "$(inside stat -c %u "/proc/$(unit)")" -ge 61184 ]; } # the first UID of systemd's dynamic users
+has_a_group_of_its_own() { [ "$(inside stat -c %g "/proc/$(unit)")" -ge 2010000000 ]; } # shell/qemu/src/unit.rs
 no_unit() { [ -z "$(inside systemctl list-units --all --no-legend 'holdfast-vm-*')" ]; }
 goes_on() { [ "$(unit)" = "$1" ] && until_it_does runs; }
 # Replaces the C library as an upgrade does, and lets needrestart restart what uses the old one, as Ubuntu does.
@@ -77,8 +78,111 @@ no_process_is_suspect() {
 guest_said() { grep -r --include=console.log "$1" "$root$DATA/vms"; }
 purged_with_a_word() { apt inside purge holdfast | tee /dev/stderr | grep "stays in $DATA"; }
 
+# ---- holdfast cluster update -----------------------------------------------------------------------------
+
+pack() {
+    dpkg-deb -Znone -b "$work/next" "$root$REPOSITORY/$1.deb" >/dev/null
+    rm -r "$work/next"
+    (cd "$root$REPOSITORY" && dpkg-scanpackages "$1.deb" 2>/dev/null >"$1.entry" && cat ./*.entry >Packages)
+}
+# usage: offer NAME VERSION [CONTROL_FIELD [POSTINST]]. The package has only the configuration file /etc/NAME.
+offer() {
+    mkdir -p "$work"/next/{DEBIAN,etc} "$root$REPOSITORY"
+    printf '%s\n' "Package: $1" "Version: $2" "Architecture: all" "Maintainer: Holdfast <holdfast@localhost>" \
+        "Description: test" ${3:+"$3"} >"$work/next/DEBIAN/control"
+    printf '#!/bin/sh\n%s\n' "${4:-}" >"$work/next/DEBIAN/postinst"
+    chmod 755 "$work"/next/DEBIAN{,/postinst}
+    echo "$2" >"$work/next/etc/$1"
+    echo "/etc/$1" >"$work/next/DEBIAN/conffiles"
+    pack "$1"
+}
+offer_newer_holdfast() {
+    dpkg-deb -R "$package" "$work/next"
+    sed -i '/^Version:/s/$/+1/' "$work/next/DEBIAN/control"
+    pack holdfast
+}
+update() { inside timeout 900 holdfast cluster update --yes "$@"; }
+update_stops_with() { not update "${@:2}" && update --status | grep "has stopped: .*$1"; }
+# Succeeds if the update's status has all these fields.
+update_has() {
+    local status field
+    status=$(update --status --json | tr -d ' "' | tr ',{}' '\n') && echo "$status" || return 1
+    for field; do grep -qx "$field" <<<"$status" || return 1; done
+}
+has_versions() { [ "$(inside dpkg-query -W -f '${Version}' "${@:2}")" = "$1" ]; }
+waited_for_a_lock() { inside journalctl -u holdfast-update | grep 'Could not get lock'; }
+# Keeps another dpkg at work until the update has met its lock.
+update_beside_dpkg() {
+    offer test-slow 1 "" "touch /run/slow; while [ -e /run/slow ]; do sleep 0.2; done"
+    inside dpkg -i $REPOSITORY/test-slow.deb &
+    until_it_does inside test -e /run/slow || return 1
+    update "$@" &
+    until_it_does waited_for_a_lock && inside rm /run/slow && wait $!
+}
+# systemd-nspawn exits with 133 when its system asks for a reboot.
+update_reboots() {
+    local status=0
+    update --allow-downtime || true # the reboot ends the command
+    until_it_does not kill -0 "$container" || return 1
+    wait "$container" || status=$?
+    container=""
+    [ $status = 133 ]
+}
+only_the_source_is_suspect() {
+    local found; found=$(inside holdfast guard check | grep -E '^(warning|critical) ')
+    echo "$found"
+    [[ $found = */etc/apt/sources.list* && $found != *$'\n'* ]]
+}
+
+# Updates a host on which the VM runs, first without a reboot.
+test_update() {
+    local old machine opened name
+    old=$(daemon) machine=$(unit) opened=$(socket_since)
+    for name in edited greedy held; do offer test-$name 1; done
+    check "three other packages are installed" inside sh -ec "dpkg -i $REPOSITORY/*.deb; apt-mark hold test-held; echo mine >/etc/test-edited"
+    echo "deb http://user:swordfish@127.0.0.1:9/swordfish ./" >"$root/etc/apt/sources.list"
+    check "an unreachable mirror stops an update" update_stops_with "Failed to fetch"
+    check "the reason has no secret of that mirror" not grep swordfish <(update --status)
+
+    echo "deb [trusted=yes] file:$REPOSITORY ./" >"$root/etc/apt/sources.list"
+    offer test-edited 2
+    offer test-greedy 2 "Conflicts: test-edited"
+    offer test-held 2
+    offer_newer_holdfast
+    check "the update waits for another dpkg, and then upgrades Holdfast itself" update_beside_dpkg --resume
+    check "it has counted the packages" update_has installed:2 kept_back:2 needs_reboot:false
+    check "it has removed nothing, and has left the held package" has_versions 211 test-{edited,greedy,held}
+    check "it has kept an edited configuration file" grep -x mine "$root/etc/test-edited"
+    check "the daemon was restarted by it" restarted "$old"
+    check "its sockets stayed open" [ "$(socket_since)" = "$opened" ]
+    check "the volume has what was written" volume_has_it
+    check "the virtual machine has gone on" goes_on "$machine"
+    check "the guard explains every process after the upgrade" no_process_is_suspect
+
+    offer test-edited 3 "" "test -e /run/mended"
+    check "a package that fails stops an update" update_stops_with "could not install.*test-edited"
+    check "the incomplete package does not pass for up to date" update_stops_with "incomplete: test-edited" --resume
+    check "the package is mended" inside sh -ec 'touch /run/mended; dpkg --configure -a'
+    check "the update then ends" update --resume
+
+    offer linux-image-test 1
+    offer test-edited 4 "Depends: linux-image-test"
+    check "the guest is up" until_it_does guest_said "web, generation"
+    check "a new kernel makes the update reboot the host" update_reboots
+    check "the guest shut down with its host" guest_said "Power down"
+    boot "$1"
+    check "the update ends after the boot" until_it_does update_has state:done installed:2 rebooted:true
+    check "the virtual machine runs again" until_it_does runs
+    check "one more update goes through" update
+    check "it has found nothing to do" update_has installed:0 rebooted:false needs_reboot:false
+    check "the guard reports the unsigned source, and nothing else" only_the_source_is_suspect
+    check "the other packages are purged" inside dpkg --purge --force-hold test-{edited,greedy,held,slow} linux-image-test
+}
+
+# ---- the package's life ----------------------------------------------------------------------------------
+
 test_release() {
-    local old machine opened
+    local old machine
     mkdir "$root"
     tar -xf "$(base "$1")" --numeric-owner -C "$root"
     cp "$package" "$root/"
@@ -95,7 +199,7 @@ test_release() {
     check "it installs" install inside
     check "nothing is started or enabled on a host that was not set up" idle
     check "its files are as they were packed" inside dpkg --verify holdfast
-    check "systemd finds no fault with the units" inside systemd-analyze verify --man=no holdfast.service holdfast.socket holdfast-guard{,-repair}.service
+    check "systemd finds no fault with the units" inside systemd-analyze verify --man=no holdfast.service holdfast.socket holdfast-{guard,guard-repair,update}.service
     check "the rule for open-iscsi's disks is in place" inside test -s /usr/lib/udev/rules.d/60-holdfast.rules
     check "each command has a manual page" a_page_for_each_command
     check "the manual is installed, and its links work" manual_links_work
@@ -125,27 +229,17 @@ test_release() {
     check "a virtual machine is made of it" inside holdfast vm run tiny web --memory 128M
     check "it runs" until_it_does runs
     check "it is a unit with a user of its own" has_a_user_of_its_own
+    check "it has a group of its own" has_a_group_of_its_own
 
-    old=$(daemon) machine=$(unit) opened=$(socket_since)
-    check "an upgrade goes through under a running daemon" install inside
-    check "the daemon was restarted by it" restarted "$old"
-    check "its sockets stayed open" [ "$(socket_since)" = "$opened" ]
-    check "the volume has what was written" volume_has_it
-    check "the virtual machine has gone on" goes_on "$machine"
+    test_update "$1"
 
-    old=$(daemon)
+    old=$(daemon) machine=$(unit)
     check "needrestart notices the virtual machine, and spares it" needrestart_spares_it
     check "the virtual machine has gone on" goes_on "$machine"
     check "the daemon has gone on" not restarted "$old"
     check "the daemon has priority over guests" runs_before_guests
-    check "the guard explains every process after the upgrade" no_process_is_suspect
 
-    check "its guest is up" until_it_does guest_said "web, generation"
-    shut_down
-    check "the guest shut down with its host" guest_said "Power down"
-    boot "$1"
-    check "the virtual machine runs again with it" until_it_does runs
-    check "it can be deleted" inside holdfast vm rm web --force --yes
+    check "the virtual machine can be deleted" inside holdfast vm rm web --force --yes
     check "no unit is left of it" until_it_does no_unit
 
     check "it can be removed" apt inside remove holdfast
@@ -176,5 +270,6 @@ for release in $RELEASES; do
     "$(dirname "$0")/../tests/debian/bootstrap.sh" "$name" apt $INCLUDED "$(base "$name")"
     echo "Debian $number"
     test_release "$name"
+    echo "figure: Debian $number: the package was installed, updated with a reboot, and purged"
 done
 echo "${package##*/} holds on every release that was tested"

@@ -33,9 +33,9 @@ until_it_does() {
 offline() { env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive chroot "$root" "$@"; }
 
 boot() {
-    # --register=no and --keep-unit make this work without systemd-machined.
+    # --register=no and --keep-unit make this work without systemd-machined. The system calls are the guard's sensors.
     SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 systemd-nspawn -q --register=no --keep-unit --private-network --timezone=off --console=pipe \
-        --machine="holdfast-$1" -D "$root" -b >"$work/console" 2>&1 </dev/null &
+        --system-call-filter='fanotify_init fanotify_mark perf_event_open' --machine="holdfast-$1" -D "$root" -b >"$work/console" 2>&1 </dev/null &
     container=$!
     until_it_does booted || { cat "$work/console" >&2; fail "Debian $number does not boot in systemd-nspawn"; }
 }

@@ -70,7 +70,7 @@ def play(steps):
         started, known = time.monotonic(), len(checks.messages())
         checks.after_step(known, step() or set())
         print(f"  ok after {time.monotonic() - started:.0f} s", flush=True)
-    print(f"{len(steps)} steps passed in {(time.monotonic() - began) / 60:.0f} minutes.")
+    print(f"figure: {len(steps)} steps passed in {(time.monotonic() - began) / 60:.0f} minutes.")
 
 
 def inside(target, given):

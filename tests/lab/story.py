@@ -1,9 +1,10 @@
 """The first two days of a cluster. Each step returns the codes of the notifications that it may cause."""
 import re
+import time
 from pathlib import Path
 
 from checks import manual, manual_file, messages, on_all, wait_until_healthy, wait_until_told
-from servers import SERVERS, SSH, Failed, require, run, until
+from servers import SERVERS, SLOWDOWN, SSH, Failed, require, run, until
 
 ALPHA, BETA, GAMMA = SERVERS
 PACKAGE = {"./holdfast_VERSION_amd64.deb": "/mnt/lab/holdfast_*.deb"}
@@ -13,6 +14,14 @@ JOBS = "systemctl set-property system-holdfast-jobs.slice MemoryMax=16G"
 # The server of this file system never answers, and further mounts lie below it.
 HANG_MNT = ("exec 3<>/dev/fuse; mount -c -n -i -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0,allow_other hung /mnt; "
             "sleep infinity >/dev/null 2>&1 </dev/null & echo $! >hung.pid")
+# A repository with a newer Holdfast. That depends on new microcode, for which a server must reboot.
+PUBLISH = """rm -rf next microcode; mkdir -p share/updates microcode/DEBIAN; dpkg-deb -R share/holdfast_*.deb next
+    sed -i "/^Version:/s/$/+$0/; /^Depends:/s/$/, lab-microcode/" next/DEBIAN/control
+    { echo Package: lab-microcode; grep -E '^(Version|Architecture|Maintainer|Description):' next/DEBIAN/control; } >microcode/DEBIAN/control
+    for tree in next microcode; do dpkg-deb -Znone -b $tree share/updates/$tree.deb; rm -r $tree; done
+    cd share/updates; dpkg-scanpackages . >Packages"""
+# The servers' time after which a rebuild would begin in the step `update`.
+REPLACE_AFTER_SECONDS = 30
 
 
 def refusal(command):
@@ -23,12 +32,12 @@ def refusal(command):
     raise Failed(f"a command should have failed, but said: {said}")
 
 
-def accept_finding(place):
-    """Accepts the guards' only finding, which must be about a file that the operator has written on all servers."""
+def accept_findings(*places):
+    """Accepts the guards' only findings, which must be about these files that the operator has written on all servers."""
     report = ALPHA.run("holdfast guard check || [ $? = 1 ]")
     findings = re.findall(r"^(?:warning|critical) (\w+) (.*)", report, re.MULTILINE)
-    require(len(findings) == 1 and place in findings[0][1], f"the guard says:\n{report}")
-    own = {"3dd7fbda cc03bb0a": findings[0][0], "our backup scripts": "the lab"}
+    require(len(findings) == len(places) and all(place in str(findings) for place in places), f"the guard says:\n{report}")
+    own = {"3dd7fbda cc03bb0a": " ".join(finding[0] for finding in findings), "our backup scripts": "the lab"}
     on_all(lambda server: manual(server, "holdfast guard accept 3dd7fbda cc03bb0a --reason 'our backup scripts'", own))
 
 
@@ -59,6 +68,7 @@ def install():
     """The package is installed, and three servers become a cluster."""
     on_all(lambda server: server.wait_until_booted())
     on_all(lambda server: manual(server, "apt install ./holdfast_VERSION_amd64.deb", PACKAGE, "y\n"))
+    on_all(lambda server: server.run("echo 'deb [trusted=yes] file:/mnt/lab/updates ./' >/etc/apt/sources.list"))
     for disk, reason in ("/etc/disk:1G", "ProtectSystem"), ("/dev/vda", "is in use"):
         said = refusal(lambda: ALPHA.run(f"holdfast init --addr 10.0.2.1 --disk {disk}"))
         require(reason in said, said)
@@ -74,7 +84,7 @@ def install():
         require(re.match(rf"cluster +lab .* {server.name} ", status, re.DOTALL) and "has joined" not in status, f"the first status is wrong:\n{status}")
         until("the host votes", lambda: server.ask(f"host show {server.name}")["voter"])
     manual(ALPHA, "holdfast ha set --takeover 45s")
-    accept_finding("authorized_keys")
+    accept_findings("authorized_keys", "sources.list")
 
 
 def configure():
@@ -104,10 +114,16 @@ def prove():
     require("cluster-test" not in ALPHA.run("holdfast vm ls; holdfast volume ls; holdfast bin ls"), "the test has left something")
 
 
+def start_web():
+    """Starts the guest that verifies its writes, unless an earlier step has."""
+    if not any(vm["name"] == "web" for vm in ALPHA.ask("vm ls")):
+        manual(ALPHA, "holdfast vm run debian-13 db --network user --network lan", {"debian-13 db": "tiny web --memory 128M --disk 32M", "user": "dmz"})
+    until("the guest writes", lambda: last_block(ALPHA, "web"))
+
+
 def cables():
     """A guest runs on while its host's bond loses one cable, and then the other."""
-    manual(ALPHA, "holdfast vm run debian-13 db --network user --network lan", {"debian-13 db": "tiny web --memory 128M --disk 32M", "user": "dmz"})
-    until("the guest writes", lambda: last_block(ALPHA, "web"))
+    start_web()
     host = host_of("web")
     for card, other in ("eth0", "eth1"), ("eth1", "eth0"):
         known, before = len(messages()), last_block(ALPHA, "web")
@@ -123,36 +139,67 @@ def cables():
     return {"bond-degraded"}
 
 
-def upgrade():
-    """A newer package is installed under the running guest, and the clients' sockets stay open."""
-    run(["sh", "-ec", "rm -rf next; dpkg-deb -R share/holdfast_*.deb next; sed -i '/^Version:/s/$/+1/' next/DEBIAN/control; "
-         "dpkg-deb -Znone -b next share/next.deb; rm -r next"])
-    before, host = last_block(ALPHA, "web"), host_of("web")
-    units = "systemctl show -P InvocationID holdfast.socket holdfast.service"
-    old = host.run(units).split()
-    manual(host, "apt install ./holdfast_VERSION_amd64.deb", dict.fromkeys(PACKAGE, "/mnt/lab/next.deb"), "y\n")
-    require([a == b for a, b in zip(old, host.run(units).split())] == [True, False], "only the daemon should have restarted")
-    wait_until_healthy()
-    goes_on(before)
+def update():
+    """One command updates and reboots all servers under the guest. The first boots slowly, with its disks in another order."""
+    def copies(asked):
+        return {(it["index"], copy["host"]) for it in asked.ask("volume show pair")["segments"] for copy in it["copies"]}
 
+    def has_ended():
+        status = ALPHA.ask("cluster update --status")
+        return status["number"] > number and status["state"] != "running" and status
 
-def maintenance():
-    """The guest's host is drained, and reboots with its disks in another order."""
-    before, host = last_block(ALPHA, "web"), host_of("web")
-    disks = lambda: {it["id"]: it for it in ALPHA.ask("disk ls") if it["host"] == host.number}
-    old = disks()
-    manual(ALPHA, "holdfast host maintenance on beta", {"beta": host.name})
-    require(host_of("web") is not host, "the guest has not left")
-    manual(host, "systemctl stop holdfast")
-    host.run("systemd-run --on-active=1 --timer-property=AccuracySec=1 systemctl reboot")
-    until("the host has shut down", lambda: not host.pid())
-    host.power_on(disks="ba")
-    host.wait_until_booted()
-    manual(ALPHA, "holdfast host maintenance off beta", {"beta": host.name})
-    wait_until_healthy()
-    for disk, now in disks().items():
-        require(now["path"] != old[disk]["path"] and now["incarnation"] == old[disk]["incarnation"], f"{old[disk]} is now {now}")
+    def next_to_reboot():
+        found = until("a server reboots", lambda: next((it for it in SERVERS if not it.pid()), None) or has_ended(), 1800)
+        require(found in SERVERS, f"the update has ended early: {found}")
+        return found
+
+    def boot_slowly(server):
+        require(any(host == server.number for _, host in placed), f"{server.name} has no copy that could be rebuilt")
+        time.sleep(2 * REPLACE_AFTER_SECONDS * SLOWDOWN)
+        require((now := copies(SERVERS[server.number % 3])) <= placed, f"copies were rebuilt: {now - placed}")
+        server.power_on(disks="ba")
+
+    start_web()
+    number = ALPHA.ask("cluster update --status")["number"]
+    run(["sh", "-ec", PUBLISH, str(number + 1)])
+    for server in SERVERS:
+        # This setting ends with the server's reboot.
+        server.run(f"systemctl set-environment HOLDFAST_REPLACE_AFTER={REPLACE_AFTER_SECONDS}; systemctl restart holdfast")
+        wait_until_healthy()
+    # A volume with three copies would have no server to be rebuilt on.
+    ALPHA.run("holdfast volume create pair --size 3G --copies 2")
+    leaders = {wait_until_healthy()["leader"]}
+    before, home, placed = last_block(ALPHA, "web"), host_of("web"), copies(ALPHA)
+    disks = {it["id"]: it for it in ALPHA.ask("disk ls")}
+    print(manual(ALPHA, "holdfast cluster update --dry-run"))
+    began, order = time.monotonic(), []
+    manual(ALPHA, "holdfast cluster update", {"update": "update --yes >update.log 2>&1 </dev/null &"})
+    for _ in SERVERS:
+        server = next_to_reboot()
+        other = SERVERS[server.number % 3]
+        print(other.run("holdfast cluster update --status"), flush=True)
+        leaders.add(until("another server leads", lambda: (it := other.ask("status").get("leader")) != server.number and it))
+        goes_on(before, asked=other)
+        if order:
+            server.power_on()
+        else:
+            boot_slowly(server)
+        order.append(server)
+        require(all(it.pid() for it in SERVERS), "two servers were off at once")
+        server.wait_until_booted()
+
+    status = until("the update ends", has_ended, 1800)
+    require([(it["state"], it["installed"], it["rebooted"]) for it in status["hosts"]] == [("done", 2, True)] * 3, status)
+    versions = on_all(lambda server: server.run("dpkg-query -W holdfast").strip())
+    require(all(version.endswith(f"+{number + 1}") for version in versions), versions)
+    require(host_of("web") is home, "the guest has not returned")
     goes_on(before)
+    for now in ALPHA.ask("disk ls"):
+        old, is_swapped = disks[now["id"]], now["host"] == order[0].number
+        require(now["incarnation"] == old["incarnation"] and not (is_swapped and now["path"] == old["path"]), f"{old} is now {now}")
+    ALPHA.run("holdfast volume rm pair --now --yes")
+    print(f"  figure: three servers were updated and rebooted in {time.monotonic() - began:.0f} s, under {len(leaders)} leaders; "
+          "the guest ran on, and lost no write", flush=True)
 
 
 def power_cut():
@@ -431,5 +478,5 @@ def removal():
 
 
 INSTALLATION = [install, configure]
-TWO_DAYS = [prove, cables, upgrade, maintenance, power_cut, blackout, backup, shutdown, multipath, fence_scsi, fence_mpath,
+TWO_DAYS = [prove, cables, update, power_cut, blackout, backup, shutdown, multipath, fence_scsi, fence_mpath,
             debian_guest, secure_boot, failing_disk, removal]
