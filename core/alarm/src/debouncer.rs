@@ -63,7 +63,8 @@ impl Debouncer {
             self.last_seen.insert(alarm.id, now);
             let is_worse = problem.severity > alarm.severity;
             let said = *self.last_updated.entry(alarm.id).or_insert(now);
-            let is_due = now.0 >= said.0 + SUMMARY_UPDATE_SECONDS && problem.summary != alarm.summary;
+            let is_outdated = problem.summary != alarm.summary || alarm.has_receded_to(problem, now);
+            let is_due = now.0 >= said.0 + SUMMARY_UPDATE_SECONDS && is_outdated;
             if (is_worse || is_due) && changed.len() < MAX_PER_CHANGE {
                 self.last_updated.insert(alarm.id, now);
                 changed.push((alarm.id, problem.clone()));
@@ -122,6 +123,29 @@ mod tests {
         assert_eq!(watch(0..100, |second| (10..50).contains(&second)), ["raised at 30", "ended at 69"]);
         let flaps = |second: u64| (10..60).contains(&second) && !(40..45).contains(&second);
         assert_eq!(watch(0..100, flaps), ["raised at 30", "ended at 79"]);
+    }
+
+    #[test]
+    fn a_spread_below_an_old_peak_is_sent() {
+        let (mut debouncer, mut book, mut sent) =
+            (Debouncer::default(), AlarmRegistry::default(), Vec::new());
+        for minute in 0..100 {
+            let count = match minute {
+                0..10 => 5,
+                20..30 | 90.. => 2,
+                _ => 1,
+            };
+            let problem = Problem { summary: count.to_string(), ..down(2).affecting(count) };
+            let now = UnixSeconds(minute * 60);
+            if let Some(change) = debouncer.evaluate(now, &[problem], &book) {
+                assert_eq!(book.apply(change), Ok(true));
+            }
+            if !crate::message::due_messages(&book, now).is_empty() {
+                assert_eq!(book.apply(AlarmChange::Notified { alarms: [1].into(), now }), Ok(true));
+                sent.push(minute);
+            }
+        }
+        assert_eq!(sent, [2, 90]);
     }
 
     #[test]

@@ -214,7 +214,7 @@ pub struct Problem {
     pub advice: String,
     /// The time when the problem began according to the responding host, in milliseconds since 1970.
     pub since_ms: Option<u64>,
-    /// The number of volumes or VMs that the problem covers, or 0 if it counts none.
+    /// The number of volumes, VMs, hosts or backup targets that the problem covers, or 0 if it counts none.
     #[serde(default)]
     pub affected: u32,
 }

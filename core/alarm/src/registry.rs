@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 const MAX_ENDED_ALARMS: usize = 500;
 /// Maximum time for which an ended alarm is retained.
 const RETENTION_SECONDS: u64 = 90 * 86_400;
+/// Time after a notification for which an alarm keeps its peak, so that a count that swings causes no flood.
+const PEAK_SECONDS: u64 = 3600;
 /// Maximum number of mutes, and separately of targets.
 pub const MAX_ENTRIES: usize = 256;
 
@@ -41,7 +43,7 @@ pub struct Alarm {
     pub acknowledged_by: String,
     /// Time of the acknowledgement.
     pub acknowledged: UnixSeconds,
-    /// The highest value of [`Problem::affected`] so far.
+    /// The recent peak of [`Problem::affected`].
     pub affected: u32,
     /// The time when the alarm became more severe or spread, until that is sent.
     pub worsened: Option<UnixSeconds>,
@@ -72,12 +74,17 @@ impl Alarm {
     pub fn is_active(&self) -> bool {
         self.ended.is_none()
     }
-    pub(crate) fn was_sent(&self) -> bool {
+    pub fn was_sent(&self) -> bool {
         self.notified.0 > 0
     }
     /// Returns true if the problem is more severe than this alarm, or has spread.
     pub(crate) fn is_exceeded_by(&self, problem: &Problem) -> bool {
         problem.severity > self.severity || problem.affected > self.affected
+    }
+    /// Returns true if the alarm must forget its peak, which would hide the next spread of this smaller problem.
+    pub(crate) fn has_receded_to(&self, problem: &Problem, now: UnixSeconds) -> bool {
+        let peaked = self.worsened.unwrap_or(self.notified.max(self.raised));
+        problem.affected < self.affected && now.0.abs_diff(peaked.0) >= PEAK_SECONDS
     }
     /// Returns the key that matches this alarm to its problem; see [`Problem::key`].
     pub fn key(&self) -> (Code, &Subject) {
@@ -89,6 +96,7 @@ impl Alarm {
         Problem {
             severity: self.severity,
             since_ms: Some(self.since.as_millis()),
+            affected: self.affected,
             ..Problem::new(self.code, self.subject.clone(), self.summary.clone()).advice(&self.advice)
         }
     }
@@ -340,6 +348,8 @@ impl AlarmRegistry {
                 // This is news also to whoever has acknowledged the alarm.
                 (alarm.worsened, alarm.acknowledged_by) = (Some(now), String::new());
                 alarm.affected = alarm.affected.max(problem.affected);
+            } else if alarm.has_receded_to(&problem, now) {
+                alarm.affected = problem.affected;
             }
             (alarm.severity, alarm.summary, alarm.advice) =
                 (problem.severity, problem.summary, problem.advice);

@@ -1,5 +1,6 @@
 //! Problems of snapshots, rollbacks and backups.
 
+use crate::coverage_problems::problem_of_all;
 use crate::shutdown::is_catching_up;
 use alloc::{format, string::String, vec::Vec};
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
@@ -42,8 +43,7 @@ fn check_passwords(map: &ClusterMap) -> Option<Problem> {
         format!("nobody has confirmed that the password of backup target {name} is stored elsewhere")
     };
     let all: Vec<String> = unconfirmed.map(describe).collect();
-    (!all.is_empty())
-        .then(|| Problem::new(Code::BackupPasswordUnconfirmed, Subject::cluster(), all.join("; ")))
+    problem_of_all(Code::BackupPasswordUnconfirmed, &all, all.join("; "))
 }
 
 /// Returns one problem for all targets that have damage, or whose last verification failed.
@@ -58,14 +58,14 @@ fn check_targets(map: &ClusterMap) -> Option<Problem> {
         }
     };
     let all: Vec<String> = map.backup_targets.iter().filter_map(describe).collect();
-    let problem = Problem::new(Code::BackupUnverified, Subject::cluster(), all.join("; "));
+    let problem = problem_of_all(Code::BackupUnverified, &all, all.join("; "))?;
     if map.backup_targets.values().any(|target| target.damage.is_some()) {
         return Some(problem.advice(
             "`holdfast backup ls` marks the affected backups; back up again, run `holdfast backup verify`, and \
              follow \"Repair a damaged target\" in the manual",
         ));
     }
-    (!all.is_empty()).then_some(problem)
+    Some(problem)
 }
 
 /// Returns one problem for all targets that did not take the cluster's description.
@@ -75,7 +75,7 @@ fn check_descriptions(map: &ClusterMap) -> Option<Problem> {
         Some(format!("the description of the cluster could not be stored in backup target {name}: {error}"))
     };
     let all: Vec<String> = map.backup_targets.iter().filter_map(describe).collect();
-    (!all.is_empty()).then(|| Problem::new(Code::BackupDescriptionFailed, Subject::cluster(), all.join("; ")))
+    problem_of_all(Code::BackupDescriptionFailed, &all, all.join("; "))
 }
 
 /// Returns one problem for all targets whose last pruning failed, or must be done by hand. Damage has its own alarm.
@@ -91,5 +91,5 @@ fn check_pruning(map: &ClusterMap) -> Option<Problem> {
             format!("plain restic may fail on backup target {name}, which keeps {files}; {advice}")
         }));
     }
-    (!all.is_empty()).then(|| Problem::new(Code::BackupPruneFailed, Subject::cluster(), all.join("; ")))
+    problem_of_all(Code::BackupPruneFailed, &all, all.join("; "))
 }

@@ -15,15 +15,19 @@ const UNPLANNED_SECONDS: u64 = 30 * 24 * 3600;
 const MAX_NAMED: usize = 8;
 
 pub(crate) fn check_coverage(map: &ClusterMap, now: Moment) -> impl Iterator<Item = Problem> {
-    let all = [(Code::BackupOverdue, overdue(map, now)), (Code::BackupMissing, missing(map, now.date))];
-    all.into_iter().filter_map(|(code, what)| Some(Problem::new(code, alarm::Subject::cluster(), what?)))
+    overdue(map, now).into_iter().chain(missing(map, now.date))
+}
+
+/// Returns one problem for `all`, if there are any. It counts them, so that its open alarm hides no further one.
+pub(crate) fn problem_of_all<T>(code: Code, all: &[T], what: String) -> Option<Problem> {
+    (!all.is_empty()).then(|| Problem::new(code, alarm::Subject::cluster(), what).affecting(all.len()))
 }
 
 pub(crate) fn name_some<T>(all: &[T], name: impl Fn(&T) -> String) -> String {
     holdfast_types::text::name_some(all.iter().map(name), MAX_NAMED)
 }
 
-fn overdue(map: &ClusterMap, now: Moment) -> Option<String> {
+fn overdue(map: &ClusterMap, now: Moment) -> Option<Problem> {
     let late = |subject| {
         Some((
             subject,
@@ -40,10 +44,10 @@ fn overdue(map: &ClusterMap, now: Moment) -> Option<String> {
     let error = all.iter().find_map(|(_, plan)| plan.state?.attempt.as_ref()?.error.as_ref());
     let cause = error.map(|error| format!(": {error}")).unwrap_or_default();
     let names = name_some(&all, |(subject, plan)| format!("{} to {}", map.describe(*subject), plan.target));
-    (!all.is_empty()).then(|| format!("the backup of {names} is overdue{cause}"))
+    problem_of_all(Code::BackupOverdue, &all, format!("the backup of {names} is overdue{cause}"))
 }
 
-fn missing(map: &ClusterMap, now: UnixSeconds) -> Option<String> {
+fn missing(map: &ClusterMap, now: UnixSeconds) -> Option<Problem> {
     // A date far in the future comes from a wrong clock, and must not silence the alarm.
     let is_new = |created: UnixSeconds| created.0.abs_diff(now.0) < FIRST_BACKUP_SECONDS;
     // A cluster without a target is backed up by other means, or not at all.
@@ -62,8 +66,8 @@ fn missing(map: &ClusterMap, now: UnixSeconds) -> Option<String> {
             && !map.is_excepted_from_backups(subject)
     };
     let all: Vec<_> = map.real_vms().filter(|vm| !is_new(vm.created) && lacks(Subject::Vm(vm.id))).collect();
-    (!all.is_empty())
-        .then(|| format!("there is no recent, verified backup of {}", name_some(&all, |vm| vm.name.clone())))
+    let names = name_some(&all, |vm| vm.name.clone());
+    problem_of_all(Code::BackupMissing, &all, format!("there is no recent, verified backup of {names}"))
 }
 
 #[cfg(test)]
@@ -86,7 +90,8 @@ mod tests {
         map.backup_targets.entry("nas".into()).or_default();
         let policy = BackupPolicy { all_vms_except: Some([VmId(2)].into()), ..BackupPolicy::default() };
         map.backup_policies.insert("nightly".into(), policy.into());
-        assert_eq!(missing(&map, now).as_deref(), Some("there is no recent, verified backup of web"));
+        let found = missing(&map, now).unwrap();
+        assert_eq!((&*found.summary, found.affected), ("there is no recent, verified backup of web", 1));
 
         let passed = [(Subject::Vm(VmId(1)), holdfast_cluster::PassedBackup::default())].into();
         let result = holdfast_cluster::CheckResult { passed, ..Default::default() }.into();
@@ -98,6 +103,6 @@ mod tests {
             assert_eq!(map.last_verified_backup(Subject::Vm(VmId(1)), "nas").is_some(), is_shown);
             assert_eq!(missing(&map, now), None);
         }
-        assert!(missing(&map, UnixSeconds(UNPLANNED_SECONDS)).unwrap().contains("web"));
+        assert!(missing(&map, UnixSeconds(UNPLANNED_SECONDS)).unwrap().summary.contains("web"));
     }
 }

@@ -76,7 +76,7 @@ fn problem(map: &ClusterMap, mut instances: Vec<(HostId, &GuardFinding)>) -> Opt
     let advice = format!("on {host}: {}", finding.advice);
     Some(Problem {
         severity: finding.severity,
-        ..Problem::new(finding.alarm, subject, summary).advice(advice)
+        ..Problem::new(finding.alarm, subject, summary).advice(advice).affecting(instances.len())
     })
 }
 
@@ -116,6 +116,7 @@ mod tests {
             Vec::from_iter(problems.iter().map(|problem| (&*problem.summary, problem.severity))),
             [("n2: job a; also on n1, n3", Severity::Critical), ("n1: job b", Severity::Warning)]
         );
+        assert_eq!(problems[0].affected, 3, "a further host must cause a notification");
 
         // Newer findings push "b" off host 1's list after its alarm was raised.
         let (mut registry, now) = (AlarmRegistry::default(), holdfast_types::UnixSeconds(1));
