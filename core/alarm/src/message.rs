@@ -46,6 +46,27 @@ pub struct Message {
     pub effects: Vec<Alarm>,
 }
 
+impl Message {
+    /// Drops the alarms of which `newer` has later news, so that a retry does not contradict it. Returns false if none
+    /// is left.
+    pub fn yield_to(&mut self, newer: &Message) -> bool {
+        self.alarms
+            .retain(|old| !newer.alarms.iter().any(|new| new.key() == old.key() && new.raised >= old.raised));
+        !self.alarms.is_empty()
+    }
+
+    /// Returns the message that must follow a late delivery of this one. [`due_messages`] omits the end of an alarm
+    /// that no target has taken in time.
+    pub fn missed_end(&self, book: &AlarmRegistry) -> Option<Message> {
+        let ended = self.alarms.iter().filter(|told| told.is_active()).filter_map(|told| {
+            let alarm = book.alarms.get(&told.id).filter(|alarm| alarm.raised == told.raised)?;
+            (!alarm.is_active() && !alarm.was_sent()).then(|| Alarm::clone(alarm))
+        });
+        let alarms = Vec::from_iter(ended);
+        (!alarms.is_empty()).then_some(Message { kind: MessageKind::Ended, alarms, effects: Vec::new() })
+    }
+}
+
 /// The alarms that operators know of, and that can explain others.
 pub(crate) struct KnownCauses<'a>(Vec<&'a Alarm>, UnixSeconds);
 
@@ -329,6 +350,23 @@ mod tests {
             book.apply(AlarmChange::Evaluated { raised, changed, ended, now: UnixSeconds(at) }).unwrap();
             assert_eq!(deliver(&mut book, at..at + 100).len(), messages, "{volumes} volumes");
         }
+    }
+
+    #[test]
+    fn a_late_message_is_followed_by_its_end_and_never_follows_newer_news() {
+        let mut book = AlarmRegistry::default();
+        raise(&mut book, 100, &[problem(Code::HostDown, "2"), problem(Code::HostDown, "3")]);
+        let mut late = due_messages(&book, UnixSeconds(110)).remove(0);
+        assert_eq!(late.missed_end(&book), None);
+        end(&mut book, 200);
+        let mut ended = late.missed_end(&book).unwrap();
+        assert_eq!((ended.kind, ended.missed_end(&book)), (MessageKind::Ended, None));
+        assert!(!late.yield_to(&ended));
+
+        raise(&mut book, 300, &[problem(Code::HostDown, "2")]);
+        let mut again = due_messages(&book, UnixSeconds(310)).remove(0);
+        assert!(again.yield_to(&ended) && ended.yield_to(&again));
+        assert_eq!(Vec::from_iter(ended.alarms.iter().map(|alarm| &alarm.subject.id)), ["3"]);
     }
 
     #[test]

@@ -85,6 +85,16 @@ fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
         "holdfast_alarm{{code=\"host-down\",severity=\"critical\",object=\"host {victim}\"}} 1"
     )));
 
+    let alerts = |has_ended: bool| {
+        let posts = web.posts().into_iter().filter(|post| post.path == "/api/v2/alerts");
+        posts
+            .filter(|post| post.body.contains("host-down") && post.body.contains("endsAt") == has_ended)
+            .count()
+    };
+    until("the alert is renewed, which the Alertmanager would otherwise resolve", NOTIFY_TIMEOUT, || {
+        alerts(false) > 1
+    });
+
     cluster.start_host(victim);
     until("they hear that it is over", NOTIFY_TIMEOUT, || mail.messages().len() > 2);
     let subjects = mail.subjects();
@@ -93,7 +103,7 @@ fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
         subjects.len() == 3 && subjects[2].contains("resolved: host"),
         format!("one message for each: {subjects:?}"),
     );
-    // Each target receives three messages: the test, the alarm and its resolution.
+    // A webhook receives three messages: the test, the alarm and its resolution.
     let about = |path: &str| -> Vec<String> {
         let posts = web.posts().into_iter().filter(|post| post.path == path);
         posts
@@ -106,7 +116,7 @@ fn a_dead_host_sends_one_notification_and_another_when_it_returns() {
             .collect()
     };
     until("the pager heard the same", LIMIT, || about("/pager") == ["test", "raised", "ended"]);
-    until("so did the Alertmanager", LIMIT, || about("/api/v2/alerts").len() == 3);
+    until("so did the Alertmanager", LIMIT, || alerts(true) == 1);
     let ended = cluster.json(victim, &["alarm", "ls", "--all"]);
     assert!(
         ended

@@ -43,6 +43,10 @@ const HOST_POLL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Initial retry delay for an undelivered message. The delay doubles after each failure.
 const RETRY_DELAY: Duration = Duration::from_secs(15);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(3600);
+/// Maximum number of undelivered messages for one target. The newest ones stay.
+const MAX_UNDELIVERED: usize = 100;
+/// Interval at which an Alertmanager hears of the open alarms again. By default, it resolves them after five minutes.
+const RENEW_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Returns a notification target without its secrets.
 pub fn shown_target(target: &NotificationTarget) -> AlarmTarget {
@@ -109,6 +113,7 @@ struct Notifier {
     /// True if the last tick could not update the registry.
     has_failed: bool,
     hosts_polled_at: Option<Instant>,
+    renewed_at: Instant,
     /// Cached problems, with the map they were computed from and the time of computation.
     cached_problems: Option<(Arc<ClusterMap>, Instant, Vec<Problem>)>,
 }
@@ -124,6 +129,7 @@ pub async fn run(shared: Arc<Shared>, findings: Arc<Findings>) -> anyhow::Result
         registry_worked_at: Instant::now(),
         has_failed: false,
         hosts_polled_at: None,
+        renewed_at: Instant::now(),
         cached_problems: None,
     };
     loop {
@@ -210,10 +216,33 @@ impl Notifier {
         // A former leader leaves its messages to the new one.
         if self.own.is_busy() || self.shared.control.is_leader() {
             self.retry_undelivered().await;
+        } else {
+            self.undelivered.clear();
         }
+        let is_failing = |target: &String| self.undelivered.iter().any(|late| late.target == *target);
+        self.findings.alarms.delivery_errors.lock().retain(|target, _| is_failing(target));
         for message in due_messages(self.own.registry(), now) {
             if let Some(told) = self.notify_targets(&cluster, &message).await {
                 self.own.apply(told);
+            }
+        }
+        if self.renewed_at.elapsed() >= RENEW_INTERVAL {
+            self.renew_alerts(&cluster, has_quorum && self.shared.control.is_leader()).await;
+            self.renewed_at = Instant::now();
+        }
+    }
+
+    /// Repeats the open alarms that were sent, to each Alertmanager. Only the leader knows that the cluster's are open.
+    async fn renew_alerts(&self, cluster: &AlarmRegistry, is_leader: bool) {
+        let open = cluster.active().filter(|_| is_leader).chain(self.own.registry().active());
+        let alarms = open.filter(|alarm| alarm.was_sent()).cloned().collect();
+        let message = Message { kind: MessageKind::Reminder, alarms, effects: Vec::new() };
+        for target in cluster.targets.values() {
+            if matches!(target.kind, DeliveryMethod::Alertmanager { .. })
+                && let Some(message) = for_target(&message, target.min_severity)
+                && let Err(why) = send::send(&self.shared, &target.kind, &message).await
+            {
+                tracing::warn!(target = target.name, why, "cannot renew the open alarms; will retry");
             }
         }
     }
@@ -235,42 +264,44 @@ impl Notifier {
             if self.undelivered.iter().any(|late| late.target == target.name && late.message == message) {
                 continue;
             }
-            match self.send(target, &message).await {
-                true => is_told = true,
-                false => {
-                    let (target, wait) = (target.name.clone(), RETRY_DELAY);
-                    self.undelivered.push(Undelivered {
-                        target,
-                        message,
-                        wait,
-                        next: Instant::now() + RETRY_DELAY,
-                    });
-                }
-            }
+            is_told |= self.send_or_queue(target, message).await;
         }
         let alarms = message.alarms.iter().map(|alarm| alarm.id).collect();
         is_told.then(|| AlarmChange::Notified { alarms, now: unix_seconds() })
     }
 
-    async fn retry_undelivered(&mut self) {
-        let map = self.shared.map();
-        let targets = map.alarms.as_ref().map(|book| book.targets.clone()).unwrap_or_default();
-        // Drop messages for deleted targets.
-        self.undelivered.retain(|late| targets.contains_key(&late.target));
-        let (due, rest) = std::mem::take(&mut self.undelivered)
-            .into_iter()
-            .partition(|late: &Undelivered| late.next <= Instant::now());
-        self.undelivered = rest;
-        for mut late in due {
-            let Some(target) = targets.get(&late.target) else { continue };
-            if !self.send(target, &late.message).await {
-                late.wait = (late.wait * 2).min(MAX_RETRY_DELAY);
-                late.next = Instant::now() + late.wait;
-                self.undelivered.push(late);
-            }
+    /// Returns true if the target has taken the message at once.
+    async fn send_or_queue(&mut self, target: &Growing<NotificationTarget>, message: Message) -> bool {
+        self.undelivered.retain_mut(|late| late.target != target.name || late.message.yield_to(&message));
+        if self.send(target, &message).await {
+            return true;
         }
-        let mut untold = self.findings.alarms.delivery_errors.lock();
-        untold.retain(|target, _| self.undelivered.iter().any(|late| late.target == *target));
+        let queued = self.undelivered.iter().enumerate().filter(|(_, late)| late.target == target.name);
+        if let Some(oldest) = queued.map(|(at, _)| at).nth_back(MAX_UNDELIVERED - 1) {
+            self.undelivered.remove(oldest);
+        }
+        let (target, wait) = (target.name.clone(), RETRY_DELAY);
+        self.undelivered.push(Undelivered { target, message, wait, next: Instant::now() + wait });
+        false
+    }
+
+    /// Retries one message, because a target that does not answer must not hold back new alarms for long.
+    async fn retry_undelivered(&mut self) {
+        let book = self.shared.map().alarms.clone().unwrap_or_default();
+        // Drop messages for deleted targets.
+        self.undelivered.retain(|late| book.targets.contains_key(&late.target));
+        let Some(at) = self.undelivered.iter().position(|late| late.next <= Instant::now()) else { return };
+        let mut late = self.undelivered.remove(at);
+        let Some(target) = book.targets.get(&late.target) else { return };
+        if !self.send(target, &late.message).await {
+            late.wait = (late.wait * 2).min(MAX_RETRY_DELAY);
+            late.next = Instant::now() + late.wait;
+            self.undelivered.insert(at, late);
+        } else if let Some(end) =
+            late.message.missed_end(&book).or(late.message.missed_end(self.own.registry()))
+        {
+            self.send_or_queue(target, end).await;
+        }
     }
 
     async fn send(&self, target: &Growing<NotificationTarget>, message: &Message) -> bool {
