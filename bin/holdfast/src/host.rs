@@ -343,6 +343,9 @@ pub fn rows(hosts: &[hosts::Host]) -> Vec<[String; 7]> {
 
 fn text(detail: &hosts::HostDetail, names: &HostNames) -> String {
     let n = &detail.host;
+    let local = |address: Option<std::net::SocketAddr>| {
+        address.map_or("shown only on that host".into(), |it| it.to_string())
+    };
     let mut text = format!(
         "host     {} (ID {})\nstate    {}\naddress  {}\napi      {}\niscsi    {}\nnbd      {}\nowned    {} segments\n",
         n.name,
@@ -350,8 +353,8 @@ fn text(detail: &hosts::HostDetail, names: &HostNames) -> String {
         output::api_name(&n.state),
         n.address,
         output::or_dash(detail.api),
-        output::or_dash(detail.iscsi),
-        output::or_dash(detail.nbd),
+        local(detail.iscsi),
+        local(detail.nbd),
         n.owned_segments
     );
     text.push_str(if n.voter { "voter    yes\n" } else { "voter    no\n" });

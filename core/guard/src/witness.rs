@@ -370,7 +370,7 @@ impl Witness {
     fn rewritten(&self, at: UnixSeconds, text: &str) -> GuardFinding {
         let advice = format!(
             "trust nothing; read `holdfast guard changes --host {name}` on one of its witnesses. If you restored the host \
-             or removed its history yourself, acknowledge the alarm",
+             or removed its history yourself, or only a witness that was away for long has a gap, acknowledge the alarm",
             name = self.name
         );
         self.finding(REWRITTEN, text, &advice, Some(at))

@@ -33,17 +33,15 @@ impl Repository<'_> {
         })?;
         // The target comes from the map, which any member can change.
         self.target.host_files().try_for_each(|path| self.shared.config.paths.check_ssh_file(path))?;
-        let failed = |e: io::Error| {
-            ApiError::new(
-                ErrorKind::Refused,
-                format!("cannot open backup {backup:.8} in target {}: {e}", self.name),
-            )
-            .hint("check that this host reaches the target")
+        let late = |_| {
+            let what = format!("backup {backup:.8} in target {} did not open in time", self.name);
+            ApiError::new(ErrorKind::Refused, what).hint("check that this host reaches the target")
         };
+        let failed = worker::backup_worker_failed;
         let job = RepositoryJob::Serve { target: self.target.clone(), backup: backup.into(), protocol };
         let (child, mut socket, mut reports) = self.start_server(&job).await.map_err(failed)?;
         let opened = timeout(REQUEST_TIMEOUT, self.next_report(&mut reports)).await;
-        opened.unwrap_or_else(|late| Err(late.into())).map_err(failed)?.map_err(worker::api_error)?;
+        opened.map_err(late)?.map_err(failed)?.map_err(worker::api_error)?;
 
         let (near, far) = tokio::io::duplex(BUFFER_BYTES);
         tokio::spawn(async move {
@@ -84,7 +82,7 @@ impl Repository<'_> {
         let mut line = String::new();
         reports.read_line(&mut line).await?;
         let Ok(Report::Done(result)) = serde_json::from_str(&line) else {
-            return Err(io::Error::other("the worker process has ended"));
+            return Err(io::Error::other("it ended without a result"));
         };
         if let Err(Error { kind: BackupError::Damaged, message }) = &result {
             self.record_damage(message, None).await;

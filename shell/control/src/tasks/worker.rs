@@ -62,15 +62,17 @@ pub(crate) async fn outcome<T: DeserializeOwned>(
         _ => STALL_TIMEOUT,
     };
     let child = start_backup_worker(shared, Stdio::piped()).await.map_err(failed)?;
-    converse(shared, child, job, limit, task).await.map_err(|error| {
-        let next = match error.kind() {
-            io::ErrorKind::OutOfMemory => {
-                format!("if `journalctl -k` confirms that, raise MemoryMax of {}", unit::JOBS)
-            }
-            _ => format!("see this host's log; if you have replaced {BACKUP_PROGRAM}, restart the daemon"),
-        };
-        failed(error).hint(next)
-    })
+    converse(shared, child, job, limit, task).await.map_err(backup_worker_failed)
+}
+
+pub(crate) fn backup_worker_failed(error: io::Error) -> ApiError {
+    let next = match error.kind() {
+        io::ErrorKind::OutOfMemory => {
+            format!("if `journalctl -k` confirms that, raise MemoryMax of {}", unit::JOBS)
+        }
+        _ => format!("see this host's log; if you have replaced {BACKUP_PROGRAM}, restart the daemon"),
+    };
+    failed(error).hint(next)
 }
 
 fn failed(error: io::Error) -> ApiError {

@@ -120,7 +120,8 @@ fn a_new_history_beside_the_old_journal_is_announced() {
     until("the loss is announced", LIMIT, || !senders(&web, "history of files was deleted").is_empty());
 
     let mut read = tree.command(&["changes", "--host", "1"]);
-    assert!(read.env("HOLDFAST_DIR", cluster.dir(2)).output().expect("holdfast runs").status.success());
+    let read = read.env("HOLDFAST_DIR", cluster.dir(2)).output().expect("holdfast runs");
+    assert!(read.status.success() && String::from_utf8_lossy(&read.stderr).contains("this copy ends at 20"));
     // A guard that cannot reach its journal must not serve the old one.
     tree.shell("ln -s . ../state/folder; mv -T ../state/folder ../state/journal.jsonl");
     until("the guard serves nothing", LIMIT, || tree.ask(r#"{"journal":{"from":0}}"#).is_empty());

@@ -99,6 +99,12 @@ fn witnessed(options: &Options<'_>, host: &str) -> Result<Vec<Entry>, Error> {
             output::count(damaged, "damaged line")
         ));
     }
+    if let Some(last) = last.filter(|_| !options.json) {
+        output::log(format!(
+            "holdfast: this copy ends at {}; it is current only if `holdfast host show {host}` names this host as a witness",
+            output::time(last.record.at)
+        ));
+    }
     Ok(entries)
 }
 

@@ -248,9 +248,17 @@ fn judge_link(Link { bits_per_second, packets, mtu }: Link) -> Finding {
     let loss = f64::from(packets.lost) * 100.0 / f64::from(packets.sent.max(1));
     let result = format!("{} Mbit/s, {loss:.2} % lost, MTU {mtu}", bits_per_second / 1_000_000);
     if loss > MAX_LOSS_PER_CENT {
-        Finding::new(Warning, result, "check the cables, and the error counters of cards and switches")
+        Finding::new(
+            Warning,
+            result,
+            "run `holdfast network check`; check the cables, and the error counters of cards and switches",
+        )
     } else if bits_per_second < GOOD_BITS_PER_SECOND {
-        Finding::new(Warning, result, "check the link's speed with ethtool, and the load of both hosts")
+        Finding::new(
+            Warning,
+            result,
+            "run `holdfast network check`; check the link's speed with ethtool, and the load of both hosts",
+        )
     } else {
         Finding::ok(result)
     }
