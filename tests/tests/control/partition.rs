@@ -15,6 +15,9 @@ use std::time::{Duration, Instant};
 /// Goal for the longest stall of a write that has to be rerouted. It equals the goal for an owner failure in
 /// `failover.rs`.
 const GOAL: Duration = Duration::from_secs(3);
+/// Goal for a blocked data port, which heartbeats do not reveal. A connection takes 2 s to break, and a direct attempt 1 s
+/// to fail. The connection for the replies may do so only after that for the requests.
+const BLOCKED_PORT_GOAL: Duration = Duration::from_secs(7);
 /// Goal for the highest latency among the `SMOOTH_WRITES` requests that are measured after a lossy path is
 /// bypassed. A lost packet delays a request by at least 200 ms, so a lower latency shows that none was lost.
 const LOSSLESS_GOAL: Duration = Duration::from_millis(200);
@@ -110,7 +113,7 @@ fn check_relay(cut: Cut) {
         record_measurement(
             format!("longest stall when two hosts lose {cut:?} between them, through host {n}"),
             stall,
-            GOAL,
+            if matches!(cut, Cut::DataPort) { BLOCKED_PORT_GOAL } else { GOAL },
         );
     }
     assert_intact(&cluster, &reports);

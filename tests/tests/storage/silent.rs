@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 /// `REPLICA_GOAL` applies when another copy's disk hangs.
 const OWNER_GOAL: Duration = Duration::from_secs(3);
 const REPLICA_GOAL: Duration = Duration::from_millis(200);
+/// Goal for a host that starts with a hung disk. It includes the daemon's start and 200 writes.
+const START_GOAL: Duration = Duration::from_secs(5);
 
 /// Returns true if every host reports the disk of `victim` as unresponsive.
 fn is_reported(cluster: &Cluster, victim: usize) -> bool {
@@ -119,7 +121,7 @@ fn a_host_that_starts_with_a_hung_disk_serves_from_remote_copies() {
     record_measurement(
         "a host that starts with a disk that hangs serves 200 writes after",
         waited,
-        OWNER_GOAL,
+        START_GOAL,
     );
     until("every host names the disk", LIMIT, || is_reported(&cluster, victim));
     assert_eq!(cluster.metric(victim, "holdfast_disks_silent"), 1.0);
