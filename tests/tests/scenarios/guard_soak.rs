@@ -51,13 +51,15 @@ fn migrations_and_backups_cause_no_finding() {
     );
     record_measurement("the guard's processor time in the soak", used, began.elapsed() / 100);
 
-    // The machine has findings of its own, and this test is a program that no package has shipped.
-    let (log, this) = (guard.log(), std::env::current_exe().expect("a process knows its file"));
+    // The machine has findings of its own, and no package has shipped this test or cargo, its parent.
+    let runners = [std::process::id(), std::os::unix::process::parent_id()]
+        .map(|pid| std::fs::read_link(format!("/proc/{pid}/exe")).expect("the process runs"));
+    let log = guard.log();
     let is_new = |line: &&str| {
         let is_finding = line.starts_with("warning ") || line.starts_with("critical ");
         is_finding
             && !own.iter().any(|id| line.contains(id))
-            && !line.contains(&format!(" {}: ", this.display()))
+            && !runners.iter().any(|path| line.contains(&format!(" {}: ", path.display())))
     };
     assert_eq!(Vec::from_iter(log.lines().filter(is_new)), [""; 0]);
     assert!(cluster.events("guard-witnessed").is_empty());
