@@ -107,7 +107,7 @@ Development:
   lint             check formatting, clippy, project conventions and dependencies
   sim              run the simulator's tests with all fixed seeds, and then new seeds
     --minutes N      time for the new seeds, which use one core (default: 2); taskset -c 0 ./x sim confines the rest too
-  seeds            simulate only new seeds; takes --minutes too
+  seeds            simulate only the last ten failed seeds, and then new ones; takes --minutes too
   fuzz [TARGET]    fuzz the parsers of untrusted input, and store the corpus: iscsi, nbd, frames, http, import (default: all)
     --minutes N      time for each target (default: 20)
   scale [HOSTS]    measure the control plane's work for clusters of 5 to HOSTS hosts (default: 100; about 8 minutes)
@@ -1356,8 +1356,11 @@ prepare_simulator() {
 }
 
 seeds() {
-    local minutes=2
+    local minutes=2 seed
     prepare_simulator "$@"
+    for seed in $(tail -n 10 tests/sim/tests/failed_seeds.txt); do
+        "$(target_dir)/release/holdfast-sim" --mixed --seed "$seed" >/dev/null || fail "the seed $seed still fails"
+    done
     try_new_seeds $((minutes * 60))
 }
 

@@ -2,7 +2,7 @@
 
 Each finished run is appended to docs/verification.json, so an interruption loses only the running check. A result counts
 until a later commit affects its check. A commit affects all checks, unless it changes only documents, or its message
-has a trailer such as `Affects: lab, package` or `Affects: none`.
+has a trailer such as `Affects: lab, package`, `Affects: all but seeds` or `Affects: none`.
 
 usage: release.py TARGET_DIR SUITES FUZZERS [ARGUMENTS], in the root of the tree
 """
@@ -25,7 +25,7 @@ CODE = [".", ":!*.md", ":!docs/*.png", f":!{RUNS}", ":!tests/fuzz/corpus/*.tar.g
 SEED_SECONDS, PROGRESS_SECONDS = 4 * 3600, 60
 # The lines of a log that the page repeats.
 FIGURE = re.compile(
-    r"^(?:.*figure: |(?=(?:ok|over) .*\(goal |\d+ (?:passed,|runs,|steps passed)|#\d+\s+DONE|FAILED seed|x: |lab: ))(.*)", re.M
+    r"^(?:.*figure: | {6}(?=\S.*  ok$)|(?=(?:ok|over) .*\(goal |\d+ (?:passed,|runs,|steps passed)|#\d+\s+DONE|FAILED seed|x: |lab: ))(.*)", re.M
 )
 
 
@@ -47,7 +47,7 @@ def all_checks(suites, fuzzers, earlier):
     checks |= {suite: ["test", suite] for suite in suites}
     checks["upgrade"] += ["--from", earlier]
     checks |= {f"fuzz-{name}": ["fuzz", name, "--minutes", "10"] for name in fuzzers}
-    return checks | {"sim": ["sim", "--minutes", "1"], "seeds": ["seeds", "--minutes", "10"]}
+    return checks | {"seeds": ["seeds", "--minutes", "10"]}
 
 
 def head():
@@ -56,10 +56,10 @@ def head():
 
 @functools.cache
 def changes(old, new):
-    """Returns the commits that differ and change code: the hash, the subject, and the affected checks or None for all."""
+    """Returns the commits that differ and change code: the hash, the subject, and the text of the trailer."""
     layout = "--format=%h%x00%s%x00%(trailers:key=Affects,valueonly,unfold,separator=%x2C)"
     rows = (line.split("\0") for line in git("log", "--reverse", "--abbrev=9", layout, f"{old}...{new}", "--", *CODE).splitlines())
-    return [(commit, subject, set(re.findall(r"[\w-]+", names)) or None) for commit, subject, names in rows]
+    return [(commit, subject, names or "all") for commit, subject, names in rows]
 
 
 class Results:
@@ -69,9 +69,12 @@ class Results:
         self.checks, self.head = checks, head()
         self.runs = json.loads(RUNS.read_text()) if RUNS.exists() else []
 
-    def affected(self, names):
+    def affected(self, trailer):
+        every, names = set(self.checks), set(re.findall(r"[\w-]+", trailer))
+        if trailer.startswith("all but "):
+            return every - names
         # A misspelt name must not save a check from running.
-        return set(self.checks) if names is None or names - {"none", *self.checks} else names - {"none"}
+        return every if names - {"none", *every} else names
 
     def current(self, check):
         runs = (run for run in self.runs if run["check"] == check)
@@ -86,13 +89,11 @@ class Results:
         runs = self.current(check)
         if not runs:
             return "not run"
-        if check != "seeds":
-            return "passed" if runs[-1]["passed"] else "failed"
-        # Other seeds prove nothing about a failed one. The check `sim` repeats it.
-        repeated = max((run["began"] for run in self.current("sim") if run["passed"]), default=0)
-        if any(not run["passed"] and run["began"] + run["seconds"] > repeated for run in runs):
+        # Only a run that began after a failure makes up for it. `./x seeds` first repeats the failed seeds.
+        newest = max((run["began"] for run in runs if run["passed"]), default=0)
+        if any(not run["passed"] and run["began"] + run["seconds"] > newest for run in runs):
             return "failed"
-        return "passed" if self.seed_totals()[2] >= SEED_SECONDS else "unfinished"
+        return "unfinished" if check == "seeds" and self.seed_totals()[2] < SEED_SECONDS else "passed"
 
     def page(self):
         table, figures, counted = [], [], []
@@ -121,7 +122,7 @@ class Results:
         return "\n".join(text) + "\n"
 
     def later_commits(self, first):
-        rows = [f"| {commit} | {subject} | {', '.join(sorted(self.affected(names))) or 'none'} |" for commit, subject, names in changes(first, self.head)]
+        rows = [f"| {commit} | {subject} | {names} |" for commit, subject, names in changes(first, self.head)]
         return rows and ["", f"## Changes after {first}", "", "| commit | change | checks that must run after it |", "| --- " * 3 + "|", *rows]
 
 

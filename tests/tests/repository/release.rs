@@ -16,12 +16,12 @@ fn a_check_runs_until_it_has_passed_and_again_after_each_commit_that_affects_it(
     let folder = tempfile::tempdir().expect("a folder");
     let read = |file| std::fs::read_to_string(folder.path().join(file)).expect("the file exists");
     let fix = |trailer| format!("echo >>code; git add .; git commit -qm Fix -m '{trailer}'");
-    let all = "deny test incident test sim seeds seeds";
+    let all = "deny test incident test seeds seeds";
     for (before, calls, passes) in [
         (format!("{SETUP}; export FAILS=deny KILLED=incident"), "deny test incident", false),
-        ("export FAILS=seeds".into(), "deny incident test sim seeds", false),
-        (String::new(), "seeds", false),
-        (fix("Affects: sim"), "sim", true),
+        ("export FAILS=seeds".into(), "deny incident test seeds", false),
+        (String::new(), "seeds", true),
+        (fix("Affects: all but deny, seeds"), "test incident test", true),
         ("echo >README.md; git add .; git commit -qm Words".into(), "", true),
         (fix("Affects: none"), "", true),
         (fix("Affects: dney"), all, true),
@@ -34,7 +34,7 @@ fn a_check_runs_until_it_has_passed_and_again_after_each_commit_that_affects_it(
         let output = output.expect("a shell runs");
         assert_eq!(read("target/calls").trim().replace('\n', " "), calls, "{before}: {output:?}");
         assert_eq!(output.status.success(), passes, "{before}: {output:?}");
-        assert_eq!(read("docs/verification.md").contains("6 of 6 checks have passed"), passes, "{before}");
+        assert_eq!(read("docs/verification.md").contains("5 of 5 checks have passed"), passes, "{before}");
     }
     let page = read("docs/verification.md");
     assert!(page.starts_with("Preface\n") && page.contains("| Fix | deny |"), "{page}");
