@@ -3,4 +3,5 @@
 mod formats;
 mod harness;
 mod release;
+mod samples;
 mod tidy;

@@ -2,7 +2,7 @@
 //!
 //! The earlier build must support [`Format::FIRST`]. It may have the same format as this build, or be this build.
 
-use holdfast_cluster::Format;
+use holdfast_cluster::{ClusterMap, Format};
 use holdfast_consensus::StoppedControl;
 use holdfast_tests::cluster::{Cluster, Options};
 use holdfast_tests::process::binary;
@@ -11,6 +11,11 @@ use holdfast_tests::wait::LIMIT;
 use holdfast_tests::writer::{WritePlan, Writer};
 use holdfast_types::HostId;
 use std::path::PathBuf;
+
+fn stored_map(cluster: &Cluster, n: usize) -> ClusterMap {
+    let stopped = StoppedControl::open(&cluster.dir(n).join("control"), HostId(n as u16));
+    stopped.expect("this build reads the database").map().clone()
+}
 
 #[test]
 #[ignore = "needs the program of an earlier version: ./x test upgrade --from PROGRAM"]
@@ -22,42 +27,60 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_a_raised_format_prevent
     writer.wait_more(300, LIMIT);
     // The earlier version may have raised the format too, when it created the cluster.
     let (owner, raised) = (cluster.owner(0), cluster.events("format-raised").len());
+    // The owner comes last, so that upgraded replicas serve an earlier owner. The first host goes back once.
+    let (first, second) = (owner % 3 + 1, (owner + 1) % 3 + 1);
+    let (old, new) = (earlier.as_path(), binary());
+    let steps = [(first, new), (first, old), (first, new), (second, new), (owner, new)];
     let mut earlier_format = None;
-    // Upgrade the owner last, so that the test covers upgraded replicas under an owner that still runs the
-    // earlier version.
-    for n in (1..=3).filter(|n| *n != owner).chain([owner]) {
+    for (step, (n, program)) in steps.into_iter().enumerate() {
         cluster.cli(n, &["host", "stop"]);
         assert!(cluster.wait_exit(n).success());
-        earlier_format.get_or_insert_with(|| {
-            let stopped = StoppedControl::open(&cluster.dir(n).join("control"), HostId(n as u16));
-            stopped.expect("this build reads the earlier version's database").map().format
-        });
-        cluster.install(n, binary());
+        let format = stored_map(&cluster, n).format;
+        assert_eq!(*earlier_format.get_or_insert(format), format, "a host still has the earlier version");
+        cluster.install(n, program);
         cluster.start_host(n);
         cluster.wait_healthy();
-        // Commit a control plane change while the versions are mixed.
-        let name = format!("made-{n}");
-        cluster.cli(n, &["volume", "create", &name, "--size", "64M", "--copies", "3"]);
-        println!("host {n} is upgraded");
+        for via in 1..=3 {
+            cluster.cli(via, &["volume", "create", &format!("made-{step}-{via}"), "--size", "4M"]);
+        }
+        cluster.wait_healthy();
         writer.wait_more(300, LIMIT);
     }
-    let is_raised = earlier_format != Some(Format::KNOWN);
+    let earlier_format = earlier_format.expect("a host was stopped");
+    let is_raised = earlier_format != Format::KNOWN;
     until("the cluster goes on to the later format", LIMIT, || {
         !is_raised || cluster.events("format-raised").len() > raised
     });
+    cluster.cli(1, &["volume", "create", "last", "--size", "4M"]);
+    until("every host has the whole log", LIMIT, || {
+        (1..=3).all(|n| cluster.try_json(n, &["volume", "show", "last"]).is_some())
+    });
+    writer.wait_more(300, LIMIT);
     cluster.wait_healthy();
-    writer.stop().assert_intact(&cluster, &[1, 2, 3]);
+    let report = writer.stop();
+    report.assert_intact(&cluster, &[1, 2, 3]);
     cluster.assert_copies_equal();
     cluster.kill_all();
-    cluster.install(1, &earlier);
+    for map in (1..=3).map(|n| stored_map(&cluster, n)) {
+        assert_eq!((map.format, map.volumes.len()), (Format::KNOWN, 2 + 3 * steps.len()));
+    }
+    cluster.install(1, old);
     if is_raised {
         cluster.spawn(1);
         assert!(!cluster.wait_exit(1).success(), "the earlier version takes part again");
-        println!("the earlier version says:\n{}", cluster.log_tail(1));
-        cluster.install(1, binary());
+        let said = cluster.log_tail(1);
+        assert!(said.contains(&format!("has format version {}", Format::KNOWN)), "{said}");
+        cluster.install(1, new);
     }
     (1..=3).for_each(|n| cluster.spawn(n));
     (1..=3).for_each(|n| cluster.wait_responsive(n));
     cluster.wait_healthy();
     cluster.assert_copies_equal();
+    report.verify(cluster.address(1));
+    println!(
+        "figure: rolling upgrade from format {earlier_format} to {}: {} requests, no write lost, longest wait {:.2?}",
+        Format::KNOWN,
+        report.answered(),
+        report.longest_wait()
+    );
 }
