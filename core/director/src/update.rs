@@ -154,7 +154,7 @@ impl UpdateFacts<'_> {
                 None if update.step == Rebooting => Err(Delay::Work("it is not back from its reboot".into())),
                 None => self.check_up(host).and(Err(Delay::Work("apt has not finished".into()))),
             },
-            Preparing if must_drain => self.check_reboot(host).map(|()| Enter(Draining)),
+            Preparing if must_drain => self.check_absence(host).map(|()| Enter(Draining)),
             Preparing if turn.pending > 0 => self.check_restart(host).map(|()| Enter(Installing)),
             Preparing if turn.installed > 0 || turn.holds_maintenance => Ok(Enter(Settling)),
             Preparing => Ok(End(TurnEnd::Done)),
@@ -162,7 +162,7 @@ impl UpdateFacts<'_> {
                 Ok(Stop("an operator has ended its maintenance".into()))
             }
             Draining => {
-                self.check_reboot(host)?;
+                self.check_absence(host)?;
                 self.check_drained(host)?;
                 Ok(Enter(if turn.pending > 0 { Installing } else { Rebooting }))
             }
@@ -207,7 +207,7 @@ impl UpdateFacts<'_> {
         }
     }
 
-    fn check_reboot(&self, host: HostId) -> Result<(), Delay> {
+    fn check_absence(&self, host: HostId) -> Result<(), Delay> {
         self.check_health(host)?;
         let fails = |vm: &&Vm| is_on(vm, host) && vm.failed_migrations >= MAX_FAILED_MIGRATIONS;
         let failing = self.map.real_vms().map(|vm| &**vm).find(fails);
@@ -223,7 +223,7 @@ impl UpdateFacts<'_> {
         }
     }
 
-    /// Checks that only the VMs are left whose downtime [`Self::check_reboot`] has accepted.
+    /// Checks that only the VMs are left whose downtime [`Self::check_absence`] has accepted.
     fn check_drained(&self, host: HostId) -> Result<(), Delay> {
         let staying = evacuation(self.map, host).into_iter().filter(|it| it.to.is_err());
         let staying = BTreeSet::from_iter(staying.map(|it| it.vm));

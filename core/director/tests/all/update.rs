@@ -146,6 +146,15 @@ fn a_slow_boot_causes_no_rebuild_but_a_host_that_stays_away_stops_the_update_and
     site.reach(Rebooting);
     let before = copies(&site);
     site.rig.dead = vec![1];
+    site.tick();
+    // The owners drop the absent copies from their in-sync sets.
+    for info in site.rig.map.clone().segments.on_host(HostId(1)) {
+        let holdfast_types::Grant { epoch: expect, owner, owner_incarnation, mut set } = info.granted.clone();
+        set.retain(|copy| copy.host != HostId(1));
+        let (segment, reason) = (info.key, GrantReason::Drop);
+        let grant = SegmentCommand::Grant { segment, expect, owner, owner_incarnation, set, reason };
+        must_apply(&mut site.rig.map, Command::Segment(grant));
+    }
     assert_eq!(site.finish(), "after 30 min, it is not back from its reboot");
     assert_eq!((copies(&site), site.rig.map.update_order(HostId(1))), (before, None));
     site.tick();
