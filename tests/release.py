@@ -104,7 +104,7 @@ class Results:
             minutes = f"{sum(run['seconds'] for run in runs) / 60:.0f}" if runs else ""
             failures = sum(run["check"] == check and not run["passed"] for run in self.runs) or ""
             shown = verdict if verdict == "passed" else f"**{verdict}**"
-            command = re.sub("--from .*", "--from EARLIER", " ".join(self.checks[check]))
+            command = runs[-1]["command"] if runs else " ".join(self.checks[check])
             table.append(f"| {check} | `./x {command}` | {shown} | {commits} | {minutes} | {failures} |")
             lines = runs[-1]["figures"] if runs else []
             if check == "seeds" and runs:
@@ -179,7 +179,8 @@ def run_check(check, arguments, folder):
         fail(f"{changed[0]} changed while {check} ran, so its result was not recorded")
     figures = FIGURE.findall(log.read_text(errors="replace").replace(f"{Path.cwd()}/", ""))
     return {
-        "check": check, "commit": commit, "passed": process.returncode == 0, "began": round(began, 3),
+        "check": check, "command": " ".join(arguments), "commit": commit,
+        "passed": process.returncode == 0, "began": round(began, 3),
         "seconds": round(time.time() - began, 3), "machine": machine(), "figures": list(dict.fromkeys(line[:240] for line in figures)),
     }
 
@@ -190,15 +191,15 @@ def main():
     parser.error = lambda message: fail(f"release: {message}; ./x help shows what it takes", 2)
     parser.add_argument("names", nargs="*")
     parser.add_argument("--status", action="store_true")
-    parser.add_argument("--from", dest="earlier", default=str(target / "dist/holdfast"))
+    parser.add_argument("--from", dest="earlier")
     given = parser.parse_intermixed_args(sys.argv[4:])
-    checks, folder = all_checks(suites, fuzzers, given.earlier), target / "verification"
+    checks, folder = all_checks(suites, fuzzers, os.path.relpath(given.earlier or target / "dist/holdfast")), target / "verification"
     for name in set(given.names) - set(checks):
         fail(f"there is no check '{name}'; the checks are {', '.join(checks)}", 2)
     folder.mkdir(parents=True, exist_ok=True)
     names, results = given.names or checks, record(checks, folder, [])
     for check in [] if given.status else names:
-        is_due = results.verdict(check) != "passed"
+        is_due = results.verdict(check) != "passed" or (check == "upgrade" and given.earlier)
         while is_due:
             results = record(checks, folder, [run_check(check, checks[check], folder)])
             is_due = results.verdict(check) == "unfinished"

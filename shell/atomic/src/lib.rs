@@ -158,10 +158,6 @@ pub fn read_checked(path: &Path) -> Result<Checked, CheckedError> {
         Err(damage) => damage,
     };
     let previous = previous_path(path);
-    // After a downgrade, the previous version may be readable, but it is out of date.
-    if matches!(damage, Damage::Version(_)) {
-        return Err(CheckedError::Corrupt { path: path.into(), previous, reason: damage });
-    }
     match read_one(&previous)? {
         Ok(content) => Ok(Checked { content, fell_back: Some(damage) }),
         Err(Damage::Missing) if damage == Damage::Missing => Err(CheckedError::Missing { path: path.into() }),

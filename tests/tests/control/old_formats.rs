@@ -9,8 +9,7 @@ fn a_data_directory_in_an_old_format_is_refused_with_advice_and_not_changed() {
     cluster.kill(1);
     let dir = cluster.dir(1).to_string_lossy().into_owned();
     let shell = |script: &str| succeed("sh", &["-ec", &format!("cd {dir}; {script}")]);
-    // The previous version of each file stays readable, and must not be used instead.
-    let set_format = |format: u32| shell(&format!("sed -i '1s/:[0-9]*,/:{format},/' *.json"));
+    let set_format = |format: u32| shell(&format!("sed -i '1s/:[0-9]*,/:{format},/' *.json*"));
     // Skip the disk, because it is large. The daemon opens it last.
     let contents = || shell("find . -type f -size -32M | sort | xargs cksum");
     set_format(1);

@@ -12,7 +12,7 @@ type Types = BTreeMap<String, (Vec<String>, bool)>;
 /// Returns the version that an addition to a format must raise, if there is one.
 fn version(format: &str) -> Option<u16> {
     match format {
-        "map" => Some(holdfast_cluster::Format::KNOWN.0.into()),
+        "map" | "json" => Some(holdfast_cluster::Format::KNOWN.0.into()),
         "data" => Some(holdfast_net::hello::WIRE_VERSION),
         "disk" => Some(holdfast_store::format::VERSION),
         _ => None,
@@ -74,9 +74,13 @@ fn postcard_fault(old: &[&str], new: &[&str], can_grow: bool, may_add: bool) -> 
 }
 
 /// Judges a change of a type in JSON, which identifies fields and variants by their names.
-fn json_fault(old: &[&str], new: &[&str]) -> Option<String> {
+fn json_fault(old: &[&str], new: &[&str], may_add_variants: bool) -> Option<String> {
     if let Some(line) = old.iter().find(|line| !new.contains(line)) {
         return Some(format!("`{line}` has changed or is gone"));
+    }
+    let variant = new.iter().find(|line| !old.contains(line) && !line.contains(": "));
+    if let Some(variant) = variant.filter(|_| !may_add_variants) {
+        return Some(format!("`{variant}` must wait for a new format of the map"));
     }
     let is_readable = |line: &str| {
         let Some((name, kind)) = line.split_once(": ") else { return true };
@@ -114,9 +118,11 @@ fn every_stored_or_sent_type_has_changed_only_as_its_format_allows() {
                 continue;
             };
             let new = Vec::from_iter(new.iter().map(String::as_str));
-            let may_add = then.is_empty() || version_of(key) > then.parse().ok();
+            // A heartbeat has no version, and a host drops one with an unknown variant.
+            let is_closed = key.starts_with("heartbeat ") && lines[1].starts_with("enum");
+            let may_add = !is_closed && (then.is_empty() || version_of(key) > then.parse().ok());
             let fault = match key.starts_with("json ") {
-                true => json_fault(&lines[1..], &new),
+                true => json_fault(&lines[1..], &new, may_add),
                 false => postcard_fault(&lines[1..], &new, *can_grow, may_add),
             };
             faults.extend(fault.map(|fault| format!("{key}: {fault}")));
@@ -141,8 +147,13 @@ fn each_encoding_allows_only_the_changes_that_both_releases_read() {
     ] {
         let [old, new] = [old, new].map(|text| Vec::from_iter(text.split('|')));
         let postcard = |can_grow, may_add| postcard_fault(&old, &new, can_grow, may_add);
-        let faults =
-            [postcard(true, true), postcard(false, true), postcard(true, false), json_fault(&old, &new)];
+        let faults = [
+            postcard(true, true),
+            postcard(false, true),
+            postcard(true, false),
+            json_fault(&old, &new, true),
+        ];
         assert_eq!(faults.map(|fault| fault.is_none()), passes, "{old:?} to {new:?}");
     }
+    assert!(json_fault(&["enum", "A"], &["enum", "A", "B"], false).is_some());
 }
