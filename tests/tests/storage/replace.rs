@@ -415,6 +415,11 @@ fn two_of_three_disks_that_died_at_once_are_given_up_and_the_third_one_is_served
     let said = cluster.refused(1, &["disk", "lost", "--yes", &id(&cluster, 3)]);
     assert!(said.contains("may have no other copy") && said.contains("--accept-loss"), "{said}");
     cluster.cli(1, &["disk", "lost", "--yes", &id(&cluster, 3), "--accept-loss"]);
+    assert_eq!(
+        cluster.json(1, &["pool", "ls"])[0]["size"],
+        disks(&cluster, 1)[0]["size"],
+        "lost disks have no space"
+    );
     cluster.cli(1, &["volume", "salvage", VOLUME, "--yes"]);
     // The only surviving copy must serve reads. Writes need two of three copies, so they wait until a disk is
     // added.

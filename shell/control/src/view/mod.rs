@@ -206,13 +206,14 @@ fn disk_with(
 pub fn pools(map: &ClusterMap) -> Vec<api_pools::Pool> {
     let pool = |name: &String| {
         let disks = || map.disks.values().filter(|d| d.pool == *name);
+        let present = || disks().filter(|d| !matches!(d.state, DiskState::Failed | DiskState::Missing));
         let volumes = || map.volumes.values().filter(|v| v.pool == *name && !v.is_hidden());
         api_pools::Pool {
             name: name.clone(),
             disks: disks().count() as u32,
-            size: disks().map(|d| d.size).sum(),
-            free: disks().map(|d| d.free).sum(),
-            used: disks().map(|d| d.used()).sum(),
+            size: present().map(|d| d.size).sum(),
+            free: present().map(|d| d.free).sum(),
+            used: present().map(|d| d.used()).sum(),
             full_ms: None,
             provisioned: volumes().map(|v| v.size * u64::from(v.copies)).sum(),
             volumes: volumes().count() as u32,
