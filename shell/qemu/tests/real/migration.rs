@@ -144,11 +144,18 @@ async fn a_failed_pvscsi_request_ends_the_migration_and_not_the_guest() {
     let (processes, mut storage) = (stage.processes(), Storage::new(&stage));
     storage.start();
     let disks = vec![LaunchDisk { bus: holdfast_vm::DiskBus::Pvscsi, ..storage.disk() }];
-    let source = processes.start(Launch { disks, boot: vec![Boot::Disk(0)], ..launch(1) }).await.unwrap();
+    let source = processes.start(Launch { disks, ..launch(1) }).await.unwrap();
     let mut console = source.console().await.unwrap();
     echo(&mut console, b'a').await;
-    let disk = json!({ "instances": [{ "type": "block-node", "node-name": "disk0-nbd0" }] });
-    source.execute_out_of_band("yank", disk).await.unwrap();
+    // Only reads fail, because QEMU itself ends a migration whose flush fails.
+    let errors = json!([{ "event": "read_aio", "iotype": "read" }]);
+    let file = json!({ "driver": "blkdebug", "inject-error": errors, "image": { "driver": "null-co" } });
+    source
+        .execute("blockdev-add", json!({ "driver": "raw", "node-name": "bad", "file": file }))
+        .await
+        .unwrap();
+    let path = holdfast_vm::disk_id(&storage.disk());
+    source.execute("qom-set", json!({ "path": path, "property": "drive", "value": "bad" })).await.unwrap();
     console.write_all(b"b").await.unwrap();
     reach(&source, Lifecycle::Paused(PauseReason::IoError)).await;
     let mut memory = source.send_memory().await.unwrap();
