@@ -193,7 +193,7 @@ fn a_guest_without_ha_is_not_frozen_and_leaves_its_absent_host_only_on_an_operat
     cluster.wait_alarm(other, "failover-unconfirmed", "holdfast host confirm-off");
     assert!(cluster.has_running_qemu(home) && !guest.has_moved(&cluster));
     assert!(cluster.run(other, "status").contains("!! virtual machine web is waiting"));
-    assert!(cluster.refused(other, &["vm", "migrate", "web"]).contains("cannot migrate: its host"));
+    assert!(cluster.refused(other, &["vm", "migrate", "web"]).contains("where it ran, does not answer"));
     cluster.signal_vms(home, Signal::Kill);
     cluster.run(other, &format!("host confirm-off {home} --yes"));
     wait_for_writes(&cluster, other);

@@ -390,7 +390,7 @@ impl Context {
         let source = vm.run.ok_or_else(|| does_not_run(name))?.host;
         if !map.is_responsive(source) {
             let why = format!(
-                "virtual machine {name} cannot migrate: its host {} does not answer",
+                "virtual machine {name} cannot migrate: {}, where it ran, does not answer",
                 map.host_name(source)
             );
             return Err(refused(why, &format!("`holdfast vm show {name}` tells how it can start elsewhere")));
