@@ -90,7 +90,7 @@ fn next_step(map: &ClusterMap, clock: UnixSeconds) -> Option<(SingleCommand, Mov
     }
     let Some(next) = Plan::new(map, balancing.is_requested || is_automatic).next() else {
         let end = SingleCommand::Placement(PlacementCommand::EndRequests { requests: balancing.requests });
-        let away = map.real_vms().filter(|vm| vm.recalled_to().is_some_and(|home| !vm.hosts().eq([home])));
+        let away = map.real_vms().filter(|vm| vm.awaited_at().is_some());
         let stranded = away.map(|vm| vm.name.clone()).collect();
         return is_requested.then_some((end, MoverStep::Finish { stranded }));
     };

@@ -24,8 +24,8 @@ use holdfast_types::{Duration, HostId, ProcessIncarnation, Time, UnixSeconds, Vo
 
 /// Time for which an obstacle may last.
 const OBSTACLE_SECONDS: u64 = 10 * 60;
-const REFRESH_SECONDS: u64 = 15 * 60;
-const INSTALL_SECONDS: u64 = 60 * 60;
+/// Time for the download, and again for the installation.
+const APT_SECONDS: u64 = 60 * 60;
 /// Time for a step that waits for migrations, tasks or copies.
 const WORK_SECONDS: u64 = 6 * 3600;
 /// Time for which an updated host must keep its daemon in a healthy cluster.
@@ -101,8 +101,7 @@ impl Updater {
         };
         self.obstructed_since = matches!(delay, Delay::Obstacle(_)).then(|| obstructed_since.unwrap_or(now));
         let limit = match update.step {
-            UpdateStep::Refreshing => REFRESH_SECONDS,
-            UpdateStep::Installing => INSTALL_SECONDS,
+            UpdateStep::Refreshing | UpdateStep::Installing => APT_SECONDS,
             UpdateStep::Rebooting => update.terms.boot_seconds,
             _ => WORK_SECONDS,
         };
@@ -128,6 +127,12 @@ pub fn why_skipped(map: &ClusterMap, turn: &UpdateTurn) -> Option<&'static str> 
     // Somebody may be working on such a host, and would not expect its reboot.
     let is_reserved = map.is_in_maintenance(turn.host) && !turn.holds_maintenance;
     (is_reserved && !map.update.terms.includes_maintenance).then_some("it is in maintenance")
+}
+
+/// Checks that evacuated VMs could return to their hosts now.
+pub fn check_returns_possible(map: &ClusterMap, clock: UnixSeconds) -> Result<(), Delay> {
+    hold(map, clock)
+        .map_or(Ok(()), |hold| Err(Delay::Obstacle(format!("no virtual machine returns while {hold}"))))
 }
 
 impl UpdateFacts<'_> {
@@ -157,7 +162,7 @@ impl UpdateFacts<'_> {
             Preparing if must_drain => self.check_absence(host).map(|()| Enter(Draining)),
             Preparing if turn.pending > 0 => self.check_restart(host).map(|()| Enter(Installing)),
             Preparing if turn.installed > 0 || turn.holds_maintenance => Ok(Enter(Settling)),
-            Preparing => Ok(End(TurnEnd::Done)),
+            Preparing => self.check_capabilities(turn).map(|()| End(TurnEnd::Done)),
             Draining if !map.is_in_maintenance(host) => {
                 Ok(Stop("an operator has ended its maintenance".into()))
             }
@@ -166,8 +171,16 @@ impl UpdateFacts<'_> {
                 self.check_drained(host)?;
                 Ok(Enter(if turn.pending > 0 { Installing } else { Rebooting }))
             }
-            Settling if turn.holds_maintenance => self.check_health(host).map(|()| Enter(Returning)),
-            Settling => self.check_health(host).map(|()| End(TurnEnd::Done)),
+            Settling => {
+                self.check_health(host)?;
+                self.check_capabilities(turn)?;
+                Ok(if turn.holds_maintenance { Enter(Returning) } else { End(TurnEnd::Done) })
+            }
+            Returning
+                if turn.stranded > 0 && map.hosts.get(&host).is_some_and(|it| it.failed_arrivals > 0) =>
+            {
+                Ok(Stop("the migrations back to it have failed; `holdfast task ls` shows why".into()))
+            }
             Returning => self.check_health(host).and(self.check_returned(host)).map(|()| End(TurnEnd::Done)),
         }
     }
@@ -183,6 +196,28 @@ impl UpdateFacts<'_> {
 
     fn check_health(&self, host: HostId) -> Result<(), Delay> {
         self.check_up(host).and(self.problem.clone().map_or(Ok(()), Err))
+    }
+
+    /// Checks that the host offers its guests all that it did before. A loss raises no alarm while it has no guests.
+    fn check_capabilities(&self, turn: &UpdateTurn) -> Result<(), Delay> {
+        let Some((before, now)) = turn.before.as_ref().zip(self.map.capabilities(turn.host)) else {
+            return Ok(());
+        };
+        let programs = [
+            ("QEMU", !before.qemu.is_empty() && now.qemu.is_empty()),
+            ("the UEFI firmware", before.uefi && !now.uefi),
+            ("the TPM emulator", before.tpm && !now.tpm),
+        ];
+        let programs = programs.into_iter().filter(|(_, is_lost)| *is_lost).map(|(name, _)| name.into());
+        let is_lost = |id| before.networks.contains(&id) && !now.networks.contains(&id);
+        let networks = self.map.networks.iter().filter(|(_, network)| is_lost(network.id));
+        match Vec::from_iter(programs.chain(networks.map(|(name, _)| format!("network {name}")))) {
+            lost if lost.is_empty() => Ok(()),
+            lost => Err(Delay::Obstacle(format!(
+                "it has lost {} since its turn began",
+                name_some(lost.iter(), 5)
+            ))),
+        }
     }
 
     /// Checks that the host's daemon may restart, which ends its tasks.
@@ -209,6 +244,9 @@ impl UpdateFacts<'_> {
 
     fn check_absence(&self, host: HostId) -> Result<(), Delay> {
         self.check_health(host)?;
+        if self.map.update.step == UpdateStep::Preparing && self.map.real_vms().any(|vm| is_on(vm, host)) {
+            check_returns_possible(self.map, self.clock)?;
+        }
         let fails = |vm: &&Vm| is_on(vm, host) && vm.failed_migrations >= MAX_FAILED_MIGRATIONS;
         let failing = self.map.real_vms().map(|vm| &**vm).find(fails);
         if let Some(vm) = failing.filter(|_| self.map.update.step == UpdateStep::Draining) {
@@ -237,10 +275,8 @@ impl UpdateFacts<'_> {
     fn check_returned(&self, host: HostId) -> Result<(), Delay> {
         let is_away = |vm: &&Vm| vm.recalled_to() == Some(host);
         let Some(vm) = self.map.real_vms().map(|vm| &**vm).find(is_away) else { return Ok(()) };
-        Err(match hold(self.map, self.clock) {
-            Some(hold) => Delay::Obstacle(format!("no virtual machine returns while {hold}")),
-            None => Delay::Work(format!("virtual machine {} has not returned", vm.name)),
-        })
+        check_returns_possible(self.map, self.clock)
+            .and(Err(Delay::Work(format!("virtual machine {} has not returned", vm.name))))
     }
 
     fn majority_loss(&self, host: HostId) -> Option<String> {

@@ -13,7 +13,7 @@ use holdfast_cluster::{
 };
 use holdfast_data::boot_time;
 use holdfast_director::migration::evacuation;
-use holdfast_director::update::{Delay, UpdateFacts, Updater, why_skipped};
+use holdfast_director::update::{Delay, UpdateFacts, Updater, check_returns_possible, why_skipped};
 use holdfast_events::UpdateEvent;
 use holdfast_health::update_delay;
 use holdfast_types::VolumeId;
@@ -91,6 +91,7 @@ fn result(turn: &UpdateTurn, end: &TurnEnd) -> String {
     };
     text.extend(turn.has_rebooted.then_some(", and has rebooted"));
     text.extend(turn.needs_reboot.then_some("; it still needs a reboot"));
+    text.extend((turn.stranded > 0).then(|| format!("; {} of its VMs could not return", turn.stranded)));
     text.extend(
         (turn.kept_back > 0).then(|| format!("; apt has kept back {} of its updates", turn.kept_back)),
     );
@@ -143,6 +144,7 @@ pub async fn preview(shared: &Shared, map: &ClusterMap, problem: Option<Delay>) 
     let hosts = map.update.turns.iter().map(|turn| turn.host).collect();
     let answers = shared.peers.ask_hosts(map, hosts, ANSWER_TIMEOUT, |_| GetClientsIfReady {}, |it| it);
     let (mut answered, voters) = (answers.await.answered, shared.control.metrics().voters);
+    let problem = problem.or_else(|| check_returns_possible(map, unix_seconds()).err());
     let mut plan = UpdateStatus { reason: problem.map(Delay::into_reason), ..status(map) };
     for (turn, row) in map.update.turns.iter().zip(&mut plan.hosts) {
         if let Some(reason) = why_skipped(map, turn) {

@@ -202,6 +202,8 @@ pub(crate) fn maintain(map: &mut ClusterMap, host: HostId, on: bool, now: UnixSe
         return Ok((SingleResult::Done, Changed::No));
     }
     *since = on.then_some(now);
+    // An update must not end a maintenance that an operator begins later.
+    map.change_turn(host, |turn| turn.holds_maintenance = false);
     match on {
         true => note_homes(map, host),
         false => forget_homes(map, host),

@@ -6,7 +6,7 @@ use crate::{
     ClusterMap, CommandError, Home, MAX_RULE_MEMBERS, MAX_RULES, ObjectType, Rule, RuleChange, RuleKind,
     SingleResult, Vm, hosts,
 };
-use alloc::{collections::BTreeSet, string::String};
+use alloc::{collections::BTreeSet, string::String, vec::Vec};
 use holdfast_types::{Growing, HostId};
 
 const CHANGED: Outcome = Ok((SingleResult::Done, Changed::Yes));
@@ -90,6 +90,9 @@ pub(super) fn end_requests(map: &mut ClusterMap, requests: u64) -> Outcome {
         return Err(CommandError::MapChanged);
     }
     map.vm_balancing.make_mut().is_requested = false;
+    for home in Vec::from_iter(map.real_vms().filter_map(|vm| vm.awaited_at())) {
+        map.change_turn(home, |turn| turn.stranded += 1);
+    }
     map.vms.values_mut().filter(|vm| vm.recalled_to().is_some()).for_each(|vm| vm.make_mut().home = None);
     CHANGED
 }

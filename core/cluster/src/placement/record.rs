@@ -63,6 +63,11 @@ impl crate::Vm {
         self.home.filter(|home| home.is_recalled).map(|home| home.host)
     }
 
+    /// Returns the host that has recalled the VM, unless the VM is there.
+    pub fn awaited_at(&self) -> Option<HostId> {
+        self.recalled_to().filter(|home| !self.hosts().eq([*home]))
+    }
+
     /// Ends the recall and the count of failures, because the VM has left its host or has stopped.
     pub(crate) fn forget_moves(&mut self) {
         // The recall may have come while the VM was still being evacuated.

@@ -83,7 +83,8 @@ fn begin(
     now: UnixSeconds,
 ) -> Outcome {
     let is_retry = (number, &terms, now) == (map.update.number, &map.update.terms, map.update.started)
-        && map.update.turns.iter().map(|turn| &turn.host).eq(&hosts);
+        && map.update.turns.len() == hosts.len()
+        && map.update.turns.iter().all(|turn| hosts.contains(&turn.host));
     if is_retry || hosts.is_empty() {
         return UNCHANGED;
     }
@@ -95,8 +96,17 @@ fn begin(
         return Err(CommandError::MapChanged);
     }
     check_limit("hosts", hosts.len().saturating_sub(1), crate::MAX_HOSTS)?;
-    let turns =
-        Vec::from_iter(hosts.into_iter().map(|host| UpdateTurn { host, ..UpdateTurn::default() }.into()));
+    // The host of a cancelled turn may be half done, or still at work. It comes first.
+    let unfinished = map.update.turn().filter(|turn| turn.before.is_some() || turn.boot.is_some());
+    let first = unfinished.filter(|turn| hosts.contains(&turn.host)).map(|turn| UpdateTurn {
+        host: turn.host,
+        holds_maintenance: turn.holds_maintenance,
+        before: turn.before.clone(),
+        ..UpdateTurn::default()
+    });
+    let others = hosts.into_iter().filter(|host| unfinished.is_none_or(|turn| turn.host != *host));
+    let others = others.map(|host| UpdateTurn { host, ..UpdateTurn::default() });
+    let turns = Vec::from_iter(first.into_iter().chain(others).map(Growing::from));
     let (phase, attempt) = (UpdatePhase::Running, map.update.attempt + 1);
     map.update = Update { number, attempt, phase, terms, started: now, turns, ..Update::default() }.into();
     CHANGED
@@ -109,11 +119,11 @@ fn advance(map: &mut ClusterMap, change: UpdateChange, now: UnixSeconds) -> Outc
             match (step, map.is_in_maintenance(host)) {
                 (UpdateStep::Draining, false) => {
                     hosts::maintain(map, host, true, now)?;
-                    map.update
-                        .make_mut()
-                        .turn_mut()
-                        .into_iter()
-                        .for_each(|turn| turn.holds_maintenance = true);
+                    map.change_turn(host, |turn| turn.holds_maintenance = true);
+                }
+                (UpdateStep::Refreshing, _) => {
+                    let capabilities = map.capabilities(host).cloned();
+                    map.change_turn(host, |turn| turn.before = turn.before.take().or(capabilities));
                 }
                 // An operator has ended the maintenance since the leader's check, so VMs may start there.
                 (UpdateStep::Rebooting, false) => return Err(CommandError::MapChanged),
@@ -175,7 +185,7 @@ impl Update {
 
     fn end_turn(&mut self, end: TurnEnd) {
         if let Some(turn) = self.turn_mut() {
-            turn.end = Some(end);
+            (turn.end, turn.before) = (Some(end), None);
         }
         self.enter(UpdateStep::Checking);
         if self.turn().is_none() {
@@ -185,6 +195,13 @@ impl Update {
 }
 
 impl ClusterMap {
+    /// Changes the current turn, if it is this host's.
+    pub(crate) fn change_turn(&mut self, host: HostId, change: impl FnOnce(&mut UpdateTurn)) {
+        if let Some(turn) = self.update.make_mut().turn_mut().filter(|turn| turn.host == host) {
+            change(turn);
+        }
+    }
+
     /// Stops a running update, which withdraws its order.
     pub(crate) fn stop_update(&mut self, reason: &str) {
         if self.update.phase == UpdatePhase::Running {

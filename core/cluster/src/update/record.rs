@@ -1,6 +1,6 @@
 //! The record of the last update, and the queries about it.
 
-use crate::{BootId, ClusterMap, UpdateAction, UpdateOrder};
+use crate::{BootId, ClusterMap, HostCapabilities, UpdateAction, UpdateOrder};
 use alloc::{string::String, vec::Vec};
 use holdfast_alarm::{Code, Subject};
 use holdfast_types::{Growing, HostId, UnixSeconds};
@@ -105,6 +105,10 @@ pub struct UpdateTurn {
     pub boot: Option<BootId>,
     /// True if the update has begun the host's maintenance, and has not ended it.
     pub holds_maintenance: bool,
+    /// The host's capabilities at the start of its turn. They are kept until the turn ends.
+    pub before: Option<Growing<HostCapabilities>>,
+    /// The number of VMs that could not return.
+    pub stranded: u32,
 }
 
 /// The way in which a turn has ended.

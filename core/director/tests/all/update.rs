@@ -128,6 +128,51 @@ fn a_fault_during_the_evacuation_prevents_the_reboot_and_a_cancellation_brings_t
 }
 
 #[test]
+fn an_update_that_has_broken_a_host_reaches_no_other() {
+    type Fault = fn(&mut Rig);
+    let lose_qemu: Fault = |rig| {
+        rig.map.hosts.get_mut(&HostId(1)).unwrap().capabilities.as_mut().unwrap().make_mut().qemu.clear();
+    };
+    for (fault, expected) in [(lose_qemu, "has lost QEMU"), (|rig| rig.migrations_fail = true, "back to it")]
+    {
+        let mut site = Site::new("a||", UpdateTerms::default());
+        site.reach(Rebooting);
+        fault(&mut site.rig);
+        assert!(site.finish().contains(expected), "{:?}", site.rig.map.update);
+        assert_eq!(site.done.len(), 2);
+    }
+}
+
+#[test]
+fn the_next_update_finishes_a_cancelled_turn_first_unless_an_operator_has_taken_the_host() {
+    for is_taken in [false, true] {
+        let mut site = Site::new("a||", UpdateTerms::default());
+        site.reach(Rebooting);
+        site.order(UpdateCommand::Cancel { number: 1 });
+        if is_taken {
+            site.rig.maintain(1, false);
+            site.rig.maintain(1, true);
+        }
+        let (hosts, terms) = (vec![HostId(3), HostId(1)], site.rig.map.update.terms.clone());
+        site.order(UpdateCommand::Begin { number: 2, hosts, terms, now: CLOCK });
+        assert_eq!(site.rig.map.updating_host(), Some(HostId(1)));
+        site.finish();
+        assert_eq!(
+            (site.rig.map.is_in_maintenance(HostId(1)), site.rig.run(0) != "a||"),
+            (is_taken, is_taken)
+        );
+    }
+}
+
+#[test]
+fn no_vm_leaves_while_it_could_not_return() {
+    let mut site = Site::new("a||", UpdateTerms::default());
+    site.rig.map.disarmed_until = UnixSeconds(CLOCK.0 + 86_400);
+    assert!(site.finish().contains("disarmed"));
+    assert_eq!(site.rig.run(0), "a||");
+}
+
+#[test]
 fn a_vm_that_cannot_leave_goes_down_only_with_permission() {
     for allows_downtime in [false, true] {
         let mut site = Site::new("a||", UpdateTerms { allows_downtime, ..UpdateTerms::default() });
