@@ -123,6 +123,7 @@ Development:
   deny             check the dependencies' licences, and look for security advisories (needs the internet)
   release [CHECK...]    run the checks of a release that have not passed yet, and write docs/verification.md (many hours)
     --status         only list the checks with their results
+    --again          also run those that have passed
     --from BINARY    absolute path of the last release's program, for the suite upgrade (default: this build)
   dependencies     only install the Debian packages that the tests need; no command starts or enables their services
 

@@ -93,6 +93,9 @@ class Results:
         newest = max((run["began"] for run in runs if run["passed"]), default=0)
         if any(not run["passed"] and run["began"] + run["seconds"] > newest for run in runs):
             return "failed"
+        # A simulator that has crashed names no seed to repeat.
+        if check == "seeds" and any(not run["passed"] and "seed " not in " ".join(run["figures"]) for run in runs):
+            return "failed"
         return "unfinished" if check == "seeds" and self.seed_totals()[2] < SEED_SECONDS else "passed"
 
     def page(self):
@@ -191,6 +194,7 @@ def main():
     parser.error = lambda message: fail(f"release: {message}; ./x help shows what it takes", 2)
     parser.add_argument("names", nargs="*")
     parser.add_argument("--status", action="store_true")
+    parser.add_argument("--again", action="store_true")
     parser.add_argument("--from", dest="earlier")
     given = parser.parse_intermixed_args(sys.argv[4:])
     checks, folder = all_checks(suites, fuzzers, os.path.relpath(given.earlier or target / "dist/holdfast")), target / "verification"
@@ -199,7 +203,7 @@ def main():
     folder.mkdir(parents=True, exist_ok=True)
     names, results = given.names or checks, record(checks, folder, [])
     for check in [] if given.status else names:
-        is_due = results.verdict(check) != "passed" or (check == "upgrade" and given.earlier)
+        is_due = results.verdict(check) != "passed" or given.again or (check == "upgrade" and given.earlier)
         while is_due:
             results = record(checks, folder, [run_check(check, checks[check], folder)])
             is_due = results.verdict(check) == "unfinished"

@@ -8,7 +8,7 @@ const SETUP: &str = r#"
     git init -q; git config user.name test; git config user.email test@localhost; git config commit.gpgsign false
     mkdir docs target; echo /target >.gitignore; echo Preface >docs/verification.md
     printf '%s\n' '#!/bin/sh' 'echo $1 >>target/calls' '[ $1 != "$KILLED" ] || kill -9 $PPID' \
-        'echo figure: 7200 processor seconds' '[ $1 != "$FAILS" ]' >x
+        '[ -z "$SEED" ] || echo FAILED seed 1' 'echo figure: 7200 processor seconds' '[ $1 != "$FAILS" ]' >x
     chmod +x x; git add .; git commit -qm First"#;
 
 #[test]
@@ -19,11 +19,13 @@ fn a_check_runs_until_it_has_passed_and_again_after_each_commit_that_affects_it(
     let all = "deny test incident test seeds seeds";
     for (before, calls, passes) in [
         (format!("{SETUP}; export FAILS=deny KILLED=incident"), "deny test incident", false),
-        ("export FAILS=seeds".into(), "deny incident test seeds", false),
+        ("export FAILS=seeds SEED=1".into(), "deny incident test seeds", false),
         (String::new(), "seeds", true),
         (fix("Affects: all but deny, seeds"), "test incident test", true),
         ("echo >README.md; git add .; git commit -qm Words".into(), "", true),
         (fix("Affects: none"), "", true),
+        (fix("Affects: seeds") + "; export FAILS=seeds", "seeds", false),
+        (String::new(), "seeds", false),
         (fix("Affects: dney"), all, true),
         (fix("No trailer"), all, true),
         (fix("Affects: deny") + "; echo >>code", "", false),

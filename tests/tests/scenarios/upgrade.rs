@@ -23,6 +23,8 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_a_raised_format_prevent
     let earlier = std::env::var_os("HOLDFAST_EARLIER").map(PathBuf::from);
     let earlier = earlier.expect("HOLDFAST_EARLIER names the program of an earlier version");
     let mut cluster = Cluster::with(Options { program: earlier.clone(), ..Options::new(3) });
+    cluster.add_idle_image();
+    cluster.cli(1, &["vm", "run", "idle", "guest", "--memory", "64M"]);
     let writer = Writer::start(WritePlan::through_any(&cluster, &[1, 2, 3]));
     writer.wait_more(300, LIMIT);
     // The earlier version may have raised the format too, when it created the cluster.
@@ -40,6 +42,12 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_a_raised_format_prevent
         cluster.install(n, program);
         cluster.start_host(n);
         cluster.wait_healthy();
+        // The guest migrates between the versions in both directions.
+        for to in [n, owner] {
+            if cluster.wait_vm_runs("guest", None) != to {
+                cluster.cli(n, &["vm", "migrate", "guest", "--to", &to.to_string()]);
+            }
+        }
         for via in 1..=3 {
             cluster.cli(via, &["volume", "create", &format!("made-{step}-{via}"), "--size", "4M"]);
         }
@@ -57,12 +65,14 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_a_raised_format_prevent
     });
     writer.wait_more(300, LIMIT);
     cluster.wait_healthy();
+    cluster.cli(1, &["vm", "stop", "guest", "--force"]);
     let report = writer.stop();
     report.assert_intact(&cluster, &[1, 2, 3]);
     cluster.assert_copies_equal();
     cluster.kill_all();
     for map in (1..=3).map(|n| stored_map(&cluster, n)) {
-        assert_eq!((map.format, map.volumes.len()), (Format::KNOWN, 2 + 3 * steps.len()));
+        let made = map.volumes.values().filter(|volume| volume.name.starts_with("made-")).count();
+        assert_eq!((map.format, made), (Format::KNOWN, 3 * steps.len()));
     }
     cluster.install(1, old);
     if is_raised {
