@@ -27,7 +27,7 @@ install() { apt "$1" install --reinstall "/${package##*/}"; }
 files() { # lists the system's files, except those that every installation changes
     (cd "$root" && find . -xdev \( -path ./proc -o -path ./sys -o -path ./dev -o -path ./run -o -path ./tmp -o -path ./var/tmp \
         -o -path ./var/log -o -path ./var/cache -o -path ./var/lib/apt -o -path ./var/lib/dpkg -o -path ./var/lib/systemd \
-        -o -path .$DATA -o -path .$DATA-guard \) -prune -o -print | sort)
+        -o -path ./var/backups -o -path .$DATA -o -path .$DATA-guard \) -prune -o -print | sort)
 }
 nothing_else_is_left() { diff "$work/before" <(files); }
 
@@ -81,13 +81,14 @@ purged_with_a_word() { apt inside purge holdfast | tee /dev/stderr | grep "stays
 # ---- holdfast cluster update -----------------------------------------------------------------------------
 
 pack() {
-    dpkg-deb -Znone -b "$work/next" "$root$REPOSITORY/$1.deb" >/dev/null
+    mkdir -p "$root$REPOSITORY/$1"
+    dpkg-deb -Znone -b "$work/next" "$root$REPOSITORY/$1/package.deb" >/dev/null
     rm -r "$work/next"
-    (cd "$root$REPOSITORY" && dpkg-scanpackages "$1.deb" 2>/dev/null >"$1.entry" && cat ./*.entry >Packages)
+    (cd "$root$REPOSITORY" && dpkg-scanpackages "$1" 2>/dev/null >"$1.entry" && cat ./*.entry >Packages)
 }
 # usage: offer NAME VERSION [CONTROL_FIELD [POSTINST]]. The package has only the configuration file /etc/NAME.
 offer() {
-    mkdir -p "$work"/next/{DEBIAN,etc} "$root$REPOSITORY"
+    mkdir -p "$work"/next/{DEBIAN,etc}
     printf '%s\n' "Package: $1" "Version: $2" "Architecture: all" "Maintainer: Holdfast <holdfast@localhost>" \
         "Description: test" ${3:+"$3"} >"$work/next/DEBIAN/control"
     printf '#!/bin/sh\n%s\n' "${4:-}" >"$work/next/DEBIAN/postinst"
@@ -114,7 +115,7 @@ waited_for_a_lock() { inside journalctl -u holdfast-update | grep 'Could not get
 # Keeps another dpkg at work until the update has met its lock.
 update_beside_dpkg() {
     offer test-slow 1 "" "touch /run/slow; while [ -e /run/slow ]; do sleep 0.2; done"
-    inside dpkg -i $REPOSITORY/test-slow.deb &
+    inside dpkg -i $REPOSITORY/test-slow/package.deb &
     until_it_does inside test -e /run/slow || return 1
     update "$@" &
     until_it_does waited_for_a_lock && inside rm /run/slow && wait $!
@@ -122,8 +123,9 @@ update_beside_dpkg() {
 # systemd-nspawn exits with 133 when its system asks for a reboot.
 update_reboots() {
     local status=0
-    update --allow-downtime || true # the reboot ends the command
-    until_it_does not kill -0 "$container" || return 1
+    # A shutdown suspends all processes for a moment, and nsenter would stay suspended.
+    inside systemd-run holdfast cluster update --yes --allow-downtime
+    until_it_does not kill -0 "$container" || { update --status; return 1; }
     wait "$container" || status=$?
     container=""
     [ $status = 133 ]
@@ -138,20 +140,20 @@ only_the_source_is_suspect() {
 test_update() {
     local old machine opened name
     old=$(daemon) machine=$(unit) opened=$(socket_since)
-    for name in edited greedy held; do offer test-$name 1; done
-    check "three other packages are installed" inside sh -ec "dpkg -i $REPOSITORY/*.deb; apt-mark hold test-held; echo mine >/etc/test-edited"
+    for name in edited greedy held rival; do offer test-$name 1; done
+    check "four other packages are installed" inside sh -ec "dpkg -i $REPOSITORY/*/package.deb; apt-mark hold test-held; echo mine >/etc/test-edited"
     echo "deb http://user:swordfish@127.0.0.1:9/swordfish ./" >"$root/etc/apt/sources.list"
-    check "an unreachable mirror stops an update" update_stops_with "Failed to fetch"
+    check "an unreachable mirror stops an update" update_stops_with "could not fetch.*(a source)"
     check "the reason has no secret of that mirror" not grep swordfish <(update --status)
 
     echo "deb [trusted=yes] file:$REPOSITORY ./" >"$root/etc/apt/sources.list"
     offer test-edited 2
-    offer test-greedy 2 "Conflicts: test-edited"
+    offer test-greedy 2 "Conflicts: test-rival"
     offer test-held 2
     offer_newer_holdfast
     check "the update waits for another dpkg, and then upgrades Holdfast itself" update_beside_dpkg --resume
     check "it has counted the packages" update_has installed:2 kept_back:2 needs_reboot:false
-    check "it has removed nothing, and has left the held package" has_versions 211 test-{edited,greedy,held}
+    check "it has removed nothing, and has left the held package" has_versions 2111 test-{edited,greedy,held,rival}
     check "it has kept an edited configuration file" grep -x mine "$root/etc/test-edited"
     check "the daemon was restarted by it" restarted "$old"
     check "its sockets stayed open" [ "$(socket_since)" = "$opened" ]
@@ -160,7 +162,7 @@ test_update() {
     check "the guard explains every process after the upgrade" no_process_is_suspect
 
     offer test-edited 3 "" "test -e /run/mended"
-    check "a package that fails stops an update" update_stops_with "could not install.*test-edited"
+    check "a package that fails stops an update" update_stops_with "error processing package test-edited"
     check "the incomplete package does not pass for up to date" update_stops_with "incomplete: test-edited" --resume
     check "the package is mended" inside sh -ec 'touch /run/mended; dpkg --configure -a'
     check "the update then ends" update --resume
@@ -176,7 +178,7 @@ test_update() {
     check "one more update goes through" update
     check "it has found nothing to do" update_has installed:0 rebooted:false needs_reboot:false
     check "the guard reports the unsigned source, and nothing else" only_the_source_is_suspect
-    check "the other packages are purged" inside dpkg --purge --force-hold test-{edited,greedy,held,slow} linux-image-test
+    check "the other packages are purged" inside dpkg --purge --force-hold test-{edited,greedy,held,rival,slow} linux-image-test
 }
 
 # ---- the package's life ----------------------------------------------------------------------------------
