@@ -124,7 +124,7 @@ update_beside_dpkg() {
 update_reboots() {
     local status=0
     # A shutdown suspends all processes for a moment, and nsenter would stay suspended.
-    inside systemd-run holdfast cluster update --yes --allow-downtime
+    inside systemd-run holdfast cluster update --yes "$@"
     until_it_does not kill -0 "$container" || { update --status; return 1; }
     wait "$container" || status=$?
     container=""
@@ -161,22 +161,26 @@ test_update() {
     check "the virtual machine has gone on" goes_on "$machine"
     check "the guard explains every process after the upgrade" no_process_is_suspect
 
-    offer test-edited 3 "" "test -e /run/mended"
-    check "a package that fails stops an update" update_stops_with "error processing package test-edited"
-    check "the incomplete package does not pass for up to date" update_stops_with "incomplete: test-edited" --resume
-    check "the package is mended" inside sh -ec 'touch /run/mended; dpkg --configure -a'
-    check "the update then ends" update --resume
-
-    offer linux-image-test 1
-    offer test-edited 4 "Depends: linux-image-test"
+    offer linux-image-test 1 "" "test -e /run/mended"
+    offer test-edited 3 "Depends: linux-image-test"
+    check "a new kernel that fails stops an update" update_stops_with "error processing package linux-image-test" --allow-downtime
     check "the guest is up" until_it_does guest_said "web, generation"
-    check "a new kernel makes the update reboot the host" update_reboots
+    shut_down
     check "the guest shut down with its host" guest_said "Power down"
     boot "$1"
-    check "the update ends after the boot" until_it_does update_has state:done installed:2 rebooted:true
+    check "the update is still stopped after a boot" until_it_does update_has state:stopped
+    check "the incomplete kernel does not pass for up to date" update_stops_with "incomplete: linux-image-test" --resume
+    check "the kernel is mended" inside sh -ec 'touch /run/mended; dpkg --configure -a --force-confold'
+    check "the update then reboots the host" update_reboots --resume
+    boot "$1"
+    check "the update ends after the boot" until_it_does update_has state:done rebooted:true
     check "the virtual machine runs again" until_it_does runs
     check "one more update goes through" update
     check "it has found nothing to do" update_has installed:0 rebooted:false needs_reboot:false
+    offer linux-image-test 2
+    check "a kernel is installed by hand" inside dpkg -i $REPOSITORY/linux-image-test/package.deb
+    check "an update that must not reboot goes through" update --reboot never --allow-downtime
+    check "it says that a reboot is due" update_has installed:0 rebooted:false needs_reboot:true
     check "the guard reports the unsigned source, and nothing else" only_the_source_is_suspect
     check "the other packages are purged" inside dpkg --purge --force-hold test-{edited,greedy,held,rival,slow} linux-image-test
 }
