@@ -22,7 +22,7 @@ use holdfast_types::{Generation, HostId, LogPosition, Lsn, ProcessIncarnation, S
 
 /// Amount by which recovery raises epochs, daemon incarnations and the map version. No cluster assigns this
 /// many values, so none from the lost part of the log is reused.
-const LEAP: u64 = 1 << 32;
+pub(crate) const LEAP: u64 = 1 << 32;
 /// Number of volume IDs that recovery skips, because the lost part of the log may have assigned them.
 const VOLUME_LEAP: u64 = 1 << 20;
 /// Number of host IDs that recovery skips, for hosts that joined in the lost part of the log. It is small

@@ -110,7 +110,16 @@ pub(crate) fn damaged_volumes(map: &ClusterMap) -> Vec<Problem> {
     for (volume, count) in segments_to_salvage(map) {
         let Some(name) = map.volumes.get(&volume).map(|v| &v.name) else { continue };
         let segments = if count == 1 { "segment has" } else { "segments have" };
-        let (why, loss) = match map.segments_of(volume).any(|info| map.best_outdated_copy(info).is_some()) {
+        let mut without_stray = map
+            .segments_of(volume)
+            .filter(|info| map.needs_salvage(info) && map.best_stray_copy(info).is_none())
+            .peekable();
+        let are_found = without_stray.peek().is_none();
+        let (why, loss) = match without_stray.any(|info| map.best_outdated_copy(info).is_some()) {
+            _ if are_found => (
+                "no usable copy, except for copies that a recovery had forgotten",
+                "it takes the newest of those copies, which may lack the latest writes, so start all hosts first",
+            ),
             true => (
                 "no usable copy; some copies are older than the cluster map",
                 "later writes are then missing, and a copy that was freed reads as zeros, so prefer a backup",

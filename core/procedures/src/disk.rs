@@ -2,16 +2,18 @@
 //!
 //! Every opening has a random nonce, which the control plane stores by compare-and-set. This detects a disk
 //! that was rolled back to an older state (replication.md H20). The data directory stores the last accepted
-//! nonce and the pending ones, so that a crash during an opening is not mistaken for a rollback.
+//! nonce and the pending ones, so that a crash during an opening is not mistaken for a rollback. It also stores
+//! the superblocks' generation, which reveals a rollback within one opening.
 
 use crate::{Context, Fallible, Procedure, Reply};
 use alloc::{string::String, vec::Vec};
 use core::task::{Poll, ready};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, DiskCommand, ProposeError, segments_needing_disk,
+    ClusterMap, Command, CommandError, CommandResult, DiskCommand, DiskState, ProposeError,
+    segments_needing_disk,
 };
 use holdfast_store::{DiskIdentity, OpenError, OpenReport};
-use holdfast_types::{DiskId, DiskIncarnation, Duration, Time};
+use holdfast_types::{DiskId, DiskIncarnation, Duration, Time, seal_quorum};
 use serde::{Deserialize, Serialize};
 
 /// Delay between attempts to open or accept a disk.
@@ -31,6 +33,9 @@ pub struct OpenNonces {
     /// True from the decision to reformat the disk until the disk has opened.
     #[serde(default)]
     reformatting: bool,
+    /// A generation that both superblocks have reached under the nonce `accepted`.
+    #[serde(default)]
+    generation: u64,
 }
 
 impl OpenNonces {
@@ -53,6 +58,32 @@ impl OpenNonces {
     /// Returns true if a device with this identity holds an older state of its disk than the map knows.
     pub fn is_old_image(&self, map: &ClusterMap, found: &DiskIdentity) -> bool {
         map.disks.get(&found.disk).is_some_and(|known| self.is_outdated(found.boot_nonce, known.boot_nonce))
+    }
+
+    /// Notes the generation that both superblocks of an open disk have reached. Ignores a disk that is about to be
+    /// reformatted, because it keeps its nonce and counts its generations anew.
+    pub fn note_generation(&mut self, map: &ClusterMap, open: &DiskIdentity, generation: u64) {
+        let known = map.disks.get(&open.disk).map(|known| (known.incarnation, known.boot_nonce));
+        if known == Some((open.incarnation, open.boot_nonce)) && open.boot_nonce == self.accepted {
+            self.generation = self.generation.max(generation);
+        }
+    }
+
+    /// Returns true if a superblock is from the last opening, but older than the disk has been since. That does not
+    /// matter for a failed disk, which starts empty.
+    pub fn is_reverted(&self, map: &ClusterMap, found: &DiskIdentity, generation: u64) -> bool {
+        found.boot_nonce == self.accepted
+            && generation < self.generation
+            && map.disks.get(&found.disk).is_some_and(|known| known.state != DiskState::Failed)
+    }
+
+    /// Returns the nonces with which an operator takes a reverted disk back, or `None` if no segment waits for it.
+    pub fn accept_reverted(self, map: &ClusterMap, found: &DiskIdentity) -> Option<Self> {
+        let is_awaited = map.segments.on_host(found.host).map(|info| &info.active.set).any(|set| {
+            let others = set.iter().filter(|copy| copy.disk != found.disk && map.reachable(copy));
+            set.iter().any(|copy| copy.disk == found.disk) && others.count() < seal_quorum(set.len())
+        });
+        is_awaited.then_some(Self { generation: 0, ..self })
     }
 
     /// Returns true if the disk was rolled back: its nonce differs from the control plane's, and this host's own
@@ -227,7 +258,7 @@ mod tests {
 
     #[test]
     fn an_interrupted_opening_does_not_make_a_disk_outdated() {
-        let openings = OpenNonces { accepted: 5, tried: vec![6, 7], reformatting: false };
+        let openings = OpenNonces { accepted: 5, tried: vec![6, 7], ..OpenNonces::default() };
         assert!(!openings.is_outdated(5, 5));
         assert!(!openings.is_outdated(6, 5));
         assert!(!openings.is_outdated(6, 6));
@@ -236,7 +267,7 @@ mod tests {
 
     #[test]
     fn an_old_image_of_a_disk_is_outdated() {
-        let openings = OpenNonces { accepted: 5, tried: vec![6], reformatting: false };
+        let openings = OpenNonces { accepted: 5, tried: vec![6], ..OpenNonces::default() };
         assert!(openings.is_outdated(4, 5));
         assert!(openings.is_outdated(6, 9));
     }

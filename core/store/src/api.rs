@@ -391,6 +391,8 @@ pub struct Usage {
     pub journal_bytes: u64,
     /// Bytes in use in the journal ring.
     pub journal_used: u64,
+    /// The generation that both superblocks have reached. Only an older image of the disk can show a lower one.
+    pub generation: u64,
     /// Memory of committed data and discards that have not been written back.
     pub dirty_bytes: u64,
     /// Memory of cached pages.

@@ -49,6 +49,7 @@ impl Disk {
     pub(crate) fn is_closed(&self) -> bool {
         let has_echoes = |until| self.journal.is_at_rest() || self.journal.next_sequence() > until;
         matches!(self.closing, Some(Closing::Echoing { until }) if has_echoes(until))
+            && !self.journal.awaits_superblocks()
     }
 
     /// Returns the time at which the stop no longer waits for writeback.
@@ -62,6 +63,7 @@ impl Disk {
     pub(crate) fn advance_closing(&mut self, now: Time) {
         if self.freeze_at().is_some_and(|at| at <= now) {
             self.writeback.freeze();
+            self.journal.renew_superblocks();
             let first = (!self.writeback.has_lost_pages()).then(Default::default);
             self.save_table_part(0, first);
         }

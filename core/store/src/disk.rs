@@ -204,6 +204,9 @@ impl Disk {
         if is_due(self.device.probe_at()) {
             self.journal.request_superblock();
         }
+        if is_due(self.journal.renewal_at()) {
+            self.journal.renew_superblocks();
+        }
         if goes_on {
             self.pump(now, out);
         }
@@ -217,6 +220,7 @@ impl Disk {
             self.upkeep_at(),
             self.echo_at(),
             self.freeze_at(),
+            self.journal.renewal_at().filter(|_| !self.is_frozen()),
             self.device.probe_at(),
             self.space.next_expiry(),
         ];
@@ -232,6 +236,7 @@ impl Disk {
             is_backing_full,
             journal_bytes,
             journal_used,
+            generation: self.journal.durable_generation(),
             dirty_bytes: self.dirty_bytes,
             cached_bytes: self.cache.bytes(),
             is_silent: self.device.is_silent(),

@@ -4,6 +4,7 @@
 //! wide as its largest value needs. The table therefore holds any value exactly, and a sparse copy stays small.
 
 use crate::format::runs::{ExtentRuns, PageList};
+use crate::format::tally::VersionTally;
 use crate::segment::ExtentEntry;
 use alloc::vec::Vec;
 use holdfast_types::{EXTENT_BLOCKS, Lsn};
@@ -114,6 +115,7 @@ impl Group {
 pub(crate) struct ExtentTable {
     /// The groups that have rows, in ascending order.
     groups: Vec<Group>,
+    pub tally: VersionTally,
 }
 
 impl ExtentTable {
@@ -164,7 +166,10 @@ impl ExtentTable {
     }
     /// Returns the pages of all entries, for a state entry.
     pub(crate) fn list(&self) -> PageList {
-        PageList::new(self.runs(), self.values().map(|entry| entry.sequence))
+        let mut list = PageList::new(self.runs(), self.values().map(|entry| entry.sequence));
+        // The list supersedes all earlier tallies, even if their newest page is erased.
+        list.newest = list.newest.max(self.tally.until);
+        list
     }
     /// Returns those of the `wanted` extents that have no entry.
     pub(crate) fn missing(&self, wanted: &ExtentRuns) -> impl Iterator<Item = u32> {
@@ -182,12 +187,14 @@ impl ExtentTable {
             at
         });
         self.groups[at].write(extent, to_row(entry));
+        self.tally.update(extent, old, Some(entry));
         old
     }
 
     pub(crate) fn remove(&mut self, extent: u32) -> Option<ExtentEntry> {
         let (old, at) = (self.get(extent)?, self.position(extent).ok()?);
         self.groups[at].remove(extent);
+        self.tally.update(extent, Some(old), None);
         if self.groups[at].members == 0 {
             self.groups.remove(at);
         }

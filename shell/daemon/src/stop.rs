@@ -58,6 +58,7 @@ async fn act(services: &Services, leases: &vms::leases::LeaseThread, action: Sto
         }
         StopAction::WriteBack(reply) => {
             shared.data.checkpoint().await;
+            holdfast_control::disks::record_generations(shared, &services.disks).await;
             reply.done()
         }
         StopAction::Close(reply) => {

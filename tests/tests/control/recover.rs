@@ -230,3 +230,32 @@ fn copies_that_were_freed_after_the_recovered_map_fail_the_check_and_wait_for_a_
     let mut client = Client::connect(cluster.address(1), VOLUME, LIMIT).expect("the export opens");
     assert!(client.read(0, BLOCK).expect("a read") == [0; BLOCK]);
 }
+
+#[test]
+fn a_copy_that_moved_after_the_recovered_map_returns_with_a_salvage() {
+    let mut cluster = Cluster::with(Options { volume: "8M".into(), ..Options::new(2) });
+    cluster.cli(1, &["volume", "create", "single", "--size", "8M", "--copies", "1"]);
+    cluster.fill("single", 0..100, 1);
+    let copies =
+        |cluster: &Cluster| cluster.query_any(&["volume", "show", "single"])["segments"][0]["copies"].clone();
+    let from = copies(&cluster)[0]["host"].as_u64().expect("the copy has a host") as usize;
+    let to = 3 - from;
+    cluster.signal(to, Signal::Stop);
+    let files = ["control.redb", "control.copy.redb"].map(|file| cluster.dir(to).join("control").join(file));
+    let older = files.each_ref().map(|file| std::fs::read(file).expect("the database is readable"));
+    cluster.signal(to, Signal::Cont);
+    cluster.wait_healthy();
+    cluster.cli(from, &["disk", "evacuate", &cluster.disk(from).to_string_lossy()]);
+    until("the copy has moved", LIMIT, || {
+        let copies = copies(&cluster);
+        copies[0]["host"] == to && copies[1].is_null()
+    });
+    cluster.fill("single", 50..100, 2);
+    cluster.kill_all();
+    files.iter().zip(older).for_each(|(file, bytes)| std::fs::write(file, bytes).expect("it is writable"));
+    cluster.cli(to, &["recover", "--lost", &from.to_string(), "--accept-loss"]);
+    cluster.start_host(to);
+    until("the status names the copy", LIMIT, || problems(&cluster, to).contains("a recovery had forgotten"));
+    cluster.cli(to, &["volume", "salvage", "single", "--yes"]);
+    cluster.assert_content(to, "single", &[(0..50, 1), (50..100, 2)]);
+}

@@ -173,6 +173,7 @@ fn the_extent_page_is_as_documented() {
         ("compression", with(&|p| p.compression = u32::MAX)),
         ("checksum", summed),
         ("applied", with(&|p| p.applied = Lsn(u64::MAX))),
+        ("tally", with(&|p| (p.tally.until, p.tally.sum, p.tally.replaced) = (u64::MAX, u64::MAX, u64::MAX))),
         ("present", with(&|p| p.present.fill(u64::MAX))),
         ("checksum", with(&|p| p.checksums.fill(u32::MAX))),
         ("LSN", with(&|p| p.lsns.fill(Lsn(u64::MAX)))),

@@ -2,6 +2,7 @@
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::disk_image::DiskImage;
+use holdfast_tests::process::Signal;
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::{succeed, until};
 use serde_json::Value;
@@ -237,4 +238,36 @@ fn a_locked_device_is_awaited_only_while_udev_is_at_work() {
         mkdir /run/udev; touch /run/udev/queue; sleep 3 & exec 9<&-; init --disk "$2""#,
     );
     assert_eq!(said.matches("is in use").count(), 1, "{said}");
+}
+
+#[test]
+fn an_image_that_is_written_back_over_the_disk_serves_only_if_no_other_copy_is_left() {
+    for hosts in [1, 3] {
+        let mut cluster = Cluster::with(Options { volume: "8M".into(), ..Options::new(hosts) });
+        let home = cluster.disk(1).display().to_string();
+        let image = cluster.folder().join("image").display().to_string();
+        let disk = id(&cluster.json(1, &["disk", "show", &home]));
+        cluster.fill(VOLUME, 0..100, 1);
+        cluster.signal(1, Signal::Stop);
+        succeed("cp", &["--sparse=always", &home, &image]);
+        cluster.signal(1, Signal::Cont);
+        cluster.fill(VOLUME, 0..100, 2);
+        cluster.stop_host(1);
+        succeed("cp", &["--sparse=always", &image, &home]);
+        cluster.start_host(1);
+        cluster.wait_event("disk-refused", &disk, "holds an older state of this disk");
+        wait_for_disk(&cluster, &disk, &home, "missing");
+        if hosts == 1 {
+            cluster.cli(1, &["disk", "add", &home]);
+        } else {
+            assert!(cluster.refused(1, &["disk", "add", &home]).contains("the other disks have all data"));
+            cluster.cli(1, &["disk", "lost", &disk, "--yes"]);
+            cluster.wait_healthy();
+        }
+        // The generations of the former content no longer count.
+        cluster.stop_host(1);
+        cluster.start_host(1);
+        cluster.wait_healthy();
+        cluster.assert_content(1, VOLUME, &[(0..100, if hosts == 1 { 1 } else { 2 })]);
+    }
 }

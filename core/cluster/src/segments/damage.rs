@@ -54,7 +54,7 @@ impl ClusterMap {
     ) -> bool {
         let segment = info.key.segment;
         if !info.active.set.contains(copy) {
-            return self.is_last_resort(info, copy);
+            return self.is_last_resort(info, copy) || self.is_stray(info, copy, last);
         }
         let has_reported = |copy: &ReplicaRef| self.copy_report(segment, copy.disk).is_some();
         (is_damaged || is_outdated(info, last) || info.active.set.iter().any(has_reported))
@@ -85,8 +85,8 @@ impl ClusterMap {
     /// Returns the copy with which a salvage would continue. It must be reachable, because the salvage frees all
     /// other copies.
     pub(crate) fn salvage_source(&self, info: &SegmentInfo) -> Option<ReplicaRef> {
-        let best = self.best_outdated_copy(info).or_else(|| copy_to_salvage(self, info, &NO_DISKS));
-        best.filter(|copy| self.reachable(copy))
+        let best = self.best_stray_copy(info).or_else(|| self.best_outdated_copy(info));
+        best.or_else(|| copy_to_salvage(self, info, &NO_DISKS)).filter(|copy| self.reachable(copy))
     }
 
     /// Returns the copy with the longest log, if all remaining in-sync copies are outdated.

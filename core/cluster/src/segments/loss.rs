@@ -36,7 +36,10 @@ pub struct Loss {
 
 /// Returns the volumes that have or may have lost data because of failed disks.
 pub fn losses(map: &ClusterMap) -> Vec<Loss> {
-    losses_by(map, map.segments_to_repair(), |info| survivors(&map.disks, &info.active.set, &NO_DISKS))
+    let segments = map
+        .segments_to_repair()
+        .filter(|info| !map.best_stray_copy(info).is_some_and(|copy| map.reachable(&copy)));
+    losses_by(map, segments, |info| survivors(&map.disks, &info.active.set, &NO_DISKS))
 }
 
 /// Returns the volumes that would or might lose data if `hosts` were permanently lost.

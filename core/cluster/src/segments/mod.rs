@@ -16,5 +16,6 @@ pub(crate) mod schedule;
 pub(crate) mod scrub;
 pub(crate) mod slots;
 pub(crate) mod stale;
+pub(crate) mod stray;
 
 pub(crate) use apply::*;

@@ -44,7 +44,8 @@ impl ClusterMap {
                 best = best.max(Some((report.condition == CopyCondition::Stale, report.last, copy)));
             }
         }
-        best.map(|(.., copy)| copy).filter(|copy| self.reachable(copy))
+        best.map(|(.., copy)| copy)
+            .filter(|copy| self.reachable(copy) && self.best_stray_copy(info).is_none())
     }
 
     /// Returns the stale copy with which a salvage would continue.

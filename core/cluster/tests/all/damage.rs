@@ -184,3 +184,42 @@ fn outdated_copies_need_a_salvage_only_if_all_have_reported_during_an_activation
     assert_eq!((info(&map, 0).active.set, info(&map, 0).active.tail), (vec![best], LogPosition::ZERO));
     assert!(!needs_salvage(&map));
 }
+
+#[test]
+fn a_salvage_after_a_recovery_adopts_the_newest_complete_stray_copy() {
+    let (mut map, copies) = current_cluster(4, 1);
+    let (segment, epoch) = (info(&map, 0).key, info(&map, 0).active.epoch);
+    let hosts = (1..=4).filter(|host| *host != copies[0].host.0);
+    let strays =
+        Vec::from_iter(hosts.map(|n| ReplicaRef { host: HostId(n), disk: disk_of(n, 0), ..copies[0] }));
+    let report_all = |map: &mut ClusterMap| {
+        let conditions = [CopyCondition::Stale, CopyCondition::Stale, CopyCondition::StaleIncomplete];
+        for ((&copy, condition), lsn) in strays.iter().zip(conditions).zip(10..) {
+            map.hosts.get_mut(&copy.host).expect("it has joined").state = HostState::Up;
+            let last = LogPosition::new(Epoch(epoch.0 + 1), Lsn(lsn));
+            let report = CopyReport { condition, trimmed: last, last }.into();
+            apply(map, Command::Copy(CopyCommand::Report { segment, epoch, copy, report }))
+                .expect("a report");
+        }
+    };
+    report_all(&mut map);
+    assert!(map.copy_reports.is_empty(), "only a recovery forgets copies");
+    recover(&mut map, &BTreeSet::new());
+    report_all(&mut map);
+    assert!(!needs_salvage(&map), "the in-sync copy may return");
+    recover(&mut map, &[copies[0].host].into());
+    report_all(&mut map);
+    assert_eq!(losses(&map), []);
+
+    let mut absent = map.clone();
+    absent.hosts.get_mut(&strays[1].host).expect("it has joined").state = HostState::Down;
+    assert!(salvage(&mut absent).is_err(), "the best copy would be freed");
+    let (mut emptied, disk, expect) = (map.clone(), strays[1].disk, strays[1].incarnation);
+    apply(&mut emptied, Command::Disk(DiskCommand::NewIncarnation { disk, expect, boot_nonce: 99 }))
+        .expect("a wipe");
+    assert_eq!(emptied.best_stray_copy(&info(&emptied, 0)), Some(strays[0]));
+
+    salvage(&mut map).expect("stray copies are left");
+    assert_eq!((info(&map, 0).active.set, info(&map, 0).members), (vec![strays[1]], vec![strays[1]]));
+    assert!(map.has_tombstone(segment, &strays[0]) && !needs_salvage(&map));
+}

@@ -1,24 +1,44 @@
-//! Tells the control plane about damaged and outdated copies, and carries out an operator's decision to continue with one.
+//! Tells the control plane about damaged, outdated and stray copies, and carries out an operator's decision to continue with one.
 
 use crate::Engine;
 use crate::io::Outputs;
 use alloc::vec::Vec;
 use holdfast_cluster::{CopyCommand, CopyCondition, CopyReport, SingleCommand};
-use holdfast_replication::Replica;
-use holdfast_types::{SegmentInfo, SegmentKey, Time};
+use holdfast_types::{DiskId, LogPosition, ReplicaRef, SegmentInfo, SegmentKey, Time};
 
 impl Engine {
     /// Returns the reports about local copies that the cluster map lacks. The caller proposes them.
     pub fn copy_reports(&self) -> Vec<SingleCommand> {
-        let replicas = self.copies.replicas.iter();
-        replicas.filter_map(|((segment, _), replica)| self.copy_report(*segment, replica)).collect()
+        let members = self.copies.replicas.iter().filter_map(|((segment, _), replica)| {
+            let status = replica.status();
+            self.copy_report(*segment, replica.me(), status.incomplete_since.is_some(), status.last)
+        });
+        let strays = self
+            .map
+            .recovering_segments()
+            .flat_map(|info| self.disks.slots.keys().filter_map(|disk| self.stray_report(info.key, *disk)));
+        members.chain(strays).collect()
     }
 
-    fn copy_report(&self, segment: SegmentKey, replica: &Replica) -> Option<SingleCommand> {
-        let (info, copy) = (self.map.segments.get(&segment.segment)?, replica.me());
-        let status = replica.status();
-        let is_damaged = status.incomplete_since.is_some();
-        if !self.map.wants_report(info, &copy, is_damaged, status.last) {
+    /// Returns the report about a copy that a disk holds without a replica.
+    fn stray_report(&self, segment: SegmentKey, disk: DiskId) -> Option<SingleCommand> {
+        if self.copies.replicas.contains_key(&(segment, disk)) {
+            return None;
+        }
+        let copy = ReplicaRef { host: self.config.host, disk, incarnation: self.disk_in_use(disk)? };
+        let state = self.disks.slots.get(&disk)?.store.replica_state(segment)?;
+        self.copy_report(segment, copy, state.incomplete_since.is_some(), state.last)
+    }
+
+    fn copy_report(
+        &self,
+        segment: SegmentKey,
+        copy: ReplicaRef,
+        is_damaged: bool,
+        last: LogPosition,
+    ) -> Option<SingleCommand> {
+        let info = self.map.segments.get(&segment.segment)?;
+        if !self.map.wants_report(info, &copy, is_damaged, last) {
             return None;
         }
         let state = self.disks.slots.get(&copy.disk)?.store.replica_state(segment)?;

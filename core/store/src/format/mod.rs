@@ -7,6 +7,7 @@ pub mod page;
 pub mod runs;
 pub mod superblock;
 pub mod table;
+pub mod tally;
 
 use alloc::vec::Vec;
 use holdfast_checksum::crc32c;

@@ -10,6 +10,7 @@
 //! The extents from [`VERSION_EXTENT`] onwards hold old versions of blocks. In their pages, the field for a
 //! block's LSN holds the version's block index and snapshot range instead.
 
+use super::tally::VersionTally;
 use super::{Put, Reader, VERSION, has_magic, has_valid_checksum, write_checksum};
 use alloc::{boxed::Box, vec::Vec};
 use holdfast_checksum::crc32c;
@@ -79,6 +80,7 @@ pub struct Page {
     pub compression: u32,
     /// The LSN up to which this page contains all records that change the extent.
     pub applied: Lsn,
+    pub tally: VersionTally,
     /// Bitmap of the blocks that hold data.
     pub present: [u64; BLOCKS / 64],
     /// Checksum of each block that is present.
@@ -100,6 +102,7 @@ impl Page {
             key_id: 0,
             compression: 0,
             applied: Lsn(0),
+            tally: VersionTally::default(),
             present: [0; BLOCKS / 64],
             checksums: [0; BLOCKS],
             lsns: [Lsn(0); BLOCKS],
@@ -177,6 +180,9 @@ impl Page {
         b.u32(self.compression);
         b.u32(crc32c(&b[HEADER_FIELDS]));
         b.u64(self.applied.0);
+        b.u64(self.tally.until);
+        b.u64(self.tally.sum);
+        b.u64(self.tally.replaced);
         b.resize(TABLE_AT, 0);
         self.present.iter().for_each(|w| b.u64(*w));
         b.bytes(self.checksums.map(u32::to_le_bytes).as_flattened());
@@ -215,6 +221,7 @@ impl Page {
         // Skip the header checksum.
         r.u32()?;
         page.applied = Lsn(r.u64()?);
+        page.tally = VersionTally { until: r.u64()?, sum: r.u64()?, replaced: r.u64()? };
         let mut r = Reader::new(&block[TABLE_AT..]);
         for word in &mut page.present {
             *word = r.u64()?;

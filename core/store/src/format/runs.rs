@@ -64,7 +64,7 @@ impl ExtentRuns {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PageList {
     pub(crate) extents: ExtentRuns,
-    /// The highest sequence number among the pages. A page with a higher one was written after this list.
+    /// An upper bound of the pages' sequence numbers. A page with a higher one was written after this list.
     pub(crate) newest: u64,
     /// The generation of each page in four bits, the first in the low half of a byte.
     generations: Vec<u8>,

@@ -259,6 +259,7 @@ impl Disk {
         self.device.note_write(now, took, out);
         if batch.has_entries {
             self.journal.last_entry = now;
+            self.journal.superblocks.note_entries(now);
         }
         if !batch.records.is_empty() {
             self.writeback.note_batch(now, batch.bytes);

@@ -1,5 +1,7 @@
 //! The two superblocks of an open disk. They limit which parts of the journal and of the pages may be written.
 //! The store obeys the older one, because recovery relies on that one if the newer one is damaged.
+//!
+//! Both are renewed soon after new entries, so that their generation reveals an older image (docs/decisions/0099).
 
 use super::{BatchPosition, Journal};
 use crate::api::StoreOutput;
@@ -7,10 +9,12 @@ use crate::device::{Device, Purpose};
 use crate::format::superblock::Superblock;
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
-use holdfast_types::{DiskOrderKind, Time};
+use holdfast_types::{DiskOrderKind, Duration, Time};
 
 /// Increment for the `page_limit`. A large step keeps superblock writes rare.
 const PAGE_LIMIT_STEP: u32 = 1024;
+/// Maximum time from a durable entry to the renewal of the superblocks.
+const RENEWAL_DELAY: Duration = Duration::from_secs(10);
 
 /// The limits in one superblock.
 #[derive(Clone, Copy, Debug)]
@@ -32,13 +36,26 @@ pub(super) struct Superblocks {
     page_limit: u32,
     /// Number of further writes that are wanted.
     wanted: u8,
+    /// The time of the next renewal, if entries were written since the last one.
+    renew_at: Option<Time>,
 }
 
 impl Superblocks {
     /// Starts from `superblock`, whose limits recovery has written to both places.
     pub(super) fn new(superblock: Superblock) -> Self {
         let newer = WriteLimits { hint: superblock.tail, page_limit: superblock.page_limit };
-        Self { next: superblock, in_flight: None, newer, page_limit: newer.page_limit, wanted: 0 }
+        Self {
+            next: superblock,
+            in_flight: None,
+            newer,
+            page_limit: newer.page_limit,
+            wanted: 0,
+            renew_at: None,
+        }
+    }
+
+    pub(super) fn note_entries(&mut self, now: Time) {
+        self.renew_at.get_or_insert(now + RENEWAL_DELAY);
     }
 
     pub(super) fn is_writing(&self) -> bool {
@@ -56,8 +73,21 @@ impl Journal {
     }
 
     /// Requests writes of both superblocks.
-    pub(super) fn renew_superblocks(&mut self) {
-        self.superblocks.wanted = 2;
+    pub(crate) fn renew_superblocks(&mut self) {
+        (self.superblocks.wanted, self.superblocks.renew_at) = (2, None);
+    }
+
+    pub(crate) fn renewal_at(&self) -> Option<Time> {
+        self.superblocks.renew_at
+    }
+
+    pub(crate) fn awaits_superblocks(&self) -> bool {
+        self.superblocks.wanted > 0 || self.superblocks.is_writing()
+    }
+
+    /// Returns the generation of the older durable superblock.
+    pub(crate) fn durable_generation(&self) -> u64 {
+        self.superblocks.next.generation - 1 - u64::from(self.superblocks.is_writing())
     }
 
     /// Returns true if the pages up to `highest` may be written. Otherwise requests superblocks that allow it.

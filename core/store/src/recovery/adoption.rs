@@ -9,6 +9,7 @@ use crate::api::StoreOutput;
 use crate::disk::Disk;
 use crate::format::page::PageSummary;
 use crate::format::runs::PageList;
+use crate::format::tally::VersionTally;
 use crate::segment::{ExtentEntry, Segment};
 use crate::snapshots::PageIndex;
 use crate::space::Space;
@@ -79,6 +80,7 @@ impl Disk {
         mut contested: Vec<FoundPage>,
         lost: Vec<(u32, PageSummary)>,
         listed: &BTreeMap<SegmentKey, PageList>,
+        tallies: &BTreeMap<SegmentKey, VersionTally>,
         out: &mut Vec<StoreOutput>,
     ) {
         let mut rivals: Vec<_> = contested.iter().map(|page| (page.key, page.extent)).collect();
@@ -106,6 +108,8 @@ impl Disk {
                 None => self.erase_page(page.number()),
             }
         }
+        // This comes first, because a new list would supersede the tally.
+        tallies.iter().for_each(|(key, tally)| self.expect_tally(*key, *tally, out));
         listed.iter().for_each(|(key, pages)| self.expect_pages(*key, pages, &damaged, out));
     }
 

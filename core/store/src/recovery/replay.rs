@@ -9,6 +9,7 @@ use crate::format::journal::{Batch, BatchHeader, Entry, SegmentState};
 use crate::format::page::{BlockSet, PageSummary};
 use crate::format::runs::PageList;
 use crate::format::table::{TablePart, TableRow};
+use crate::format::tally::VersionTally;
 use crate::jobs::Jobs;
 use crate::journal::{BatchPosition, Journal};
 use crate::layout::Layout;
@@ -166,6 +167,7 @@ impl Replay {
                 }
             }
             fences.into_iter().for_each(|(lsn, gateway)| s.versions.note_fence(lsn, gateway));
+            s.extents.tally.until = r.pages.newest;
             // A copy that needs a full resync anyway erases lost pages without a new state.
             if s.incomplete_since != Some(Lsn(0)) {
                 listed.insert(key, r.pages);
@@ -181,6 +183,7 @@ impl Replay {
         };
         Some(Recovered {
             damaged: self.damaged.into_iter().filter(is_needed).map(|(key, at, _)| (key, at.lsn)).collect(),
+            tallies: (!self.is_table_whole).then(BTreeMap::new),
             table: if self.is_table_whole { self.table } else { Vec::new() },
             space: Space::new(layout),
             contested: Vec::new(),
@@ -208,6 +211,8 @@ pub(crate) struct Recovered {
     segments: BTreeMap<SegmentKey, Segment>,
     /// See [`SegmentState::pages`].
     listed: BTreeMap<SegmentKey, PageList>,
+    /// The tallies that are newer than their copy's list. `None` if the extent table names all pages.
+    tallies: Option<BTreeMap<SegmentKey, VersionTally>>,
     /// The extents whose records may need versions, each with the LSN of the last such record.
     versioned: BTreeMap<(SegmentKey, ExtentIndex), Lsn>,
     /// The copies that need a record whose data is damaged, each with the LSN of one such record.
@@ -262,6 +267,11 @@ impl Recovered {
             self.listed.get(&key).is_some_and(|listed| listed.is_outdated(extent, page.sequence));
         if is_outdated || page.applied > s.last().lsn {
             return self.lost.extend((!has_lost_slot).then(|| (number, PageSummary::from_page(&page))));
+        }
+        if let Some(tallies) = &mut self.tallies
+            && self.listed.get(&key).is_some_and(|listed| page.tally.until > listed.newest)
+        {
+            tallies.entry(key).or_default().merge(page.tally);
         }
         let older = s.older_blocks(&page, s.marked);
         if self.awaits_versions(key, page.extent, page.applied) {
@@ -319,7 +329,13 @@ impl Disk {
         };
         disk.segments.iter_mut().for_each(|(_, s)| disk.journal.adopt(s));
         disk.journal.accept_shortfall();
-        disk.settle_contests(recovered.contested, recovered.lost, &recovered.listed, out);
+        disk.settle_contests(
+            recovered.contested,
+            recovered.lost,
+            &recovered.listed,
+            &recovered.tallies.unwrap_or_default(),
+            out,
+        );
         for (segment, lsn) in recovered.damaged {
             disk.make_incomplete(segment, disk.segments[&segment].life);
             out.push(StoreOutput::Event(StoreEvent::RecordLost { segment, lsn }));

@@ -5,8 +5,8 @@
 //! 2. read the old blocks;
 //! 3. write them to free positions, and flush;
 //! 4. write the pages, and flush;
-//! 5. list them in a state entry, unless the journal has no room to spare. A start would otherwise not notice that
-//!    one is torn, outdated or missing, and replay cannot rebuild the versions of overwritten blocks.
+//! 5. list them in a state entry. A start would otherwise not notice that one is torn, outdated or missing, and replay
+//!    cannot rebuild the versions of overwritten blocks. `format/tally.rs` covers a journal without room to spare.
 //!
 //! A version exists once its page is durable. After a power cut, the round is repeated. It then finds the version
 //! in its page, and does not read the live block again, which may be overwritten by then.

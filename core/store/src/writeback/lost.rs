@@ -14,6 +14,7 @@ use crate::api::{StoreEvent, StoreOutput};
 use crate::disk::Disk;
 use crate::format::page::{Page, PageSummary};
 use crate::format::runs::{ExtentRuns, PageList};
+use crate::format::tally::VersionTally;
 use crate::recovery::FoundPage;
 use crate::segment::{ExtentEntry, Segment};
 use alloc::{boxed::Box, collections::BTreeSet, vec::Vec};
@@ -51,6 +52,16 @@ impl Disk {
         if self.space.adopt_page(page) {
             self.writeback.lost_pages.push(page);
         }
+    }
+
+    /// Marks a copy as incomplete if a page of versions that `tally` counts is missing or outdated. The tally does not
+    /// tell which one, so the event names the first version extent.
+    pub(crate) fn expect_tally(&mut self, key: SegmentKey, tally: VersionTally, out: &mut Vec<StoreOutput>) {
+        let is_news = |s: &&Segment| s.incomplete_since != Some(Lsn(0)) && !tally.matches(&s.extents);
+        let Some(s) = self.segments.get(&key).filter(is_news) else { return };
+        self.make_incomplete(key, s.life);
+        let extents = core::iter::once(VERSION_EXTENT.0..VERSION_EXTENT.0 + 1).collect();
+        out.push(StoreOutput::Event(StoreEvent::PagesMissing { segment: key, extents }));
     }
 
     /// Marks a copy as incomplete if its state lists pages that were neither adopted nor found `damaged`.

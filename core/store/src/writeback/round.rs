@@ -223,6 +223,7 @@ impl Disk {
     }
 
     /// Makes the round wait for a new state of the copy, unless the copy was dropped or the journal has no room.
+    /// The tallies in the round's pages then stand in for the state.
     pub(crate) fn await_state(&mut self, round: &mut Round, key: SegmentKey, life: u64) {
         let copy = self.segments.get_mut(&key).filter(|s| s.life == life);
         round.states.extend(copy.and_then(|s| Some((key, self.journal.try_queue_state(key, s)?))));
@@ -527,6 +528,9 @@ impl Disk {
         self.writeback.page_sequence =
             next_sequence(self.writeback.page_sequence, old.map_or(0, |old| old.sequence));
         page.sequence = self.writeback.page_sequence;
+        if let Some(s) = self.live_segment(page.key, page.life) {
+            page.tally = s.extents.tally.replacing(page.extent.0, old);
+        }
         let encoded = Bytes::from(page.encode(self.nonce()));
         let data = vec![encoded; if slot.is_some() { 1 } else { 2 }];
         let offset = self.layout.page_offset(number, slot.unwrap_or(false));

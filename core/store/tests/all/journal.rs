@@ -1,6 +1,7 @@
 //! Tests of the journal's ledger, of fairness between volumes, and of the clean stop.
 
 use crate::common::*;
+use holdfast_store::format::superblock::{SUPERBLOCK_OFFSETS, Superblock};
 use holdfast_store::testing::{Cut, Rig, Rng};
 use holdfast_store::{StoreConfig, layout};
 use holdfast_types::*;
@@ -253,5 +254,33 @@ fn records_that_arrive_during_a_clean_stop_are_kept() {
         rig.idle();
         assert_eq!(joined(rig.run(key(0), read(1, 1))), content(1, 1, 3));
         assert_eq!(snapshot_content(rig.run(key(0), read_snapshot(1, 0, 4))), content(0, 4, 1));
+    }
+}
+
+#[test]
+fn the_generation_passes_that_of_an_earlier_image_but_never_that_of_a_superblock() {
+    let on_disk = |rig: &Rig| {
+        let blocks = SUPERBLOCK_OFFSETS.map(|at| rig.disk.peek(at / BLOCK_BYTES as u64));
+        blocks.map(|block| Superblock::decode(&block).expect("it is valid").generation)
+    };
+    let mut rig = rig();
+    put(&mut rig, write(1, 1, 0, 1));
+    rig.idle();
+    for (lsn, stops) in [(2, false), (3, true)] {
+        let image = on_disk(&rig);
+        put(&mut rig, write(1, lsn, 0, 1));
+        rig.idle();
+        if stops {
+            rig.call(|store, now, out| store.close(now, out));
+        } else {
+            rig.now = rig.store.next_timer().expect("a renewal is due");
+            rig.call(|store, now, out| store.timer(now, out));
+        }
+        while !rig.store.is_closed() && rig.step() {
+            rig.call(|store, now, out| store.pump(now, out));
+            assert!(on_disk(&rig).iter().all(|found| *found >= rig.store.usage().generation));
+        }
+        assert!(image.iter().all(|found| *found < rig.store.usage().generation));
+        assert!(stops || rig.store.next_timer().is_none(), "an idle disk is left alone");
     }
 }

@@ -391,3 +391,67 @@ fn damage_to_a_page_of_versions_never_costs_a_version_silently() {
     }
     assert!(losses > 0, "no round got far enough");
 }
+
+/// Returns a disk that is about to keep versions of the blocks 1 and 2 in two rounds, while its journal has no room for
+/// the copy's state. Their page exists already if `has_page` is set.
+fn with_full_journal(has_page: bool) -> Rig {
+    let mut rig = rig();
+    rig.unchecked();
+    put(&mut rig, write(1, 1, 0, 3));
+    // Many fences make the state larger than the room that small requests leave.
+    let gateway = GatewayId { host: HostId(1), incarnation: ProcessIncarnation(1) };
+    let fence = |lsn| record(1, lsn, RecordBody::Fence { gateway, session: Some(SessionId(lsn)) });
+    (2..1000).for_each(|lsn| put(&mut rig, fence(lsn)));
+    put(&mut rig, boundary(1000, 1));
+    put(&mut rig, write(1, 1001, if has_page { 0 } else { 3 }, 1));
+    rig.idle();
+    let mut epochs = (2..).map(Epoch);
+    rig.call(|store, _, out| store.create_replica(key(1), out));
+    let mut seal = |rig: &mut Rig| {
+        let number = rig.order(key(1), StoreOrder::Seal { epoch: epochs.next().expect("they do not end") });
+        run_until_blocked(rig);
+        rig.outcomes.remove(&number).is_some()
+    };
+    // The fences enter the state when the log is trimmed.
+    while rig.store.replica_state(key(0)).expect("the copy exists").trim.lsn < Lsn(1001) {
+        seal(&mut rig);
+    }
+    rig.run(key(0), append(vec![write(1, 1002, 1, 1), boundary(1003, 2), write(1, 1004, 2, 1)]));
+    rig.disk.faults.held = page_offset(&rig, 0)..u64::MAX;
+    rig.order(key(0), StoreOrder::Commit { lsn: Lsn(1004) });
+    while seal(&mut rig) {}
+    // From here on, no state can reach the disk.
+    rig.disk.faults.held = 0..holdfast_store::layout(rig.disk.size(), &small()).expect("it fits").journal.end;
+    rig
+}
+
+#[test]
+fn a_page_of_versions_that_a_full_journal_could_not_list_is_missed_only_if_it_is_lost() {
+    let slots = |rig: &Rig, page| {
+        [0, 1].map(|slot| rig.disk.peek(page_offset(rig, page) / BLOCK_BYTES as u64 + slot))
+    };
+    for has_page in [false, true] {
+        let mut full = with_full_journal(has_page);
+        let ([live, versions], mut losses) = ([0, 1].map(|page| slots(&full, page)), 0);
+        while full.step() {
+            let after_cut = || {
+                let mut rig = rig();
+                rig.disk = full.disk.clone();
+                rig.disk.faults.held = 0..0;
+                rig.disk.power_cut(Cut::LoseAll);
+                rig
+            };
+            let (mut intact, mut harmed) = (after_cut(), after_cut());
+            intact.reopen();
+            intact.idle();
+            assert_eq!(intact.events, []);
+            assert!(snapshot_content(intact.run(key(0), read_snapshot(1, 0, 3))) == content(0, 3, 1));
+            if slots(&harmed, 0) != live {
+                (0..).zip(&versions).for_each(|(slot, block)| overwrite(&mut harmed, 1, slot, block));
+                assert_lost(&mut harmed, VERSION_EXTENT);
+                losses += 1;
+            }
+        }
+        assert!(losses > 1, "writeback goes on without the journal");
+    }
+}

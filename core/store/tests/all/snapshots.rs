@@ -367,6 +367,7 @@ fn the_space_of_a_deleted_snapshot_is_freed_despite_a_restart_at_any_time() {
         keep(&mut rig, &[1]);
         for _ in 0..rounds {
             rig.now = rig.now.max(rig.store.next_timer().unwrap_or_default());
+            rig.call(|store, now, out| store.timer(now, out));
             rig.settle();
         }
         let is_over = rig.store.next_timer().is_none();

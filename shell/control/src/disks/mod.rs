@@ -18,6 +18,7 @@ use anyhow::Context;
 use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, Disk, DiskCommand, DiskState};
 use holdfast_data::boot_time;
 use holdfast_disk::{LengthWatch, OpenDisk};
+use holdfast_engine::route::disks::DiskPhase;
 use holdfast_engine::{DiskOpen, EngineEvent};
 use holdfast_events::DiskEvent;
 use holdfast_procedures::Answer;
@@ -42,6 +43,8 @@ const ATTACH_TRIES: u32 = 10;
 const ATTACH_RETRY_DELAY: Duration = Duration::from_millis(300);
 /// Interval between two looks at the length of a disk file.
 const LENGTH_INTERVAL: Duration = Duration::from_secs(3);
+/// Interval between two records of the disks' generations.
+const GENERATION_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The state of the service that opens and adds disks.
 #[derive(Default)]
@@ -109,6 +112,14 @@ impl LocalDisks {
     ) -> anyhow::Result<()> {
         let mut all = self.openings.clone();
         all.insert(disk.to_string(), openings);
+        self.save_openings(shared, all).await
+    }
+
+    async fn save_openings(
+        &mut self,
+        shared: &Shared,
+        all: BTreeMap<String, OpenNonces>,
+    ) -> anyhow::Result<()> {
         let text = serde_json::to_string_pretty(&all)?;
         let file = openings_file(shared);
         spawn_blocking(move || {
@@ -154,6 +165,17 @@ impl LocalDisks {
             path.display(),
             disk.id
         );
+        let nonces = self.nonces(disk.id);
+        if service.search.generation(path).await.is_some_and(|it| nonces.is_reverted(&map, found, it)) {
+            let (path, id) = (path.display(), disk.id);
+            let nonces = nonces.accept_reverted(&map, found).with_context(|| {
+                format!(
+                    "{path} holds an older state of disk {id}, and the other disks have all data; run `holdfast disk \
+                     lost {id}` to rebuild it"
+                )
+            })?;
+            self.save_nonces(shared, id, nonces).await?;
+        }
         self.list(shared, &disk).await?;
         if !self.wanted.contains(&disk.id) {
             shared.data.detach(disk.id).await;
@@ -230,6 +252,36 @@ impl LocalDisks {
     }
 }
 
+/// Records the generations of the open disks, by which the next start recognises an older image.
+pub async fn record_generations(shared: &Shared, service: &DiskService) {
+    let Some(status) = shared.data.partial_disk_status().await else { return };
+    let mut disks = service.local.lock().await;
+    let (map, mut all) = (shared.map(), disks.openings.clone());
+    for (disk, phase, usage) in status.disks {
+        if let DiskPhase::Opened { incarnation, boot_nonce } = phase
+            && let Some(nonces) = all.get_mut(&disk.to_string())
+        {
+            let open =
+                DiskIdentity { cluster: map.cluster, host: shared.host, disk, incarnation, boot_nonce };
+            nonces.note_generation(&map, &open, usage.generation);
+        }
+    }
+    // An unwritable data directory has its own alarm.
+    if all != disks.openings
+        && let Err(error) = disks.save_openings(shared, all).await
+    {
+        tracing::debug!("cannot record the generations of the disks: {error:#}");
+    }
+}
+
+/// Calls [`record_generations`] regularly. Never returns.
+pub async fn follow_generations(shared: Arc<Shared>, service: Arc<DiskService>) -> anyhow::Result<()> {
+    loop {
+        sleep(GENERATION_INTERVAL).await;
+        record_generations(&shared, &service).await;
+    }
+}
+
 /// A new disk that is open, and ready for [`LocalDisks::add`].
 pub struct PreparedDisk {
     disk: LocalDisk,
@@ -281,18 +333,18 @@ async fn locate(id: DiskId, path: PathBuf) -> anyhow::Result<LocalDisk> {
     Ok(spawn_blocking(move || LocalDisk { id, medium: Some(holdfast_disk::medium_ids(&path)), path }).await?)
 }
 
-/// Finds a listed disk, and takes it. Returns its new entry in `disks.json`, and the former one.
+/// Finds a listed disk, and takes it. Returns its new entry in `disks.json`, the former one, and whether it is an old image.
 async fn find(
     shared: &Shared,
     service: &DiskService,
     id: DiskId,
     nonces: &OpenNonces,
-) -> anyhow::Result<(LocalDisk, LocalDisk, OpenDisk)> {
+) -> anyhow::Result<(LocalDisk, LocalDisk, bool, OpenDisk)> {
     let listed = shared.with_dir(DataDir::load_disks).await?;
     let hint = listed.iter().find(|disk| disk.id == id).context("the disk is not listed in disks.json")?;
-    let path = service.search.find(&shared.map(), hint, nonces, &listed).await?;
+    let (path, is_old_image) = service.search.find(&shared.map(), hint, nonces, &listed).await?;
     let file = open_exclusively(&path).await?;
-    Ok((locate(id, path).await?, hint.clone(), file))
+    Ok((locate(id, path).await?, hint.clone(), is_old_image, file))
 }
 
 /// Makes one attempt to open a listed disk. If the disk hangs, reports it as silent and drops `hold`.
@@ -305,7 +357,9 @@ async fn open(
     shared.map().check_may_open(id)?;
     let nonces = service.local.lock().await.nonces(id);
     let (since, mut finding) = (boot_time(), pin!(find(shared, service, id, &nonces)));
-    let (disk, former, file) = match timeout(Duration::from_nanos(SILENT_AFTER.0), &mut finding).await {
+    let (disk, former, is_old_image, file) = match timeout(Duration::from_nanos(SILENT_AFTER.0), &mut finding)
+        .await
+    {
         Ok(found) => found,
         Err(_) => {
             *hold = None;
@@ -317,7 +371,10 @@ async fn open(
     let mut disks = service.local.lock().await;
     let mut openings = disks.nonces(id);
     openings.begin_opening(&shared.map(), id, boot_nonce)?;
-    disks.save_nonces(shared, id, openings).await?;
+    // With a saved nonce, an old image would pass for the disk itself after an interrupted opening.
+    if !is_old_image {
+        disks.save_nonces(shared, id, openings).await?;
+    }
     if disk != former {
         disks.list(shared, &disk).await?;
     }

@@ -245,6 +245,7 @@ fn start_next_incarnation(map: &mut ClusterMap, disk: DiskId) {
         });
         space::copy_begun(map, segment, disk);
     }
+    crate::segments::stray::forget_disk(map, disk);
     // Remove the disk from all tombstones, because it is now empty and has no copies left to free.
     forget_tombstones(map, |copy| copy.disk == disk);
 }

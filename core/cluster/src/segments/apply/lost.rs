@@ -5,6 +5,7 @@ use crate::apply::{Changed, Outcome};
 use crate::hosts::leases;
 use crate::segments::damage::copy_to_salvage;
 use crate::segments::loss::{NO_DISKS, Survivors, continue_with, disown, survivors, too_few_survivors};
+use crate::segments::stray;
 use crate::{
     ClusterMap, CommandError, CopyCondition, DiskState, SingleResult, UnixSeconds, VmExit, VmExitKind, vms,
 };
@@ -60,6 +61,9 @@ pub(crate) fn salvage(map: &mut ClusterMap, volume: VolumeId, now: UnixSeconds) 
         let set = if let Some(copy) = map.salvage_source(&info) {
             if map.has_condition(segment, copy.disk, CopyCondition::Damaged) {
                 set_condition(map, segment, copy.disk, CopyCondition::LossAccepted);
+            }
+            if !info.active.set.contains(&copy) {
+                stray::adopt(map, &info, copy);
             }
             vec![copy]
         } else if let Some(survivors) = too_few_survivors(map, &info) {
