@@ -24,7 +24,7 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_a_raised_format_prevent
     let earlier = earlier.expect("HOLDFAST_EARLIER names the program of an earlier version");
     let mut cluster = Cluster::with(Options { program: earlier.clone(), ..Options::new(3) });
     cluster.add_idle_image();
-    cluster.cli(1, &["vm", "run", "idle", "guest", "--memory", "64M"]);
+    cluster.run_vm("guest", &[]);
     let writer = Writer::start(WritePlan::through_any(&cluster, &[1, 2, 3]));
     writer.wait_more(300, LIMIT);
     // The earlier version may have raised the format too, when it created the cluster.
@@ -65,7 +65,7 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_a_raised_format_prevent
     });
     writer.wait_more(300, LIMIT);
     cluster.wait_healthy();
-    cluster.cli(1, &["vm", "stop", "guest", "--force"]);
+    cluster.cli(1, &["vm", "stop", "guest"]);
     let report = writer.stop();
     report.assert_intact(&cluster, &[1, 2, 3]);
     cluster.assert_copies_equal();
