@@ -1130,6 +1130,7 @@ build_tests_and_release() {
 run_selected() { cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 "$@"; }
 # Runs tests of the program $1 without nextest, whose time limits are too short for them.
 run_unlimited() { cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test "$1" -- --nocapture "${@:2}"; }
+require_goals() { ! grep -q '^over' "$HOLDFAST_RECORD/figures" || fail "the measurements marked 'over' missed their goals"; }
 show_figures() { sed -un 's/.*figure: /figure: /p; /FAILED/p'; }
 
 # Runs one test at a time against the release build.
@@ -1142,7 +1143,7 @@ suite_stalls() {
     say "" "Measurements:"
     sort -u "$HOLDFAST_RECORD/figures" || fail "nothing was measured; see the output above"
     [ $failed = 0 ] && [ ! -s "$HOLDFAST_RECORD/wrong" ] || fail "a test failed, so measurements may be missing; see the output above"
-    ! grep -q '^over' "$HOLDFAST_RECORD/figures" || fail "the measurements marked 'over' missed their goals"
+    require_goals
 }
 
 suite_disasters() {
@@ -1228,6 +1229,7 @@ suite_console() {
     build_tests_and_release
     HOLDFAST_BROWSER=$BROWSER HOLDFAST_AXE=$PWD/console/node_modules/axe-core/axe.min.js \
         run_selected --run-ignored only --no-capture -E 'test(/^console_rules::/)'
+    require_goals
 }
 
 suite_upgrade() {

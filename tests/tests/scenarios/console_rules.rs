@@ -136,19 +136,19 @@ fn the_console_keeps_its_rules() {
     );
     record_measurement("rule 11, kB of the first view", first_view.as_u64().expect("a number") / 1000, 100);
 
-    let made = browser.evaluate(
+    let errors = browser.evaluate(
         "(async () => {
-            let made = 0;
+            let errors = '';
             const make = async (at) => {
                 const body = JSON.stringify({name: `many-${String(at).padStart(4, '0')}`, size: 65536});
-                const {status} = await fetch('/v1/volumes', {method: 'POST', headers: {'Content-Type': 'application/json'}, body});
-                made += status === 200;
+                const answer = await fetch('/v1/volumes', {method: 'POST', headers: {'Content-Type': 'application/json'}, body});
+                if (!answer.ok) errors = (await answer.text()) + errors;
             };
             for (let at = 0; at < 1000; at += 20) await Promise.all([...Array(20)].map((_, nth) => make(at + nth)));
-            return made;
+            return errors;
         })()",
     );
-    assert_eq!(made, 1000);
+    assert_eq!(errors, "");
     cluster.wait_healthy();
     open(&mut browser, &cluster, 1, "/volumes");
     browser.wait_text(&["many-0000"]);
