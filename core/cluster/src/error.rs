@@ -255,6 +255,8 @@ pub enum CommandError {
     FormatNotAgreed,
     #[error("another update is running, or has stopped")]
     UpdateIsOpen,
+    #[error("disk {disk} of {host} may hold a newer copy, which the recovery has forgotten")]
+    MayHoldNewerCopy { disk: DiskId, host: String },
 }
 
 /// A part of a VM whose amount is limited.

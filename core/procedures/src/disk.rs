@@ -44,6 +44,10 @@ impl OpenNonces {
         Self { accepted: nonce, ..Self::default() }
     }
 
+    pub fn is_reformatting(&self) -> bool {
+        self.reformatting
+    }
+
     /// Records an attempt to open the disk. The nonces must be saved before the attempt. Fails for a failed disk
     /// whose data is still needed, because an opening writes to the disk.
     pub fn begin_opening(&mut self, map: &ClusterMap, disk: DiskId, nonce: u64) -> Result<(), CommandError> {

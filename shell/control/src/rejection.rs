@@ -127,6 +127,14 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         E::HostIsOn { .. } => {
             (Refused, "power the host off, and wait until `holdfast host ls` shows it as down")
         }
+        E::MayHoldNewerCopy { disk, .. } => {
+            return (
+                Refused,
+                format!(
+                    "start that host and try again, or give the disk up with `holdfast disk lost {disk}`"
+                ),
+            );
+        }
         E::GuestMayRun { host, .. } => {
             return (Refused, format!("power the host off, then run `holdfast host confirm-off {host}`"));
         }

@@ -54,7 +54,9 @@ impl ClusterMap {
     ) -> bool {
         let segment = info.key.segment;
         if !info.active.set.contains(copy) {
-            return self.is_last_resort(info, copy) || self.is_stray(info, copy, last);
+            return self.is_last_resort(info, copy)
+                || self.may_be_stray(info, copy)
+                || self.is_stray(info, copy, last);
         }
         let has_reported = |copy: &ReplicaRef| self.copy_report(segment, copy.disk).is_some();
         (is_damaged || is_outdated(info, last) || info.active.set.iter().any(has_reported))
@@ -83,10 +85,10 @@ impl ClusterMap {
     }
 
     /// Returns the copy with which a salvage would continue. It must be reachable, because the salvage frees all
-    /// other copies.
+    /// other copies. For a stray copy, [`Self::check_strays_known`] ensures that.
     pub(crate) fn salvage_source(&self, info: &SegmentInfo) -> Option<ReplicaRef> {
-        let best = self.best_stray_copy(info).or_else(|| self.best_outdated_copy(info));
-        best.or_else(|| copy_to_salvage(self, info, &NO_DISKS)).filter(|copy| self.reachable(copy))
+        let best = self.best_outdated_copy(info).or_else(|| copy_to_salvage(self, info, &NO_DISKS));
+        self.best_stray_copy(info).or(best.filter(|copy| self.reachable(copy)))
     }
 
     /// Returns the copy with the longest log, if all remaining in-sync copies are outdated.

@@ -36,9 +36,7 @@ pub struct Loss {
 
 /// Returns the volumes that have or may have lost data because of failed disks.
 pub fn losses(map: &ClusterMap) -> Vec<Loss> {
-    let segments = map
-        .segments_to_repair()
-        .filter(|info| !map.best_stray_copy(info).is_some_and(|copy| map.reachable(&copy)));
+    let segments = map.segments_to_repair().filter(|info| map.best_stray_copy(info).is_none());
     losses_by(map, segments, |info| survivors(&map.disks, &info.active.set, &NO_DISKS))
 }
 

@@ -6,13 +6,17 @@
 use crate::recover::LEAP;
 use crate::segments::apply::members::release;
 use crate::segments::loss::{NO_DISKS, remaining};
-use crate::{ClusterMap, CopyCondition, CopyReport, DiskState};
+use crate::{ClusterMap, CommandError, CopyCondition, CopyReport, Disk, DiskState};
 use alloc::vec::Vec;
 use holdfast_types::{DiskId, LogPosition, ReplicaRef, SegmentInfo};
 
 /// Returns true if the segment has not been activated since a recovery.
 fn is_recovering(info: &SegmentInfo) -> bool {
     info.granted.epoch.0 - info.active.epoch.0 >= LEAP
+}
+
+fn copy_on(disk: &Disk) -> ReplicaRef {
+    ReplicaRef { host: disk.host, disk: disk.id, incarnation: disk.incarnation }
 }
 
 impl ClusterMap {
@@ -33,10 +37,40 @@ impl ClusterMap {
                 .is_some_and(|d| d.incarnation == copy.incarnation && d.state != DiskState::Failed)
     }
 
+    /// Returns true if a member outside S must report before a salvage frees it, because it may be a stray copy.
+    pub(crate) fn may_be_stray(&self, info: &SegmentInfo, copy: &ReplicaRef) -> bool {
+        is_recovering(info)
+            && info.members.contains(copy)
+            && !info.active.set.contains(copy)
+            && !self.has_tombstone(info.key, copy)
+            && !self.is_paused_copy(info.key.segment, copy.disk)
+    }
+
+    /// Refuses to give up a segment's in-sync copies while a disk may have a stray copy that it has not reported.
+    pub(crate) fn check_strays_known(&self, info: &SegmentInfo) -> Result<(), CommandError> {
+        let source =
+            || self.best_stray_copy(info).or(self.best_outdated_copy(info)).or(self.stale_source(info));
+        if !is_recovering(info) || source().is_none() {
+            return Ok(());
+        }
+        let segment = info.key.segment;
+        let pool = self.volumes.get(&segment.volume).map(|volume| &volume.pool);
+        let is_unknown = |copy: &ReplicaRef| {
+            !self.reachable(copy)
+                || self.may_be_stray(info, copy) && self.copy_report(segment, copy.disk).is_none()
+        };
+        let disks = self.disks.values().filter(|d| Some(&d.pool) == pool && d.state != DiskState::Failed);
+        match disks.map(copy_on).find(is_unknown) {
+            Some(copy) => {
+                Err(CommandError::MayHoldNewerCopy { disk: copy.disk, host: self.host_name(copy.host) })
+            }
+            None => Ok(()),
+        }
+    }
+
     fn strays(&self, info: &SegmentInfo) -> impl Iterator<Item = (ReplicaRef, CopyReport)> {
         self.copy_reports.get(&info.key.segment).into_iter().flatten().filter_map(move |(id, report)| {
-            let disk = self.disks.get(id)?;
-            let copy = ReplicaRef { host: disk.host, disk: *id, incarnation: disk.incarnation };
+            let copy = copy_on(self.disks.get(id)?);
             self.is_stray(info, &copy, report.last).then_some((copy, **report))
         })
     }

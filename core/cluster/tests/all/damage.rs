@@ -211,9 +211,16 @@ fn a_salvage_after_a_recovery_adopts_the_newest_complete_stray_copy() {
     report_all(&mut map);
     assert_eq!(losses(&map), []);
 
-    let mut absent = map.clone();
-    absent.hosts.get_mut(&strays[1].host).expect("it has joined").state = HostState::Down;
-    assert!(salvage(&mut absent).is_err(), "the best copy would be freed");
+    for stray in &strays {
+        let mut absent = map.clone();
+        absent.hosts.get_mut(&stray.host).expect("it has joined").state = HostState::Down;
+        assert!(matches!(salvage(&mut absent), Err(CommandError::MayHoldNewerCopy { .. })));
+        assert_eq!(losses(&absent), []);
+    }
+    let mut unreported = map.clone();
+    unreported.segments.update(segment.segment, |info| info.members.push(strays[1]));
+    unreported.copy_reports.values_mut().for_each(|reports| _ = reports.remove(&strays[1].disk));
+    assert!(matches!(salvage(&mut unreported), Err(CommandError::MayHoldNewerCopy { .. })));
     let (mut emptied, disk, expect) = (map.clone(), strays[1].disk, strays[1].incarnation);
     apply(&mut emptied, Command::Disk(DiskCommand::NewIncarnation { disk, expect, boot_nonce: 99 }))
         .expect("a wipe");

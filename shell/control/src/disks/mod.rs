@@ -372,7 +372,7 @@ async fn open(
     let mut openings = disks.nonces(id);
     openings.begin_opening(&shared.map(), id, boot_nonce)?;
     // With a saved nonce, an old image would pass for the disk itself after an interrupted opening.
-    if !is_old_image {
+    if !is_old_image || openings.is_reformatting() {
         disks.save_nonces(shared, id, openings).await?;
     }
     if disk != former {

@@ -4,7 +4,7 @@
 use crate::config::LocalDisk;
 use crate::disks::new_disk::MIN_DISK_BYTES;
 use futures::future::{BoxFuture, FutureExt, Shared, join_all};
-use holdfast_cluster::{ClusterMap, segments_needing_disk};
+use holdfast_cluster::{ClusterMap, DiskState, segments_needing_disk};
 use holdfast_procedures::disk::OpenNonces;
 use holdfast_store::DiskIdentity;
 use holdfast_store::format::superblock::{SUPERBLOCK_OFFSETS, Superblock, SuperblockError};
@@ -95,7 +95,7 @@ impl DiskSearch {
                     )
                 }
                 Content::Disk(old, ..) if old.disk == disk.id => match segments_needing_disk(map, disk.id) {
-                    0 => return Ok((disk.path.clone(), true)),
+                    0 if !may_hold_stray_copy(map, disk) => return Ok((disk.path.clone(), true)),
                     _ => format!("{path} holds an older state of it, which is left unchanged"),
                 },
                 Content::Disk(DiskIdentity { disk, cluster, .. }, ..) => {
@@ -162,6 +162,12 @@ impl DiskSearch {
         };
         probes.entry(path.to_owned()).or_insert_with(start).clone()
     }
+}
+
+/// Returns true if a recovery may have forgotten both the disk's last opening and a copy that a segment waits for.
+fn may_hold_stray_copy(map: &ClusterMap, disk: &LocalDisk) -> bool {
+    map.recovering_segments().next().is_some()
+        && map.disks.get(&disk.id).is_some_and(|known| known.state != DiskState::Failed)
 }
 
 /// Returns true if the marks belong to the medium that held the disk last. A single match is enough, because a new

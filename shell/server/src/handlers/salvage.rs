@@ -48,6 +48,13 @@ impl Context {
                 tokio::spawn(snapshots::restore_boundary(self.shared.clone(), volume.id));
                 self.audit(VolumeAction::Salvaged { name: volume.name.clone() });
             }
+            if map.segments_of(volume.id).any(|info| map.best_stray_copy(info).is_some()) {
+                done.losses.push(format!(
+                    "The copies of volume {} that a recovery had forgotten may lack the latest writes. A salvage cuts \
+                     the power of a virtual machine that uses it.",
+                    volume.name
+                ));
+            }
             done.volumes.push(volume.name.clone());
             done.mixed.extend(stale.get(&volume.id).filter(|it| it.is_mixed).map(|_| volume.name.clone()));
         }

@@ -52,7 +52,8 @@ pub(crate) fn declare_lost(map: &mut ClusterMap, lost: &BTreeSet<DiskId>, accept
 
 pub(crate) fn salvage(map: &mut ClusterMap, volume: VolumeId, now: UnixSeconds) -> Outcome {
     let name = map.volumes.get(&volume).ok_or(CommandError::NoSuchVolume(volume))?.name.clone();
-    if map.segments_of(volume).any(|info| map.stale_source(info).is_some()) {
+    map.segments_of(volume).try_for_each(|info| map.check_strays_known(info))?;
+    if map.segments_of(volume).any(|info| map.stale_source(info).or(map.best_stray_copy(info)).is_some()) {
         end_guests(map, volume, now)?;
     }
     let (mut changed, mut gone) = (Changed::No, 0);
