@@ -208,12 +208,13 @@ impl<'a> Plan<'a> {
         self.hosts.map.hosts[&to.host].failed_arrivals
     }
 
-    /// Returns the most urgent improvement. A group that has begun to move goes on, and otherwise small VMs go first.
+    /// Returns the most urgent improvement. A group that has begun to move goes on, and otherwise recalled and
+    /// small VMs go first.
     fn mend_or_return(&self) -> Option<Move> {
         let moves = self.movable.iter().filter_map(|vm| Some((*vm, self.improvement(vm)?)));
         let urgency = |vm: &Vm, term| {
             let (is_single, is_whole, _) = self.hosts.turn(vm);
-            (term, is_whole, vm.failed_migrations, !is_single, size(vm))
+            (term, is_whole, vm.failed_migrations, self.home(vm).is_none(), !is_single, size(vm))
         };
         moves.min_by_key(|(vm, (term, _))| urgency(vm, *term)).map(|(_, (_, planned))| planned)
     }

@@ -28,7 +28,7 @@ const OBSTACLE_SECONDS: u64 = 10 * 60;
 const APT_SECONDS: u64 = 60 * 60;
 /// Time for a step that waits for migrations, tasks or copies.
 const WORK_SECONDS: u64 = 6 * 3600;
-/// Time for which an updated host must keep its daemon in a healthy cluster.
+/// Time for which a host must keep its daemon in a healthy cluster, before its reboot and after its update.
 const STABLE_FOR: Duration = Duration::from_secs(10);
 /// Least time between two changes of a wait's reason, each of which changes the map.
 const REASON_INTERVAL: Duration = Duration::from_secs(5);
@@ -87,14 +87,17 @@ impl Updater {
         }
         let (obstructed_since, stable_since) = (self.obstructed_since.take(), self.stable_since.take());
         let delay = match facts.next(turn) {
-            Ok(change) if update.step == UpdateStep::Settling => {
+            Ok(change)
+                if update.step == UpdateStep::Settling
+                    || change == UpdateChange::Enter(UpdateStep::Rebooting) =>
+            {
                 let run = facts.map.hosts.get(&turn.host)?.incarnation;
                 let since = stable_since.filter(|(known, _)| *known == run).map_or(now, |(_, since)| since);
                 self.stable_since = Some((run, since));
                 if now.since(since) >= STABLE_FOR {
                     return Some(change);
                 }
-                Delay::Work("its daemon has yet to prove stable".into())
+                Delay::Work("the cluster has yet to prove stable".into())
             }
             Ok(change) => return Some(change),
             Err(delay) => delay,
@@ -141,12 +144,12 @@ impl UpdateFacts<'_> {
         use UpdateChange::{End, Enter, Stop};
         use UpdateStep::*;
         let (map, update, host) = (self.map, &self.map.update, turn.host);
-        let must_drain = match update.terms.reboot {
+        let will_reboot = match update.terms.reboot {
             RebootPolicy::IfNeeded => turn.needs_reboot,
             RebootPolicy::Always => turn.needs_reboot || !turn.has_rebooted,
-            // The installation itself may disturb the guests.
-            RebootPolicy::Never => turn.needs_reboot && turn.pending > 0,
+            RebootPolicy::Never => false,
         };
+        let must_drain = will_reboot || turn.disturbs_guests && turn.pending > 0;
         match update.step {
             Checking => match why_skipped(map, turn) {
                 Some(reason) => Ok(End(TurnEnd::Skipped(reason.into()))),
@@ -257,7 +260,7 @@ impl UpdateFacts<'_> {
         self.check_restart(host)?;
         match self.downtime(host) {
             losses if losses.is_empty() || self.map.update.terms.allows_downtime => Ok(()),
-            losses => Err(Delay::Obstacle(format!("a reboot would cause downtime: {}", losses.join("; ")))),
+            losses => Err(Delay::Obstacle(format!("its update would cause downtime: {}", losses.join("; ")))),
         }
     }
 

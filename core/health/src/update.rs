@@ -74,6 +74,7 @@ pub(crate) fn excuse(map: &ClusterMap, problems: &mut [Problem]) {
             Code::CopiesMissing | Code::CopiesUnplaceable => {
                 matches!(map.update.step, UpdateStep::Rebooting | UpdateStep::Settling)
             }
+            Code::HostStopped => map.rebooting_host().is_some() && problem.subject.hosts().eq([host]),
             code => matches!(code, Code::HaNoCapacity | Code::RuleBroken),
         };
         if is_expected && !raised.contains(&problem.key()) {
@@ -84,11 +85,27 @@ pub(crate) fn excuse(map: &ClusterMap, problems: &mut [Problem]) {
 }
 
 /// Returns the problem of a stopped update. It is critical while its host is away, because maintenance hides that.
+/// It then also outlasts a cancellation, and an attempt to resume.
 pub(crate) fn stopped(map: &ClusterMap) -> Option<Problem> {
-    let host = map.update.turn().filter(|_| map.update.phase == UpdatePhase::Stopped)?.host;
-    let what = format!("the update has stopped at {}: {}", map.host_name(host), map.update.reason.as_ref()?);
-    let problem = Problem::new(Code::UpdateStopped, Subject::cluster(), what);
-    let is_away = map.is_in_maintenance(host) && !map.is_responsive(host);
+    let (update, turn) = (&map.update, map.update.turn()?);
+    let is_away =
+        map.is_in_maintenance(turn.host) && !map.is_responsive(turn.host) && !map.is_lost(turn.host);
+    let (name, new) =
+        (map.host_name(turn.host), |what| Problem::new(Code::UpdateStopped, Subject::cluster(), what));
+    let problem = match (update.phase, update.step) {
+        (UpdatePhase::Stopped, _) => {
+            new(format!("the update has stopped at {name}: {}", update.reason.as_ref()?))
+        }
+        (UpdatePhase::Cancelled, _) | (_, UpdateStep::Checking) if is_away && turn.holds_maintenance => {
+            Problem {
+                advice: format!(
+                    "look at its screen; `holdfast host maintenance on {name}` says that you work on it"
+                ),
+                ..new(format!("{name} is not back from its update"))
+            }
+        }
+        _ => return None,
+    };
     Some(if is_away { Problem { severity: Severity::Critical, ..problem } } else { problem })
 }
 
@@ -126,11 +143,12 @@ mod tests {
         let new = NewHost { name: "n1".into(), address: String::new(), key: Default::default() };
         map.hosts.insert(host, Host { maintenance_since: Some(UnixSeconds(0)), ..Host::new(host, new) });
         let update = map.update.make_mut();
-        update.turns.push(UpdateTurn { host, ..UpdateTurn::default() }.into());
+        update.turns.push(UpdateTurn { host, holds_maintenance: true, ..UpdateTurn::default() }.into());
         (update.step, update.reason) = (UpdateStep::Rebooting, Some("it is late".into()));
         for (phase, of_copies, of_update) in [
             (UpdatePhase::Running, Severity::Info, None),
             (UpdatePhase::Stopped, Severity::Warning, Some(Severity::Critical)),
+            (UpdatePhase::Cancelled, Severity::Warning, Some(Severity::Critical)),
         ] {
             map.update.make_mut().phase = phase;
             let mut problems = [Code::CopiesMissing, Code::DiskFailed].map(problem);

@@ -168,12 +168,11 @@ fn status_text(status: &UpdateStatus) -> String {
 }
 
 fn plan_text(plan: &UpdateStatus, allows_downtime: bool) -> String {
-    let mut lines =
-        Vec::from_iter(plan.hosts.iter().flat_map(|host| {
-            host.downtime.iter().map(move |loss| format!("If {} reboots, {loss}.", host.name))
-        }));
+    let mut lines = Vec::from_iter(plan.hosts.iter().flat_map(|host| {
+        host.downtime.iter().map(move |loss| format!("If {} must be evacuated, {loss}.", host.name))
+    }));
     if !lines.is_empty() && !allows_downtime {
-        lines.push("The update would stop before such a reboot, unless you give --allow-downtime.".into());
+        lines.push("The update would stop at such a host, unless you give --allow-downtime.".into());
     }
     lines.extend(plan.reason.iter().map(|reason| format!("The update would wait now: {reason}.")));
     lines.push("Each host looks for its updates when its turn comes. Nothing was changed.".into());

@@ -197,13 +197,14 @@ pub(crate) fn set_failure_domain(map: &mut ClusterMap, host: HostId, name: Optio
 }
 
 pub(crate) fn maintain(map: &mut ClusterMap, host: HostId, on: bool, now: UnixSeconds) -> Outcome {
-    let since = &mut find(map, host)?.maintenance_since;
-    if since.is_some() == on {
-        return Ok((SingleResult::Done, Changed::No));
+    let is_repeated = find(map, host)?.maintenance_since.is_some() == on;
+    // An update must not end a maintenance that an operator has asked for.
+    let mut was_held = false;
+    map.change_turn(host, |turn| was_held = core::mem::take(&mut turn.holds_maintenance));
+    if is_repeated {
+        return Ok((SingleResult::Done, if was_held { Changed::Yes } else { Changed::No }));
     }
-    *since = on.then_some(now);
-    // An update must not end a maintenance that an operator begins later.
-    map.change_turn(host, |turn| turn.holds_maintenance = false);
+    find(map, host)?.maintenance_since = on.then_some(now);
     match on {
         true => note_homes(map, host),
         false => forget_homes(map, host),

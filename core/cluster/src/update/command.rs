@@ -144,6 +144,7 @@ fn record(update: &mut Update, action: UpdateAction, report: &UpdateReport) -> O
     if let Some(turn) = update.turn_mut().filter(|_| report.error.is_none()) {
         turn.has_rebooted |= turn.boot.is_some_and(|boot| boot != report.boot);
         (turn.boot, turn.needs_reboot) = (Some(report.boot), report.needs_reboot);
+        turn.disturbs_guests = report.disturbs_guests;
         match action {
             UpdateAction::Refresh => (turn.pending, turn.kept_back) = (report.packages, report.kept_back),
             UpdateAction::Install => {

@@ -40,7 +40,9 @@ pub struct UpdateReport {
     pub packages: u32,
     /// Number of updates that apt holds back. Only the report on a refresh has it.
     pub kept_back: u32,
-    /// True if the host needs a reboot now. After a refresh, also true if its VMs should leave before it installs.
+    /// True if the host needs a reboot now. After a refresh, also true if the installation will need one.
     pub needs_reboot: bool,
+    /// True if the VMs must leave before the installation. Only the report on a refresh has it.
+    pub disturbs_guests: bool,
     pub boot: BootId,
 }

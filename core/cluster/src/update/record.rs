@@ -100,6 +100,7 @@ pub struct UpdateTurn {
     pub installed: u32,
     pub kept_back: u32,
     pub needs_reboot: bool,
+    pub disturbs_guests: bool,
     pub has_rebooted: bool,
     /// The boot of the host's last report.
     pub boot: Option<BootId>,

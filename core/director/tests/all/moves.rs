@@ -62,6 +62,15 @@ fn vms_return_after_maintenance_only_on_request_and_never_against_a_rule() {
 }
 
 #[test]
+fn a_rule_that_maintenance_has_broken_is_mended_by_the_vm_that_returns() {
+    let mut rig = Rig::new("a|b|c", "").rule(Apart, "abc", false);
+    rig.maintain(3, true);
+    assert!(rig.run(60).ends_with('|'));
+    rig.order(Recall { host: HostId(3) });
+    assert_eq!(rig.run(60), "a|b|c");
+}
+
+#[test]
 fn a_vm_that_is_recalled_during_its_evacuation_returns() {
     let mut rig = Rig::new("a||", "");
     rig.maintain(1, true);

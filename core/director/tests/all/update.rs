@@ -52,7 +52,8 @@ impl Site {
             UpdateAction::Reboot { .. } => (Some("boot"), false, BootId(2)),
         };
         self.done.extend(word.map(|word| format!("{word} {} {}", host.0, self.rig.run(0))));
-        let report = UpdateReport { error: self.error.take(), packages: 2, kept_back: 0, needs_reboot, boot };
+        let report =
+            UpdateReport { error: self.error.take(), packages: 2, needs_reboot, boot, ..Default::default() };
         self.order(UpdateCommand::Report { host, attempt, report: report.into() });
         Some(())
     }
@@ -150,7 +151,6 @@ fn the_next_update_finishes_a_cancelled_turn_first_unless_an_operator_has_taken_
         site.reach(Rebooting);
         site.order(UpdateCommand::Cancel { number: 1 });
         if is_taken {
-            site.rig.maintain(1, false);
             site.rig.maintain(1, true);
         }
         let (hosts, terms) = (vec![HostId(3), HostId(1)], site.rig.map.update.terms.clone());
@@ -170,6 +170,13 @@ fn no_vm_leaves_while_it_could_not_return() {
     site.rig.map.disarmed_until = UnixSeconds(CLOCK.0 + 86_400);
     assert!(site.finish().contains("disarmed"));
     assert_eq!(site.rig.run(0), "a||");
+}
+
+#[test]
+fn a_reboot_that_is_forbidden_moves_no_vm() {
+    let mut site = Site::new("a||", UpdateTerms { reboot: RebootPolicy::Never, ..UpdateTerms::default() });
+    site.predicts_reboot = true;
+    assert_eq!((site.finish().as_str(), site.rig.migrations.0), ("", 0));
 }
 
 #[test]

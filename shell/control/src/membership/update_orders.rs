@@ -124,6 +124,7 @@ fn parse_result(result: &str, boot: BootId) -> io::Result<UpdateReport> {
             packages,
             kept_back,
             needs_reboot: words.next()?.parse().ok()?,
+            disturbs_guests: words.next()?.parse().ok()?,
             boot,
         })
     });
