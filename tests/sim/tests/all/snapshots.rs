@@ -56,7 +56,8 @@ fn roll_back(all: Range<u64>, base: &Options, others: &[FaultKind]) -> u64 {
         let faults = [Snapshots, Rollbacks, Crash, others[(seed - all.start) as usize % others.len()]].into();
         Options { seed, faults, steps: 600, discards: true, ..base.clone() }
     };
-    let runs = run_until(all.clone(), options, |run| run.rollbacks > 0);
+    let runs =
+        run_until(all.clone(), options, |run| run.rollbacks > 0 && (run.refused > 0 || !base.nearly_full));
     assert_happened("a rollback succeeded", runs.iter().map(|run| run.rollbacks).sum(), 20);
     runs.iter().map(|run| run.refused).sum()
 }

@@ -24,11 +24,11 @@ pub fn seeds(all: Range<u64>) -> Range<u64> {
 pub fn run_until(
     all: Range<u64>,
     options: impl Fn(u64) -> Options,
-    is_met: fn(&Summary) -> bool,
+    is_met: impl Fn(&Summary) -> bool,
 ) -> Vec<Summary> {
     let (usual, mut summaries) = (seeds(all.clone()), Vec::new());
     for seed in all {
-        if usual.contains(&seed) || !summaries.iter().any(is_met) {
+        if usual.contains(&seed) || !summaries.iter().any(&is_met) {
             summaries.push(run(&options(seed)));
         }
     }
