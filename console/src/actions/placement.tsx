@@ -79,7 +79,7 @@ export const migrationActions: Action<ClusterSettings>[] = [
           if (values.migration_rate != null && !(megabits > 0 && Number.isFinite(megabits))) {
             throw new Refused(0, "Rate limit: enter a number above 0, or leave the field empty", "", "migration_rate");
           }
-          await callApi("PATCH", "/cluster/settings", { migration_rate: Math.max(1, Math.round(megabits * 1e6)) });
+          await callApi("PATCH", "/cluster/settings", { migration_rate: megabits && Math.max(1, Math.round(megabits * 1e6)) });
         },
       }),
   },
