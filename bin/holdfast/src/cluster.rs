@@ -1,7 +1,7 @@
 //! `holdfast cluster`.
 
 mod shutdown;
-mod update;
+pub mod update;
 
 use crate::failure::Failure;
 use crate::global::Context;

@@ -1,5 +1,6 @@
 //! `holdfast status`.
 
+use crate::cluster::update::status_line;
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::host_names::HostNames;
@@ -7,6 +8,7 @@ use crate::{host, output, pool, summary, volume};
 use clap::Args;
 use holdfast_api::cluster::{self, STATUS, Severity};
 use holdfast_api::summary::SUMMARY;
+use holdfast_api::update::UPDATE;
 
 /// Show the status and health of the cluster
 #[derive(Args)]
@@ -41,7 +43,10 @@ impl Status {
         if context.json() {
             return output::json(&status);
         }
-        output::line(&text(&status, &summary::text(&context.ask(&SUMMARY, ())?)))
+        // Without a leader, no update goes on, and the request would wait for one.
+        let update = status.whole.leader.map(|_| context.ask(&UPDATE, ())).transpose()?;
+        let update = update.as_ref().and_then(status_line).unwrap_or_default();
+        output::line(&text(&status, &(update + &summary::text(&context.ask(&SUMMARY, ())?))))
     }
 }
 

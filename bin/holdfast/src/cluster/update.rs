@@ -146,6 +146,18 @@ async fn follow(client: &Client, mut last: UpdateStatus, quiet: bool) -> Result<
     Ok(last)
 }
 
+/// Returns the line of `holdfast status` about an update that runs. One that has stopped is among the problems.
+pub fn status_line(status: &UpdateStatus) -> Option<String> {
+    let place = status.hosts.iter().position(|host| host.state == UpdateState::Running)?;
+    let HostUpdate { name, summary, .. } = &status.hosts[place];
+    Some(format!(
+        "update    host {} of {}: {name} {}\n",
+        place + 1,
+        status.hosts.len(),
+        output::printable(summary)
+    ))
+}
+
 fn progress(status: &UpdateStatus) -> impl Iterator<Item = String> {
     let begun = status.hosts.iter().filter(|host| host.state != UpdateState::Pending);
     let wait = status.reason.iter().map(|reason| format!("  Waiting: {reason}"));
