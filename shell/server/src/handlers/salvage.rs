@@ -48,7 +48,8 @@ impl Context {
                 tokio::spawn(snapshots::restore_boundary(self.shared.clone(), volume.id));
                 self.audit(VolumeAction::Salvaged { name: volume.name.clone() });
             }
-            if map.segments_of(volume.id).any(|info| map.best_stray_copy(info).is_some()) {
+            let has_stray = map.segments_of(volume.id).any(|info| map.best_stray_copy(info).is_some());
+            if has_stray {
                 done.losses.push(format!(
                     "The copies of volume {} that a recovery had forgotten may lack the latest writes. A salvage cuts \
                      the power of a virtual machine that uses it.",
@@ -56,7 +57,10 @@ impl Context {
                 ));
             }
             done.volumes.push(volume.name.clone());
-            done.mixed.extend(stale.get(&volume.id).filter(|it| it.is_mixed).map(|_| volume.name.clone()));
+            // A forgotten copy may be older than the volume's other segments, or may have been catching up.
+            if has_stray || stale.get(&volume.id).is_some_and(|it| it.is_mixed) {
+                done.mixed.push(volume.name.clone());
+            }
         }
         Ok(done)
     }
