@@ -1194,7 +1194,7 @@ suite_networks() {
     build_tests_and_release
     run_selected --test-threads $(($(nproc) * 2)) --run-ignored only -E "test(/^network_faults::/) and not test(=$silence)"
     cat "$HOLDFAST_RECORD/figures"
-    ! grep -qv '^ok' "$HOLDFAST_RECORD/figures" || fail "a fault was not named within a minute"
+    require_goals
     HOLDFAST_SILENT_MINUTES=${option[--minutes]} run_unlimited scenarios --ignored $silence
 }
 
@@ -1203,7 +1203,7 @@ suite_guard() {
     HOLDFAST_GUARD_TRIES=200 run_unlimited operator --test-threads 1 guard::incident:: guard::cluster::each_finding \
         guard::witnesses:: guard::processes:: guard::watch::a_guard_that_has_lost | show_figures
     cat "$HOLDFAST_RECORD/figures"
-    ! grep -qv '^ok' "$HOLDFAST_RECORD/figures" || fail "a notification missed its goal"
+    require_goals
 }
 
 suite_guard_debian() {
@@ -1219,7 +1219,7 @@ suite_guard_soak() {
     # The shell stays as the namespace's first process, which must collect the orphans.
     unshare --pid --fork --mount-proc --kill-child bash -c '"$@"; exit' soak cargo test --workspace --locked "${WITH_CLIPPY[@]}" \
         --test scenarios guard_soak:: -- --ignored --nocapture
-    ! grep -v '^ok' "$HOLDFAST_RECORD/figures" || fail "the guard took more than 1 % of a core"
+    require_goals
 }
 
 suite_console() {

@@ -121,7 +121,8 @@ impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
     pub fn format(&self) -> Format {
         match self {
             // An older build could decode this one, but would then apply later commands by its own rules.
-            CommandOf::RaiseFormat { to } => *to,
+            // A faulty host may ask for a format before the first, which no build would read.
+            CommandOf::RaiseFormat { to } => Format::FIRST.max(*to),
             CommandOf::Batch(commands) | CommandOf::AtVersion { commands, .. } => {
                 commands.as_ref().iter().map(SingleCommand::format).max().unwrap_or_default()
             }

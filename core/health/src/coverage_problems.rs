@@ -6,13 +6,14 @@ use crate::shutdown::is_catching_up;
 use alloc::{format, string::String, vec::Vec};
 use holdfast_alarm::{self as alarm, Code, Problem};
 use holdfast_cluster::{ClusterMap, Moment, Subject, UnixSeconds};
+use holdfast_types::text::name_some;
 
 /// Time for the first backup of a new VM or in a first target, and for the daily check after it.
 const FIRST_BACKUP_SECONDS: u64 = 2 * 24 * 3600;
 /// Age up to which a backup counts if no plan renews it. With a plan, an old backup is overdue instead.
 const UNPLANNED_SECONDS: u64 = 30 * 24 * 3600;
 /// Number of subjects that a problem names.
-const MAX_NAMED: usize = 8;
+pub(crate) const MAX_NAMED: usize = 8;
 
 pub(crate) fn check_coverage(map: &ClusterMap, now: Moment) -> impl Iterator<Item = Problem> {
     overdue(map, now).into_iter().chain(missing(map, now.date))
@@ -21,10 +22,6 @@ pub(crate) fn check_coverage(map: &ClusterMap, now: Moment) -> impl Iterator<Ite
 /// Returns one problem for `all`, if there are any. It counts them, so that its open alarm hides no further one.
 pub(crate) fn problem_of_all<T>(code: Code, all: &[T], what: String) -> Option<Problem> {
     (!all.is_empty()).then(|| Problem::new(code, alarm::Subject::cluster(), what).affecting(all.len()))
-}
-
-pub(crate) fn name_some<T>(all: &[T], name: impl Fn(&T) -> String) -> String {
-    holdfast_types::text::name_some(all.iter().map(name), MAX_NAMED)
 }
 
 fn overdue(map: &ClusterMap, now: Moment) -> Option<Problem> {
@@ -43,7 +40,8 @@ fn overdue(map: &ClusterMap, now: Moment) -> Option<Problem> {
         .collect();
     let error = all.iter().find_map(|(_, plan)| plan.state?.attempt.as_ref()?.error.as_ref());
     let cause = error.map(|error| format!(": {error}")).unwrap_or_default();
-    let names = name_some(&all, |(subject, plan)| format!("{} to {}", map.describe(*subject), plan.target));
+    let names = all.iter().map(|(subject, plan)| format!("{} to {}", map.describe(*subject), plan.target));
+    let names = name_some(names, MAX_NAMED);
     problem_of_all(Code::BackupOverdue, &all, format!("the backup of {names} is overdue{cause}"))
 }
 
@@ -66,7 +64,7 @@ fn missing(map: &ClusterMap, now: UnixSeconds) -> Option<Problem> {
             && !map.is_excepted_from_backups(subject)
     };
     let all: Vec<_> = map.real_vms().filter(|vm| !is_new(vm.created) && lacks(Subject::Vm(vm.id))).collect();
-    let names = name_some(&all, |vm| vm.name.clone());
+    let names = name_some(all.iter().map(|vm| vm.name.clone()), MAX_NAMED);
     problem_of_all(Code::BackupMissing, &all, format!("there is no recent, verified backup of {names}"))
 }
 

@@ -3,7 +3,7 @@
 use crate::backup_problems::check_backups;
 use crate::clients::client_problems;
 use crate::disk_problems::{blocked_evacuations, damaged_volumes, disks, unplaceable_copies};
-use crate::guard_problems::guard_findings;
+use crate::guard_problems::{MAX_NAMED_HOSTS, guard_findings};
 use crate::host_problems::{HostFacts, SpaceHistory, console_certificate, hosts};
 use crate::path_problems::{is_of_storage, paths};
 use crate::segments::SegmentHealth;
@@ -18,6 +18,7 @@ use holdfast_alarm::{Code, Health, ObjectType, Problem, Severity, Subject};
 use holdfast_cluster::{
     CRASH_LOOP_STARTS, ClientReport, ClusterMap, HostFault, HostService, HostState, Loss, UnixSeconds, losses,
 };
+use holdfast_types::text::name_some;
 use holdfast_types::{HostId, Packets};
 
 /// Time for which a host may be stopped on request, or away in maintenance, before somebody is told.
@@ -280,7 +281,7 @@ fn limit_quiet(facts: &HealthFacts<'_>, mut problem: Problem) -> Problem {
 fn unfinished_reset(map: &ClusterMap) -> Option<Problem> {
     map.trust.reset.as_ref()?;
     let awaited = Vec::from_iter(map.awaited_by_reset());
-    let names = crate::coverage_problems::name_some(&awaited, |host| map.host_name(*host));
+    let names = name_some(awaited.iter().map(|host| map.host_name(*host)), MAX_NAMED_HOSTS);
     let what =
         format!("the trust reset waits for {}", if awaited.is_empty() { "the leader" } else { &names });
     Some(Problem::new(Code::TrustResetUnfinished, Subject::cluster(), what))

@@ -8,7 +8,7 @@ use holdfast_cluster::ClusterMap;
 use holdfast_types::HostId;
 
 /// Maximum number of hosts that a problem names.
-const MAX_NAMED_HOSTS: usize = 8;
+pub(crate) const MAX_NAMED_HOSTS: usize = 8;
 
 /// Returns the findings that a host's witnesses report about it, each once.
 pub fn witness_findings(map: &ClusterMap, host: HostId) -> Vec<&GuardFinding> {

@@ -1,11 +1,12 @@
 //! Rehearsals of backups that have failed or cannot run. Each kind is one problem of the cluster.
 
-use crate::coverage_problems::name_some;
+use crate::coverage_problems::MAX_NAMED;
 use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 use holdfast_alarm::{Code, Problem, Subject};
 use holdfast_cluster::ClusterMap;
 use holdfast_director::{HostIndex, rehearsals};
 use holdfast_types::DiskId;
+use holdfast_types::text::name_some;
 
 pub(crate) fn check_rehearsals(map: &ClusterMap) -> impl Iterator<Item = Problem> {
     failed(map).into_iter().chain(overdue(map))
@@ -19,15 +20,16 @@ fn failed(map: &ClusterMap) -> Option<Problem> {
             || state.last.as_ref().is_some_and(|backup| backup.created == last.content);
         Some((last.error().filter(|_| counts)?, map.name_of(*subject)?, target))
     }));
-    let ((error, first, _), names) =
-        (all.first()?, name_some(&all, |(_, vm, target)| format!("{vm} from {target}")));
+    let (error, first, _) = all.first()?;
+    let names = name_some(all.iter().map(|(_, vm, target)| format!("{vm} from {target}")), MAX_NAMED);
     let what = format!("the rehearsal of {names} failed{}", cause(all.len(), first, error));
     Some(Problem::new(Code::RehearsalFailed, Subject::cluster(), what).affecting(all.len()))
 }
 
 fn overdue(map: &ClusterMap) -> Option<Problem> {
     let all = Vec::from_iter(rehearsals::due(map).filter(|it| it.is_overdue(map)));
-    let (first, names) = (all.first()?, name_some(&all, |it| format!("{} from {}", it.vm.name, it.target)));
+    let first = all.first()?;
+    let names = name_some(all.iter().map(|it| format!("{} from {}", it.vm.name, it.target)), MAX_NAMED);
     let reason = HostIndex::new(map).rehearsal_host(first.vm).err();
     let reason = reason.as_ref().or(first.records.postponed.as_ref().map(|(_, error)| error));
     let reason = reason.map_or("the rehearsals take longer than their interval", String::as_str);

@@ -28,8 +28,7 @@ pub(crate) type StoredMembership = openraft::StoredMembership<u64, openraft::Bas
 /// Returns the format that a build must support to read the entry.
 pub(crate) fn entry_format(entry: &Entry) -> Format {
     match &entry.payload {
-        // A faulty host may ask for a format that was never released, and no build would read that entry.
-        EntryPayload::Normal(command) => command.format().max(Format::FIRST),
+        EntryPayload::Normal(command) => command.format(),
         EntryPayload::Blank | EntryPayload::Membership(_) => Format::FIRST,
     }
 }

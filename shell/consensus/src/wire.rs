@@ -76,7 +76,7 @@ impl Request {
             _ => Format::FIRST,
         };
         // A build can read whatever it has encoded itself.
-        needed.clamp(Format::FIRST, Format::KNOWN)
+        needed.min(Format::KNOWN)
     }
 
     /// Returns the message's vote, if it has one. Only the leader or candidate named in the vote may send the

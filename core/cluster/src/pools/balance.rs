@@ -110,6 +110,7 @@ fn plan_moves(
             disk.used = if disk.replica == to { disk.used + bytes } else { disk.used.saturating_sub(bytes) };
         }
     }
+    // The pool is uneven now, but those moves may be enough.
     if !is_uneven(&disks, goal) {
         return Vec::new();
     }

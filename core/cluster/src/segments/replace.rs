@@ -269,7 +269,8 @@ fn too_many_hosts_down(map: &ClusterMap) -> bool {
 fn is_served(map: &ClusterMap, info: &SegmentInfo) -> bool {
     let owner = map.hosts.get(&info.granted.owner);
     info.active.epoch == info.granted.epoch
-        && owner.is_some_and(|n| n.state == HostState::Up && n.incarnation == info.granted.owner_incarnation)
+        && map.owner_lives(info)
+        && owner.is_some_and(|n| n.state == HostState::Up)
 }
 
 /// Returns the first disk that may take the copy, however busy it is.

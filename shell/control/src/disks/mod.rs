@@ -342,7 +342,8 @@ async fn find(
 ) -> anyhow::Result<(LocalDisk, LocalDisk, bool, OpenDisk)> {
     let listed = shared.with_dir(DataDir::load_disks).await?;
     let hint = listed.iter().find(|disk| disk.id == id).context("the disk is not listed in disks.json")?;
-    let (path, is_old_image) = service.search.find(&shared.map(), hint, nonces, &listed).await?;
+    let search::Found { path, is_old_image } =
+        service.search.find(&shared.map(), hint, nonces, &listed).await?;
     let file = open_exclusively(&path).await?;
     Ok((locate(id, path).await?, hint.clone(), is_old_image, file))
 }

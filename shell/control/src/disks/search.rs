@@ -23,10 +23,21 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 enum Content {
     /// A disk, with its superblock's generation and the marks of its medium.
-    Disk(DiskIdentity, u64, Vec<String>),
+    Disk {
+        identity: DiskIdentity,
+        generation: u64,
+        medium: Vec<String>,
+    },
     NoSuperblock(SuperblockError),
     /// The device cannot be used, for this reason.
     Unknown(String),
+}
+
+/// The place of a disk.
+pub(crate) struct Found {
+    pub path: PathBuf,
+    /// True if the path holds an image from before the disk's last opening.
+    pub is_old_image: bool,
 }
 
 type Probe = Shared<BoxFuture<'static, Content>>;
@@ -41,17 +52,16 @@ impl DiskSearch {
     ///
     /// An old image of the disk is emptied when it is opened, and the real disk is then outdated. It is therefore
     /// taken only at the hint, and only if the other disks have all data. An image that was made since the last opening
-    /// differs from the disk only by its medium or its generation, and is never taken. The result says whether the path
-    /// holds an old image.
+    /// differs from the disk only by its medium or its generation, and is never taken.
     pub(crate) async fn find(
         &self,
         map: &ClusterMap,
         disk: &LocalDisk,
         nonces: &OpenNonces,
         listed: &[LocalDisk],
-    ) -> anyhow::Result<(PathBuf, bool)> {
+    ) -> anyhow::Result<Found> {
         let is_current = |content: &Content| match content {
-            Content::Disk(found, generation, medium) => {
+            Content::Disk { identity: found, generation, medium } => {
                 found.disk == disk.id
                     && !nonces.is_old_image(map, found)
                     && !nonces.is_reverted(map, found, *generation)
@@ -63,11 +73,11 @@ impl DiskSearch {
             let (_, hint) = self.probe(&disk.path);
             let at_hint = timeout_at(Instant::now() + PROBE_TIMEOUT, hint).await.ok();
             if at_hint.as_ref().is_some_and(is_current) {
-                return Ok((disk.path.clone(), false));
+                return Ok(Found { path: disk.path.clone(), is_old_image: false });
             }
             let path = disk.path.display();
             let at_hint = match (&self.search(listed, is_current).await?[..], at_hint) {
-                ([found], _) => return Ok((found.clone(), false)),
+                ([found], _) => return Ok(Found { path: found.clone(), is_old_image: false }),
                 ([first, second, ..], _) => anyhow::bail!(
                     "both {} and {} hold this disk; set up multipathd if they are paths to one device, or choose \
                      with `holdfast disk add PATH`",
@@ -78,7 +88,7 @@ impl DiskSearch {
                 ([], Some(content)) => content,
             };
             let there = match at_hint {
-                Content::Disk(old, generation, _)
+                Content::Disk { identity: old, generation, .. }
                     if old.disk == disk.id && nonces.is_reverted(map, &old, generation) =>
                 {
                     anyhow::bail!(
@@ -88,21 +98,29 @@ impl DiskSearch {
                         disk.id
                     )
                 }
-                Content::Disk(copy, ..) if copy.disk == disk.id && !nonces.is_old_image(map, &copy) => {
+                Content::Disk { identity: copy, .. }
+                    if copy.disk == disk.id && !nonces.is_old_image(map, &copy) =>
+                {
                     anyhow::bail!(
                         "{path} is not the device or file that held this disk, and may lack its last writes; connect the \
                      disk itself, or run `holdfast disk add {path}` if this is a complete copy of it"
                     )
                 }
-                Content::Disk(old, ..) if old.disk == disk.id => match segments_needing_disk(map, disk.id) {
-                    0 if !may_hold_stray_copy(map, disk) => return Ok((disk.path.clone(), true)),
-                    _ => format!("{path} holds an older state of it, which is left unchanged"),
-                },
-                Content::Disk(DiskIdentity { disk, cluster, .. }, ..) => {
+                Content::Disk { identity: old, .. } if old.disk == disk.id => {
+                    match segments_needing_disk(map, disk.id) {
+                        0 if !may_hold_stray_copy(map, disk) => {
+                            return Ok(Found { path: disk.path.clone(), is_old_image: true });
+                        }
+                        _ => format!("{path} holds an older state of it, which is left unchanged"),
+                    }
+                }
+                Content::Disk { identity: DiskIdentity { disk, cluster, .. }, .. } => {
                     format!("{path} holds disk {disk} of cluster {cluster}")
                 }
                 // The store explains what to do with a disk of another format.
-                Content::NoSuperblock(SuperblockError::Version(_)) => return Ok((disk.path.clone(), false)),
+                Content::NoSuperblock(SuperblockError::Version(_)) => {
+                    return Ok(Found { path: disk.path.clone(), is_old_image: false });
+                }
                 Content::NoSuperblock(SuperblockError::Blank) => format!("{path} is blank"),
                 Content::NoSuperblock(SuperblockError::Damaged) => {
                     format!("{path} holds other data or is damaged")
@@ -120,7 +138,7 @@ impl DiskSearch {
     /// Returns the generation of the superblock at `path`, if it can be read in time.
     pub(crate) async fn generation(&self, path: &Path) -> Option<u64> {
         match timeout_at(Instant::now() + PROBE_TIMEOUT, self.probe(path).1).await {
-            Ok(Content::Disk(_, generation, _)) => Some(generation),
+            Ok(Content::Disk { generation, .. }) => Some(generation),
             _ => None,
         }
     }
@@ -182,9 +200,11 @@ fn read_content(path: &Path) -> Content {
             Some(kind) => {
                 Content::Unknown(format!("{} has been given to another use ({kind})", path.display()))
             }
-            None => {
-                Content::Disk(superblock.identity, superblock.generation, holdfast_disk::medium_ids(path))
-            }
+            None => Content::Disk {
+                identity: superblock.identity,
+                generation: superblock.generation,
+                medium: holdfast_disk::medium_ids(path),
+            },
         },
         Ok(Err(error)) => Content::NoSuperblock(error),
         Err(error) => Content::Unknown(error.to_string()),
