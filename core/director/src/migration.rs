@@ -180,6 +180,9 @@ impl<'a> HostIndex<'a> {
         if map.is_in_maintenance(host_id) {
             return Err(Obstacle::Maintenance);
         }
+        if let Some(fault) = map.hosts.get(&host_id).and_then(|it| it.service.fault) {
+            return Err(Obstacle::Unsupported(format!("{fault}")));
+        }
         if !host.lacks.is_empty() {
             return Err(Obstacle::Unsupported(host.lacks.clone()));
         }

@@ -46,6 +46,16 @@ fn only_a_host_with_the_hardware_that_a_guest_sees_can_take_it() {
 }
 
 #[test]
+fn a_host_that_could_not_start_a_vm_is_no_target() {
+    for (faulty, sound) in [(2, 3), (3, 2)] {
+        let mut map = on_host_1(&["a"], 400);
+        map.hosts.get_mut(&HostId(faulty)).unwrap().service.fault = Some(HostFault::CannotWrite);
+        assert_eq!(obstacle(&map, faulty).unwrap().to_string(), "it cannot write its data directory");
+        assert_eq!(evacuation(&map, HostId(1))[0].to, Ok(HostId(sound)));
+    }
+}
+
+#[test]
 fn an_evacuation_lists_a_guest_that_has_not_shut_down_yet() {
     let mut map = on_host_1(&["a"], 400);
     map.vms.get_mut(&VmId(1)).unwrap().make_mut().is_restarting = true;
