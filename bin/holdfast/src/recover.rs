@@ -43,7 +43,7 @@ pub struct Recover {
     dry_run: bool,
     /// Rejoin a control plane that was recovered on another host, using the ticket that `holdfast recover`
     /// printed there
-    #[arg(long, value_name = "TICKET", conflicts_with_all = ["lost", "survivor"])]
+    #[arg(long, value_name = "TICKET", conflicts_with_all = ["lost", "survivor", "dry_run"])]
     follow: Option<RecoveryTicket>,
     /// With --follow: proceed even if this host has newer control plane state than the host that printed the
     /// ticket, and discard that state

@@ -49,6 +49,7 @@ fn the_survivor_of_two_hosts_recovers_and_gets_a_new_partner() {
         (&["recover", "--survivor", "2=1.1"], "a majority"),
         (&["recover", "--survivor", "2=x"], "HOST=POSITION"),
         (&["recover", "--follow", "2-1.1"], "--follow"),
+        (&["recover", "--dry-run", "--follow", "2-1.1-0000000100000001"], "cannot be used with"),
         (&["recover", "--lost", "2", "--follow", "2-1.1-0000000100000001"], "cannot be used with"),
     ] {
         let said = cluster.refused(1, wrong);
