@@ -124,7 +124,7 @@ fn guard(map: &ClusterMap, host: HostId, summary: &holdfast_alarm::GuardSummary)
         });
     let open =
         summary.approvals.iter().filter(|it| it.ended.is_none() && it.until() >= crate::unix_seconds());
-    let approvals = open.map(|approval| api_hosts::HostApproval {
+    let approvals = open.filter(|_| !map.is_expelled(host)).map(|approval| api_hosts::HostApproval {
         id: holdfast_guard_core::approval_key(approval).id().into(),
         text: approval.to_string(),
         until_ms: approval.until().as_millis(),

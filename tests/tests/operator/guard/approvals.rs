@@ -147,6 +147,14 @@ fn one_approval_covers_a_playbook_on_three_hosts_and_no_stranger() {
         assert!(
             web.posts().iter().all(|post| !post.body.contains("report") && !post.body.contains("as bob"))
         );
+
+        desk.shell(&format!(
+            "ssh {SSH} -i other root@127.0.0.3 holdfast guard expect --reason intruder --for 8h"
+        ));
+        let is_offered = || first.json(&["expect"])["of_other_hosts"].to_string().contains("intruder");
+        until("the intruder's approval applies on all hosts", LIMIT, is_offered);
+        cluster.run(1, "host expel 3 --yes");
+        until("the expulsion withdraws it", LIMIT, || !is_offered());
     });
 }
 

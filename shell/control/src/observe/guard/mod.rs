@@ -9,7 +9,7 @@ use crate::observe::guard::witness::Witnesses;
 use crate::rpc::host_requests;
 use crate::{Shared, unix_seconds};
 use holdfast_alarm::{GuardFinding, GuardSummary};
-use holdfast_cluster::{Command, HostCommand};
+use holdfast_cluster::{ClusterMap, Command, HostCommand};
 use holdfast_events::AlarmEvent;
 use holdfast_guard_core::{Entry, Fingerprint, GuardRequest, SharedApprovals};
 use holdfast_types::{HostId, RaisedLink};
@@ -83,9 +83,14 @@ async fn follow(shared: &Shared, latest: &watch::Sender<Option<GuardSummary>>) {
     }
 }
 
+/// Returns the guards whose approvals count. An intruder may have given those of an expelled host.
+fn approving_guards(map: &ClusterMap) -> impl Iterator<Item = (HostId, &GuardSummary)> {
+    map.guards().filter(|(host, _)| !map.is_expelled(**host)).map(|(host, summary)| (*host, &**summary))
+}
+
 fn approvals(shared: &Shared) -> SharedApprovals {
     let map = shared.map();
-    let guards = map.guards().map(|(host, summary)| (*host, map.is_responsive(*host), &**summary));
+    let guards = approving_guards(&map).map(|(host, summary)| (host, map.is_responsive(host), summary));
     SharedApprovals::collect(unix_seconds(), shared.host, &Vec::from_iter(guards), |host| map.host_name(host))
 }
 

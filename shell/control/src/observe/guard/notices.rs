@@ -75,7 +75,7 @@ pub(super) async fn deliver(shared: &Shared, witnessed: &Witnesses) {
 async fn is_approved(shared: &Shared, host: HostId, notice: &Notice) -> bool {
     let Some(key) = &notice.approval else { return false };
     let map = shared.map();
-    let guards = map.guards().map(|(host_id, summary)| (*host_id, &**summary));
+    let guards = super::approving_guards(&map);
     let Some(origin) = approving_host(unix_seconds(), key, host, guards) else { return false };
     let mut witnesses = BTreeSet::from_iter(running_witnesses(&map, origin));
     // An approval of this host may have no other witness that is up.
