@@ -1,9 +1,13 @@
 //! Tests alarm delivery with real faults, a third-party mail server and a webhook.
 
 use holdfast_tests::cluster::Cluster;
+use holdfast_tests::namespaces::isolated;
 use holdfast_tests::post::{MailServer, WebServer};
+use holdfast_tests::process::ChildGuard;
 use holdfast_tests::wait::{LIMIT, assert_in_time};
 use holdfast_tests::{until, wait_for};
+use std::net::TcpStream;
+use std::process::Command;
 use std::time::Duration;
 
 /// Timeout for a notification. An alarm is raised when a host has been silent for 20 s, and alarms are then
@@ -146,4 +150,22 @@ fn the_last_host_sends_alarms_without_a_majority() {
             .any(|post| post.body.contains("\"kind\":\"ended\"") && post.body.contains("no-quorum"))
     };
     until("they hear that it is over", NOTIFY_TIMEOUT, ended);
+}
+
+#[test]
+fn no_mail_goes_to_an_smtps_server_with_an_unknown_certificate() {
+    isolated(|| {
+        let cluster = Cluster::start(1);
+        let script = "openssl req -x509 -newkey ed25519 -noenc -subj /CN=mail -keyout key -out certificate
+            exec openssl s_server -www -accept 127.0.0.1:465 -key key -cert certificate";
+        let _server =
+            ChildGuard::spawn_quiet(Command::new("sh").args(["-ec", script]).current_dir(cluster.folder()));
+        until("the server listens", LIMIT, || TcpStream::connect("127.0.0.1:465").is_ok());
+        cluster.run(
+            1,
+            "alarm target add night --mail smtps://127.0.0.1:465 --from a@example.org --to b@example.org",
+        );
+        let said = cluster.refused(1, &["alarm", "target", "test"]);
+        assert!(said.contains("certificate"), "{said}");
+    });
 }

@@ -40,6 +40,7 @@ pub async fn send(shared: &Shared, to: &DeliveryMethod, message: &Message) -> Re
                 config.set("mail-rcpt", to);
             }
             match user.as_str() {
+                "" if server.starts_with("smtps:") => config.flag("ssl-reqd"),
                 // Without credentials, use TLS if the server offers it and do not verify the certificate.
                 // Mail servers do the same between each other.
                 "" => config.flag("ssl").flag("insecure"),
