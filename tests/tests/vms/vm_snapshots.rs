@@ -1,6 +1,7 @@
 //! Tests snapshots, clones and backups of VMs with real guests.
 
 use holdfast_tests::cluster::Cluster;
+use holdfast_tests::process::Signal;
 use holdfast_tests::until;
 use holdfast_tests::vms::HeartbeatReader;
 use holdfast_tests::wait::LIMIT;
@@ -135,4 +136,23 @@ fn the_rollback_of_a_running_vm_needs_no_space_for_the_empty_part_of_a_grown_dis
     cluster.run(1, "volume resize db-2 --size 2G");
     cluster.run(1, "vm start db");
     cluster.run(1, "vm rollback db good --restart");
+}
+
+#[test]
+fn a_rollback_starts_no_second_guest_beside_one_on_a_silent_host() {
+    let mut cluster = Cluster::start(3);
+    cluster.wait_for_snapshots();
+    cluster.add_image();
+    cluster.run(1, "vm create tiny db --memory 128M --no-ha");
+    cluster.run(1, "vm snapshot create db good");
+    cluster.run(1, "vm start db");
+    let home = cluster.wait_vm_runs("db", None);
+    let (other, before) = (home % 3 + 1, cluster.vm("db"));
+    cluster.signal(home, Signal::Stop);
+    cluster.wait_down(other, home);
+    let said = cluster.refused(other, &["vm", "rollback", "db", "good", "--restart"]);
+    assert!(said.contains("nothing was rolled back"), "{said}");
+    assert_eq!(cluster.json(other, &["vm", "show", "db"])["generation"], before["generation"]);
+    cluster.signal(home, Signal::Cont);
+    cluster.wait_vm_runs("db", None);
 }

@@ -29,6 +29,8 @@ use tokio::time::timeout;
 
 /// Time after which snapshots are listed without their sizes.
 pub(super) const USAGE_TIMEOUT: Duration = Duration::from_secs(20);
+/// Time that a rollback waits for the host of a running VM to stop it.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) fn routes(routes: Routes) -> Routes {
     let add = |routes: Routes, of: SubjectType| {
@@ -299,7 +301,18 @@ impl Context {
                     check.await.map_err(|_| unexpected_result())??;
                 }
                 self.propose_one(wanted(vm, DesiredState::Stopped)).await?;
-                self.wait_for_exit(vm, "stopped for a rollback").await?;
+                if self.caller().dry_run {
+                    self.wait_for_exit(vm, "stopped for a rollback").await?;
+                } else if self.process_after(vm, STOP_TIMEOUT).await.is_some() {
+                    // The guest may still be on the network, so only its host or a failover may end it.
+                    self.propose_one(wanted(vm, DesiredState::Running)).await?;
+                    let what = format!(
+                        "the host of {} has not stopped it; nothing was rolled back",
+                        map.describe(subject)
+                    );
+                    return Err(ApiError::new(ErrorKind::Conflict, what)
+                        .hint("try again when that host answers, or after the failover"));
+                }
                 // The VM starts when the rollback has ended, or at once if the rollback is refused.
                 commands.push(wanted(vm, DesiredState::Running));
             }

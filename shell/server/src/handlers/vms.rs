@@ -277,22 +277,30 @@ impl Context {
         Ok(deleted)
     }
 
-    /// Waits until a VM that was told to stop has no process. `why` is recorded if its host does not answer.
-    pub(super) async fn wait_for_exit(&self, id: VmId, why: &str) -> Result<(), ApiError> {
-        let until = Instant::now() + EXIT_TIMEOUT;
-        while let Some(process) = self.process_of(id).await {
+    /// Returns the process of a VM that was told to stop, if its host does not report the exit within `limit`.
+    pub(super) async fn process_after(&self, id: VmId, limit: Duration) -> Option<ProcessId> {
+        let until = Instant::now() + limit;
+        loop {
+            let process = self.newest_map().await.vms.get(&id)?.run?.process;
             if Instant::now() >= until {
-                // The VM's host has not reported the exit in time, so record it on the host's behalf. This is
-                // safe, because after `VmEnded` the disks reject all I/O from the process.
-                let ended = VmExit {
-                    ending: VmExitKind::Stopped,
-                    reason: why.into(),
-                    at: unix_seconds(),
-                    ..VmExit::default()
-                };
-                self.propose(Command::Vm(VmCommand::Ended { vm: id, process, ended: ended.into() })).await?;
+                return Some(process);
             }
             sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Waits until a VM that was told to stop has no process. `why` is recorded if its host does not answer.
+    pub(super) async fn wait_for_exit(&self, id: VmId, why: &str) -> Result<(), ApiError> {
+        while let Some(process) = self.process_after(id, EXIT_TIMEOUT).await {
+            // The VM's host has not reported the exit in time, so record it on the host's behalf. This is
+            // safe, because after `VmEnded` the disks reject all I/O from the process.
+            let ended = VmExit {
+                ending: VmExitKind::Stopped,
+                reason: why.into(),
+                at: unix_seconds(),
+                ..VmExit::default()
+            };
+            self.propose(Command::Vm(VmCommand::Ended { vm: id, process, ended: ended.into() })).await?;
         }
         Ok(())
     }
@@ -301,10 +309,6 @@ impl Context {
         let map = cluster_view::observed_map(&self.shared);
         let run = self.find_vm(&map, &name)?.run.ok_or_else(|| does_not_run(&name))?;
         holdfast_control::vms::console::open(&self.shared, &self.services.vms, &map, run, which).await
-    }
-
-    async fn process_of(&self, vm: VmId) -> Option<ProcessId> {
-        Some(self.newest_map().await.vms.get(&vm)?.run?.process)
     }
 
     pub(super) async fn act(&self, name: String, action: VmAction) -> Result<Vm, ApiError> {
