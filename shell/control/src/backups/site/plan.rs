@@ -283,7 +283,7 @@ impl Planner<'_> {
             if self.request.copies.is_none()
                 && old.pools.get(position).is_some_and(|(_, copies)| *copies > disk.copies)
             {
-                self.warn_of(&disk.name, "Unless you add hosts first or give `copies`, these volumes get fewer copies than they had");
+                self.warn_of(&disk.name, "Unless you have enough hosts and give `copies`, these volumes may get fewer copies than they had");
             }
         }
         // A pool without disks is one obstacle, and not one for each of its volumes.
