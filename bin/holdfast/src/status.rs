@@ -43,9 +43,7 @@ impl Status {
         if context.json() {
             return output::json(&status);
         }
-        // Without a leader, no update goes on, and the request would wait for one.
-        let update = status.whole.leader.map(|_| context.ask(&UPDATE, ())).transpose()?;
-        let update = update.as_ref().and_then(status_line).unwrap_or_default();
+        let update = status_line(&context.ask(&UPDATE, ())?).unwrap_or_default();
         output::line(&text(&status, &(update + &summary::text(&context.ask(&SUMMARY, ())?))))
     }
 }

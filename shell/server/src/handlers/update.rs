@@ -27,7 +27,8 @@ pub(super) fn routes(routes: Routes) -> Routes {
 
 impl Context {
     async fn update_status(self) -> Result<UpdateStatus, ApiError> {
-        Ok(status(&*self.newest_map().await))
+        // `holdfast status` asks this too, so it must not wait for a majority.
+        Ok(status(&self.shared.map()))
     }
 
     async fn update_cluster(self, request: UpdateCluster) -> Result<UpdateStatus, ApiError> {
