@@ -190,7 +190,9 @@ impl Visit {
             .identify(redemption, host.caller().from)
             .await
             .map_err(|error| self.failed(error))?;
-        let signed = host.start_session(self.admit(identity)?, false)?;
+        // A host without a majority may not know that a grant was removed.
+        let is_read_only = host.confirmed_map().await.is_err();
+        let signed = host.start_session(self.admit(identity)?, is_read_only)?;
         if goal.token {
             return Ok(web::token_page(&host.personal_token(signed).await.token));
         }

@@ -143,7 +143,7 @@ fn a_person_of_a_provider_has_only_the_roles_of_their_groups() {
 
 #[test]
 fn a_login_ends_on_any_host_and_a_failing_provider_is_reported() {
-    let site = Site::new();
+    let mut site = Site::new();
     let (Site { cluster, company, issuer, .. }, provider) = (&site, site.start_provider("RS256"));
     for (issuer, secret, ca, words) in [
         (issuer, "secret.txt", "middle.crt", "certificate"),
@@ -193,4 +193,11 @@ fn a_login_ends_on_any_host_and_a_failing_provider_is_reported() {
     assert_eq!(site.me(1, jar)["role"], "operator");
     let log = std::fs::read_to_string(cluster.log(1)).expect("a log");
     assert!(!format!("{shown}{log}{}", cluster.json(1, &["events", "--last", "1000"])).contains("sesame"));
+
+    // A host without a majority cannot know whether the grant still exists.
+    let leader = site.cluster.leader();
+    let (back, alone) = (site.way_back(jar), leader % 2 + 1);
+    site.cluster.kill(leader);
+    assert_eq!(site.curl(alone, &["-b", jar, "-c", jar, &back]), "");
+    assert_eq!(site.me(alone, jar)["role"], "viewer");
 }
