@@ -151,8 +151,8 @@ fn a_rollback_starts_no_second_guest_beside_one_on_a_silent_host() {
     cluster.signal(home, Signal::Stop);
     cluster.wait_down(other, home);
     let said = cluster.refused(other, &["vm", "rollback", "db", "good", "--restart"]);
-    assert!(said.contains("nothing was rolled back"), "{said}");
-    assert_eq!(cluster.json(other, &["vm", "show", "db"])["generation"], before["generation"]);
+    assert!(said.contains("cannot be stopped"), "{said}");
     cluster.signal(home, Signal::Cont);
-    cluster.wait_vm_runs("db", None);
+    cluster.wait_healthy();
+    assert_eq!(cluster.vm("db")["generation"], before["generation"]);
 }

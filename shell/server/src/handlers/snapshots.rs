@@ -31,6 +31,7 @@ use tokio::time::timeout;
 pub(super) const USAGE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time that a rollback waits for the host of a running VM to stop it.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+const SILENT_HOST_HINT: &str = "try again when that host answers, or after the failover";
 
 pub(super) fn routes(routes: Routes) -> Routes {
     let add = |routes: Routes, of: SubjectType| {
@@ -294,6 +295,14 @@ impl Context {
                     ApiError::new(ErrorKind::Conflict, what).hint("shut it down first, or use `restart`")
                 );
             }
+            (_, Some(run)) if !map.is_responsive(run.host) => {
+                let what = format!(
+                    "{} is down, so {} cannot be stopped",
+                    map.host_name(run.host),
+                    map.describe(subject)
+                );
+                return Err(ApiError::new(ErrorKind::Conflict, what).hint(SILENT_HOST_HINT));
+            }
             (Subject::Vm(vm), Some(_)) => {
                 if !self.caller().dry_run {
                     // The check must delete its snapshot even if the client goes away.
@@ -307,11 +316,10 @@ impl Context {
                     // The guest may still be on the network, so only its host or a failover may end it.
                     self.propose_one(wanted(vm, DesiredState::Running)).await?;
                     let what = format!(
-                        "the host of {} has not stopped it; nothing was rolled back",
+                        "the host of {} has not stopped it in time; it will restart, but is not rolled back",
                         map.describe(subject)
                     );
-                    return Err(ApiError::new(ErrorKind::Conflict, what)
-                        .hint("try again when that host answers, or after the failover"));
+                    return Err(ApiError::new(ErrorKind::Conflict, what).hint(SILENT_HOST_HINT));
                 }
                 // The VM starts when the rollback has ended, or at once if the rollback is refused.
                 commands.push(wanted(vm, DesiredState::Running));
