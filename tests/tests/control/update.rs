@@ -23,7 +23,7 @@ fn an_update_outlives_its_leader_and_waits_rather_than_cut_off_a_volume() {
     });
     until("the leader is told to reboot", LIMIT, || status(&cluster)["hosts"][0]["summary"] == "reboots");
     assert!(cluster.refused(other, &["cluster", "update"]).contains("another update"));
-    assert!(cluster.run(other, "status").contains("update    host 1 of 1: "));
+    assert!(cluster.run(other, "status").contains("update    1 of 1: "));
     cluster.kill(leader);
     cluster.wait_down(other, leader);
     assert_eq!(status(&cluster)["state"], "running");

@@ -151,7 +151,7 @@ pub fn status_line(status: &UpdateStatus) -> Option<String> {
     let place = status.hosts.iter().position(|host| host.state == UpdateState::Running)?;
     let HostUpdate { name, summary, .. } = &status.hosts[place];
     Some(format!(
-        "update    host {} of {}: {name} {}\n",
+        "update    {} of {}: {name} {}\n",
         place + 1,
         status.hosts.len(),
         output::printable(summary)
