@@ -25,7 +25,7 @@ impl ConfigCommand {
         match self {
             ConfigCommand::Explain => output::raw(EXPLANATION.as_bytes()),
             ConfigCommand::Check => {
-                let config = context.dir().load_config()?;
+                let config = context.local_dir()?.load_config()?;
                 config.check_accounts()?;
                 config.check_address()?;
                 for address in config.missing_listen_addresses() {

@@ -80,6 +80,13 @@ impl Context {
     pub fn dir(&self) -> DataDir {
         DataDir::new(self.global.dir.clone())
     }
+    /// Returns the data directory, for a command that cannot act on another host.
+    pub fn local_dir(&self) -> Result<DataDir, ApiError> {
+        self.global.connect.is_none().then(|| self.dir()).ok_or_else(|| {
+            ApiError::new(ErrorKind::Invalid, "this command acts only on the machine on which it runs")
+                .hint("run it on the host itself, without --connect and HOLDFAST_CONNECT")
+        })
+    }
     /// Returns true if the data directory is that of the packaged unit.
     pub fn is_for_unit(&self) -> bool {
         self.global.dir == Path::new(DEFAULT_DIR)
@@ -96,6 +103,10 @@ impl Context {
 
     fn select_host(&self) -> Result<Client, Failure> {
         let Some(remote) = &self.global.connect else {
+            if self.global.token_file.is_some() {
+                let error = ApiError::new(ErrorKind::Invalid, "--token-file needs --connect");
+                return Err(error.hint("the local socket takes no token, and gives all rights").into());
+            }
             let socket = self.dir().api_socket();
             if self.is_for_unit() && is_closed(&socket) {
                 // A daemon that waits for its address cannot say so itself.

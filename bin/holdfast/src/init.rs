@@ -34,17 +34,17 @@ pub struct SetupArguments {
 
 impl SetupArguments {
     /// Converts the arguments into the host crate's setup options.
-    pub fn options(&self, context: &Context) -> SetupOptions {
-        SetupOptions {
+    pub fn options(&self, context: &Context) -> Result<SetupOptions, Failure> {
+        Ok(SetupOptions {
             is_for_unit: context.is_for_unit(),
-            dir: context.dir().path().to_owned(),
+            dir: context.local_dir()?.path().to_owned(),
             address: self.addr,
             management_address: self.management_addr,
             name: self.host_name.clone().unwrap_or_else(|| default_name(self.addr)),
             ports: Ports::default(),
             disks: self.disk.clone(),
             wipe: self.wipe_disk,
-        }
+        })
     }
 }
 
@@ -89,7 +89,7 @@ pub struct Init {
 
 impl Init {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let options = self.setup.options(context);
+        let options = self.setup.options(context)?;
         let bar = output::progress(0, context.json());
         bar.set_message("reserving disk space");
         let done = setup::init(&options, &self.name, &mut |done, total| {

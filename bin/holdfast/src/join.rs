@@ -41,7 +41,7 @@ pub fn token(text: &str) -> Result<JoinToken, String> {
 
 impl Join {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let options = self.setup.options(context);
+        let options = self.setup.options(context)?;
         let bar = output::progress(0, context.json());
         bar.set_message("reserving disk space");
         let done = context.block_on(async {

@@ -58,7 +58,7 @@ fn survivor(text: &str) -> Result<(String, RaftPosition), String> {
 
 impl Recover {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
-        let stopped = StoppedHost::open(context.dir().path())?;
+        let stopped = StoppedHost::open(context.local_dir()?.path())?;
         let dir = context.dir().path().display().to_string();
         if let Some(ticket) = &self.follow {
             return follow(context, stopped, ticket, self.discard);

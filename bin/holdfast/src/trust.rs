@@ -65,7 +65,7 @@ impl Trust {
     pub fn run(self, context: &Context) -> Result<(), Failure> {
         match self {
             Trust::Show { local: true } => {
-                let own = setup::fingerprints(&context.dir())?;
+                let own = setup::fingerprints(&context.local_dir()?)?;
                 output::done(context.json(), &own, &own_text(&own))
             }
             Trust::Show { local: false } => {
@@ -84,8 +84,8 @@ impl Trust {
                 reset(&context.about(name, &format!("{effect}\nThis is cluster {name}.")), &request)
             }
             Trust::Rejoin { token } => {
-                context.block_on(async { Ok(setup::rejoin(&context.dir(), &token).await?) })?;
-                let own = setup::fingerprints(&context.dir())?;
+                context.block_on(async { Ok(setup::rejoin(&context.local_dir()?, &token).await?) })?;
+                let own = setup::fingerprints(&context.local_dir()?)?;
                 let text =
                     format!("This host has a new key.\n{}\n\n{}", own_text(&own), start_advice(context));
                 output::done(context.json(), &own, &text)

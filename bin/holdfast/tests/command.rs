@@ -320,6 +320,16 @@ fn a_daemon_that_cannot_start_says_why_in_one_line() {
 }
 
 #[test]
+fn a_command_that_is_meant_for_another_host_does_not_act_on_this_one() {
+    let dir = tempfile::tempdir().unwrap();
+    for line in ["init --addr 127.0.0.1", "recover", "config check"] {
+        let (_, err) = fails(dir.path(), &format!("{line} --connect 192.0.2.1"));
+        assert!(err.contains("without --connect"), "{line}: {err}");
+    }
+    assert!(fails(dir.path(), "host ls --token-file viewer").1.contains("needs --connect"));
+}
+
+#[test]
 fn another_host_is_asked_over_tls_with_the_token() {
     let cluster = Cluster::real();
     let token = cluster.dir().join("admin.token");
