@@ -130,6 +130,9 @@ impl Owner {
             }
             // Do not retry a failed grant as it is. Decide again later from the current state.
             (_, _) => {
+                if let SegmentCommand::Grant { set, .. } = &command {
+                    self.postpone_add(now, set);
+                }
                 self.proposals.next_drop_check = Some(now + RETRY_DELAY);
                 self.proposals.hand_over_until = None;
                 self.ask_leases(now, out);

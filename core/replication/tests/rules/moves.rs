@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 const HOST: HostId = HostId(1);
 const NEW_DISK: ReplicaRef = ReplicaRef { host: HOST, disk: DiskId(11), incarnation: DiskIncarnation(1) };
+const SPARE_DISK: ReplicaRef = ReplicaRef { disk: DiskId(12), ..NEW_DISK };
 const OLD: Epoch = Epoch(1);
 const NEW: Epoch = Epoch(2);
 
@@ -19,8 +20,8 @@ struct Segment {
     owners: BTreeMap<Epoch, Owner>,
     copies: BTreeMap<ReplicaRef, (Replica, Store)>,
     loses_releases: bool,
-    /// The set of the last grant that an owner proposed.
-    proposed: Option<Vec<ReplicaRef>>,
+    /// The number and the set of the last grant that an owner proposed.
+    proposed: Option<(u64, Vec<ReplicaRef>)>,
     replies: BTreeMap<u64, SegmentResult>,
 }
 
@@ -39,7 +40,7 @@ impl Segment {
             now,
             info: SegmentInfo { key: key(), active, granted, members: set.clone(), min_copies: 1 },
             owners: BTreeMap::new(),
-            copies: set.iter().chain([&NEW_DISK]).map(open).collect(),
+            copies: set.iter().chain([&NEW_DISK, &SPARE_DISK]).map(open).collect(),
             loses_releases: false,
             proposed: None,
             replies: BTreeMap::new(),
@@ -69,7 +70,7 @@ impl Segment {
         while self.proposed.is_none() && self.now < limit {
             self.pass(milliseconds(10));
         }
-        self.proposed.take().expect("the resync ends long before the leases")
+        self.proposed.take().expect("the resync ends long before the leases").1
     }
 
     fn pass(&mut self, time: Duration) {
@@ -110,8 +111,8 @@ impl Segment {
                     self.info.active = ActiveConfig { epoch, set: self.info.granted.set.clone(), tail };
                     owner.control(now, number, SegmentCommandResult::Done, &mut out);
                 }
-                OwnerOutput::Propose { command: SegmentCommand::Grant { set, .. }, .. } => {
-                    self.proposed = Some(set)
+                OwnerOutput::Propose { number, command: SegmentCommand::Grant { set, .. } } => {
+                    self.proposed = Some((number, set))
                 }
                 OwnerOutput::Reply { reply, .. } => drop(self.replies.insert(reply.id.seq, reply.result)),
                 _ => {}
@@ -206,6 +207,29 @@ fn reads_do_not_pause_when_the_displaced_copy_has_caught_up() {
     let mut segment = Segment::leased(3);
     let set = segment.resync();
     segment.grant(NEW, set);
-    assert!(segment.proposed.take().is_some_and(|set| set.contains(&copy(1))));
+    assert!(segment.proposed.take().is_some_and(|(_, set)| set.contains(&copy(1))));
     assert_eq!(segment.ask(NEW, read(3)), Some(data(1)));
+}
+
+/// The control plane refuses a learner for ever if its disk was declared lost. Writes may wait for the other learner.
+#[test]
+fn a_refused_learner_leaves_a_turn_to_the_other_one() {
+    for answer_ticks in [1, 30] {
+        let mut segment = Segment::leased(1);
+        segment.info.members.extend([NEW_DISK, SPARE_DISK]);
+        let (info, mut proposed) = (segment.info.clone(), Vec::new());
+        segment.call(OLD, |owner, now, out| owner.info_changed(now, &info, out));
+        for _ in 0..100 {
+            segment.pass(milliseconds(100));
+            if segment.proposed.is_some() {
+                (0..answer_ticks).for_each(|_| segment.pass(milliseconds(100)));
+                let (number, set) = segment.proposed.take().unwrap();
+                segment.call(OLD, |owner, now, out| {
+                    owner.control(now, number, SegmentCommandResult::Refused, out)
+                });
+                proposed.extend(set);
+            }
+        }
+        assert_ne!(proposed[0], proposed[1], "with an answer after {answer_ticks} ticks");
+    }
 }

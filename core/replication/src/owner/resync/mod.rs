@@ -44,8 +44,8 @@ const QUEUED_STEP_FACTOR: u64 = REPLY_TIMEOUT.0 / STEP_TIMEOUT.0;
 /// Time to which a shorter resync step timeout is extended while the learner keeps acknowledging records, and
 /// so may just be slow. The extension is limited because the awaited reply may have been lost.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Interval between attempts to start a resync.
-const BEGIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval between attempts to start a resync, or to propose a learner while another grant is pending.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 /// Pause between resync operations while clients are active, as a multiple of the average write latency.
 const PAUSE_LATENCIES: u64 = 2;
 /// Maximum pause between resync operations, so that a resync finishes even under load.
@@ -539,11 +539,23 @@ impl Owner {
         if !self.active() {
             return;
         }
+        if self.proposals.grant_pending() {
+            // The control plane may refuse another learner for ever, so this one must not keep step with it.
+            self.resyncs.entry(copy).and_modify(|resync| resync.step_until = now + RETRY_INTERVAL);
+            return;
+        }
         // A learner takes the place of an in-sync copy on its host, because S never lists a host twice. The
         // control plane accepts this only if that copy is moving (decision 0050).
         let set = self.set.iter().filter(|r| r.host != copy.host).copied().chain([copy]).collect();
         let (host, incarnation) = (self.host, self.incarnation);
         self.propose_grant(now, host, incarnation, set, GrantReason::Add, out);
+    }
+
+    /// Lets the learner in a `set` that was not granted wait, so that the other learners get their turns.
+    pub(super) fn postpone_add(&mut self, now: Time, set: &[ReplicaRef]) {
+        for (_, resync) in self.resyncs.iter_mut().filter(|(copy, _)| set.contains(copy)) {
+            resync.note_progress(now);
+        }
     }
 
     /// Handles a learner's acknowledgement. A learner in the `Tail` stage moves on once it has caught up.
@@ -627,7 +639,7 @@ impl Owner {
             self.begin_resyncs(now, out);
         }
         if self.begin_resyncs_at.is_none() && self.has_idle_learner() {
-            self.begin_resyncs_at = Some(now + BEGIN_RETRY_INTERVAL);
+            self.begin_resyncs_at = Some(now + RETRY_INTERVAL);
         }
     }
 
