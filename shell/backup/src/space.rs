@@ -2,11 +2,12 @@
 //!
 //! Pruning must write a lock and a new index before it can delete anything. The reserve keeps room for that.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use holdfast_backup_core::{Error, ErrorKind, Result};
 use rustic_core::jiff::{Span, Timestamp};
-use rustic_core::{FileType, LimitOption, PruneOptions};
+use rustic_core::{FileType, Id, LimitOption, PruneOptions, PrunePlan};
 
 use crate::lock::{Access, seal};
 use crate::transport::Kind;
@@ -19,6 +20,7 @@ const REPACK_BYTES_MAX: u64 = 256 << 20;
 /// Sizes of the reserve's files. With several files, most of the reserve returns even if not all of it fits.
 const FILLER_BYTES_MIN: u64 = 256 << 10;
 const FILLER_BYTES_MAX: u64 = 16 << 20;
+const PLAN_ATTEMPTS: usize = 8;
 const CENTURY_SECONDS: u64 = 100 * 365 * 24 * 3600;
 
 impl Repository {
@@ -93,12 +95,33 @@ impl Repository {
                 snapshot.tags.contains(layout::INCOMPLETE) && age.unwrap_or_default() >= keep_checkpoints
             });
             self.remove_snapshots(old.map(|snapshot| snapshot.id))?;
+            let known = all.readable.iter().map(|snapshot| *snapshot.id).collect();
             self.discard_damage(all)?;
-            let repository = self.opened()?;
-            let plan = self.explain(repository.prune_plan(options))?;
-            self.explain(repository.prune(options, plan))
+            let plan = self.plan_pruning(options, known)?;
+            self.explain(self.opened()?.prune(options, plan))
         };
         self.operation_on_copies(|| self.locked(access, prune))
+    }
+
+    /// Rustic reads the index before the snapshots, so a backup that ends in between seems to lack its data. That
+    /// backup also deletes its checkpoints. A failure therefore counts only if the snapshots are still the `known` ones.
+    fn plan_pruning(&self, options: &PruneOptions, mut known: BTreeSet<Id>) -> Result<PrunePlan> {
+        for _ in 0..PLAN_ATTEMPTS {
+            let error = match self.explain(self.opened()?.prune_plan(options)) {
+                Ok(plan) => return Ok(plan),
+                Err(error) => error,
+            };
+            let listed =
+                BTreeSet::from_iter(self.list_files(FileType::Snapshot)?.into_iter().map(|(id, _)| id));
+            if listed == known {
+                return Err(error);
+            }
+            known = listed;
+        }
+        Err(Error::new(
+            ErrorKind::Locked,
+            "backups kept arriving while the pruning was planned; try again later",
+        ))
     }
 
     fn fill_reserve(&self, wanted: u64) -> Result<()> {

@@ -30,6 +30,24 @@ fn a_refreshed_lock_keeps_restic_out_and_a_lost_one_publishes_nothing() {
 }
 
 #[test]
+fn a_backup_that_ends_during_a_pruning_is_no_damage() {
+    let (folder, repository) = new_repository();
+    let other_host = Repository::open(&in_folder(folder.path())).unwrap();
+    std::thread::scope(|scope| {
+        let backups = scope.spawn(move || {
+            (1..=20).for_each(|n| _ = back_up(&other_host, request(1, &[&Image::full(BLOCK, n)])));
+        });
+        while !backups.is_finished() {
+            if let Err(error) = repository.prune() {
+                assert_eq!(error.kind, ErrorKind::Locked, "{error}");
+            }
+        }
+    });
+    repository.prune().unwrap();
+    run(restic(folder.path()).args(["check", "--read-data"]));
+}
+
+#[test]
 fn a_backup_by_restic_keeps_pruning_out() {
     let (folder, repository) = new_repository();
     let _restic = Server(
