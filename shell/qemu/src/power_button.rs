@@ -15,7 +15,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Repeatedly asks the guest of the process in `dir` to shut down.
 ///
 /// Returns when the guest has shut down, or if it is paused or its process has exited. Any timeout is up to
-/// the caller.
+/// the caller, because the monitor of a running guest can be silent for long on a busy host.
 pub async fn shut_down_guest(dir: &Path) -> io::Result<()> {
     // If connecting fails, the process has already exited.
     let Ok(mut stream) = ProcessDir::open(dir)?.connect(HOST_MONITOR).await else { return Ok(()) };
@@ -24,15 +24,11 @@ pub async fn shut_down_guest(dir: &Path) -> io::Result<()> {
     loop {
         let read = timeout(RETRY_INTERVAL, stream.read(&mut bytes)).await;
         let is_quiet = read.is_err();
-        match read {
-            Ok(read) => match read? {
+        if let Ok(read) = read {
+            match read? {
                 0 => return Ok(()),
                 n => qmp.received(&bytes[..n], &mut outputs).map_err(io::Error::other)?,
-            },
-            // The monitor did not become ready in time. QEMU is still waiting for its disks, so there is no
-            // guest to shut down.
-            Err(_) if !is_ready => return Ok(()),
-            Err(_) => {}
+            }
         }
         let mut to_send = Vec::new();
         let was_ready = is_ready;

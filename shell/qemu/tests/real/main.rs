@@ -457,10 +457,14 @@ async fn a_guest_can_be_shut_down_without_its_daemon() {
     let (processes, storage, process, mut console) = booted(&stage).await;
     let folder = stage.path().join("1");
     let mut events = process.events();
-    let asked = tokio::spawn({
+    kill(process.pid().unwrap(), Signal::STOP);
+    let mut asked = tokio::spawn({
         let folder = folder.clone();
         async move { shut_down_guest(&folder).await }
     });
+    let early = timeout(Duration::from_secs(6), &mut asked).await;
+    assert!(early.is_err(), "a slow monitor is waited for, because systemd kills the guest afterwards");
+    kill(process.pid().unwrap(), Signal::CONT);
     let event = timeout(DEADLINE, events.recv()).await.unwrap().unwrap();
     assert_eq!(event, holdfast_vm::Event::PowerDown);
     assert!(!asked.is_finished(), "the guest takes its time");
