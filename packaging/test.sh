@@ -76,6 +76,13 @@ no_process_is_suspect() {
     grep -q '"findings"' <<<"$found" && ! grep -A3 -E '"(process|listener)-unexplained"' <<<"$found"
 }
 guest_said() { grep -r --include=console.log "$1" "$root$DATA/vms"; }
+# Shows the reason for a failure, because the container is deleted afterwards.
+guest_has_powered_down() {
+    guest_said "Power down" && return
+    tail -n 4 "$root$DATA"/vms/*/{console,qemu}.log
+    journalctl --root "$root" --no-pager -o short-precise | grep -i holdfast | tail -n 20
+    return 1
+}
 purged_with_a_word() { apt inside purge holdfast | tee /dev/stderr | grep "stays in $DATA"; }
 
 # ---- holdfast cluster update -----------------------------------------------------------------------------
@@ -166,7 +173,7 @@ test_update() {
     check "a new kernel that fails stops an update" update_stops_with "error processing package linux-image-test" --allow-downtime
     check "the guest is up" until_it_does guest_said "web, generation"
     shut_down
-    check "the guest shut down with its host" guest_said "Power down"
+    check "the guest shut down with its host" guest_has_powered_down
     boot "$1"
     check "the update is still stopped after a boot" until_it_does update_has state:stopped
     check "the incomplete kernel does not pass for up to date" update_stops_with "incomplete: linux-image-test" --resume
