@@ -25,7 +25,7 @@ CODE = [".", ":!*.md", ":!docs/*.png", f":!{RUNS}", ":!tests/fuzz/corpus/*.tar.g
 SEED_SECONDS, PROGRESS_SECONDS = 4 * 3600, 60
 # The lines of a log that the page repeats.
 FIGURE = re.compile(
-    r"^(?:.*figure: | {6}(?=\S.*  ok$)|(?=(?:ok|over) .*\(goal |\d+ (?:passed,|runs,|steps passed)|#\d+\s+DONE|FAILED seed|x: |lab: ))(.*)", re.M
+    r"^(?:.*\bfigure: | {6}(?=\S.*  ok$)|(?=(?:ok|over) .*\(goal |\d+ (?:passed,|runs,|steps passed)|#\d+\s+DONE|FAILED seed|x: |lab: ))(.*)", re.M
 )
 
 
