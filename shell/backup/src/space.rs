@@ -97,17 +97,22 @@ impl Repository {
             self.remove_snapshots(old.map(|snapshot| snapshot.id))?;
             let known = all.readable.iter().map(|snapshot| *snapshot.id).collect();
             self.discard_damage(all)?;
-            let plan = self.plan_pruning(options, known)?;
-            self.explain(self.opened()?.prune(options, plan))
+            let repository = self.opened()?;
+            let plan = self.plan_pruning(known, || self.explain(repository.prune_plan(options)))?;
+            self.explain(repository.prune(options, plan))
         };
         self.operation_on_copies(|| self.locked(access, prune))
     }
 
     /// Rustic reads the index before the snapshots, so a backup that ends in between seems to lack its data. That
     /// backup also deletes its checkpoints. A failure therefore counts only if the snapshots are still the `known` ones.
-    fn plan_pruning(&self, options: &PruneOptions, mut known: BTreeSet<Id>) -> Result<PrunePlan> {
+    fn plan_pruning(
+        &self,
+        mut known: BTreeSet<Id>,
+        plan: impl Fn() -> Result<PrunePlan>,
+    ) -> Result<PrunePlan> {
         for _ in 0..PLAN_ATTEMPTS {
-            let error = match self.explain(self.opened()?.prune_plan(options)) {
+            let error = match plan() {
                 Ok(plan) => return Ok(plan),
                 Err(error) => error,
             };
