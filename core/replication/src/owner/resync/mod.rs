@@ -191,6 +191,10 @@ impl Resync {
     }
     /// Extends the step deadline, up to a limit, because the learner is still acknowledging records.
     fn extend_deadline(&mut self, now: Time) {
+        if self.stage == Stage::Proposing {
+            // This stage waits for the control plane, and not for the learner.
+            return;
+        }
         let until = (now + STEP_TIMEOUT).min(self.last_progress + REPLY_TIMEOUT.max(self.step_timeout));
         self.step_until = self.step_until.max(until);
     }
