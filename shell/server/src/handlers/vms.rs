@@ -282,7 +282,8 @@ impl Context {
         let until = Instant::now() + limit;
         loop {
             let process = self.newest_map().await.vms.get(&id)?.run?.process;
-            if Instant::now() >= until {
+            // A dry run has told no host to stop the VM.
+            if self.caller().dry_run || Instant::now() >= until {
                 return Some(process);
             }
             sleep(POLL_INTERVAL).await;
