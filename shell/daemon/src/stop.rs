@@ -29,7 +29,8 @@ pub async fn stop(services: &Arc<Services>, leases: &vms::leases::LeaseThread, w
         StopOutcome::Clean => tracing::info!(ms = boot_time().since(began).as_millis(), "handed over"),
         StopOutcome::TimedOut => tracing::warn!("the clean shutdown timed out; stopping anyway"),
     }
-    if !with_cluster && has_unreported_exit(services, &shared.map()) {
+    let map = shared.map();
+    if !with_cluster && map.hosts.len() > 1 && has_unreported_exit(services, &map) {
         tracing::warn!("cannot report the exit of a VM; it will restart on another host after a delay");
     }
 }
