@@ -26,7 +26,7 @@ pub enum Trust {
   holdfast trust show --local")]
     Show {
         /// Read this host's own fingerprints from its files, to compare them with the cluster's
-        #[arg(long, conflicts_with = "connect")]
+        #[arg(long)]
         local: bool,
     },
     /// Replace the authority and all host keys, and end all tokens, passwords, links and sessions
@@ -56,7 +56,7 @@ then locked out until `holdfast trust rejoin`.")]
 Stop this host's daemon first. `holdfast join-token create` on a running host prints a token.")]
     Rejoin {
         /// A join token, or - to read it from standard input
-        #[arg(value_parser = join::token, conflicts_with = "connect")]
+        #[arg(value_parser = join::token)]
         token: JoinToken,
     },
 }
@@ -84,8 +84,9 @@ impl Trust {
                 reset(&context.about(name, &format!("{effect}\nThis is cluster {name}.")), &request)
             }
             Trust::Rejoin { token } => {
-                context.block_on(async { Ok(setup::rejoin(&context.local_dir()?, &token).await?) })?;
-                let own = setup::fingerprints(&context.local_dir()?)?;
+                let dir = context.local_dir()?;
+                context.block_on(async { Ok(setup::rejoin(&dir, &token).await?) })?;
+                let own = setup::fingerprints(&dir)?;
                 let text =
                     format!("This host has a new key.\n{}\n\n{}", own_text(&own), start_advice(context));
                 output::done(context.json(), &own, &text)
