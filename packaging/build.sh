@@ -24,7 +24,8 @@ version() {
     base=$(manifest version) tag=v$(manifest version)
     base=${base/-/\~} # 1.0.0-rc.1 comes before 1.0.0
     [ -e .git ] || { echo "$base"; return; }
-    git diff --quiet HEAD || clean=no
+    # ./x release rewrites its results between the checks that build a package.
+    git diff --quiet HEAD -- . ':!docs/verification.*' ':!tests/fuzz/corpus' || clean=no
     if git merge-base --is-ancestor "$tag" HEAD 2>/dev/null; then
         sign=+
         if [ $clean = yes ] && git diff --quiet "$tag" HEAD; then echo "$base"; return; fi
