@@ -6,9 +6,7 @@ use crate::output;
 use crate::start_advice::start_advice;
 use clap::Args;
 use holdfast_api::recovery::{FollowReport, RecoverReport, VolumeLoss};
-use holdfast_daemon::recover::{
-    Loss, ParseRecoveryError, RaftPosition, RecoveryPlan, RecoveryTicket, StoppedHost,
-};
+use holdfast_daemon::recover::{Loss, ParseRecoveryError, RaftPosition, RecoveryPlan, StoppedHost};
 
 /// Recover the control plane after a majority of its hosts is permanently lost
 #[derive(Args)]
@@ -17,7 +15,7 @@ use holdfast_daemon::recover::{
   holdfast recover --lost beta --dry-run
   holdfast recover --lost gamma,delta,epsilon --survivor beta=7.1234
   holdfast recover --survivor beta=0.0
-  holdfast recover --follow 1-7.1234-00000001a5c3e2f0
+  holdfast recover --follow 1-7.1234-00000001a5c3e2f0-6d1b84c7
 
 Stop this host's daemon first. Without options, the command shows this host's position and changes
 nothing. Run that on every remaining host. Then run the second example on only one host: the one
@@ -44,7 +42,7 @@ pub struct Recover {
     /// Rejoin a control plane that was recovered on another host, using the ticket that `holdfast recover`
     /// printed there
     #[arg(long, value_name = "TICKET", conflicts_with_all = ["lost", "survivor", "dry_run"])]
-    follow: Option<RecoveryTicket>,
+    follow: Option<String>,
     /// With --follow: proceed even if this host has newer control plane state than the host that printed the
     /// ticket, and discard that state
     #[arg(long, requires = "follow")]
@@ -83,7 +81,7 @@ impl Recover {
             format!(", without {}", stopped.map().host_names(lost))
         };
         let done = stopped.recover(&choice)?;
-        report.ticket = Some(done.ticket.to_string());
+        report.ticket = Some(done.ticket.clone());
         report.backup_path = Some(done.kept.display().to_string());
         let mut text = format!(
             "Host {name} is now the whole control plane of cluster {}{without}.\n\n{}\n\nThen, on every other surviving \
@@ -102,21 +100,17 @@ impl Recover {
     }
 }
 
-fn follow(
-    context: &Context,
-    stopped: StoppedHost,
-    ticket: &RecoveryTicket,
-    discard: bool,
-) -> Result<(), Failure> {
+fn follow(context: &Context, stopped: StoppedHost, ticket: &str, discard: bool) -> Result<(), Failure> {
     let host = stopped.host().0;
-    let [name, leader] = [stopped.host(), ticket.host].map(|host| stopped.map().host_name(host));
-    let kept = stopped.follow(ticket, discard)?.display().to_string();
+    let ticket = stopped.parse_ticket(ticket)?;
+    let leader = stopped.map().host_name(ticket.host);
+    let kept = stopped.follow(&ticket, discard)?.display().to_string();
     let report = FollowReport { host, follows: ticket.host.0, backup_path: kept };
     if context.json() {
         return output::json(&report);
     }
     output::line(&format!(
-        "Host {name} will rejoin the control plane of {leader} once both daemons are running.\n\n{}\n\nBackup \
+        "This host will rejoin the control plane of {leader} once both daemons are running.\n\n{}\n\nBackup \
          of the previous control plane database: {}",
         start_advice(context),
         report.backup_path
@@ -147,7 +141,13 @@ fn table(stopped: &StoppedHost) -> String {
     let voters = stopped.voters();
     let rows = map.hosts.values().map(|host| {
         let votes = if voters.contains(&host.id) { "yes" } else { "no" };
-        let here = if host.id == stopped.host() { "this host" } else { "" };
+        let here = if host.id == stopped.host() {
+            "this host"
+        } else if host.is_expelled {
+            "expelled"
+        } else {
+            ""
+        };
         [host.id.to_string(), host.name.clone(), host.address.clone(), votes.into(), here.into()]
     });
     let rows = rows.collect();

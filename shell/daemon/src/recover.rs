@@ -9,19 +9,19 @@
 //! - Volumes that may lose writes are listed, and the operator accepts the loss.
 
 use holdfast_cluster::{ClusterMap, losses_without};
-use holdfast_consensus::{StoppedControl, StoreError};
+use holdfast_consensus::{RecoveryTicket, StoppedControl, StoreError};
 use holdfast_control::config::{ConfigError, DataDir};
 use holdfast_control::events::Events;
 use holdfast_control::events::log::{EventLog, EventLogError};
 use holdfast_events::MemberEvent;
 use holdfast_net::{Identity, IdentityError, pin};
-use holdfast_types::HostId;
+use holdfast_types::{ClusterId, HostId};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
 
 pub use holdfast_cluster::Loss;
-pub use holdfast_consensus::{ParseRecoveryError, RaftPosition, RecoveryTicket};
+pub use holdfast_consensus::{ParseRecoveryError, RaftPosition};
 
 /// The reason why a step of `holdfast recover` failed or was refused.
 #[derive(Debug, Error)]
@@ -87,6 +87,9 @@ pub enum RecoverError {
         /// The volumes that may lose acknowledged writes.
         losses: Vec<Loss>,
     },
+    /// The checksum of the ticket is wrong for this cluster.
+    #[error("--follow got no ticket of this cluster: {ParseRecoveryError}")]
+    InvalidTicket,
     /// The ticket given to `holdfast recover --follow` was issued by this host itself.
     #[error("this ticket was issued by this host: use it on the other hosts")]
     OwnTicket,
@@ -117,6 +120,7 @@ impl RecoverError {
             RecoverError::NoSuchHost(_)
             | RecoverError::NamedTwice(_)
             | RecoverError::Unaccounted { .. }
+            | RecoverError::InvalidTicket
             | RecoverError::OwnTicket => 2,
             RecoverError::Config(ConfigError::Invalid { .. }) => 2,
             _ => 1,
@@ -133,6 +137,12 @@ fn check_majority_is_lost(sets: &[BTreeSet<HostId>], gone: &BTreeSet<HostId>) ->
         }
         _ => Ok(()),
     }
+}
+
+/// Returns the text of a ticket. It ends with a checksum, because a host that follows a mistyped or foreign ticket
+/// discards its log, and tells the intact hosts that theirs is obsolete.
+fn ticket_text(cluster: ClusterId, ticket: &RecoveryTicket) -> String {
+    format!("{ticket}-{:08x}", holdfast_checksum::crc32c(format!("{cluster} {ticket}").as_bytes()))
 }
 
 fn describe_losses(losses: &[Loss]) -> String {
@@ -163,6 +173,7 @@ pub struct RecoveryPlan {
 /// The control plane state of a host whose daemon is stopped.
 pub struct StoppedHost {
     dir: DataDir,
+    cluster: ClusterId,
     host: HostId,
     control: StoppedControl,
     // Prevents a daemon from starting until the recovery is complete.
@@ -174,7 +185,7 @@ pub struct StoppedHost {
 pub struct Recovered {
     /// The ticket that the other surviving hosts pass to `holdfast recover --follow` to join the new Raft
     /// group.
-    pub ticket: RecoveryTicket,
+    pub ticket: String,
     /// Path of a backup of the control plane's database as it was before the recovery.
     pub kept: PathBuf,
 }
@@ -186,9 +197,10 @@ impl StoppedHost {
         dir.load_config()?;
         dir.check_format()?;
         let lock = dir.lock()?;
-        let host = Identity::load(&dir.identity())?.host();
+        let identity = Identity::load(&dir.identity())?;
+        let (cluster, host) = (identity.cluster(), identity.host());
         let control = StoppedControl::open(&dir.control(), host)?;
-        Ok(Self { dir, host, control, _lock: lock })
+        Ok(Self { dir, cluster, host, control, _lock: lock })
     }
 
     pub fn host(&self) -> HostId {
@@ -278,10 +290,17 @@ impl StoppedHost {
         pin::random(&mut drawn);
         let recovered = self.control.recover(&lost, u32::from_le_bytes(drawn))?;
         let (ticket, kept) = recovered.ok_or(RecoverError::NeverJoined)?;
+        let ticket = ticket_text(self.cluster, &ticket);
         events.record(MemberEvent::Recovery { step: format!(
             "this host is now the only voter; other hosts rejoin with `holdfast recover --follow {ticket}`"
         ) });
         Ok(Recovered { ticket, kept })
+    }
+
+    /// Reads a ticket that a recovery of this cluster has printed.
+    pub fn parse_ticket(&self, text: &str) -> Result<RecoveryTicket, RecoverError> {
+        let ticket = text.rsplit_once('-').and_then(|(ticket, _)| ticket.parse().ok());
+        ticket.filter(|ticket| ticket_text(self.cluster, ticket) == text).ok_or(RecoverError::InvalidTicket)
     }
 
     /// Discards this host's Raft state, so that it can join the new Raft group of the host that issued
@@ -303,8 +322,9 @@ impl StoppedHost {
         let events = Events::new(EventLog::open(&self.dir.events(), self.host.0)?);
         events.record(MemberEvent::Recovery {
             step: format!(
-                "rejoining the control plane recovered on {}, ticket {ticket}",
-                self.map().host_name(ticket.host)
+                "rejoining the control plane recovered on {}, ticket {}",
+                self.map().host_name(ticket.host),
+                ticket_text(self.cluster, ticket)
             ),
         });
         Ok(self.control.follow(ticket)?)

@@ -117,6 +117,14 @@ fn two_of_five_hosts_recover_and_a_lost_one_reappears() {
     let done = cluster.json(host, &["recover", "--lost", &lost, "--survivor", &survivor]);
     let ticket = done["ticket"].as_str().expect("a ticket").to_owned();
     assert!(cluster.refused(host, &["recover", "--follow", &ticket]).contains("use it on the other hosts"));
+    let (body, _) = ticket.rsplit_once('-').expect("a ticket ends with its checksum");
+    let ticket_of = |cluster: &str, body: &str| {
+        format!("{body}-{:08x}", holdfast_checksum::crc32c(format!("{cluster} {body}").as_bytes()))
+    };
+    for wrong in [body, &ticket[..ticket.len() - 1], &ticket.replace('.', ".9"), &ticket_of("other", body)] {
+        let said = cluster.refused(follower, &["recover", "--follow", wrong]);
+        assert!(said.contains("no ticket of this cluster"), "{wrong}: {said}");
+    }
     cluster.cli(follower, &["recover", "--follow", &ticket]);
     assert!(cluster.refused(follower, &["recover", "--follow", &ticket]).contains("already follows"));
     cluster.spawn(host);
@@ -133,8 +141,9 @@ fn two_of_five_hosts_recover_and_a_lost_one_reappears() {
     writer.wait_more(500, LIMIT);
     cluster.kill(found);
     // A ticket with an older position is refused. The advice must not lead to a second control plane.
-    let (_, generation) = ticket.rsplit_once('-').expect("a ticket ends with its generation");
-    let said = cluster.refused(found, &["recover", "--follow", &format!("{host}-1.1-{generation}")]);
+    let (_, generation) = body.rsplit_once('-').expect("a ticket has a generation");
+    let older = ticket_of(done["cluster"].as_str().expect("an ID"), &format!("{host}-1.1-{generation}"));
+    let said = cluster.refused(found, &["recover", "--follow", &older]);
     assert!(said.contains("add --discard") && said.contains("do not start another recovery"), "{said}");
     // Let the host that was declared lost rejoin. `--discard` drops any state that only this host has.
     cluster.cli(found, &["recover", "--follow", &ticket, "--discard"]);
