@@ -142,7 +142,7 @@ pub struct Rollback {
     /// The snapshot to return to
     #[arg(value_parser = value::name)]
     snapshot: String,
-    /// Proceed even if initiators are connected or a host does not answer; their caches are then wrong
+    /// Proceed even if initiators are connected or may be on a silent host; their caches are then wrong
     #[arg(long)]
     force: bool,
 }

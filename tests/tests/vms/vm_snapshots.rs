@@ -136,6 +136,7 @@ fn the_rollback_of_a_running_vm_needs_no_space_for_the_empty_part_of_a_grown_dis
     cluster.run(1, "volume resize db-2 --size 2G");
     cluster.run(1, "vm start db");
     cluster.run(1, "vm rollback db good --restart");
+    assert!(cluster.run(1, "events --vm db").contains("stop immediately"));
 }
 
 #[test]
@@ -155,4 +156,14 @@ fn a_rollback_starts_no_second_guest_beside_one_on_a_silent_host() {
     cluster.signal(home, Signal::Cont);
     cluster.wait_healthy();
     assert_eq!(cluster.vm("db")["generation"], before["generation"]);
+
+    // A forced deletion records the exit for the silent host. The restored VM must still belong to that host.
+    cluster.signal(home, Signal::Stop);
+    cluster.wait_down(other, home);
+    cluster.run(other, "vm rm db --force");
+    cluster.signal(home, Signal::Cont);
+    cluster.wait_healthy();
+    cluster.run(other, "bin restore db");
+    cluster.run(other, "vm start db");
+    assert_eq!(cluster.wait_vm_runs("db", None), home);
 }

@@ -276,7 +276,7 @@ impl Context {
         let sent = send::send(&self.shared, &target.kind, &message).await;
         sent.map_err(|why| {
             ApiError::new(ErrorKind::Refused, format!("cannot notify alarm target {name}: {why}"))
-                .hint("check the target's address, and that every host has curl and can reach the target")
+                .hint("check the target's address, and that every host has curl, reaches the target and trusts its certificate")
         })
     }
 }

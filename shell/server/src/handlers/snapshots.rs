@@ -9,6 +9,7 @@ use holdfast_api::snapshots::{
     SnapshotQuery, SpaceUsage, SubjectType,
 };
 use holdfast_api::tasks::Task;
+use holdfast_api::vms::VmAction;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, DesiredState, Holders, LeftOut, NewSnapshot, ResultOf, SingleCommand,
@@ -31,7 +32,8 @@ use tokio::time::timeout;
 pub(super) const USAGE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time that a rollback waits for the host of a running VM to stop it.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
-const SILENT_HOST_HINT: &str = "try again when that host answers, or after the failover";
+const SILENT_HOST_HINT: &str =
+    "try again when that host answers, after the failover, or after `holdfast host confirm-off`";
 
 pub(super) fn routes(routes: Routes) -> Routes {
     let add = |routes: Routes, of: SubjectType| {
@@ -286,15 +288,7 @@ impl Context {
         let begin =
             SnapshotCommand::Rollback { subject, snapshots: snapshots.clone(), task, now: unix_seconds() };
         let mut commands = vec![SingleCommand::Snapshot(begin)];
-        let wanted =
-            |vm, wanted| SingleCommand::Vm(VmCommand::SetDesiredState { vm, wanted, now: unix_seconds() });
         match (subject, run_of(&map, subject)) {
-            (Subject::Vm(_), Some(_)) if !request.restart => {
-                let what = format!("{} is running", map.describe(subject));
-                return Err(
-                    ApiError::new(ErrorKind::Conflict, what).hint("shut it down first, or use `restart`")
-                );
-            }
             (_, Some(run)) if !map.is_responsive(run.host) => {
                 let what = format!(
                     "{} is down, so {} cannot be stopped",
@@ -303,18 +297,26 @@ impl Context {
                 );
                 return Err(ApiError::new(ErrorKind::Conflict, what).hint(SILENT_HOST_HINT));
             }
+            (Subject::Vm(_), Some(_)) if !request.restart => {
+                let what = format!("{} is running", map.describe(subject));
+                return Err(
+                    ApiError::new(ErrorKind::Conflict, what).hint("shut it down first, or use `restart`")
+                );
+            }
             (Subject::Vm(vm), Some(_)) => {
                 if !self.caller().dry_run {
                     // The check must delete its snapshot even if the client goes away.
                     let check = tokio::spawn(check_before_stop(self.shared.clone(), subject, snapshots));
                     check.await.map_err(|_| unexpected_result())??;
                 }
-                self.propose_one(wanted(vm, DesiredState::Stopped)).await?;
+                // The event names the author of the stop, even if this daemon ends before the rollback begins.
+                let vms = Vec::from_iter(map.vms.get(&vm).map(|vm| &**vm));
+                self.request_power(&vms, VmAction::Stop).await?;
                 if self.caller().dry_run {
                     self.wait_for_exit(vm, "stopped for a rollback").await?;
-                } else if self.process_after(vm, STOP_TIMEOUT).await.is_some() {
+                } else if self.run_after(vm, STOP_TIMEOUT).await.is_some() {
                     // The guest may still be on the network, so only its host or a failover may end it.
-                    self.propose_one(wanted(vm, DesiredState::Running)).await?;
+                    self.request_power(&vms, VmAction::Start).await?;
                     let what = format!(
                         "the host of {} has not stopped it in time; it will restart, but is not rolled back",
                         map.describe(subject)
@@ -322,7 +324,9 @@ impl Context {
                     return Err(ApiError::new(ErrorKind::Conflict, what).hint(SILENT_HOST_HINT));
                 }
                 // The VM starts when the rollback has ended, or at once if the rollback is refused.
-                commands.push(wanted(vm, DesiredState::Running));
+                let start =
+                    VmCommand::SetDesiredState { vm, wanted: DesiredState::Running, now: unix_seconds() };
+                commands.push(SingleCommand::Vm(start));
             }
             _ if request.force => {}
             (Subject::Volume(volume), _) if map.writers.get(&volume).is_some_and(|w| w.process.is_some()) => {

@@ -17,7 +17,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, CommandError, CommandResult, DEFAULT_POOL, DesiredState, DiskContent, Interface,
     InterfaceModel, Labels, MAX_BATCH, NewDisk, NewVm, ObjectType, SingleCommand, Subject, TaskCommand,
-    TaskId, USER_NETWORK, VmCommand, VmExit, VmExitKind, VmSettingsPatch, VmSpec, VmStall,
+    TaskId, USER_NETWORK, VmCommand, VmExit, VmExitKind, VmRun, VmSettingsPatch, VmSpec, VmStall,
 };
 use holdfast_control::defaults::NewHardware;
 use holdfast_control::imports::Prepared;
@@ -35,7 +35,7 @@ use holdfast_director::{HostIndex, migration};
 use holdfast_events::{PowerRequest, VmEvent};
 use holdfast_net::Purpose;
 use holdfast_qemu::{UEFI_VARIABLES, UEFI_VOLUME_BYTES};
-use holdfast_types::{BLOCK_BYTES, DiskRole, Growing, HostId, ProcessId, VmId, VolumeId};
+use holdfast_types::{BLOCK_BYTES, DiskRole, Growing, HostId, VmId, VolumeId};
 use holdfast_vm::{SeedAddress, SeedUser, check_user_data};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -277,14 +277,14 @@ impl Context {
         Ok(deleted)
     }
 
-    /// Returns the process of a VM that was told to stop, if its host does not report the exit within `limit`.
-    pub(super) async fn process_after(&self, id: VmId, limit: Duration) -> Option<ProcessId> {
+    /// Returns the run of a VM that was told to stop, if its host does not report the exit within `limit`.
+    pub(super) async fn run_after(&self, id: VmId, limit: Duration) -> Option<VmRun> {
         let until = Instant::now() + limit;
         loop {
-            let process = self.newest_map().await.vms.get(&id)?.run?.process;
+            let run = self.newest_map().await.vms.get(&id)?.run?;
             // A dry run has told no host to stop the VM.
             if self.caller().dry_run || Instant::now() >= until {
-                return Some(process);
+                return Some(run);
             }
             sleep(POLL_INTERVAL).await;
         }
@@ -292,15 +292,11 @@ impl Context {
 
     /// Waits until a VM that was told to stop has no process. `why` is recorded if its host does not answer.
     pub(super) async fn wait_for_exit(&self, id: VmId, why: &str) -> Result<(), ApiError> {
-        while let Some(process) = self.process_after(id, EXIT_TIMEOUT).await {
+        while let Some(VmRun { host, process, .. }) = self.run_after(id, EXIT_TIMEOUT).await {
             // The VM's host has not reported the exit in time, so record it on the host's behalf. This is
             // safe, because after `VmEnded` the disks reject all I/O from the process.
-            let ended = VmExit {
-                ending: VmExitKind::Stopped,
-                reason: why.into(),
-                at: unix_seconds(),
-                ..VmExit::default()
-            };
+            let (ending, at) = (VmExitKind::Stopped, unix_seconds());
+            let ended = VmExit { host, ending, reason: why.into(), at, ..VmExit::default() };
             self.propose(Command::Vm(VmCommand::Ended { vm: id, process, ended: ended.into() })).await?;
         }
         Ok(())
@@ -354,7 +350,11 @@ impl Context {
     }
 
     /// Records an action in the map, from which the leader and the hosts carry it out.
-    async fn request_power(&self, vms: &[&holdfast_cluster::Vm], action: VmAction) -> Result<(), ApiError> {
+    pub(super) async fn request_power(
+        &self,
+        vms: &[&holdfast_cluster::Vm],
+        action: VmAction,
+    ) -> Result<(), ApiError> {
         let (request, wanted) = match action {
             VmAction::Start => (PowerRequest::Start, Some(DesiredState::Running)),
             VmAction::Shutdown => (PowerRequest::ShutDown, Some(DesiredState::ShutDown)),
