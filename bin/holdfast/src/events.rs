@@ -8,6 +8,7 @@ use futures::StreamExt;
 use holdfast_api::events::{EVENTS, Event, EventQuery, FOLLOW_EVENTS};
 use holdfast_api::hosts::HOST;
 use holdfast_api::vms::VM;
+use holdfast_api::{ApiError, ErrorKind};
 
 /// Show the cluster's event log
 #[derive(Args)]
@@ -85,7 +86,8 @@ impl Events {
                     false => output::line(&text(&event))?,
                 }
             }
-            Ok(())
+            let ended = ApiError::new(ErrorKind::Unavailable, "the host has ended the stream of events");
+            Err(ended.hint("its daemon has stopped, or your access has ended; continue with --since").into())
         })
     }
 }

@@ -82,10 +82,17 @@ impl Context {
     }
     /// Returns the data directory, for a command that cannot act on another host.
     pub fn local_dir(&self) -> Result<DataDir, ApiError> {
-        self.global.connect.is_none().then(|| self.dir()).ok_or_else(|| {
-            ApiError::new(ErrorKind::Invalid, "this command acts only on the machine on which it runs")
-                .hint("run it on the host itself, without --connect and HOLDFAST_CONNECT")
-        })
+        let refuse = |what: &str, hint: &str| Err(ApiError::new(ErrorKind::Invalid, what).hint(hint));
+        match (&self.global.connect, &self.global.token_file) {
+            (Some(_), _) => refuse(
+                "this command acts only on the machine on which it runs",
+                "run it on the host itself, without --connect and HOLDFAST_CONNECT",
+            ),
+            (None, Some(_)) => {
+                refuse("--token-file needs --connect", "a local command takes no token, and has all rights")
+            }
+            (None, None) => Ok(self.dir()),
+        }
     }
     /// Returns true if the data directory is that of the packaged unit.
     pub fn is_for_unit(&self) -> bool {
@@ -103,11 +110,7 @@ impl Context {
 
     fn select_host(&self) -> Result<Client, Failure> {
         let Some(remote) = &self.global.connect else {
-            if self.global.token_file.is_some() {
-                let error = ApiError::new(ErrorKind::Invalid, "--token-file needs --connect");
-                return Err(error.hint("the local socket takes no token, and gives all rights").into());
-            }
-            let socket = self.dir().api_socket();
+            let socket = self.local_dir()?.api_socket();
             if self.is_for_unit() && is_closed(&socket) {
                 // A daemon that waits for its address cannot say so itself.
                 self.dir().load_config().iter().try_for_each(Config::check_address)?;
@@ -116,9 +119,15 @@ impl Context {
             return Ok(Client::unix(&socket));
         };
         let Some(path) = self.global.token_file.clone() else { return crate::login::saved_client(remote) };
+        let address = remote.address()?;
+        // The error for a missing file would repeat the secret.
+        if Client::with_token(address, &path.to_string_lossy()).is_ok() {
+            let error = ApiError::new(ErrorKind::Invalid, "--token-file takes a file, not the token itself");
+            return Err(error.hint("store the token in a file that only you can read").into());
+        }
         let text = std::fs::read_to_string(&path);
         let text = text.map_err(|source| Failure::File { path: path.clone(), source })?;
-        Client::with_token(remote.address()?, &text).map_err(|source| Failure::TokenFile { path, source })
+        Client::with_token(address, &text).map_err(|source| Failure::TokenFile { path, source })
     }
     /// Returns the value of `--connect`, for a command that needs it.
     pub fn remote(&self) -> Result<&Remote, ApiError> {

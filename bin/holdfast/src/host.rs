@@ -224,7 +224,7 @@ impl Host {
             } => {
                 let _log = log::start(log_format)?;
                 let options = RunOptions {
-                    dir: context.dir().path().to_owned(),
+                    dir: context.local_dir()?.path().to_owned(),
                     replace_after: Duration::from_secs(replace_after),
                     evacuate_after: Duration::from_secs(evacuate_after),
                     localize_after: Duration::from_secs(localize_after),

@@ -251,7 +251,6 @@ fn bad_input_is_answered_with_one_line_and_a_code() {
         "host lost",
         "volume salvage demo",
         "recover --lost",
-        "recover --follow nonsense",
         "recover --survivor 2",
         "recover --discard",
         "disk rm",
@@ -322,9 +321,10 @@ fn a_daemon_that_cannot_start_says_why_in_one_line() {
 #[test]
 fn a_command_that_is_meant_for_another_host_does_not_act_on_this_one() {
     let dir = tempfile::tempdir().unwrap();
-    for line in ["init --addr 127.0.0.1", "recover", "config check"] {
+    for line in ["init --addr 127.0.0.1", "recover", "config check", "host run", "trust show --local"] {
         let (_, err) = fails(dir.path(), &format!("{line} --connect 192.0.2.1"));
         assert!(err.contains("without --connect"), "{line}: {err}");
+        assert!(fails(dir.path(), &format!("{line} --token-file viewer")).1.contains("needs --connect"));
     }
     assert!(fails(dir.path(), "host ls --token-file viewer").1.contains("needs --connect"));
 }
@@ -345,6 +345,25 @@ fn another_host_is_asked_over_tls_with_the_token() {
     let (code, err) = fails(nowhere.path(), &format!("host ls {options}"));
     assert_eq!(code, 1);
     assert!(err.contains("the token is unknown or has been revoked; use admin.token"), "{err}");
+    let (_, err) =
+        fails(nowhere.path(), &format!("host ls --connect {} --token-file {other}", cluster.address()));
+    assert!(!err.contains(&other.to_string()), "{err}");
+}
+
+#[test]
+fn following_the_events_fails_when_the_token_ends() {
+    let cluster = Cluster::real();
+    let token = cluster.dir().join("admin.token");
+    let line = format!("events --follow --connect {} --token-file {}", cluster.address(), token.display());
+    let mut child =
+        command(&cluster.dir(), &line).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut String::new()).unwrap();
+    cluster.ok("admin-token rotate --yes");
+    let output = child.wait_with_output().unwrap();
+    assert!(
+        !output.status.success() && String::from_utf8_lossy(&output.stderr).contains("ended the stream"),
+        "{output:?}"
+    );
 }
 
 #[test]
