@@ -50,9 +50,10 @@ pub enum StopAction {
 
 /// The way in which a planned stop has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StopOutcome {
-    Clean,
-    TimedOut,
+pub struct StopOutcome {
+    pub timed_out: bool,
+    /// False if no other host could take over this host's segments and VMs.
+    pub tried_handover: bool,
 }
 
 /// Prepares the exit of a daemon.
@@ -60,6 +61,7 @@ pub struct PlannedStop {
     host: HostId,
     began: Time,
     deadline: Time,
+    tries_handover: bool,
     state: State,
 }
 
@@ -95,13 +97,20 @@ impl PlannedStop {
             Some(known) if has_peer => State::Announcing(known.incarnation),
             _ => State::HandingOverLead { is_announced: false },
         };
-        let timeout = if matches!(state, State::Announcing(_)) { ANNOUNCE_TIMEOUT } else { STOP_TIMEOUT };
-        Self { host, began: now, deadline: now + timeout, state }
+        let tries_handover = matches!(state, State::Announcing(_));
+        let timeout = if tries_handover { ANNOUNCE_TIMEOUT } else { STOP_TIMEOUT };
+        Self { host, began: now, deadline: now + timeout, tries_handover, state }
     }
 
     /// Returns the stop of a daemon whose whole cluster shuts down. No host is left to hand anything over to.
     pub fn with_cluster(now: Time, host: HostId) -> Self {
-        Self { host, began: now, deadline: now + STOP_TIMEOUT, state: State::WritingBack }
+        Self {
+            host,
+            began: now,
+            deadline: now + STOP_TIMEOUT,
+            tries_handover: false,
+            state: State::WritingBack,
+        }
     }
 }
 
@@ -111,6 +120,7 @@ impl Procedure for PlannedStop {
 
     fn advance(&mut self, cx: &mut Context<'_, StopAction>) -> Poll<StopOutcome> {
         let (host, now) = (self.host, cx.now);
+        let clean = StopOutcome { timed_out: false, tried_handover: self.tries_handover };
         while !cx.has_passed(self.deadline) {
             self.state = match &mut self.state {
                 &mut State::Announcing(incarnation) => {
@@ -163,10 +173,10 @@ impl Procedure for PlannedStop {
                     ready!(cx.act(StopAction::WriteBack));
                     State::Closing
                 }
-                State::Closing => return cx.act(StopAction::Close).map(|_| StopOutcome::Clean),
+                State::Closing => return cx.act(StopAction::Close).map(|_| clean),
             };
         }
-        Poll::Ready(StopOutcome::TimedOut)
+        Poll::Ready(StopOutcome { timed_out: true, ..clean })
     }
 }
 

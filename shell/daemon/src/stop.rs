@@ -7,7 +7,7 @@ use holdfast_control::vms;
 use holdfast_data::boot_time;
 use holdfast_engine::Input;
 use holdfast_procedures::Answer;
-use holdfast_procedures::stop::{PlannedStop, StopAction, StopOutcome};
+use holdfast_procedures::stop::{PlannedStop, StopAction};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -24,13 +24,15 @@ pub async fn stop(services: &Arc<Services>, leases: &vms::leases::LeaseThread, w
     };
     // The stop was requested even if its steps time out, as they do without a majority.
     let recorded = tokio::time::timeout(RECORD_TIMEOUT, vms::boots::record_clean_stop(shared));
-    match tokio::join!(drive(shared, procedure, |action| Box::pin(act(services, leases, action))), recorded).0
-    {
-        StopOutcome::Clean => tracing::info!(ms = boot_time().since(began).as_millis(), "handed over"),
-        StopOutcome::TimedOut => tracing::warn!("the clean shutdown timed out; stopping anyway"),
+    let steps = drive(shared, procedure, |action| Box::pin(act(services, leases, action)));
+    let (outcome, _) = tokio::join!(steps, recorded);
+
+    if outcome.timed_out {
+        tracing::warn!("the clean shutdown timed out; stopping anyway");
+    } else {
+        tracing::info!(ms = boot_time().since(began).as_millis(), "handed over");
     }
-    let map = shared.map();
-    if !with_cluster && map.hosts.len() > 1 && has_unreported_exit(services, &map) {
+    if outcome.tried_handover && has_unreported_exit(services, &shared.map()) {
         tracing::warn!("cannot report the exit of a VM; it will restart on another host after a delay");
     }
 }
