@@ -21,8 +21,7 @@ fn main() -> ExitCode {
     }
     // The daemon starts this program through a file descriptor, so `top` would show that descriptor's number.
     let _ = rustix::thread::set_name(c"holdfast-backup");
-    let is_interactive = |job: &RepositoryJob| matches!(job, RepositoryJob::Serve { .. });
-    let ended = holdfast_worker::run(is_interactive, |job| match job {
+    let ended = holdfast_worker::run(|job| match job {
         RepositoryJob::Serve { target, backup, protocol } => reading::run(&target, &backup, protocol),
         RepositoryJob::Run(target, operation, bad_packs) => repository::run(&target, operation, &bad_packs),
     });

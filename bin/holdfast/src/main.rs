@@ -295,7 +295,7 @@ fn run(arguments: Arguments, flags: wording::Flags) -> Result<(), Failure> {
         Command::PathJob => {
             holdfast_control::system::path_job::run().map_err(|error| Failure::Daemon(error.into()))
         }
-        Command::Worker => holdfast_worker::run(|_| false, holdfast_worker::execute_on_volumes)
+        Command::Worker => holdfast_worker::run(holdfast_worker::execute_on_volumes)
             .map_err(|error| Failure::Daemon(error.into())),
         Command::Completions { shell } => {
             let mut text = Vec::new();

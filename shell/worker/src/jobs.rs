@@ -11,6 +11,23 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+/// The first line of a worker's input.
+#[derive(Serialize, Deserialize)]
+pub struct Assignment<J> {
+    pub job: J,
+    pub priority: Priority,
+}
+
+/// A worker's claim to the processors.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub enum Priority {
+    /// The priority of the guests, for work that a request waits for. A starved worker would miss the request's
+    /// timeout, and its backup target would be blamed.
+    Normal,
+    /// A tenth of a busy guest's share, for work in the background.
+    Low,
+}
+
 /// The work of one `holdfast worker`.
 #[derive(Serialize, Deserialize)]
 pub enum VolumeJob {

@@ -12,8 +12,8 @@ mod rollback;
 
 pub use holdfast_qemu::Nbd;
 pub use jobs::{
-    Ended, GuestDevices, Operation, Protocol, Report, RepositoryJob, Source, SourceDisk, VolumeJob,
-    VolumeRollback,
+    Assignment, Ended, GuestDevices, Operation, Priority, Protocol, Report, RepositoryJob, Source,
+    SourceDisk, VolumeJob, VolumeRollback,
 };
 pub use rollback::overwrite;
 
@@ -25,25 +25,26 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::io::{self, Write};
 
-/// The worker's scheduling priority, below that of the daemon and the guests.
+/// The nice value of [`Priority::Low`].
 const NICENESS: i32 = 10;
 const TEST_BLOCKS: u64 = 32;
 
 /// Executes the job on the standard input, and reports its result. The working directory must be that of the VMs.
-///
-/// A job for which a person waits at a prompt keeps the normal priority, because busy guests would starve it.
-pub fn run<J: DeserializeOwned>(
-    is_interactive: fn(&J) -> bool,
-    execute: impl FnOnce(J) -> Result<Value, Error>,
-) -> io::Result<()> {
+pub fn run<J: DeserializeOwned>(execute: impl FnOnce(J) -> Result<Value, Error>) -> io::Result<()> {
     let mut line = String::new();
     io::stdin().read_line(&mut line)?;
     // Do not show the parser's message, because it may quote a secret.
-    let job =
+    let Assignment { job, priority } =
         serde_json::from_str(&line).map_err(|_| io::Error::other("only the daemon runs this command"))?;
+
     // Give up the daemon's privileges, as far as the host permits.
-    let _ = rustix::process::setpriority_process(None, if is_interactive(&job) { 0 } else { NICENESS });
+    let niceness = match priority {
+        Priority::Normal => 0,
+        Priority::Low => NICENESS,
+    };
+    let _ = rustix::process::setpriority_process(None, niceness);
     let _ = std::fs::write("/proc/self/oom_score_adj", "500");
+
     std::thread::spawn(|| {
         // Wait for the end without reading, because the input of `RepositoryJob::Serve` has a client's requests.
         let input = io::stdin();

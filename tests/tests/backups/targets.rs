@@ -1,9 +1,9 @@
 //! Tests targets that are full, read-only or append-only.
 
 use holdfast_tests::cluster::{Cluster, VOLUME};
-use holdfast_tests::process::ChildGuard;
+use holdfast_tests::process::{ChildGuard, binary};
 use holdfast_tests::wait::LIMIT;
-use holdfast_tests::{succeed, until};
+use holdfast_tests::{succeed, until, wait_for};
 use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::Command;
@@ -106,4 +106,26 @@ fn the_secrets_of_the_cluster_destroy_no_backup_on_an_append_only_server() {
         assert_eq!(target["check_bytes"].as_u64(), shown);
         assert_eq!(cluster.json(1, &["backup", "verify"]).as_array().map(Vec::len), Some(read_back));
     }
+}
+
+/// Busy guests starve a worker with a low priority. Its request then times out, and blames the target.
+#[test]
+fn the_worker_of_a_request_has_the_priority_of_the_guests() {
+    let cluster = Cluster::start(1);
+    cluster.wait_for_snapshots();
+    let server = TcpListener::bind("127.0.0.1:0").expect("a port");
+    server.set_nonblocking(true).expect("the socket is open");
+    let location = format!("rest:http://{}", server.local_addr().expect("a port"));
+
+    let mut request = Command::new(binary());
+    request.args(["backup", "target", "add", &location, "--create", "--dir"]).arg(cluster.dir(1));
+    let _request = ChildGuard::spawn_quiet(&mut request);
+    let _unanswered = wait_for("the worker asks the server", LIMIT, || server.accept().ok());
+
+    // Workers run in the folder of the VMs. Without root's rights, they cannot rise above this test.
+    let niceness =
+        |pid: &str| succeed("ps", &["-o", "ni=", "-p", pid]).trim().parse::<i32>().expect("a number");
+    let workers = cluster.vm_pids(1);
+    let worker = niceness(workers.first().expect("the worker waits"));
+    assert!(worker <= niceness(&std::process::id().to_string()).max(0), "the worker runs at nice {worker}");
 }

@@ -28,7 +28,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::{Error, ErrorKind as BackupError, Reading};
 use holdfast_cluster::{BackupCommand, BackupJob, BackupWork, ClusterMap, ObjectType, StoredBackup, TaskId};
 use holdfast_types::SnapshotId;
-use holdfast_worker::{Operation, RepositoryJob};
+use holdfast_worker::{Operation, Priority, RepositoryJob};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -57,12 +57,13 @@ impl Repository<'_> {
         let work = async {
             let _turn = turns::wait(self.name).await;
             target.options.listing_seconds = Some(LISTING_TIME.saturating_sub(began.elapsed()).as_secs());
-            Repository { target, ..*self }.outcome(operation).await
+            Repository { target, priority: Priority::Normal, ..*self }.outcome(operation).await
         };
         timeout(REQUEST_TIMEOUT, work).await.map_err(|_| {
             let what =
                 format!("backup target {} did not answer within {} s", self.name, REQUEST_TIMEOUT.as_secs());
-            ApiError::new(ErrorKind::Unknown, what).hint("check that this host reaches it")
+            ApiError::new(ErrorKind::Unknown, what)
+                .hint("check that this host reaches it, and that this host is not overloaded")
         })?
     }
 
@@ -143,6 +144,7 @@ pub struct Repository<'a> {
     target: holdfast_backup_core::Target,
     /// The task that shows the worker's progress.
     task: Option<TaskId>,
+    priority: Priority,
 }
 
 impl<'a> Repository<'a> {
@@ -171,7 +173,7 @@ impl<'a> Repository<'a> {
         let cache = cache.and_then(|path| path.to_str().map(String::from));
         let target =
             holdfast_backup_core::Target { location, password, credentials, repository, options, cache };
-        Self { shared, name, target, task: None }
+        Self { shared, name, target, task: None, priority: Priority::Low }
     }
 
     async fn run<T: DeserializeOwned>(&self, operation: Operation) -> Result<T, ApiError> {
@@ -208,7 +210,7 @@ impl<'a> Repository<'a> {
             _ => None,
         };
         let job = RepositoryJob::Run(self.target.clone(), operation, self.bad_packs(&self.shared.map()));
-        let ended = worker::outcome(self.shared, &job, self.task).await?;
+        let ended = worker::outcome(self.shared, &job, self.priority, self.task).await?;
         Ok(self.record_findings(ended, is_check, backup).await)
     }
 

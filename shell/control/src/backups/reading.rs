@@ -5,7 +5,7 @@ use crate::tasks::worker;
 use holdfast_api::console::Console;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::{Error, ErrorKind as BackupError};
-use holdfast_worker::{Protocol, Report, RepositoryJob};
+use holdfast_worker::{Priority, Protocol, Report, RepositoryJob};
 use std::io;
 use std::os::fd::OwnedFd;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -72,7 +72,7 @@ impl Repository<'_> {
         near.set_nonblocking(true)?;
         let mut socket = UnixStream::from_std(near)?;
         let mut child = worker::start_backup_worker(self.shared, OwnedFd::from(far)).await?;
-        worker::send_job(self.shared, &mut socket, job).await?;
+        worker::send_job(self.shared, &mut socket, job, Priority::Normal).await?;
         let reports = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
         Ok((child, socket, BufReader::new(reports)))
     }

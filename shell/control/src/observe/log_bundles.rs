@@ -15,8 +15,9 @@ pub const PROGRAM: &str = "holdfast-diagnose";
 pub const MAX_HOST_KIB: usize = 4 << 10;
 /// Timeout for a run of the program, including the wait for an earlier one. A client of the API waits 60 s.
 pub const RUN_TIMEOUT: Duration = Duration::from_secs(45);
-/// The child's nice value and OOM score. It must not inherit the daemon's privileges over the guests.
-const NICE: i32 = 5;
+/// The child's nice value and OOM score. It must not inherit the daemon's privileges over the guests. Busy guests must
+/// not starve it either, because a request waits for it.
+const NICE: i32 = 0;
 const OOM_SCORE: &str = "500";
 
 host_requests! {

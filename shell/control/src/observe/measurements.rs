@@ -7,7 +7,7 @@ use anyhow::Context;
 use holdfast_api::ApiError;
 use holdfast_net::{HostStream, Purpose, connect};
 use holdfast_types::{ExtentIndex, HostId, ProcessIncarnation, VolumeId};
-use holdfast_worker::VolumeJob;
+use holdfast_worker::{Priority, VolumeJob};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -96,6 +96,7 @@ pub async fn write_test_data(shared: &Shared, volumes: &[VolumeId]) -> Result<()
     worker::run(
         shared,
         &VolumeJob::WriteTestData(volumes.iter().map(export).collect::<Result<_, _>>()?),
+        Priority::Normal,
         None,
     )
     .await
@@ -105,5 +106,5 @@ pub async fn write_test_data(shared: &Shared, volumes: &[VolumeId]) -> Result<()
 pub async fn has_test_data(shared: &Shared, volume: VolumeId) -> Result<bool, ApiError> {
     let export = worker::volume_export(&*shared.newest_map().await, volume)?;
     let job = VolumeJob::FindZeros { export, segment: 0, extents: vec![ExtentIndex(0)] };
-    Ok(worker::run::<Vec<ExtentIndex>>(shared, &job, None).await?.is_empty())
+    Ok(worker::run::<Vec<ExtentIndex>>(shared, &job, Priority::Normal, None).await?.is_empty())
 }

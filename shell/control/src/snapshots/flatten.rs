@@ -13,7 +13,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Command, FlattenPlan, SnapshotCommand, SpaceNeed, Subject, TaskId};
 use holdfast_engine::{Input, SnapshotQuery};
 use holdfast_types::{BlockRange, EXTENT_BYTES, ExtentIndex, SEGMENT_BYTES, SegmentId, VolumeId};
-use holdfast_worker::VolumeJob;
+use holdfast_worker::{Priority, VolumeJob};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -56,7 +56,7 @@ async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result
         for (segment, extents) in new_extents.into_iter().filter(|(_, extents)| !extents.is_empty()) {
             let (export, count) = (volume_export(&map, volume)?, extents.len());
             let job = VolumeJob::FindZeros { export, segment: segment.index, extents };
-            let zeros: Vec<ExtentIndex> = worker::run(shared, &job, None).await?;
+            let zeros: Vec<ExtentIndex> = worker::run(shared, &job, Priority::Low, None).await?;
             need.add(segment, ((count - zeros.len()) * EXTENT_BYTES) as u64);
             zeroed.insert(segment, zeros);
         }

@@ -11,7 +11,7 @@ use holdfast_engine::SnapshotQuery;
 use holdfast_procedures::Answer;
 use holdfast_procedures::rollback::{Difference, RollBack, RollbackAction, RollbackError};
 use holdfast_types::{BLOCK_BYTES, SEGMENT_BYTES, SegmentId, SnapshotId, SnapshotKind};
-use holdfast_worker::{VolumeJob, VolumeRollback};
+use holdfast_worker::{Priority, VolumeJob, VolumeRollback};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -96,7 +96,9 @@ async fn act(shared: &Shared, subject: Subject, task: TaskId, action: RollbackAc
         }
         RollbackAction::Measure(volumes, reply) => reply.with(measure(shared, task, &volumes).await),
         RollbackAction::Overwrite(volumes, reply) => reply.with(match exports(&map, task, &volumes) {
-            Ok(exports) => worker::run(shared, &VolumeJob::Rollback(exports), Some(task)).await,
+            Ok(exports) => {
+                worker::run(shared, &VolumeJob::Rollback(exports), Priority::Low, Some(task)).await
+            }
             Err(error) => Err(error),
         }),
     }
@@ -104,7 +106,7 @@ async fn act(shared: &Shared, subject: Subject, task: TaskId, action: RollbackAc
 
 async fn measure(shared: &Shared, task: TaskId, volumes: &[Difference]) -> Result<SpaceNeed, ApiError> {
     let job = VolumeJob::MeasureRollback(exports(&shared.map(), task, volumes)?);
-    let measured: Vec<BTreeMap<u32, u64>> = worker::run(shared, &job, Some(task)).await?;
+    let measured: Vec<BTreeMap<u32, u64>> = worker::run(shared, &job, Priority::Low, Some(task)).await?;
     let mut need = SpaceNeed::default();
     for (volume, segments) in volumes.iter().map(|it| it.wanted.volume).zip(measured) {
         segments.into_iter().for_each(|(index, bytes)| need.add(SegmentId { volume, index }, bytes));

@@ -8,7 +8,7 @@ use holdfast_backup_core::{Error, ErrorKind as BackupError};
 use holdfast_cluster::{BackupCommand, ClusterMap, RestoreCommand, RestorePoint, TaskId};
 use holdfast_engine::Input;
 use holdfast_types::{SnapshotId, VolumeId};
-use holdfast_worker::{Operation, Report, RepositoryJob, VolumeJob};
+use holdfast_worker::{Assignment, Operation, Priority, Report, RepositoryJob, VolumeJob};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io;
@@ -44,10 +44,11 @@ async fn start(shared: &Shared, command: &mut Command) -> io::Result<Child> {
 pub(crate) async fn run<T: DeserializeOwned>(
     shared: &Shared,
     job: &VolumeJob,
+    priority: Priority,
     task: Option<TaskId>,
 ) -> Result<T, ApiError> {
     let child = start(shared, own_command("worker").stdin(Stdio::piped())).await;
-    let result = converse(shared, child.map_err(failed)?, job, STALL_TIMEOUT, task).await;
+    let result = converse(shared, child.map_err(failed)?, job, priority, STALL_TIMEOUT, task).await;
     result.map_err(failed)?.map_err(api_error)
 }
 
@@ -55,6 +56,7 @@ pub(crate) async fn run<T: DeserializeOwned>(
 pub(crate) async fn outcome<T: DeserializeOwned>(
     shared: &Shared,
     job: &RepositoryJob,
+    priority: Priority,
     task: Option<TaskId>,
 ) -> Result<Result<T, Error>, ApiError> {
     let limit = match job {
@@ -62,7 +64,7 @@ pub(crate) async fn outcome<T: DeserializeOwned>(
         _ => STALL_TIMEOUT,
     };
     let child = start_backup_worker(shared, Stdio::piped()).await.map_err(failed)?;
-    converse(shared, child, job, limit, task).await.map_err(backup_worker_failed)
+    converse(shared, child, job, priority, limit, task).await.map_err(backup_worker_failed)
 }
 
 pub(crate) fn backup_worker_failed(error: io::Error) -> ApiError {
@@ -105,11 +107,14 @@ pub(crate) async fn send_job(
     shared: &Shared,
     input: &mut (impl AsyncWriteExt + Unpin),
     job: &impl Serialize,
+    priority: Priority,
 ) -> io::Result<()> {
     // The engine must know the exports before the worker asks for them.
     shared.data.input(Input::Map(shared.map()));
+
+    let line = serde_json::to_string(&Assignment { job, priority })? + "\n";
     // A worker that has exited reads nothing. The end of its reports says more than this error.
-    let _ = input.write_all(format!("{}\n", serde_json::to_string(job)?).as_bytes()).await;
+    let _ = input.write_all(line.as_bytes()).await;
     Ok(())
 }
 
@@ -118,11 +123,12 @@ async fn converse<T: DeserializeOwned>(
     shared: &Shared,
     mut child: Child,
     job: &impl Serialize,
+    priority: Priority,
     limit: Duration,
     task: Option<TaskId>,
 ) -> io::Result<Result<T, Error>> {
     let (mut input, output) = child.stdin.take().zip(child.stdout.take()).ok_or(io::ErrorKind::BrokenPipe)?;
-    send_job(shared, &mut input, job).await?;
+    send_job(shared, &mut input, job, priority).await?;
     let mut lines = BufReader::new(output).lines();
     let stalled = |_| io::Error::other(format!("it made no progress for {} minutes", limit.as_secs() / 60));
     while let Some(line) = timeout(limit, lines.next_line()).await.map_err(stalled)?? {
