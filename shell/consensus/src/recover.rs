@@ -17,7 +17,7 @@ use crate::raft_types::{StoredMembership, host_id, raft_id};
 use crate::state_machine::State;
 use crate::store::{Pair, Rewritten, StoreError, StoredSnapshot, open, rewrite};
 use holdfast_cluster::ClusterMap;
-use holdfast_types::HostId;
+use holdfast_types::{ClusterId, HostId};
 use openraft::{BasicNode, Membership};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -88,24 +88,28 @@ pub struct RecoveryTicket {
     pub generation: GroupGeneration,
 }
 
-impl fmt::Display for RecoveryTicket {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}-{:016x}", self.host, self.position, self.generation.0)
+impl RecoveryTicket {
+    /// Returns the text that the operator copies. It ends with a checksum, because a host that follows a mistyped or
+    /// foreign ticket discards its log, and tells the intact hosts that theirs is obsolete.
+    pub fn text(&self, cluster: ClusterId) -> String {
+        let fields = format!("{}-{}-{:016x}", self.host, self.position, self.generation.0);
+        let checksum = holdfast_checksum::crc32c(format!("{cluster} {fields}").as_bytes());
+        format!("{fields}-{checksum:08x}")
     }
-}
 
-impl FromStr for RecoveryTicket {
-    type Err = ParseRecoveryError;
-    fn from_str(text: &str) -> Result<Self, ParseRecoveryError> {
+    /// Reads a ticket that a recovery of `cluster` has printed.
+    pub fn parse(text: &str, cluster: ClusterId) -> Result<Self, ParseRecoveryError> {
         let mut parts = text.split('-');
         let mut part = || parts.next().ok_or(ParseRecoveryError);
         let host = HostId(part()?.parse().map_err(|_| ParseRecoveryError)?);
         let position = part()?.parse()?;
         let generation = GroupGeneration(u64::from_str_radix(part()?, 16).map_err(|_| ParseRecoveryError)?);
-        if parts.next().is_some() || generation == GroupGeneration::default() {
+
+        let ticket = Self { host, position, generation };
+        if ticket.text(cluster) != text || generation == GroupGeneration::default() {
             return Err(ParseRecoveryError);
         }
-        Ok(Self { host, position, generation })
+        Ok(ticket)
     }
 }
 
@@ -208,14 +212,16 @@ mod tests {
         let position = RaftPosition { term: 7, index: 1234 };
         let ticket =
             RecoveryTicket { host: HostId(3), position, generation: GroupGeneration(1 << 32 | 0xbeef) };
-        assert_eq!(ticket.to_string(), "3-7.1234-000000010000beef");
-        assert_eq!(ticket.to_string().parse(), Ok(ticket));
+        let text = ticket.text(ClusterId(1));
+        assert!(text.starts_with("3-7.1234-000000010000beef-"), "{text}");
+        assert_eq!(RecoveryTicket::parse(&text, ClusterId(1)), Ok(ticket));
+        assert_eq!(RecoveryTicket::parse(&text, ClusterId(2)), Err(ParseRecoveryError));
         assert_eq!("7.1234".parse(), Ok(position));
         for bad in ["", "7", "7.", ".7", "7.x", "-1.2", "7.1.2"] {
             assert_eq!(bad.parse::<RaftPosition>(), Err(ParseRecoveryError), "{bad}");
         }
         for bad in ["", "3", "3-7.1", "3-7.1-", "3-7.1-0", "3-7.1-xyz", "3-7.1-1-1", "70000-7.1-1"] {
-            assert_eq!(bad.parse::<RecoveryTicket>(), Err(ParseRecoveryError), "{bad}");
+            assert_eq!(RecoveryTicket::parse(bad, ClusterId(1)), Err(ParseRecoveryError), "{bad}");
         }
         assert!(
             position < RaftPosition { term: 8, index: 1 } && position > RaftPosition { term: 7, index: 1233 }

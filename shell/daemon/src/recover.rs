@@ -139,12 +139,6 @@ fn check_majority_is_lost(sets: &[BTreeSet<HostId>], gone: &BTreeSet<HostId>) ->
     }
 }
 
-/// Returns the text of a ticket. It ends with a checksum, because a host that follows a mistyped or foreign ticket
-/// discards its log, and tells the intact hosts that theirs is obsolete.
-fn ticket_text(cluster: ClusterId, ticket: &RecoveryTicket) -> String {
-    format!("{ticket}-{:08x}", holdfast_checksum::crc32c(format!("{cluster} {ticket}").as_bytes()))
-}
-
 fn describe_losses(losses: &[Loss]) -> String {
     let one = |l: &Loss| match (l.in_doubt, l.gone) {
         (doubt, 0) => format!("volume {} ({doubt} of {} segments in doubt)", l.volume, l.segments),
@@ -290,7 +284,7 @@ impl StoppedHost {
         pin::random(&mut drawn);
         let recovered = self.control.recover(&lost, u32::from_le_bytes(drawn))?;
         let (ticket, kept) = recovered.ok_or(RecoverError::NeverJoined)?;
-        let ticket = ticket_text(self.cluster, &ticket);
+        let ticket = ticket.text(self.cluster);
         events.record(MemberEvent::Recovery { step: format!(
             "this host is now the only voter; other hosts rejoin with `holdfast recover --follow {ticket}`"
         ) });
@@ -299,8 +293,7 @@ impl StoppedHost {
 
     /// Reads a ticket that a recovery of this cluster has printed.
     pub fn parse_ticket(&self, text: &str) -> Result<RecoveryTicket, RecoverError> {
-        let ticket = text.rsplit_once('-').and_then(|(ticket, _)| ticket.parse().ok());
-        ticket.filter(|ticket| ticket_text(self.cluster, ticket) == text).ok_or(RecoverError::InvalidTicket)
+        RecoveryTicket::parse(text, self.cluster).map_err(|_| RecoverError::InvalidTicket)
     }
 
     /// Discards this host's Raft state, so that it can join the new Raft group of the host that issued
@@ -324,7 +317,7 @@ impl StoppedHost {
             step: format!(
                 "rejoining the control plane recovered on {}, ticket {}",
                 self.map().host_name(ticket.host),
-                ticket_text(self.cluster, ticket)
+                ticket.text(self.cluster)
             ),
         });
         Ok(self.control.follow(ticket)?)
