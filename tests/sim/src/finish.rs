@@ -74,7 +74,9 @@ impl World {
         self.read_everything()?;
         self.read_every_snapshot()?;
         self.check_history()?;
-        self.compare_copies()?;
+        if !self.options.skips_comparisons {
+            self.compare_copies()?;
+        }
         // The reads and the comparison may have found more damage.
         self.run_until_healthy()?;
         self.check_that_disks_settle()?;

@@ -50,3 +50,7 @@ pub use failure::{Checker, Failure, Report};
 pub use options::{FaultKind, Options};
 pub use run::{Summary, run_seed};
 pub use world::World;
+
+/// The global allocator, which is the daemon's too (docs/decisions/0012).
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

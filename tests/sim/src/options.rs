@@ -7,6 +7,8 @@ use std::ops::Range;
 
 /// Maximum number of shards of a simulated host. A reader, an old owner and a new owner can each have their own.
 const MAX_SHARDS: u8 = 3;
+/// The first mixed seed with a small world. All lower seeds have large ones.
+pub const FIRST_SMALL_SEED: u64 = 10_u64.pow(18);
 
 /// A kind of fault that is injected at random.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -89,6 +91,9 @@ pub struct Options {
     /// Number of client requests before all faults heal.
     #[arg(long, default_value_t = Options::default().steps)]
     pub steps: u64,
+    /// Simulated seconds after which all faults heal, even if requests are left.
+    #[arg(long, default_value_t = Options::default().fault_seconds)]
+    pub fault_seconds: u16,
     /// Number of hosts: 1, 3 or 5.
     #[arg(long, default_value_t = Options::default().hosts, value_parser = host_count)]
     pub hosts: u16,
@@ -127,6 +132,12 @@ pub struct Options {
     /// only a checksum can reveal a write that a power cut has lost.
     #[arg(long)]
     pub one_checksum: bool,
+    /// True if the stores' space is recounted only after some inputs, which can miss a brief shortage.
+    #[arg(long)]
+    pub samples_space: bool,
+    /// True if the owners never compare their copies, which costs more than the rest of a small run.
+    #[arg(long)]
+    pub skips_comparisons: bool,
     /// True to print the trace during the run.
     #[arg(long)]
     pub verbose: bool,
@@ -144,7 +155,7 @@ impl Options {
     }
 
     /// Returns true if writes may fail with "no space".
-    pub(crate) fn may_lack_space(&self) -> bool {
+    pub fn may_lack_space(&self) -> bool {
         self.small_disks || self.wide || self.faults.contains(&FaultKind::NoSpace)
     }
 
@@ -152,6 +163,28 @@ impl Options {
     /// more than all faults together, which rarely let the cluster reach a deep state (Groce et al., "Swarm
     /// Testing", 2012).
     pub fn mixed(seed: u64) -> Self {
+        if seed < FIRST_SMALL_SEED { Self::large(seed) } else { Self::small(seed) }
+    }
+
+    /// Returns a short run with little data. Only a share of these runs pays for each of the two dearest checks.
+    fn small(seed: u64) -> Self {
+        let mut rng = Rng(seed.rotate_left(16));
+        let mut large = Self::large(seed);
+        large.faults.retain(|kind| !matches!(kind, FaultKind::Flood | FaultKind::Away));
+
+        Self {
+            steps: 40 + rng.below(160),
+            fault_seconds: 6,
+            wide: false,
+            nearly_full: false,
+            samples_space: !rng.one_in(8),
+            skips_comparisons: !rng.one_in(16),
+            ..large
+        }
+    }
+
+    /// Returns a long run with all checks, which often has floods or full disks.
+    fn large(seed: u64) -> Self {
         let (mut options, mut rng) = (Self::mixed_without_shards(seed), Rng(!seed));
         let mut later = Rng(seed.rotate_left(32));
         let may_lose_data = options.has_any(&[FaultKind::Blackout, FaultKind::LastCopy]);
@@ -243,6 +276,7 @@ impl Default for Options {
         Self {
             seed: 1,
             steps: 300,
+            fault_seconds: 120,
             hosts: 3,
             tie_breaker: false,
             disks: 1,
@@ -255,6 +289,8 @@ impl Default for Options {
             wide: false,
             nearly_full: false,
             one_checksum: false,
+            samples_space: false,
+            skips_comparisons: false,
             verbose: false,
         }
     }
@@ -271,22 +307,21 @@ pub struct CommandLine {
     /// The kinds of faults to inject; none if no kind follows.
     #[arg(long, value_enum, value_delimiter = ',', num_args = 0..)]
     faults: Option<Vec<FaultKind>>,
-    /// Derives the cluster, the workload and the faults from each seed.
+    /// Derives the cluster, the workload and the faults from each seed. Seeds from 10^18 have small worlds.
     #[arg(long)]
-    mixed: bool,
+    pub mixed: bool,
     /// Simulates the VM agents instead of the storage. Only the seeds and --verbose apply.
     #[arg(long)]
     pub agents: bool,
-    /// Runs consecutive seeds for this long.
-    #[arg(long)]
+    /// Runs consecutive seeds for this long, on all cores. With --mixed, small worlds get half of the time.
+    #[arg(long, conflicts_with_all = ["seeds", "verbose"])]
     pub seconds: Option<u64>,
 }
 
 impl CommandLine {
     pub fn seeds(&self) -> Range<u64> {
         let first = self.options.seed;
-        let end = if self.seconds.is_some() { u64::MAX } else { first.saturating_add(1) };
-        self.seeds.clone().unwrap_or(first..end)
+        self.seeds.clone().unwrap_or(first..first.saturating_add(1))
     }
 
     pub fn options(&self, seed: u64) -> Options {
@@ -333,6 +368,14 @@ mod tests {
     fn a_third_of_the_mixed_seeds_have_snapshots_on_nearly_full_disks() {
         let is_full = |options: &Options| options.nearly_full && options.has_any(&[FaultKind::Snapshots]);
         assert!((0..300).map(Options::mixed).filter(is_full).count() >= 100);
+    }
+
+    #[test]
+    fn all_large_seeds_and_some_small_ones_have_every_check() {
+        let is_complete = |options: &Options| !options.samples_space && !options.skips_comparisons;
+        let count = |first: u64| (first..first + 1000).map(Options::mixed).filter(is_complete).count();
+        assert_eq!(count(0), 1000);
+        assert!(count(FIRST_SMALL_SEED) > 0);
     }
 
     #[test]

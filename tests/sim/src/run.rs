@@ -12,8 +12,6 @@ use holdfast_types::{Duration, HostId};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// Maximum duration of the fault phase. Requests not sent by then are skipped.
-const MAX_FAULT_PHASE: Duration = Duration::from_secs(120);
 /// Maximum pause between two actions of a client, in microseconds. Together with the number of requests, this
 /// determines for how long faults are injected.
 const MAX_THINK_US: u64 = 200_000;
@@ -189,7 +187,7 @@ impl World {
         self.watch.requests_left = self.options.steps;
         self.watch.think_us = MAX_THINK_US;
         self.inject_faults();
-        let until = self.queue.now() + MAX_FAULT_PHASE;
+        let until = self.queue.now() + Duration::from_secs(self.options.fault_seconds.into());
         while self.watch.requests_left > 0 && self.queue.now() < until {
             self.run_for(Duration::from_millis(50))?;
         }

@@ -17,6 +17,8 @@ use holdfast_types::{CloseReason, DiskId, DiskOrderKind, Duration, HostId, Proce
 /// take `READ_RETRY_FACTOR` times longer, to simulate sector retries.
 const SLOW_DISK: Duration = Duration::from_millis(200);
 const READ_RETRY_FACTOR: u64 = 5;
+/// Share of the inputs after which `--samples-space` recounts the space: one in this many.
+const SPACE_SAMPLE_ONE_IN: u64 = 31;
 
 impl World {
     /// Processes one event.
@@ -191,7 +193,11 @@ impl World {
         let mut outputs = Vec::new();
         shard.engine.handle(local, input, &mut outputs);
         shard.engine.pump(local, &mut outputs);
-        self.check_space(at)?;
+        // A random draw would give the seed another history than it has with the full check.
+        self.inputs += 1;
+        if !self.options.samples_space || self.inputs.is_multiple_of(SPACE_SAMPLE_ONE_IN) {
+            self.check_space(at)?;
+        }
         for output in outputs {
             self.execute_output(at, output)?;
         }
@@ -236,7 +242,10 @@ impl World {
                 self.queue.after(delay, Event::Disk { disk, process });
             }
             Output::Send { to, frame, .. } => {
-                let payload: Bytes = frame.payload.concat().into();
+                let payload = match &frame.payload[..] {
+                    [only] => only.clone(),
+                    pieces => pieces.concat().into(),
+                };
                 self.net.send(&mut self.queue, &mut self.rng, at, to, frame.header, payload);
             }
             Output::Local { to, message } => self.forward(at, to, message)?,

@@ -84,6 +84,8 @@ pub struct World {
     pub(crate) flood: Flood,
     pub(crate) next_connection: u64,
     pub(crate) timers: u64,
+    /// Number of inputs that the engines have handled.
+    pub(crate) inputs: u64,
 }
 
 impl World {
@@ -117,6 +119,7 @@ impl World {
             flood: Flood::default(),
             next_connection: 1,
             timers: 0,
+            inputs: 0,
             options: options.clone(),
         };
         world.bootstrap()?;

@@ -3,7 +3,7 @@
 //! lost.
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::{vec, vec::Vec};
+use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
 use holdfast_types::{BLOCK_BYTES, DiskDone, DiskFault, DiskOrder, DiskOrderKind, SECTOR_BYTES};
@@ -58,7 +58,8 @@ pub struct Faults {
 }
 
 const SECTORS: usize = BLOCK_BYTES / SECTOR_BYTES;
-type Block = [u8; BLOCK_BYTES];
+/// The content of a block. It shares the buffer of the write, so that neither a write nor a flush copies data.
+type Block = Bytes;
 
 /// A simulated disk.
 #[derive(Clone, Debug)]
@@ -148,7 +149,7 @@ impl SimDisk {
                 if durable {
                     self.flushes += 1;
                     self.volatile.retain(|(n, _)| !touched.contains(n));
-                    touched.iter().for_each(|n| self.harden(*n));
+                    touched.for_each(|n| self.harden(n));
                 }
                 Ok(Bytes::new())
             }
@@ -166,7 +167,7 @@ impl SimDisk {
 
     fn harden(&mut self, block: u64) {
         if let Some(content) = self.current.get(&block) {
-            self.durable.insert(block, *content);
+            self.durable.insert(block, content.clone());
         }
     }
 
@@ -183,14 +184,17 @@ impl SimDisk {
         if self.faults.reads.range(blocks.clone()).next().is_some() {
             return Err(DiskFault::Io(61));
         }
-        let mut data = vec![0; len];
+
+        let mut data = Vec::with_capacity(len);
         for (n, content) in self.current.range(blocks) {
-            data[(n - first) as usize * BLOCK_BYTES..][..BLOCK_BYTES].copy_from_slice(content);
+            data.resize((n - first) as usize * BLOCK_BYTES, 0);
+            data.extend_from_slice(content);
         }
+        data.resize(len, 0);
         Ok(Bytes::from(data))
     }
 
-    fn write(&mut self, offset: u64, data: &[Bytes]) -> Result<BTreeSet<u64>, DiskFault> {
+    fn write(&mut self, offset: u64, data: &[Bytes]) -> Result<Range<u64>, DiskFault> {
         assert!(offset.is_multiple_of(BLOCK_BYTES as u64), "writes are aligned");
         let len: usize = data.iter().map(Bytes::len).sum();
         if offset + len as u64 > self.size {
@@ -200,20 +204,19 @@ impl SimDisk {
             return Err(DiskFault::Io(28));
         }
         self.bytes_written += len as u64;
-        let mut block = offset / BLOCK_BYTES as u64;
-        let mut touched = BTreeSet::new();
+
+        let first = offset / BLOCK_BYTES as u64;
+        let mut block = first;
         for piece in data {
             assert!(piece.len().is_multiple_of(BLOCK_BYTES), "pieces are whole blocks");
             for chunk in piece.chunks_exact(BLOCK_BYTES) {
-                let mut content = [0; BLOCK_BYTES];
-                content.copy_from_slice(chunk);
-                self.current.insert(block, content);
+                let content = piece.slice_ref(chunk);
+                self.current.insert(block, content.clone());
                 self.volatile.push((block, content));
-                touched.insert(block);
                 block += 1;
             }
         }
-        Ok(touched)
+        Ok(first..block)
     }
 
     /// Simulates a power cut. Queued writes may be partly executed, and `cut` decides which unflushed data is
@@ -228,7 +231,7 @@ impl SimDisk {
             }
         }
         for (n, content) in core::mem::take(&mut self.volatile) {
-            let durable = self.durable.entry(n).or_insert([0; BLOCK_BYTES]);
+            let mut durable = copy_of(self.durable.get(&n));
             let kept = match cut {
                 Cut::LoseAll => 0,
                 Cut::KeepAll => u64::MAX,
@@ -242,6 +245,7 @@ impl SimDisk {
                 let at = sector * SECTOR_BYTES..(sector + 1) * SECTOR_BYTES;
                 durable[at.clone()].copy_from_slice(&content[at]);
             }
+            self.durable.insert(n, Bytes::copy_from_slice(&durable));
         }
         self.current = self.durable.clone();
     }
@@ -249,26 +253,29 @@ impl SimDisk {
     /// Flips a bit, durably.
     pub fn flip_bit(&mut self, byte: u64, bit: u8) {
         let at = (byte % BLOCK_BYTES as u64) as usize;
-        for content in [&mut self.current, &mut self.durable] {
-            content.entry(byte / BLOCK_BYTES as u64).or_insert([0; BLOCK_BYTES])[at] ^= 1 << bit;
+        let block = byte / BLOCK_BYTES as u64;
+        for blocks in [&mut self.current, &mut self.durable] {
+            let mut content = copy_of(blocks.get(&block));
+            content[at] ^= 1 << bit;
+            blocks.insert(block, Bytes::copy_from_slice(&content));
         }
     }
 
     /// Replaces a block, durably.
     pub fn overwrite(&mut self, block: u64, content: [u8; BLOCK_BYTES]) {
-        self.current.insert(block, content);
-        self.durable.insert(block, content);
+        self.current.insert(block, Bytes::copy_from_slice(&content));
+        self.harden(block);
     }
 
     /// Returns the content of a block as a read would see it.
     pub fn peek(&self, block: u64) -> [u8; BLOCK_BYTES] {
-        self.current.get(&block).copied().unwrap_or([0; BLOCK_BYTES])
+        copy_of(self.current.get(&block))
     }
 
     /// Returns the numbers of the non-zero blocks in a byte range.
     pub fn used_blocks(&self, bytes: Range<u64>) -> Vec<u64> {
         let blocks = self.current.range(bytes.start / BLOCK_BYTES as u64..bytes.end / BLOCK_BYTES as u64);
-        blocks.filter(|(_, content)| **content != [0; BLOCK_BYTES]).map(|(number, _)| *number).collect()
+        blocks.filter(|(_, content)| content[..] != [0; BLOCK_BYTES]).map(|(number, _)| *number).collect()
     }
 
     /// Shrinks or grows the device.
@@ -279,4 +286,9 @@ impl SimDisk {
         self.durable.retain(|n, _| keep(n));
         self.volatile.retain(|(n, _)| keep(n));
     }
+}
+
+/// Returns a block's content, or zeros for a block that was never written.
+fn copy_of(block: Option<&Block>) -> [u8; BLOCK_BYTES] {
+    block.and_then(|block| block.first_chunk().copied()).unwrap_or([0; BLOCK_BYTES])
 }

@@ -321,7 +321,7 @@ impl World {
                 if self.options.faults.contains(&FaultKind::Abort) && self.rng.one_in(ABORT_ONE_IN) {
                     self.abort_last(client);
                 }
-                if self.rng.one_in(CHECK_ONE_IN) {
+                if !self.options.skips_comparisons && self.rng.one_in(CHECK_ONE_IN) {
                     self.check_some_segment()?;
                 }
             }

@@ -1,4 +1,4 @@
-//! Seeded runs of the VM agents. `cargo run -p holdfast-sim -- --agents --seed N --verbose` repeats one.
+//! Seeded runs of the VM agents. `cargo run --bin holdfast-sim -- --agents --seed N --verbose` repeats one.
 
 use crate::common::{assert_happened, seeds};
 use holdfast_sim::agents::{Counts, run};
