@@ -275,27 +275,31 @@ fn no_package_links_what_it_must_do_without() {
     assert_no_violations("a package links too much (docs/architecture.md)", broken);
 }
 
+/// Returns the names of the fields that a file assigns to, or whose collections it changes.
+fn changed_fields(source: &Source) -> BTreeSet<&str> {
+    let changes = [" = ", " += ", " -= ", ".insert(", ".remove(", ".push(", ".take("];
+    let places = changes.iter().flat_map(|how| source.text.match_indices(how));
+    places.filter_map(|(at, _)| Some(source.text[..at].rsplit_once('.')?.1)).collect()
+}
+
 /// A visible field counts as changed if it is a lock, an atomic or a channel, or if another file of its crate assigns
 /// to a field of that name. A field whose own type guards its state with methods does not count.
 #[test]
 fn no_struct_in_the_shell_has_many_fields_that_other_modules_change() {
     let mut sources = files(&[".rs"]);
     sources.retain(|source| source.path.starts_with("shell/") && !is_test(&source.path));
+    let changed_by_file = Vec::from_iter(sources.iter().map(|source| (source, changed_fields(source))));
+
     let mut broken = Vec::new();
     for source in &sources {
-        let is_sibling = |other: &&Source| {
+        let is_sibling = |other: &Source| {
             other.path != source.path && other.path.split('/').nth(1) == source.path.split('/').nth(1)
         };
         let is_changed = |(name, kind): &(&str, &str)| {
-            let changes = [" = ", " += ", " -= ", ".insert(", ".remove(", ".push(", ".take("]
-                .map(|how| format!(".{name}{how}"));
             ["Mutex<", "RwLock<", "Cell<", "Atomic", "Notify", "Sender<"]
                 .iter()
                 .any(|open| kind.contains(open))
-                || sources
-                    .iter()
-                    .filter(is_sibling)
-                    .any(|other| changes.iter().any(|it| other.text.contains(it)))
+                || changed_by_file.iter().any(|(other, changed)| changed.contains(name) && is_sibling(other))
         };
         for item in code(source).split(|(_, line)| *line == "}") {
             let fields = item

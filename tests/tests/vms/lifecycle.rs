@@ -227,7 +227,7 @@ fn watch(cluster: &Cluster, host: usize) -> impl Iterator<Item = serde_json::Val
 #[test]
 fn the_watch_stream_sends_the_current_state_and_then_changes() {
     let cluster = Cluster::start(1);
-    cluster.add_image();
+    cluster.add_idle_image();
     let mut stream = watch(&cluster, 1);
     let mut next = |what: &str, is_it: &dyn Fn(&serde_json::Value) -> bool| {
         stream.find(|line| is_it(line)).unwrap_or_else(|| panic!("the stream ended before {what}"))
@@ -311,7 +311,7 @@ fn a_downloaded_image_is_verified_against_its_published_checksum() {
 #[test]
 fn a_vm_gets_a_cloud_init_seed_disk() {
     let cluster = Cluster::start(1);
-    cluster.add_image();
+    cluster.add_idle_image();
     let key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJ1Nd4GEqFGHBFpmTFHJSVBtmkOuiPjkMVIMtXkUhEhc me";
     let file = cluster.folder().join("key.pub");
     std::fs::write(&file, format!("{key}\n")).expect("the folder can be written");

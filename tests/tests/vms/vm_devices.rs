@@ -153,7 +153,7 @@ fn the_reason_why_qemu_refuses_its_command_line_is_shown_and_the_vm_starts_once_
     std::fs::set_permissions(&wrapper, Permissions::from_mode(0o755)).expect("it is ours");
     let path = format!("{}:{}", folder.path().display(), std::env::var("PATH").expect("there is a path"));
     let cluster = Cluster::with(Options { environment: vec![("PATH".into(), path)], ..Options::new(1) });
-    cluster.add_image();
+    cluster.add_idle_image();
 
     std::fs::write(&arguments, "-device teleporter").expect("a file");
     let reason = "'teleporter' is not a valid device model name";

@@ -108,7 +108,7 @@ fn a_running_vm_is_snapshotted_migrated_rolled_back_cloned_and_restored() {
 fn a_rollback_or_clone_never_leaves_out_a_disk_unless_it_is_told_to() {
     let cluster = Cluster::start(1);
     cluster.wait_for_snapshots();
-    cluster.add_image();
+    cluster.add_idle_image();
     cluster.run(1, "vm create tiny db --memory 128M");
     cluster.run(1, "vm disk add db --size 8M");
     cluster.fill("db-2", 0..1, 1);
@@ -129,7 +129,7 @@ fn a_rollback_or_clone_never_leaves_out_a_disk_unless_it_is_told_to() {
 fn the_rollback_of_a_running_vm_needs_no_space_for_the_empty_part_of_a_grown_disk() {
     let cluster = Cluster::start(1);
     cluster.wait_for_snapshots();
-    cluster.add_image();
+    cluster.add_idle_image();
     cluster.run(1, "vm create tiny db --memory 128M");
     cluster.run(1, "vm disk add db --size 8M");
     cluster.run(1, "vm snapshot create db good");
@@ -143,7 +143,7 @@ fn the_rollback_of_a_running_vm_needs_no_space_for_the_empty_part_of_a_grown_dis
 fn a_rollback_starts_no_second_guest_beside_one_on_a_silent_host() {
     let mut cluster = Cluster::start(3);
     cluster.wait_for_snapshots();
-    cluster.add_image();
+    cluster.add_idle_image();
     cluster.run(1, "vm create tiny db --memory 128M --no-ha");
     cluster.run(1, "vm snapshot create db good");
     cluster.run(1, "vm start db");

@@ -55,24 +55,36 @@ fn history(every_seconds: u64, retention: Retention, error: Error) -> Vec<BTreeS
     (0..40 * DAY).step_by(TICK as usize).map(tick).collect()
 }
 
-#[test]
-fn a_wrong_clock_neither_ends_a_schedule_nor_deletes_a_snapshot_early() {
-    for (every, last, daily, weekly) in [(DAY, 5, 0, 0), (DAY, 0, 7, 0), (4 * HOUR, 3, 4, 2)] {
-        let retention = Retention { last, daily, weekly, ..Retention::default() };
-        let right = history(every, retention, |_| 0);
-        assert!(right.iter().all(|kept| kept.len() <= retention.most()));
-        for (how, error) in ERRORS {
-            let wrong = history(every, retention, error);
-            let taken: BTreeSet<u64> = wrong.iter().flatten().copied().collect();
-            let longest = taken.iter().zip(taken.iter().skip(1).chain(&[40 * DAY])).map(|(a, b)| b - a).max();
-            assert!(longest <= Some(every + HOUR), "{how}: {longest:?} s without a run of {retention:?}");
-            for (tick, (right, wrong)) in right.iter().zip(&wrong).enumerate() {
-                let lost = right.iter().find(|time| taken.contains(time) && !wrong.contains(time));
-                assert_eq!(lost, None, "{how}: {retention:?} has {wrong:?} at tick {tick}");
-            }
-            assert_eq!(wrong.last(), right.last(), "{how}: {retention:?} returns to normal");
+/// Asserts that no wrong clock ends this schedule, or deletes one of its snapshots early.
+fn check_wrong_clocks(every: u64, retention: Retention) {
+    let right = history(every, retention, |_| 0);
+    assert!(right.iter().all(|kept| kept.len() <= retention.most()));
+    for (how, error) in ERRORS {
+        let wrong = history(every, retention, error);
+        let taken: BTreeSet<u64> = wrong.iter().flatten().copied().collect();
+        let longest = taken.iter().zip(taken.iter().skip(1).chain(&[40 * DAY])).map(|(a, b)| b - a).max();
+        assert!(longest <= Some(every + HOUR), "{how}: {longest:?} s without a run of {retention:?}");
+        for (tick, (right, wrong)) in right.iter().zip(&wrong).enumerate() {
+            let lost = right.iter().find(|time| taken.contains(time) && !wrong.contains(time));
+            assert_eq!(lost, None, "{how}: {retention:?} has {wrong:?} at tick {tick}");
         }
+        assert_eq!(wrong.last(), right.last(), "{how}: {retention:?} returns to normal");
     }
+}
+
+#[test]
+fn a_wrong_clock_does_not_harm_a_schedule_that_keeps_the_last_snapshots() {
+    check_wrong_clocks(DAY, Retention { last: 5, ..Retention::default() });
+}
+
+#[test]
+fn a_wrong_clock_does_not_harm_a_schedule_that_keeps_daily_snapshots() {
+    check_wrong_clocks(DAY, Retention { daily: 7, ..Retention::default() });
+}
+
+#[test]
+fn a_wrong_clock_does_not_harm_a_schedule_with_several_rules() {
+    check_wrong_clocks(4 * HOUR, Retention { last: 3, daily: 4, weekly: 2, ..Retention::default() });
 }
 
 fn with_bin_entry(deleted: u64) -> ClusterMap {
