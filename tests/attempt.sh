@@ -27,6 +27,10 @@ timed_out() {
     grep -av '^ *right: ' <<<"$panic" | grep -aE "$TIMEOUT" >/dev/null
 }
 
+# `./x test` records the cost of each attempt.
+[ -z "${HOLDFAST_METER:-}" ] || set -- "$HOLDFAST_METER" "${NEXTEST_BINARY_ID:-} ${NEXTEST_TEST_NAME:-}" "$@"
+unset HOLDFAST_METER
+
 attempt=${NEXTEST_ATTEMPT:?} attempts=${NEXTEST_TOTAL_ATTEMPTS:?}
 [ "$attempts" -gt 1 ] || exec "$@"
 log=${TMPDIR:-/tmp}/holdfast-attempt-$(md5sum <<<"${NEXTEST_RUN_ID:?} $*" | cut -c -32)

@@ -9,6 +9,7 @@
 
 use std::fmt::{Debug, Display};
 use std::io::Write;
+use std::time::Duration;
 
 /// Environment variable that names the directory in which measurements and correctness violations are
 /// recorded. If it is unset, they are only printed.
@@ -41,6 +42,11 @@ pub(crate) fn record_violation(what: impl Display) {
 pub fn record_skipped(what: &str, how: &str) {
     println!("skipped: {what}: {how}");
     append("skipped", &format!("{what}: {how}"));
+}
+
+/// Records the processor time and the duration of one attempt of a test.
+pub fn record_cost(test: &str, processor: Duration, elapsed: Duration) {
+    append("costs", &format!("{:8.2} {:8.2}  {test}", processor.as_secs_f64(), elapsed.as_secs_f64()));
 }
 
 /// Messages that fio, qemu-io and qemu-img print when data verification fails.

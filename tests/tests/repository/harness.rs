@@ -210,3 +210,17 @@ fn a_test_is_run_again_only_after_a_timeout() {
     }
     assert_eq!(std::fs::read_dir(folder.path()).expect("it is there").count(), 0, "a log was left");
 }
+
+#[test]
+fn the_cost_of_a_test_includes_its_orphans_and_its_failure_is_passed_on() {
+    // The kernel kills the orphan after one processor second. `cat` ends with it, but is not its parent.
+    let test = "(sh -c 'ulimit -t 1; while :; do :; done' &) | cat; exit 3";
+    let record = tempfile::tempdir().expect("a folder");
+    let mut meter = Command::new(env!("CARGO_BIN_EXE_holdfast-meter"));
+    meter.args(["a name", "sh", "-c", test]).env("HOLDFAST_RECORD", record.path());
+    assert_eq!(meter.status().expect("it runs").code(), Some(3));
+
+    let line = std::fs::read_to_string(record.path().join("costs")).expect("the cost is recorded");
+    let seconds: f64 = line.split_whitespace().next().and_then(|it| it.parse().ok()).expect("a number");
+    assert!(seconds > 0.3 && line.ends_with(" a name\n"), "{line}");
+}
