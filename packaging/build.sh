@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Packs the build of the profile `dist` as a Debian package and prints its path. `./x package` calls this script.
+# Packs a build as a Debian package and prints its path. `./x package` calls this script.
 #
-# usage: build.sh TARGET_DIR
+# usage: build.sh TARGET_DIR [dist|debug]
 # The result is TARGET_DIR/package/holdfast_VERSION_ARCHITECTURE.deb.
 #
 # The package contains the programs, the files of this directory, the documentation, completions and manual pages.
 set -euo pipefail
 umask 022
 cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.."
-release=${1:?the folder of the build}/dist out=$1/package
+release=${1:?the folder of the build}/${2:-dist} out=$1/package
 mapfile -t PROGRAMS <packaging/programs
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -25,10 +25,11 @@ version() {
     base=${base/-/\~} # 1.0.0-rc.1 comes before 1.0.0
     [ -e .git ] || { echo "$base"; return; }
     # ./x release rewrites its results between the checks that build a package.
-    git diff --quiet HEAD -- . ':!docs/verification.*' ':!tests/fuzz/corpus' || clean=no
+    local sources=(. ':!docs/verification.*' ':!tests/fuzz/corpus')
+    git diff --quiet HEAD -- "${sources[@]}" || clean=no
     if git merge-base --is-ancestor "$tag" HEAD 2>/dev/null; then
         sign=+
-        if [ $clean = yes ] && git diff --quiet "$tag" HEAD; then echo "$base"; return; fi
+        if [ $clean = yes ] && git diff --quiet "$tag" HEAD -- "${sources[@]}"; then echo "$base"; return; fi
     fi
     echo "$base${sign}git$(TZ=UTC git log -1 --abbrev=9 --date=format-local:%Y%m%d%H%M%S --format=%cd.%h)$([ $clean = yes ] || echo .changed)"
 }
@@ -94,6 +95,8 @@ depends() {
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || stat -c %Y CHANGELOG.md)
 export SOURCE_DATE_EPOCH # fixes all file times, so that the package is reproducible
 version=$(version) architecture=$(dpkg --print-architecture)
+# A package of the tests' build must not pass for a release.
+[ "${2:-dist}" = dist ] || version+="~quick"
 maintainer="${DEBFULLNAME:-Holdfast} <${DEBEMAIL:-holdfast@localhost}>"
 
 mkdir -p "$tree"/{DEBIAN,usr/bin,usr/lib/systemd/system,usr/lib/udev/rules.d,usr/share/man/man1} "$doc" \
