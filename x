@@ -55,10 +55,8 @@ lab          |                            |                 |packaging, QEMU, di
 services     |                            |                 |the packages that ./x installs      |that ./x starts and enables no service on a clean Debian
 '
 
-# Incremental data makes the first build slower, and a checkout is often built only once. Set this to 1 if you edit.
-export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
-# The compiler of the workspace's crates for `up` and `test`, which share one build.
-WITH_CLIPPY=(--config "build.rustc-workspace-wrapper='$root/tests/rustc.sh'")
+# tests/runner.sh refuses `cargo test` without this.
+export HOLDFAST_CARGO_TEST=1
 
 fail() { printf 'x: %s\n' "$1" >&2; exit "${2:-1}"; }
 bad() { fail "$1" 2; }
@@ -93,6 +91,7 @@ The incident:
 The lab: three emulated Debian servers with KVM, called alpha, beta and gamma. It needs two idle cores and 8 GiB.
 The servers' clocks have a third of the real speed.
   lab              build the package, boot new servers, and install a cluster on them by the manual
+    --quick          install the package of ./x package --quick
   lab ssh SERVER [COMMAND]      log in as root
   lab off SERVER, lab on SERVER cut and restore the power
   lab pull SERVER CARD, lab plug SERVER CARD   pull or plug a cable: eth0 and eth1 are a bond, and eth2 is for guests
@@ -103,10 +102,12 @@ The servers' clocks have a third of the real speed.
 Development:
   test             lint, and run the unit tests, the simulator and the scenarios for the README's promises
     --all            run all other scenarios too, as CI does
+  test FILTER      run the tests whose names contain FILTER, such as failover::, or a filterset of nextest, such as
+                   'package(holdfast-store)'; further options, such as --no-capture, go to nextest
   test SUITE       run one of the suites below
   lint             check formatting, clippy, project conventions and dependencies
   sim              run the simulator's tests with all fixed seeds, and then new seeds
-    --minutes N      time for the new seeds, which use one core (default: 2); taskset -c 0 ./x sim confines the rest too
+    --minutes N      time for the new seeds, which use all cores (default: 2); taskset -c 0 ./x sim uses one
   seeds            simulate only the last ten failed seeds, and then new ones; takes --minutes too
   fuzz [TARGET]    fuzz the parsers of untrusted input, and store the corpus: iscsi, nbd, frames, http, import (default: all)
     --minutes N      time for each target (default: 20)
@@ -120,6 +121,7 @@ Development:
   bench migration  compare a live migration with QEMU's own, or measure the storage beside it (--mbit 1000)
   bench guard      compare the benchmark with and without a guard (about 15 minutes)
   package          build target/package/holdfast_VERSION_ARCHITECTURE.deb
+    --quick          pack the tests' build, which is slow and has no address randomisation; only for trials
   deny             check the dependencies' licences, and look for security advisories (needs the internet)
   release [CHECK...]    run the checks of a release that have not passed yet, and write docs/verification.md (many hours)
     --status         only list the checks with their results
@@ -302,7 +304,7 @@ show_progress() {
 
 # Builds these programs for the demo. Selecting the whole workspace gives each library the features that it has in the
 # tests, so `./x test` reuses all of this work.
-build_programs() { [ -n "${HOLDFAST_BIN:-}" ] || build "$*" --workspace "${@/#/--bin=}" "${WITH_CLIPPY[@]}"; }
+build_programs() { [ -n "${HOLDFAST_BIN:-}" ] || build "$*" --workspace "${@/#/--bin=}"; }
 
 # The package, the benchmark and `./x release` set this to `dist`, which takes longer to build.
 release_profile=${HOLDFAST_PROFILE:-release}
@@ -833,12 +835,16 @@ lint() {
     check_dependencies bans licenses sources
 }
 
+# `./x test FILTER` turns the lints off.
+lints=yes
+
 # Builds every target. Warnings fail only here, so that they cannot keep `./x up` from starting.
 build_and_lint() {
     local warnings
-    build "all tests, with clippy" --workspace --all-targets "${WITH_CLIPPY[@]}"
+    build "all tests, with clippy" --workspace --all-targets
+    [ $lints = yes ] || return 0
     # cargo repeats the warnings of a build that is up to date.
-    warnings=$(cargo build --workspace --all-targets --locked -q --color never "${WITH_CLIPPY[@]}" 2>&1)
+    warnings=$(cargo build --workspace --all-targets --locked -q --color never 2>&1)
     ! grep -q '^warning' <<<"$warnings" || fail "clippy found something; see the output above"
 }
 
@@ -849,7 +855,7 @@ check_format() {
 
 check_habits() {
     say "project conventions"
-    cargo test --locked -q --workspace "${WITH_CLIPPY[@]}" --test repository tidy:: || fail "a project convention is violated; see the output above"
+    cargo test --locked -q --workspace --test repository tidy:: || fail "a project convention is violated; see the output above"
 }
 
 # Installs version $2 of the cargo tool $1. An unoptimised build is ready much sooner, and is fast enough.
@@ -971,7 +977,7 @@ build_tests_beside() {
     install_packages $BUILD_PACKAGES libiscsi-dev
     install_toolchain
     install_nextest
-    check_format
+    [ $lints = no ] || check_format
     # Unlike a background job, a pipeline ends at Ctrl-C. It also shows the command's messages after the build's.
     "$@" | { build_and_lint </dev/null; cat; }
     export HOLDFAST_BIN HOLDFAST_RECORD
@@ -1009,25 +1015,25 @@ keep_what_failed() {
     while mountpoint -q "$at"; do umount -l "$at"; done
 }
 
-# Runs the simulator for $1 seconds on one core, with seeds that no earlier run has used. Prints each failure at once.
+# Runs the simulator for $1 seconds on all cores, with seeds that no earlier run has used. Prints each failure at once.
 try_new_seeds() {
     local line status=0 TIMEFORMAT='figure: %0U processor seconds'
     say "" "Simulating new seeds for $1 s"
-    time "$(target_dir)/release/holdfast-sim" --mixed --seed "$(date +%s%6N)" --seconds "$1" |
+    time "$(simulator)" --mixed --seed "$(date +%s%6N)" --seconds "$1" |
         grep --line-buffered -E '^(FAILED|[0-9]+ runs)' | while IFS= read -r line; do
             say "${line:0:200}"
             sed -n 's/^FAILED seed \([0-9]*\):.*/\1/p' <<<"$line" >>tests/sim/tests/failed_seeds.txt
         done || status=1
     [ $status != 0 ] || return 0
     say "The seeds were added to tests/sim/tests/failed_seeds.txt. To see a trace:" \
-        "  cargo run -p holdfast-sim -- --mixed --verbose --seed N"
+        "  cargo run --bin holdfast-sim -- --mixed --verbose --seed N"
     return 1
 }
 
 # Prints each ignored test, with the way to run it. Fails if no suite runs one of them.
 ignored_tests() {
     local program name suite
-    cargo nextest list --workspace --locked "${WITH_CLIPPY[@]}" --cargo-quiet --run-ignored only --message-format oneline |
+    cargo nextest list --workspace --locked --cargo-quiet --run-ignored only --message-format oneline |
         while read -r program name; do
             if [ "$program" = holdfast-tests::scenarios ]; then
                 suite=$(suites | awk -F '|' -v module="${name%%::*}" '$3 == module { print $1 }')
@@ -1046,31 +1052,70 @@ quick_tests() {
     echo "not ($slow) | $(sed -n 's/^[^#].*/test(=&)/p' tests/promises.txt | paste -sd '|')"
 }
 
-run_tests() {
-    case ${1:-} in
-    "" | --all) [ $# -le 1 ] || bad "test $1 takes no further arguments" ;;
-    *) run_suite "$@"; return ;;
-    esac
-    local log failed=0 passed broken left_out skipped flaky ignored=() packages=() filter
-    if [ "${1:-}" = --all ]; then
-        filter='not binary(scenarios)'
-        if [ -z "${HOLDFAST_BROWSER:-}" ] && is_available $BROWSER; then
-            packages=("$BROWSER")
-            export HOLDFAST_BROWSER=$BROWSER
-        fi
-        # The tests that need a browser are marked as ignored.
-        [ -z "${HOLDFAST_BROWSER:-}" ] || ignored=(--run-ignored all)
-        build_tests "${packages[@]}"
-    else
-        filter=$(quick_tests)
-        build_tests_beside prepare_quick_tests
+# Prints the seconds for which this machine's processors have worked, and those for which they have been idle.
+machine_seconds() { awk '/^cpu / { printf "%d %d\n", ($2 + $3 + $4 + $7 + $8) / 100, ($5 + $6) / 100 }' /proc/stat; }
+
+# Prints the dearest tests. $1 is the result of machine_seconds before the first test.
+show_costs() {
+    local costs=$HOLDFAST_RECORD/costs
+    [ -s "$costs" ] || return 0
+    say "" "The dearest tests, with their daemons and guests ($costs has all):" "   CPU s   wall s"
+    LC_ALL=C sort -rn "$costs" | sed -n 1,20p
+    LC_ALL=C awk -v machine="$1 $(machine_seconds)" '{ total += $1 } END { split(machine, m)
+        printf "All tests took %d processor seconds. The machine worked for %d, and was idle for %d.\n", total, m[3] - m[1], m[4] - m[2] }' "$costs"
+}
+
+# Succeeds if nextest selects a test with these arguments.
+selects_tests() {
+    local tests
+    tests=$(cargo nextest list --workspace --locked --cargo-quiet --message-format oneline "$@") || bad "nextest cannot list the tests; see above"
+    [ -n "$tests" ]
+}
+
+# Lets the tests that need a browser run, if there is one. They are marked as ignored. Sets the caller's arrays.
+use_browser() {
+    if [ -z "${HOLDFAST_BROWSER:-}" ] && is_available $BROWSER; then
+        packages=("$BROWSER")
+        export HOLDFAST_BROWSER=$BROWSER
     fi
-    check_habits
+    [ -z "${HOLDFAST_BROWSER:-}" ] || ignored=(--run-ignored all)
+}
+
+run_tests() {
+    local log failed=0 passed broken left_out skipped flaky ignored=() packages=() filter began
+    if cut -d '|' -f 1 <(suites) | grep -xF -- "${1:-}" >/dev/null; then run_suite "$@"; return; fi
+    case ${1:-} in
+    "" | --all) [ $# -le 1 ] || bad "test $1 takes no further arguments" ;;&
+    "")
+        filter=$(quick_tests)
+        build_tests_beside prepare_quick_tests ;;
+    --all)
+        filter='not binary(scenarios)'
+        use_browser
+        build_tests "${packages[@]}" ;;
+    -h | --help) usage; return ;;
+    -*) bad "test has no option $1; ./x help shows what it takes" ;;
+    *)
+        filter=$1
+        [[ $filter == *\(* ]] || filter="test(~$filter)"
+        filter="($filter) - binary(scenarios)"
+        # A warning or an unformatted line must not keep a test from running in the middle of an edit.
+        lints=no
+        build_tests_beside prepare_quick_tests
+        selects_tests --run-ignored all -E "$filter" || bad "'$1' is no suite, and matches no test outside the suites; ./x help lists the suites"
+        if selects_tests --run-ignored all -E "($filter) - ($(quick_tests))" || selects_tests --run-ignored only -E "$filter"; then
+            use_browser
+            build_tests "${packages[@]}"
+        fi ;;
+    esac
+
     clusters_in_memory
     log=$(mktemp)
+    began=$(machine_seconds)
     # Without a seed, property tests would try other inputs in each run.
-    PROPTEST_RNG_SEED=1 cargo nextest run --workspace --locked --no-fail-fast "${WITH_CLIPPY[@]}" \
-        --test-threads $(($(nproc) * 3)) "${ignored[@]}" -E "$filter" 2>&1 | tee "$log" || failed=1
+    PROPTEST_RNG_SEED=1 NEXTEST_TEST_THREADS=$(($(nproc) * 3)) HOLDFAST_METER=$(target_dir)/debug/holdfast-meter \
+        cargo nextest run --workspace --locked "${ignored[@]}" -E "$filter" "${@:2}" 2>&1 | tee "$log" || failed=1
+
     touch "$HOLDFAST_RECORD/skipped"
     [ "${1:-}" != --all ] || ignored_tests >>"$HOLDFAST_RECORD/skipped" || failed=1
     keep_what_failed
@@ -1083,10 +1128,11 @@ run_tests() {
     # A failed build or a crashed runner reports no failed test, so count it as one.
     if [ $failed = 1 ] && [ "$broken" = 0 ]; then broken=1; fi
     [ -z "$skipped" ] || say "" "Skipped tests, each with the way to run it:" "$skipped"
-    [ "${1:-}" = --all ] || say "" "Most scenarios did not run; ./x test --all runs them."
+    [ -n "${1:-}" ] || say "" "Most scenarios did not run; ./x test --all runs them."
     say "" "./x help says which suite to run after which change. ./x sim runs all of the simulator's seeds."
     say "" "Measurements taken while other tests ran (./x test stalls measures in isolation and enforces the goals):"
     sort -u "$HOLDFAST_RECORD/figures" 2>/dev/null || true
+    show_costs "$began"
     if [ -s "$HOLDFAST_RECORD/wrong" ]; then
         say "" "Wrong results:"
         cat "$HOLDFAST_RECORD/wrong"
@@ -1107,7 +1153,6 @@ run_suite() {
     local name=$1 row words=() i
     shift
     row=$(suites | awk -F '|' -v name="$name" '$1 == name')
-    [ -n "$row" ] || bad "there is no suite '$name'; ./x help lists them, and cargo nextest run --workspace NAME runs single tests"
     read -ra words <<<"$(cut -d '|' -f 2 <<<"$row")"
     for ((i = 0; i < ${#words[@]}; i += 2)); do option[${words[i]}]=${words[i + 1]}; done
     while [ $# -gt 0 ]; do
@@ -1127,9 +1172,9 @@ build_tests_and_release() {
 }
 
 # Runs the tests that the arguments select, without a retry.
-run_selected() { cargo nextest run --workspace --locked "${WITH_CLIPPY[@]}" --retries 0 "$@"; }
+run_selected() { cargo nextest run --workspace --locked --retries 0 "$@"; }
 # Runs tests of the program $1 without nextest, whose time limits are too short for them.
-run_unlimited() { cargo test --workspace --locked "${WITH_CLIPPY[@]}" --test "$1" -- --nocapture "${@:2}"; }
+run_unlimited() { cargo test --workspace --locked --test "$1" -- --nocapture "${@:2}"; }
 require_goals() { ! grep -q '^over' "$HOLDFAST_RECORD/figures" || fail "the measurements marked 'over' missed their goals"; }
 show_figures() { sed -un 's/.*figure: /figure: /p; /FAILED/p'; }
 
@@ -1217,7 +1262,7 @@ suite_guard_debian() {
 suite_guard_soak() {
     build_tests_and_release
     # The shell stays as the namespace's first process, which must collect the orphans.
-    unshare --pid --fork --mount-proc --kill-child bash -c '"$@"; exit' soak cargo test --workspace --locked "${WITH_CLIPPY[@]}" \
+    unshare --pid --fork --mount-proc --kill-child bash -c '"$@"; exit' soak cargo test --workspace --locked \
         --test scenarios guard_soak:: -- --ignored --nocapture
     require_goals
 }
@@ -1258,9 +1303,11 @@ suite_services() {
 # ---- other commands for the source tree ------------------------------------------------------------------
 
 lab() {
+    local package_options=()
+    if [ "${1:-}" = --quick ]; then package_options=(--quick); shift; fi
     if [[ ${1:-up} = @(up|test) ]]; then
         # Packing with xz takes over a minute.
-        PACKAGE_COMPRESSION=none make_package
+        PACKAGE_COMPRESSION=none make_package "${package_options[@]}"
         # shellcheck disable=SC2086 # lists of words
         install_packages $PACKAGE_TEST_PACKAGES $VM_PACKAGES $LAB_PACKAGES
         make_image
@@ -1287,7 +1334,7 @@ incident() {
     # shellcheck disable=SC2086 # lists of words
     install_packages $BUILD_PACKAGES $VM_PACKAGES $INCIDENT_PACKAGES
     install_toolchain
-    build "Holdfast and the replay" --workspace --bin=holdfast{,-guard,-diagnose,-incident} "${WITH_CLIPPY[@]}"
+    build "Holdfast and the replay" --workspace --bin=holdfast{,-guard,-diagnose,-incident}
     make_image
     # The replay mounts its files here. The folder must not belong to root afterwards.
     mkdir -p "$(target_dir)/clusters"
@@ -1329,13 +1376,23 @@ bench() {
 }
 
 make_package() {
-    [ $# = 0 ] || bad "package takes no arguments; ./x test package tests it"
+    [ $# = 0 ] || [ "$*" = --quick ] || bad "package takes only --quick; ./x test package tests it"
+    local programs folder=dist
+    mapfile -t programs <packaging/programs
     # shellcheck disable=SC2086 # a list of words
     install_packages $BUILD_PACKAGES dpkg-dev
     install_toolchain
-    release_profile=dist build_release holdfast{,-diagnose,-guard} $BACKUP_WORKER
+
+    if [ "$*" = --quick ]; then
+        HOLDFAST_BIN='' build_programs "${programs[@]}"
+        folder=debug
+        export PACKAGE_COMPRESSION=none
+    else
+        release_profile=dist build_release "${programs[@]}"
+    fi
+
     say "Packing"
-    packaging/build.sh "$(target_dir)" || fail "the package could not be built; see the output above"
+    packaging/build.sh "$(target_dir)" $folder || fail "the package could not be built; see the output above"
 }
 
 bench_diagnose() {
@@ -1346,6 +1403,9 @@ bench_diagnose() {
     exec tools/diagnose/bench.sh "$(target_dir)" "$@"
 }
 
+# Prints the path of the simulator. The tests' build has all assertions, the map's invariants and the overflow checks.
+simulator() { echo "$(target_dir)/debug/holdfast-sim"; }
+
 # Builds the simulator, and sets the caller's variable `minutes` from the arguments.
 prepare_simulator() {
     if [ $# -gt 0 ]; then
@@ -1355,14 +1415,14 @@ prepare_simulator() {
     # shellcheck disable=SC2086 # a list of words
     install_packages $BUILD_PACKAGES
     install_toolchain
-    build "holdfast-sim (release)" --release -p holdfast-sim
+    build holdfast-sim --workspace --bin=holdfast-sim
 }
 
 seeds() {
     local minutes=2 seed
     prepare_simulator "$@"
     for seed in $(tail -n 10 tests/sim/tests/failed_seeds.txt); do
-        "$(target_dir)/release/holdfast-sim" --mixed --seed "$seed" >/dev/null || fail "the seed $seed still fails"
+        "$(simulator)" --mixed --seed "$seed" >/dev/null || fail "the seed $seed still fails"
     done
     try_new_seeds $((minutes * 60))
 }
@@ -1370,7 +1430,9 @@ seeds() {
 sim() {
     local minutes=2 failed=0
     prepare_simulator "$@"
-    HOLDFAST_SIM_SEARCH=1 cargo test --release --locked -p holdfast-sim -p holdfast-cluster --no-fail-fast || failed=1
+    install_packages libiscsi-dev
+    install_nextest
+    HOLDFAST_SIM_SEARCH=1 run_selected --profile search -E 'package(holdfast-sim) | package(holdfast-cluster)' || failed=1
     try_new_seeds $((minutes * 60))
     [ $failed = 0 ] || fail "the new seeds passed, but a test with fixed seeds failed; see the output above"
 }

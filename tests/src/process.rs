@@ -10,31 +10,11 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, SystemTime};
 
-/// Returns the executable under test: `$HOLDFAST_BIN`, or else the release build, which is rebuilt first if
-/// necessary.
+/// Returns the executable under test: `$HOLDFAST_BIN`, or else that of the tests' own build.
 pub fn binary() -> &'static Path {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| {
-        if let Some(path) = std::env::var_os("HOLDFAST_BIN") {
-            return PathBuf::from(path);
-        }
-        let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-        let mut build = Command::new(cargo);
-        build.args(["build", "--release", "-q", "--bin=holdfast", "--bin=holdfast-backup-worker"]);
-        // `./x` selects the same packages, so the two share one build.
-        build.args(include_str!("../../packaging/programs").lines().map(|name| format!("--package={name}")));
-        build.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
-        // Remove the environment variables that cargo sets for this test's package. If the build inherited
-        // them, build scripts that watch them would trigger a needless rebuild.
-        for (name, _) in std::env::vars_os() {
-            let shown = name.to_string_lossy();
-            if shown.starts_with("CARGO_PKG_") || shown.starts_with("CARGO_MANIFEST_") {
-                build.env_remove(&name);
-            }
-        }
-        let built = build.status();
-        assert!(built.is_ok_and(|s| s.success()), "the daemon does not build");
-        target_dir().join("release/holdfast")
+        std::env::var_os("HOLDFAST_BIN").map_or_else(|| target_dir().join("debug/holdfast"), PathBuf::from)
     })
 }
 

@@ -3,7 +3,7 @@
 //!
 //! The tests need Chromium (`apt-get install --no-install-recommends chromium-headless-shell`) and are
 //! ignored by default. To run them:
-//! `HOLDFAST_BROWSER=chromium-headless-shell cargo nextest run -p holdfast-tests --test operator console:: --run-ignored all`
+//! `./x test console::`
 
 use crate::management::{Company, EC, NAME};
 use holdfast_tests::browser::Browser;

@@ -72,7 +72,7 @@ fn bad_input_is_one_line_and_exit_code_2() {
         &["start"],
         &["status", "--hosts", "3"],
         &["lint", "surplus"],
-        &["test", "surplus"],
+        &["test", "--surplus"],
         &["sim", "surplus"],
         &["release", "surplus"],
         &["test", "--all", "surplus"],

@@ -4,7 +4,7 @@
 //! The test needs Chromium (`apt-get install --no-install-recommends chromium-headless-shell`) and is ignored
 //! by default. Run it with:
 //!
-//!     HOLDFAST_BROWSER=chromium-headless-shell cargo test -p holdfast-diagnose --test all browser -- --ignored
+//!     ./x test browser::
 
 use std::process::Command;
 
