@@ -107,6 +107,14 @@ impl Copy {
         self.next.filter(|_| self.up && self.has_replied && self.refused.is_none() && !self.loading)
     }
 
+    /// Returns true if the copy must have space for further records. A copy that is too far behind gets none, so
+    /// its reservations would stay unused.
+    pub(crate) fn needs_space(&self, commit: Lsn) -> bool {
+        // A late reply can flag a copy that still follows. The write quorum may depend on that copy.
+        let gets_records = !self.too_far_behind || self.matched >= commit;
+        self.counts && self.up && gets_records
+    }
+
     /// Returns true if the copy is in the in-sync set S, and shows no fault.
     pub(crate) fn is_sound(&self) -> bool {
         self.counts && self.up && !self.lost && !self.too_far_behind && self.regress_hints == 0

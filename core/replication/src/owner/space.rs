@@ -12,7 +12,7 @@
 //!
 //! A single full copy in S causes new data to be refused. A full disk is healthy, and its existing data is
 //! not abandoned for the sake of new data (docs/decisions/0006). As elsewhere, the owner does not wait for
-//! unresponsive copies.
+//! unresponsive copies. It does not ask a copy that is too far behind to get the records.
 //!
 //! With snapshots, any write or discard may need space for the old versions of its blocks. The copies then grant
 //! a [`Credit`] in blocks, which the owner renews before it is used up. A discard always asks for its own, because a
@@ -263,7 +263,7 @@ impl Owner {
         self.send_reservation(now, extent, out);
     }
 
-    /// Sends or resends a reservation request to every reachable copy in the in-sync set S.
+    /// Sends or resends a reservation request to every copy in the in-sync set S that can get the records.
     fn send_reservation(&mut self, now: Time, extent: ExtentIndex, out: &mut Vec<OwnerOutput>) {
         let (number, after, max) = (self.number(), self.log.last().lsn, self.config.resend_max);
         let snapshot = self.last_snapshot();
@@ -289,7 +289,7 @@ impl Owner {
             ask.step = Duration((ask.step.0 * 2).min(max.0));
         }
         let copies: Vec<ReplicaRef> =
-            self.copies.values().filter(|c| c.counts && c.up).map(|c| c.replica).collect();
+            self.copies.values().filter(|c| c.needs_space(self.commit)).map(|c| c.replica).collect();
         for copy in copies {
             self.send(copy, Body::ReserveSpace { number, wanted, after }, out);
         }
@@ -343,8 +343,10 @@ impl Owner {
         let w = self.write_quorum_size();
         let Some(ask) = self.reservations.pending.get_mut(&extent) else { return };
         let counted = || self.copies.values().filter(|c| c.counts);
-        let answers: Vec<StoreRefusal> =
-            counted().filter(|c| c.up).filter_map(|c| ask.answers.get(&c.replica)?.err()).collect();
+        let answers: Vec<StoreRefusal> = counted()
+            .filter(|c| c.needs_space(self.commit))
+            .filter_map(|c| ask.answers.get(&c.replica)?.err())
+            .collect();
         if answers.contains(&StoreRefusal::Full) {
             return self.fail_reservation(extent, out);
         }
@@ -362,7 +364,7 @@ impl Owner {
         let credits = counted().filter_map(|c| ask.answers.get(&c.replica)?.ok());
         let (keep, credit) = (credits.clone().count(), u64::from(credits.min().unwrap_or(0)));
         let answered = |c: &&super::Copy| ask.answers.contains_key(&c.replica);
-        let awaited = counted().filter(|c| c.up && !c.silent && !answered(c)).count();
+        let awaited = counted().filter(|c| c.needs_space(self.commit) && !c.silent && !answered(c)).count();
         if keep < w || (awaited > 0 && ask.grace.is_some_and(|at| now < at)) {
             return;
         }

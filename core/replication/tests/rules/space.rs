@@ -1,7 +1,8 @@
 //! Tests space reservations, using a real owner and three scripted copies.
 
-use crate::script::{Script, Setting, Space, request};
+use crate::script::{Script, Setting, Space, at, request};
 use bytes::Bytes;
+use holdfast_replication::index::LogIndex;
 use holdfast_replication::*;
 use holdfast_types::*;
 
@@ -37,10 +38,10 @@ impl Scene {
         };
         self.script.fakes[&1].received.iter().filter_map(extent).collect()
     }
-    fn credits_asked(&self) -> usize {
+    fn credits_asked(&self, host: u16) -> usize {
         let asks =
             |body: &&Body| matches!(body, Body::ReserveSpace { wanted: WantedSpace::Versions { .. }, .. });
-        self.script.fakes[&1].received.iter().filter(asks).count()
+        self.script.fakes[&host].received.iter().filter(asks).count()
     }
     fn request(&mut self, seq: u64, low: u64, op: SegmentOp) {
         self.script.request(SegmentRequest { generation: self.generation, low, ..request(seq, op) });
@@ -58,6 +59,11 @@ impl Scene {
         self.generation = Generation::new(number.into(), SnapshotNumber(number));
         self.script
             .call(|owner, now, out| owner.fence(now, self.generation.fence(), None, number.into(), out));
+    }
+    /// Lets a copy report a log that has nothing in common with the owner's.
+    fn report_foreign_log(&mut self, host: u16) {
+        self.script.reply_from(host, Body::Need { index: LogIndex::starting_at(at(1, 1000)) });
+        assert!(!self.script.proposals.is_empty(), "the owner wants to drop the copy");
     }
     fn write(&mut self, extent: u64) -> u64 {
         self.submit(write(extent))
@@ -242,7 +248,7 @@ fn the_smallest_credit_of_the_copies_counts_and_a_snapshot_voids_it() {
     scene.take_snapshot(1);
     let write = |scene: &mut Scene| {
         let seq = scene.write(0);
-        (scene.reply(seq), scene.credits_asked())
+        (scene.reply(seq), scene.credits_asked(1))
     };
     // The credit is four blocks, and is renewed when half of it is used.
     assert_eq!([(); 3].map(|()| write(&mut scene)), [("done", 1), ("done", 1), ("done", 2)]);
@@ -261,4 +267,33 @@ fn writes_that_wait_for_extents_do_not_compete_for_the_last_credit() {
     scene.space(2).extent = Some(Ok(()));
     scene.script.advance(Duration::from_secs(1));
     assert_eq!(writes.map(|seq| scene.reply(seq)), ["done"; 2]);
+}
+
+/// The copy stays in S for as long as the control plane does not answer.
+#[test]
+fn a_copy_that_is_too_far_behind_is_not_asked_for_space_and_fails_no_write() {
+    let mut scene = Scene::new();
+    scene.take_snapshot(1);
+    scene.script.fakes.get_mut(&3).expect("a copy").silent = true;
+    scene.write(0);
+    scene.report_foreign_log(3);
+
+    let asked = scene.credits_asked(3);
+    *scene.space(3) = Space { extent: Some(Err(StoreRefusal::Full)), version_blocks: 0, ..Space::default() };
+    for extent in 0..10 {
+        let seq = scene.write(extent);
+        assert_eq!(scene.reply(seq), "done");
+    }
+    assert_eq!(scene.credits_asked(3), asked);
+}
+
+#[test]
+fn a_copy_that_only_seemed_too_far_behind_still_completes_the_quorum_for_space() {
+    let mut scene = Scene::new();
+    scene.take_snapshot(1);
+    scene.report_foreign_log(3);
+    scene.script.call(|owner, now, out| owner.link(now, HostId(2), false, out));
+
+    let seq = scene.write(0);
+    assert_eq!(scene.reply(seq), "done");
 }

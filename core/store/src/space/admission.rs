@@ -136,21 +136,25 @@ impl Disk {
                 return Err(StoreRefusal::Backlog);
             }
             WantedSpace::Versions { snapshot, range, is_discard, blocks } => {
-                let own = self.space.copies.get(&key);
+                let none = Claims::default();
+                let claims = self.space.copies.get(&key).unwrap_or(&none);
+                let s = &self.segments[&key];
                 // A copy that lacks the boundary counts even the holes of `range`, so it may have the space after all.
-                let lags =
-                    own.unwrap_or(&Claims::default()).last_boundary(&self.segments[&key]).snapshot < snapshot;
-                let (own, room) =
-                    own.map_or((0, 0), |claims| (claims.credited_extents(), claims.spare_room()));
+                let lags = claims.last_boundary(s).snapshot < snapshot;
+
+                // A lagging copy keeps earlier credits. They count like those of other copies, or they would add up.
+                let kept = claims.kept_credit(s, after, blocks.into());
+                let own = claims.credited_beyond(kept);
+                let room = claims.spare_room().saturating_sub(kept);
                 let all = (self.spare_extents() + self.space.credited) / CREDIT_DIVISOR;
                 let extents = all.saturating_sub(self.space.credited - own).div_ceil(CREDIT_DIVISOR);
                 let share = (extents * u64::from(EXTENT_BLOCKS)).max(room.saturating_sub(range.count.into()));
                 let credit = share.min(MAX_CREDIT_BLOCKS).max(blocks.into());
+
                 let most = (credit + u64::from(range.count)).div_ceil(EXTENT_BLOCKS.into());
-                let (s, none) = (&self.segments[&key], Claims::default());
-                let versions = self.space.copies.get(&key).unwrap_or(&none).versions_for(s, range, snapshot);
+                let versions = claims.versions_for(s, range, snapshot);
                 self.admit(key, most, spared, |claims, s| {
-                    claims.reserve_versions(s, credit + versions, after, until)
+                    claims.reserve_versions(s, credit + versions, after, blocks.into(), until)
                 })
                 .map_err(|refusal| if lags { StoreRefusal::Later } else { refusal })?;
                 self.space.expiries.push_back((until, key, VERSION_EXTENT.0));

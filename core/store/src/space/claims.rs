@@ -108,14 +108,22 @@ pub(super) struct Claims {
 impl Claims {
     /// Returns the number of further version extents that the copy may need.
     pub(super) fn version_extents(&self) -> u64 {
-        let credit: u64 = self.credits.iter().map(|credit| credit.blocks).sum();
-        (self.versions + self.installs + credit).saturating_sub(self.room).div_ceil(EXTENT_BLOCKS.into())
+        self.extents_with(self.credits.iter().map(|credit| credit.blocks).sum())
     }
 
     /// Returns how many of [`Claims::version_extents`] only the credits need.
     pub(super) fn credited_extents(&self) -> u64 {
-        self.version_extents()
-            - (self.versions + self.installs).saturating_sub(self.room).div_ceil(EXTENT_BLOCKS.into())
+        self.credited_beyond(0)
+    }
+
+    /// Returns how many of [`Claims::credited_extents`] become free if only `kept` blocks of the credits remain.
+    pub(super) fn credited_beyond(&self, kept: u64) -> u64 {
+        self.version_extents() - self.extents_with(kept)
+    }
+
+    /// Returns the number of further version extents that the copy may need with `credit` blocks of credit.
+    fn extents_with(&self, credit: u64) -> u64 {
+        (self.versions + self.installs + credit).saturating_sub(self.room).div_ceil(EXTENT_BLOCKS.into())
     }
 
     /// Returns the number of free positions that no record or install needs.
@@ -301,10 +309,33 @@ impl Claims {
         range.by_extent().map(|(e, part)| u64::from(part.count.min(self.older_blocks(s, e.0, after)))).sum()
     }
 
-    /// Reserves `blocks` versions for the records after `after`. Earlier credits remain only for earlier records
-    /// that have not arrived.
-    pub(super) fn reserve_versions(&mut self, s: &Segment, blocks: u64, after: Lsn, until: Time) {
-        self.credits.retain(|credit| credit.after < after && s.last().lsn < after);
+    /// Returns the credits that remain beside a new one for the records after `after`. They cover earlier records that
+    /// have not arrived. The owner has not used `unused` blocks of the newest, so those move to the new credit.
+    fn earlier_credits(&self, s: &Segment, after: Lsn, unused: u64) -> impl Iterator<Item = Credit> {
+        let lags = s.last().lsn < after;
+        let earlier = self.credits.iter().enumerate().filter(move |(_, credit)| lags && credit.after < after);
+        earlier.map(move |(index, credit)| {
+            // A repeated request replaces the newest credit, so it does not move the blocks a second time.
+            let moved = if index + 1 == self.credits.len() { unused } else { 0 };
+            Credit { blocks: credit.blocks.saturating_sub(moved), ..*credit }
+        })
+    }
+
+    /// Returns the blocks of [`Claims::earlier_credits`].
+    pub(super) fn kept_credit(&self, s: &Segment, after: Lsn, unused: u64) -> u64 {
+        self.earlier_credits(s, after, unused).map(|credit| credit.blocks).sum()
+    }
+
+    /// Reserves `blocks` versions for the records after `after`. Only [`Claims::earlier_credits`] remain beside them.
+    pub(super) fn reserve_versions(
+        &mut self,
+        s: &Segment,
+        blocks: u64,
+        after: Lsn,
+        unused: u64,
+        until: Time,
+    ) {
+        self.credits = self.earlier_credits(s, after, unused).collect();
         self.credits.push_back(Credit { after, blocks, until });
     }
 

@@ -245,6 +245,26 @@ fn all_credits_together_take_an_eighth_of_the_space_and_expire_on_an_idle_disk()
 }
 
 #[test]
+fn the_credits_of_a_lagging_copy_do_not_add_up() {
+    // The owner leaves all of each credit unused, or half of it, or a snapshot has voided it.
+    for unused_halves in [2, 1, 0] {
+        let mut w = Writer::new(128, small());
+        let before = w.spare();
+        let mut blocks = 0;
+
+        for after in 1..=200 {
+            let range = extents(0, 0);
+            let wanted =
+                WantedSpace::Versions { snapshot: SnapshotNumber(1), range, is_discard: false, blocks };
+            let outcome = w.rig.run(key(0), StoreOrder::ReserveSpace { wanted, after: Lsn(after) });
+            let StoreOutcome::SpaceReserved { credit, .. } = outcome else { panic!("{outcome:?}") };
+            blocks = credit * unused_halves / 2;
+        }
+        assert!(w.spare() >= before - before / 8, "{} of {before} extents are left", w.spare());
+    }
+}
+
+#[test]
 fn a_large_request_gets_the_discarded_extents_that_the_log_still_points_to() {
     let mut w = Writer::new(64, StoreConfig { log_retain_bytes: 8 * MIB, ..small() });
     (0..20).for_each(|e| w.put(|lsn| write(1, lsn, e * EXTENT_BLOCKS, 16)));
