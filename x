@@ -1019,7 +1019,8 @@ keep_what_failed() {
 try_new_seeds() {
     local line status=0 TIMEFORMAT='figure: %0U processor seconds'
     say "" "Simulating new seeds for $1 s"
-    time "$(simulator)" --mixed --seed "$(date +%s%6N)" --seconds "$1" |
+    # Each seed would otherwise return its memory to the kernel, which clears it again for the next one.
+    time MIMALLOC_PURGE_DELAY=-1 "$(simulator)" --mixed --seed "$(date +%s%6N)" --seconds "$1" |
         grep --line-buffered -E '^(FAILED|[0-9]+ runs)' | while IFS= read -r line; do
             say "${line:0:200}"
             sed -n 's/^FAILED seed \([0-9]*\):.*/\1/p' <<<"$line" >>tests/sim/tests/failed_seeds.txt

@@ -153,6 +153,17 @@ impl ExtentTable {
         self.iter().map(|(_, entry)| entry)
     }
 
+    /// Counts the entries that have a location. This reads only that column, because tests recount after each step.
+    #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn count_located(&self) -> u64 {
+        let count = |group: &Group| {
+            let [start, width, ..] = group.widths.map(usize::from);
+            let rows = group.rows.chunks_exact(group.row_bytes().max(1));
+            rows.filter(|row| row[start..start + width].iter().any(|byte| *byte != 0)).count() as u64
+        };
+        self.groups.iter().map(count).sum()
+    }
+
     /// Returns the extents that have an entry.
     pub(crate) fn runs(&self) -> ExtentRuns {
         ExtentRuns::new(self.groups.iter().flat_map(|group| {
@@ -240,6 +251,7 @@ mod tests {
                     false => assert_eq!(table.insert(extent, entry), map.insert(extent, entry)),
                 }
                 assert!(table.runs().ranges().flatten().eq(map.keys().copied()));
+                assert_eq!(table.count_located(), map.values().filter_map(|e| e.location).count() as u64);
                 assert!(table.iter_from(other).eq(map.range(other..).map(|(i, entry)| (*i, *entry))));
                 assert_eq!(
                     (table.contains(other), table.is_empty()),

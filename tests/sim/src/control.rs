@@ -105,7 +105,8 @@ impl World {
     pub fn call(&mut self, host: HostId, command: Command, then: OnReply) {
         let process = self.hosts[&host].run;
         let delay = Duration::from_micros(300 + self.rng.below(5000));
-        self.queue.after(delay, Event::Call(Call { host, process, command, then, is_retry: false }));
+        let call = Call { host, process, command, then, is_retry: false };
+        self.queue.after(delay, Event::Call(Box::new(call)));
     }
 
     /// Applies a call if the caller has a majority, and schedules the reply. A retry is dropped if its daemon
@@ -138,7 +139,7 @@ impl World {
             }
         }
         let delay = Duration::from_micros(300 + self.rng.below(5000));
-        self.queue.after(delay, Event::Answer(call, answer));
+        self.queue.after(delay, Event::Answer(Box::new(call), Box::new(answer)));
         Ok(())
     }
 
@@ -157,7 +158,7 @@ impl World {
                 return self.deliver(*id, reply.with(Err(ProposeError::Unknown)));
             }
             (CallReply::Unknown, _) => {
-                self.queue.after(RETRY_DELAY, Event::Call(Call { is_retry: true, ..call }));
+                self.queue.after(RETRY_DELAY, Event::Call(Box::new(Call { is_retry: true, ..call })));
                 return Ok(());
             }
             (CallReply::Result(result), _) => result,

@@ -73,9 +73,9 @@ pub enum Event {
         process: u64,
     },
     /// A call arrives at the control plane, or fails for lack of a majority.
-    Call(Call),
+    Call(Box<Call>),
     /// The control plane's reply reaches the caller.
-    Answer(Call, CallReply),
+    Answer(Box<Call>, Box<CallReply>),
     Procedure(ProcedureEvent),
     /// The director evaluates the hosts and the cluster map.
     RunDirector,
@@ -118,7 +118,8 @@ pub enum Event {
 /// Pending events ordered by time, together with the simulated clock.
 #[derive(Debug, Default)]
 pub struct Queue {
-    events: BTreeMap<(Time, u64), Event>,
+    /// The events are boxed, because the tree moves its values at each change.
+    events: BTreeMap<(Time, u64), Box<Event>>,
     next: u64,
     now: Time,
 }
@@ -132,7 +133,7 @@ impl Queue {
     /// Schedules an event. A time in the past is treated as the current time.
     pub fn at(&mut self, at: Time, event: Event) {
         self.next += 1;
-        self.events.insert((at.max(self.now), self.next), event);
+        self.events.insert((at.max(self.now), self.next), Box::new(event));
     }
 
     /// Schedules an event after a delay.
@@ -146,7 +147,7 @@ impl Queue {
         match self.events.first_entry() {
             Some(first) if first.key().0 <= until => {
                 self.now = first.key().0;
-                Some(first.remove())
+                Some(*first.remove())
             }
             _ => {
                 self.now = self.now.max(until);

@@ -54,8 +54,8 @@ impl World {
             Event::Timer { at, number } => self.timer(at, number),
             Event::PollMap { host, process } => self.poll_map(host, process),
             Event::FetchMap { at, process } => self.fetch_latest_map(at, process),
-            Event::Call(call) => self.handle_call(call),
-            Event::Answer(call, answer) => self.handle_call_reply(call, answer),
+            Event::Call(call) => self.handle_call(*call),
+            Event::Answer(call, answer) => self.handle_call_reply(*call, *answer),
             Event::Procedure(event) => self.handle_procedure_event(event),
             Event::Attach { disk, process } if self.hosts[&host_of(disk)].run == process => {
                 self.attach(host_of(disk), disk)

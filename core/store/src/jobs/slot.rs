@@ -89,6 +89,12 @@ pub(crate) fn view_before(
         };
         return View { lsn, checksum: block.map_or(0, |b| b.checksum), source };
     }
+    view_in_page(page, extent_at, i)
+}
+
+/// Works like [`view`], but ignores the overlay.
+fn view_in_page(page: Option<&Page>, extent_at: Option<u64>, i: u32) -> View {
+    let of_page = page.map_or(Lsn(0), |p| p.lsns[i as usize]);
     let Some(page) = page.filter(|p| p.is_present(i)) else {
         return View { lsn: of_page, checksum: 0, source: Source::Absent };
     };
@@ -126,8 +132,15 @@ pub(crate) fn slots_above(
     since: Lsn,
     floor: Lsn,
 ) -> Vec<Slot> {
+    let is_changed = segment.overlay.extent(extent).is_some();
+    if !is_changed && page.is_none() && floor <= since {
+        return Vec::new();
+    }
+
     let blocks = BlockRange::new(extent.first_block(), EXTENT_BLOCKS).blocks();
-    let lsn = |b: BlockIndex| match view(segment, page, None, extent, b.in_extent()) {
+    let state =
+        |i| if is_changed { view(segment, page, None, extent, i) } else { view_in_page(page, None, i) };
+    let lsn = |b: BlockIndex| match state(b.in_extent()) {
         View { lsn, source: Source::Absent, .. } => lsn.max(floor),
         View { lsn, .. } => lsn,
     };

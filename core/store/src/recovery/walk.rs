@@ -180,12 +180,25 @@ impl Walk {
             }
         }
         self.buffers.look_ahead(from, SEARCH_BYTES + CHUNK, reads);
-        for distance in (0..SEARCH_BYTES.min(area.end - area.start)).step_by(BLOCK as usize) {
-            if let Some(found) = read(self, self.buffers.after(from, distance), reads)? {
+        let mut distance = 0;
+        while distance < SEARCH_BYTES.min(area.end - area.start) {
+            let offset = self.buffers.after(from, distance);
+            let skipped = self.blocks_without_header(offset, reads)?;
+            if skipped == 0
+                && let Some(found) = read(self, offset, reads)?
+            {
                 return Ok(Some(found));
             }
+            distance += skipped.max(1) * BLOCK;
         }
         Ok(None)
+    }
+
+    /// Returns the number of blocks from `offset` to the next header, or to the end of the chunk.
+    fn blocks_without_header(&mut self, offset: u64, reads: &mut Reads) -> Result<u64, Stop> {
+        let chunk = self.buffers.chunk(offset, reads)?;
+        let blocks = chunk[(offset - self.buffers.chunk_start(offset)) as usize..].chunks(BLOCK as usize);
+        Ok(blocks.take_while(|block| BatchHeader::peek(block, self.nonce).is_none()).count() as u64)
     }
 
     /// Takes the next batch: `later` itself, or one of its `echoes`.

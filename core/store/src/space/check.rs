@@ -30,9 +30,7 @@ impl Disk {
         for (key, s) in self.segments.iter() {
             let claims = space.copies.get(key).unwrap_or(&no_claims);
             self.check_claims(*key, s, claims)?;
-            if s.extents.values().filter(|entry| entry.location.is_some()).count() as u64
-                != s.located_extents()
-            {
+            if s.extents.count_located() != s.located_extents() {
                 return Err(SpaceError::WrongTotal("a copy's extents"));
             }
             promised = promised.plus(claims.need());

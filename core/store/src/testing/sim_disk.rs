@@ -60,6 +60,8 @@ pub struct Faults {
 const SECTORS: usize = BLOCK_BYTES / SECTOR_BYTES;
 /// The content of a block. It shares the buffer of the write, so that neither a write nor a flush copies data.
 type Block = Bytes;
+/// The result of reading blocks that were never written. Opening a disk reads many megabytes of them.
+static BLANK: [u8; 1 << 20] = [0; 1 << 20];
 
 /// A simulated disk.
 #[derive(Clone, Debug)]
@@ -185,8 +187,15 @@ impl SimDisk {
             return Err(DiskFault::Io(61));
         }
 
+        let written = self.current.range(blocks);
+        match written.clone().next() {
+            None if len <= BLANK.len() => return Ok(Bytes::from_static(&BLANK[..len])),
+            Some((_, content)) if len == BLOCK_BYTES => return Ok(content.clone()),
+            _ => {}
+        }
+
         let mut data = Vec::with_capacity(len);
-        for (n, content) in self.current.range(blocks) {
+        for (n, content) in written {
             data.resize((n - first) as usize * BLOCK_BYTES, 0);
             data.extend_from_slice(content);
         }
@@ -231,7 +240,6 @@ impl SimDisk {
             }
         }
         for (n, content) in core::mem::take(&mut self.volatile) {
-            let mut durable = copy_of(self.durable.get(&n));
             let kept = match cut {
                 Cut::LoseAll => 0,
                 Cut::KeepAll => u64::MAX,
@@ -241,6 +249,12 @@ impl SimDisk {
                     _ => self.rng.draw(),
                 },
             };
+            if kept == u64::MAX {
+                self.durable.insert(n, content);
+                continue;
+            }
+
+            let mut durable = copy_of(self.durable.get(&n));
             for sector in (0..SECTORS).filter(|s| kept >> s & 1 == 1) {
                 let at = sector * SECTOR_BYTES..(sector + 1) * SECTOR_BYTES;
                 durable[at.clone()].copy_from_slice(&content[at]);
