@@ -3,13 +3,12 @@
 
 use crate::event::Event;
 use crate::faults::{Healing, PermanentLoss};
+use crate::options::FIRST_SMALL_SEED;
 use crate::world::World;
 use holdfast_store::Layout;
 use holdfast_store::testing::{Cut, Rng};
 use holdfast_types::{BLOCK_BYTES, DiskId, Duration, EXTENT_BLOCKS, HostId};
 
-/// Number of requests in a burst. Their records exceed the log that a store retains.
-const BURST_REQUESTS: u64 = 1200;
 /// Maximum number of bursts per run, because each takes longer to simulate than an ordinary run.
 const MAX_BURSTS: u64 = 2;
 /// Number of small records that every store still has in its log.
@@ -26,8 +25,8 @@ impl World {
         self.faults.bursts += 1;
         let host = self.any_host();
         self.take_down(host, lasts);
-        self.watch.requests_left += BURST_REQUESTS;
-        self.watch.burst_left += BURST_REQUESTS;
+        self.watch.requests_left += self.options.burst_requests;
+        self.watch.burst_left += self.options.burst_requests;
     }
 
     fn take_down(&mut self, host: HostId, lasts: Duration) {
@@ -94,7 +93,11 @@ impl World {
                 .filter(|(key, ..)| *key == info.key)
                 .map(|(.., copy)| copy.committed.0)
                 .collect();
-            ends.len() < info.members.len() || ends.iter().any(|end| end.abs_diff(ends[0]) > max_lag)
+            let is_far_behind = ends.iter().any(|end| end.abs_diff(ends[0]) > max_lag);
+            // The log of a resynced copy may begin just before the activation. Large seeds must keep their runs.
+            let lacks_activation =
+                self.options.seed >= FIRST_SMALL_SEED && ends.iter().any(|end| *end < info.active.tail.lsn.0);
+            ends.len() < info.members.len() || is_far_behind || lacks_activation
         })
     }
 

@@ -25,10 +25,6 @@ use holdfast_store::testing::{Cut, Rng};
 use holdfast_types::{DiskId, Duration, HostId, ReplicaRef};
 use std::collections::BTreeSet;
 
-/// Maximum interval between two faults.
-const MAX_FAULT_INTERVAL_MS: u64 = 1500;
-/// Maximum duration of a fault.
-const MAX_FAULT_DURATION_MS: u64 = 6000;
 /// Factor by which a slow-disk fault lasts longer than other faults, because detecting a slow disk takes many
 /// seconds.
 const SLOW_DURATION_FACTOR: u64 = 5;
@@ -113,7 +109,7 @@ impl World {
             self.faults.victim = Some(HostId(1 + self.rng.below(self.hosts.len() as u64) as u16));
         }
         self.faults.active = !self.options.faults.is_empty();
-        let pause = Duration::from_millis(self.rng.below(MAX_FAULT_INTERVAL_MS));
+        let pause = Duration::from_millis(self.rng.below(self.options.fault_interval_ms));
         self.queue.after(pause, Event::Fault);
     }
 
@@ -138,10 +134,10 @@ impl World {
         if !self.faults.active {
             return Ok(());
         }
-        let pause = Duration::from_millis(self.rng.below(MAX_FAULT_INTERVAL_MS));
+        let pause = Duration::from_millis(self.rng.below(self.options.fault_interval_ms));
         self.queue.after(pause, Event::Fault);
         let kinds: Vec<FaultKind> = self.options.faults.iter().copied().collect();
-        let lasts = Duration::from_millis(self.rng.below(MAX_FAULT_DURATION_MS));
+        let lasts = Duration::from_millis(self.rng.below(self.options.fault_duration_ms));
         let kind = kinds[self.rng.below(kinds.len() as u64) as usize];
         if kind != FaultKind::Vms && kinds.contains(&FaultKind::Vms) && self.rng.one_in(2) {
             // Also give the VM a new process, because in practice VM takeovers coincide with host faults.

@@ -94,6 +94,19 @@ pub struct Options {
     /// Simulated seconds after which all faults heal, even if requests are left.
     #[arg(long, default_value_t = Options::default().fault_seconds)]
     pub fault_seconds: u16,
+    /// Maximum interval between two faults, in milliseconds.
+    #[arg(long, default_value_t = Options::default().fault_interval_ms)]
+    pub fault_interval_ms: u64,
+    /// Maximum duration of a fault, in milliseconds.
+    #[arg(long, default_value_t = Options::default().fault_duration_ms)]
+    pub fault_duration_ms: u64,
+    /// Maximum pause between two actions of a client, in milliseconds. Together with the number of requests, this
+    /// determines for how long faults are injected.
+    #[arg(long, default_value_t = Options::default().think_ms)]
+    pub think_ms: u64,
+    /// Number of further requests while a host is away. The default exceeds the log that any store retains.
+    #[arg(long, default_value_t = Options::default().burst_requests)]
+    pub burst_requests: u64,
     /// Number of hosts: 1, 3 or 5.
     #[arg(long, default_value_t = Options::default().hosts, value_parser = host_count)]
     pub hosts: u16,
@@ -166,19 +179,30 @@ impl Options {
         if seed < FIRST_SMALL_SEED { Self::large(seed) } else { Self::small(seed) }
     }
 
-    /// Returns a short run with little data. Only a share of these runs pays for each of the two dearest checks.
+    /// Returns a short run with frequent faults and no floods. Only a share of these runs pays for nearly full disks,
+    /// and for each of the two dearest checks.
     fn small(seed: u64) -> Self {
         let mut rng = Rng(seed.rotate_left(16));
         let mut large = Self::large(seed);
-        large.faults.retain(|kind| !matches!(kind, FaultKind::Flood | FaultKind::Away));
+        large.faults.remove(&FaultKind::Flood);
+
+        let nearly_full = large.nearly_full && rng.one_in(4);
+        // The requests of a wide run rarely meet in one cell.
+        let wide = nearly_full || large.wide && rng.one_in(2);
+        // Many bugs need only a few requests, but a rare combination of faults.
+        let is_tiny = !nearly_full && rng.one_in(3);
 
         Self {
-            steps: 40 + rng.below(160),
-            fault_seconds: 6,
-            wide: false,
-            nearly_full: false,
+            steps: if is_tiny { 20 + rng.below(40) } else { 60 + rng.below(160) },
+            fault_seconds: 8,
+            fault_interval_ms: 150 << rng.below(3),
+            fault_duration_ms: 1500 << rng.below(3),
+            think_ms: 100 << rng.below(3),
+            burst_requests: 150,
+            wide,
+            nearly_full,
             samples_space: !rng.one_in(8),
-            skips_comparisons: !rng.one_in(16),
+            skips_comparisons: !rng.one_in(4),
             ..large
         }
     }
@@ -277,6 +301,10 @@ impl Default for Options {
             seed: 1,
             steps: 300,
             fault_seconds: 120,
+            fault_interval_ms: 1500,
+            fault_duration_ms: 6000,
+            think_ms: 200,
+            burst_requests: 1200,
             hosts: 3,
             tie_breaker: false,
             disks: 1,
@@ -376,6 +404,16 @@ mod tests {
         let count = |first: u64| (first..first + 1000).map(Options::mixed).filter(is_complete).count();
         assert_eq!(count(0), 1000);
         assert!(count(FIRST_SMALL_SEED) > 0);
+    }
+
+    #[test]
+    fn small_seeds_have_nearly_full_disks_and_every_fault_but_floods() {
+        let all: Vec<Options> = (FIRST_SMALL_SEED..FIRST_SMALL_SEED + 1000).map(Options::mixed).collect();
+        assert!(all.iter().any(|options| options.nearly_full));
+
+        let in_large = (0..1000).flat_map(|seed| Options::mixed(seed).faults);
+        let expected: BTreeSet<FaultKind> = in_large.filter(|kind| *kind != FaultKind::Flood).collect();
+        assert_eq!(all.into_iter().flat_map(|options| options.faults).collect::<BTreeSet<_>>(), expected);
     }
 
     #[test]

@@ -12,9 +12,6 @@ use holdfast_types::{Duration, HostId};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// Maximum pause between two actions of a client, in microseconds. Together with the number of requests, this
-/// determines for how long faults are injected.
-const MAX_THINK_US: u64 = 200_000;
 /// Maximum time from the last trim on nearly full disks to the restart, in milliseconds.
 const MAX_STRAIN_MS: u64 = 2000;
 
@@ -185,7 +182,7 @@ impl World {
 
     fn under_faults(&mut self) -> Result<(), Failure> {
         self.watch.requests_left = self.options.steps;
-        self.watch.think_us = MAX_THINK_US;
+        self.watch.think_us = self.options.think_ms * 1000;
         self.inject_faults();
         let until = self.queue.now() + Duration::from_secs(self.options.fault_seconds.into());
         while self.watch.requests_left > 0 && self.queue.now() < until {
