@@ -1,7 +1,7 @@
 //! Seeded runs with random faults, and one test for each specific failure scenario. To reproduce a failing
 //! seed, run `cargo run --bin holdfast-sim -- --seed N` with the options of its test.
 
-use crate::common::{assert_happened, cheapened, run, runs_all_seeds, seeds};
+use crate::common::{assert_happened, run, runs_all_seeds, seeds};
 use holdfast_sim::disk::disk_id;
 use holdfast_sim::faults::{Healing, PermanentLoss};
 use holdfast_sim::options::FIRST_SMALL_SEED;
@@ -216,7 +216,7 @@ fn a_copy_leaves_a_full_disk_if_another_has_room() {
 fn the_same_seed_gives_the_same_run() {
     let options = Options { seed: 7, ..Options::default() };
     let run = || {
-        let mut world = World::new(&cheapened(&options)).expect("it starts");
+        let mut world = World::new(&options).expect("it starts");
         busy(&mut world);
         world.inject_faults();
         world.run_for(Duration::from_secs(5)).expect("nothing fails");
@@ -227,7 +227,7 @@ fn the_same_seed_gives_the_same_run() {
 
 fn world(seed: u64) -> World {
     let options = Options { seed, faults: BTreeSet::new(), ..Options::default() };
-    World::new(&cheapened(&options)).expect("a cluster without faults starts")
+    World::new(&options).expect("a cluster without faults starts")
 }
 
 /// Makes the clients read and write continuously.
@@ -397,7 +397,7 @@ fn check_permanent_loss(all: std::ops::Range<u64>, gone: impl Fn(HostId) -> Perm
     for seed in seeds(all) {
         let options =
             Options { seed, hosts: 5, faults: BTreeSet::from([FaultKind::Gone]), ..Options::default() };
-        let mut world = World::new(&cheapened(&options)).expect("a cluster starts");
+        let mut world = World::new(&options).expect("a cluster starts");
         let result = drive(&mut world, |world| {
             busy(world);
             world.run_for(BUSY)?;
@@ -431,7 +431,7 @@ fn a_returning_host_frees_its_replaced_copies() {
     for seed in seeds(100..106) {
         let options =
             Options { seed, hosts: 5, faults: BTreeSet::from([FaultKind::Gone]), ..Options::default() };
-        let mut world = World::new(&cheapened(&options)).expect("a cluster starts");
+        let mut world = World::new(&options).expect("a cluster starts");
         let result = drive(&mut world, |world| {
             busy(world);
             world.run_for(BUSY)?;
@@ -460,7 +460,7 @@ fn a_lost_copy_waits_while_no_disk_has_room_for_it() {
     for seed in seeds(285..305) {
         let faults = BTreeSet::from([FaultKind::Gone]);
         let options = Options { seed, hosts: 5, small_disks: true, faults, ..Options::default() };
-        let mut world = World::new(&cheapened(&options)).expect("a cluster starts");
+        let mut world = World::new(&options).expect("a cluster starts");
         let result = drive(&mut world, |world| {
             (world.watch.requests_left, world.watch.think_us) = (200, 25 * THINK_US);
             world.run_for(Duration::from_secs(4))?;
@@ -506,7 +506,7 @@ fn a_gateway_whose_daemon_restarts_loses_nothing_that_it_acknowledged() {
 fn acknowledging_before_the_flush_is_found_out_by_the_checker() {
     for seed in seeds(60..66) {
         let options = Options { seed, faults: BTreeSet::new(), disks_lie: true, ..Options::default() };
-        let mut world = World::new(&cheapened(&options)).expect("a cluster without faults starts");
+        let mut world = World::new(&options).expect("a cluster without faults starts");
         let result = drive(&mut world, |world| {
             busy(world);
             world.run_for(BUSY)?;

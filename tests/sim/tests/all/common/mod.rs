@@ -1,7 +1,7 @@
 //! Helpers shared by the simulator tests.
 
 use holdfast_sim::run::Summary;
-use holdfast_sim::{FaultKind, Options, run_seed};
+use holdfast_sim::{Options, run_seed};
 use std::ops::Range;
 
 /// Environment variable that `./x sim` sets to run every seed of each test.
@@ -42,15 +42,9 @@ pub fn assert_happened(what: &str, count: u64, least: u64) {
     assert!(count >= least, "{what}: {count} times, and not {least}");
 }
 
-/// Samples the check of the space in a world whose disks and journals never fill. `./x sim` keeps the full check.
-pub fn cheapened(options: &Options) -> Options {
-    let fills = options.may_lack_space() || options.has_any(&[FaultKind::Flood]);
-    Options { samples_space: !fills && !runs_all_seeds(), ..options.clone() }
-}
-
 /// Runs one seed. Panics with the trace on failure.
 pub fn run(options: &Options) -> Summary {
-    match run_seed(&cheapened(options)) {
+    match run_seed(options) {
         Ok(summary) => summary,
         Err(report) => panic!("{}\n{report}\n{options:?}", report.trace.join("\n")),
     }
