@@ -133,6 +133,3 @@ pub(crate) fn check_limit(what: &str, have: usize, limit: usize) -> Result<(), C
     }
     Ok(())
 }
-
-#[cfg(test)]
-mod tests;

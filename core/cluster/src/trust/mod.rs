@@ -4,5 +4,3 @@ pub(crate) mod apply;
 pub(crate) mod command;
 pub(crate) mod record;
 pub(crate) mod steps;
-#[cfg(test)]
-mod tests;

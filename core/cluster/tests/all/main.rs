@@ -1,6 +1,7 @@
 //! Tests of the cluster map.
 
 mod balance;
+mod commands;
 mod common;
 mod copies;
 mod damage;
@@ -14,3 +15,4 @@ mod recover;
 mod replace;
 mod scrub;
 mod space;
+mod trust;

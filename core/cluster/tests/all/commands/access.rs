@@ -47,7 +47,7 @@ fn a_request_is_carried_out_once_and_its_answer_kept_for_a_day() {
     ok(&mut map, answer(2, "not mine"));
     ok(&mut map, answer(1, "done"));
     assert_eq!(map.requests[&key].response, Some((200, b"done".into())));
-    let next_day = UnixSeconds(NOW.0 + crate::REQUEST_RETENTION_SECONDS);
+    let next_day = UnixSeconds(NOW.0 + REQUEST_RETENTION_SECONDS);
     ok(&mut map, begin(RequestKey([2; 32]), attempt(3, next_day)));
     assert!(!map.requests.contains_key(&key));
     ok(&mut map, Command::Access(AccessCommand::ForgetRequest { key: RequestKey([2; 32]), attempt: 3 }));
@@ -89,7 +89,7 @@ fn a_check_task_keeps_its_first_result() {
 #[test]
 fn only_one_test_of_the_cluster_runs_at_a_time() {
     let mut map = cluster(1);
-    let work = TaskWork::TestCluster(crate::TestGuest { image: "tiny".into(), memory: None, uefi: false });
+    let work = TaskWork::TestCluster(TestGuest { image: "tiny".into(), memory: None, uefi: false });
     let begin = Command::Task(TaskCommand::Begin { task: NewTask::default().into(), work, now: NOW });
     ok(&mut map, begin.clone());
     assert_eq!(apply(&mut map, begin.clone()), Err(CommandError::TaskRuns(TaskId(1))));

@@ -159,7 +159,7 @@ fn another_host_ends_the_session_that_holds_a_reserve_6_on_a_dead_host() {
     log_in(&mut map, "bystander,i,0x1", 1);
     send(&mut map, &a, Reserve6);
     let found = |map: &ClusterMap| {
-        Vec::from_iter(crate::abandoned_sessions(map, b.gateway.host, &[b.session].into()).into_keys())
+        Vec::from_iter(abandoned_sessions(map, b.gateway.host, &[b.session].into()).into_keys())
     };
     assert_eq!(found(&map), []);
     let GatewayId { host, incarnation } = a.gateway;

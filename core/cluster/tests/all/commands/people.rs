@@ -1,7 +1,7 @@
 //! Tests for users and grants.
 
 use super::*;
-use crate::{Grant, Role};
+use holdfast_cluster::{Grant, Role};
 
 fn people(command: PeopleCommand) -> Command {
     Command::Access(AccessCommand::People(command))
@@ -39,7 +39,7 @@ fn neither_a_new_grant_nor_a_new_user_of_the_same_name_revives_a_session() {
     ok(&mut map, people(PeopleCommand::RemoveUser { name: "bob".into() }));
     ok(&mut map, add("bob", "shop"));
     assert_eq!(map.people.held_by(&bob), None);
-    assert!(map.people.grants.values().all(|it| it.grantee == Grantee::User(crate::UserId(2))));
+    assert!(map.people.grants.values().all(|it| it.grantee == Grantee::User(UserId(2))));
     refused(&mut map, people(PeopleCommand::AddGrant(first)));
 }
 
@@ -66,7 +66,16 @@ fn a_code_works_once_and_a_clock_that_was_ahead_blocks_no_later_code() {
 fn shutting_an_intruder_out_removes_all_secrets_and_a_late_change_restores_none() {
     let ways: [fn(&mut ClusterMap); 2] = [
         |map| _ = ok(map, Command::Access(AccessCommand::DeleteAllApiTokens)),
-        |map| assert!(crate::hosts::expel::expel(map, HostId(3), false, UnixSeconds(2)).is_ok()),
+        |map| {
+            _ = ok(
+                map,
+                Command::Host(HostCommand::Expel {
+                    host: HostId(3),
+                    accept_loss: false,
+                    now: UnixSeconds(2),
+                }),
+            )
+        },
     ];
     for shut_out in ways {
         let (mut map, user) = with_bob();

@@ -172,11 +172,11 @@ fn a_rollback_restores_the_firmware_and_the_bus() {
     let (mut map, old) = with_later_disk();
     let vm = map.vms.get_mut(&VmId(1)).unwrap().make_mut();
     vm.settings_mut().uefi = true;
-    vm.spec.make_mut().disks[0].make_mut().bus = crate::DiskBus::Sata;
+    vm.spec.make_mut().disks[0].make_mut().bus = DiskBus::Sata;
     ok(&mut map, roll_back(&old));
     let task = TaskId(map.last_task);
     ok(&mut map, Command::Task(TaskCommand::ClaimSpace { task, need: SpaceNeed::default() }));
     ok(&mut map, Command::Task(TaskCommand::End { task, error: None, now: NOW }));
     let spec = &map.vms[&VmId(1)].spec;
-    assert_eq!((spec.settings.uefi, spec.disks[0].bus), (false, crate::DiskBus::Virtio));
+    assert_eq!((spec.settings.uefi, spec.disks[0].bus), (false, DiskBus::Virtio));
 }

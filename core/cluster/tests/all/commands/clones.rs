@@ -44,6 +44,20 @@ fn flattened(volume: VolumeId) -> Command {
     Command::Snapshot(SnapshotCommand::Flattened { volume, salvages: 0 })
 }
 
+/// Reports all copies of a volume's first segment as damaged, and accepts the loss.
+fn salvage(map: &mut ClusterMap, volume: VolumeId) {
+    let info = (*map.segments[&SegmentId { volume, index: 0 }]).clone();
+    let epoch = info.active.epoch;
+    let trimmed = LogPosition::new(epoch, Lsn(50));
+    let report = CopyReport { condition: CopyCondition::Damaged, trimmed, last: trimmed };
+    for copy in info.members {
+        ok(map, Command::Copy(CopyCommand::Report { segment: info.key, epoch, copy, report: report.into() }));
+    }
+
+    apply(map, Command::Volume(VolumeCommand::Salvage { volume, now: NOW }))
+        .expect("damaged copies are left");
+}
+
 /// Returns a map with a clone, the clone, and its origin.
 fn cloned() -> (ClusterMap, VolumeId, SnapshotId) {
     let mut map = cluster(3);
@@ -107,7 +121,7 @@ fn deleting_a_flattened_clone_frees_the_origin_although_a_later_snapshot_has_clo
 #[test]
 fn a_clone_that_was_salvaged_while_it_was_flattened_keeps_its_origin() {
     let (mut map, child, origin) = cloned();
-    crate::snapshots::mark_doubtful(&mut map, child);
+    salvage(&mut map, child);
     assert!(refused(&mut map, flattened(child)).contains("was salvaged"));
     assert_eq!(map.origin_at(SnapshotId::live(child)), Some(origin));
 }

@@ -1,9 +1,8 @@
 //! Runs resets on a model of three hosts, and interrupts them after every step.
 
-use crate::*;
-use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::{format, vec::Vec};
+use holdfast_cluster::*;
 use holdfast_types::{ClusterId, HostId, KeyHash};
+use std::collections::{BTreeMap, BTreeSet};
 
 const HOSTS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];
 /// More steps than an undisturbed reset takes.

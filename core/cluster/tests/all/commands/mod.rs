@@ -1,13 +1,12 @@
 //! Tests each command's effect, its error cases, and that a retry returns the same result.
 
-use crate::*;
-use alloc::{format, string::String, vec, vec::Vec};
+use holdfast_cluster::*;
 use holdfast_types::*;
-use std::string::ToString;
 
 mod access;
 mod clones;
 mod devices;
+mod encoding;
 mod migration;
 mod networks;
 mod people;
