@@ -24,7 +24,8 @@ pub enum Priority {
     /// The priority of the guests, for work that a request waits for. A starved worker would miss the request's
     /// timeout, and its backup target would be blamed.
     Normal,
-    /// A tenth of a busy guest's share, for work in the background.
+    /// A tenth of the share of [`Priority::Normal`], for work in the background. Under systemd, all jobs of a host
+    /// divide the share of one guest.
     Low,
 }
 

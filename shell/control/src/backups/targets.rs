@@ -6,7 +6,7 @@ use crate::rpc::host_requests;
 use holdfast_api::backups::PruneReport;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{BackupCommand, Command, Subject};
-use holdfast_worker::Operation;
+use holdfast_worker::{Operation, Priority};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,10 +66,15 @@ impl Repository<'_> {
     }
 
     /// Restores the reserve and records the used space. After a failure, the next job does that.
-    pub async fn measure(&self) {
+    pub(super) async fn measure(&self) {
         if let Ok(used_bytes) = self.run(Operation::Measure).await {
             self.record_size(used_bytes).await;
         }
+    }
+
+    /// Works like [`Self::measure`], while an API client waits.
+    pub async fn measure_for_request(self) {
+        Self { priority: Priority::Normal, ..self }.measure().await;
     }
 
     async fn record_size(&self, used_bytes: u64) {

@@ -72,7 +72,10 @@ pub(crate) fn backup_worker_failed(error: io::Error) -> ApiError {
         io::ErrorKind::OutOfMemory => {
             format!("if `journalctl -k` confirms that, raise MemoryMax of {}", unit::JOBS)
         }
-        _ => format!("see this host's log; if you have replaced {BACKUP_PROGRAM}, restart the daemon"),
+        _ => format!(
+            "see this host's log; if you have replaced a program, give {BACKUP_PROGRAM} the version of holdfast, and \
+             restart the daemon"
+        ),
     };
     failed(error).hint(next)
 }

@@ -38,7 +38,7 @@ impl Context {
         let within = SURVEY_DEADLINE.saturating_sub(began.elapsed());
         let reserve = async {
             if is_new {
-                Repository::new(&self.shared, name, target).measure().await;
+                Repository::new(&self.shared, name, target).measure_for_request().await;
             }
         };
         tokio::join!(open_elsewhere(&self.shared, name, within), tokio::time::timeout(within, reserve)).0
