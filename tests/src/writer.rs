@@ -34,6 +34,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// Default pause between requests. An unthrottled writer would starve concurrent tests.
 const PAUSE: Duration = Duration::from_millis(10);
 const BLOCKS_PER_PAUSE: u64 = 8;
+/// Factor by which [`Writer::calmly`] lengthens the pauses.
+const CALM_FACTOR: u32 = 5;
 /// Delay before reconnecting.
 const RECONNECT_DELAY: Duration = Duration::from_millis(20);
 
@@ -96,6 +98,7 @@ struct ExpectedVersions {
 #[derive(Default)]
 struct Shared {
     stop: AtomicBool,
+    is_calm: AtomicBool,
     done: AtomicU64,
     waits: Mutex<Vec<(Instant, Duration)>>,
     errors: Mutex<Vec<String>>,
@@ -159,6 +162,20 @@ impl Writer {
             plan.protocol = if through == 2 { Protocol::Iscsi } else { Protocol::Nbd };
             (through, Writer::start(plan))
         })
+    }
+
+    /// Lets the writers send fewer requests during `wait`. This saves processor time while a test waits for a timer.
+    pub fn calmly<T>(writers: &[(usize, Writer)], wait: impl FnOnce() -> T) -> T {
+        let set_calm = |is_calm| {
+            for (_, writer) in writers {
+                writer.shared.is_calm.store(is_calm, Ordering::Relaxed);
+            }
+        };
+
+        set_calm(true);
+        let result = wait();
+        set_calm(false);
+        result
     }
 
     /// Returns the number of requests completed so far.
@@ -278,11 +295,14 @@ impl Worker {
             }
             self.shared.done.fetch_add(1, Ordering::Relaxed);
             self.shared.waits.lock().expect("no worker panicked").push((start, start.elapsed()));
-            std::thread::sleep(
-                self.plan.pause * self.plan.blocks_per_write.div_ceil(BLOCKS_PER_PAUSE) as u32,
-            );
+            std::thread::sleep(self.pause());
         }
         self.blocks
+    }
+
+    fn pause(&self) -> Duration {
+        let pause = self.plan.pause * self.plan.blocks_per_write.div_ceil(BLOCKS_PER_PAUSE) as u32;
+        if self.shared.is_calm.load(Ordering::Relaxed) { pause * CALM_FACTOR } else { pause }
     }
 
     /// Returns a random block that belongs to this worker.

@@ -51,8 +51,10 @@ fn while_an_owners_disk_is_slow_other_hosts_serve() {
     cluster.wait_diagnosed(victim, &[&format!("of host-{victim} is slow")]);
     assert_in_time(cluster.metric(victim, "holdfast_disks_slow") == 1.0, "the disk is slow, not silent");
     powered.slow_down(victim, Duration::ZERO);
-    until("nobody complains any more", LIMIT, || {
-        cluster.json(victim, &["status"])["problems"] == serde_json::json!([])
+    Writer::calmly(&writers, || {
+        until("nobody complains any more", LIMIT, || {
+            cluster.json(victim, &["status"])["problems"] == serde_json::json!([])
+        });
     });
     cluster.wait_healthy();
     wait_more(300);

@@ -7,19 +7,27 @@ use holdfast_tests::preload::FlushFaults;
 use holdfast_tests::process::Signal;
 use holdfast_tests::wait::{LIMIT, assert_in_time, holds_within};
 use holdfast_tests::{succeed, until};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// A time that exceeds the default takeover time, and so a lease.
 const PAST_TAKEOVER: Duration = Duration::from_secs(13);
 
-/// A boot sector that writes a counter to the next sector five times a second. It needs almost no processor time.
-const COUNTER: [&[u8]; 6] = [
-    &[0x31, 0xc0, 0x8e, 0xc0, 0xbb, 0x00, 0x7e], // es:bx = 0:7e00
-    &[0x26, 0xff, 0x07],                         // inc word [es:bx]
+/// A boot sector that writes a counter to the next sector, up to five times a second. The BIOS spins while it waits for
+/// the disk, so the timer's handler lets the guest run for only one tick in twenty.
+const COUNTER: [&[u8]; 12] = [
+    &[0xfa, 0x31, 0xc0, 0x8e, 0xd8, 0x8e, 0xc0], // ds = es = 0
+    &[0xc7, 0x06, 0x20, 0x00, 0x30, 0x7c, 0xa3, 0x22, 0x00], // the timer's handler is at 0:7c30
+    &[0xb0, 0x34, 0xe6, 0x43, 0xb0, 0x9c, 0xe6, 0x40, 0xb0, 0x2e, 0xe6, 0x40], // 100 ticks a second
+    &[0xbb, 0x00, 0x7e],                         // bx = 7e00
+    &[0xff, 0x07],                               // inc word [bx]
     &[0xb8, 0x01, 0x03, 0xb9, 0x02, 0x00, 0xba, 0x80, 0x00], // write 1 sector, number 2 of the first disk
     &[0xcd, 0x13],                               // int 13h
-    &[0xfb, 0xf4, 0xf4, 0xf4, 0xf4],             // wait for four ticks of the timer
-    &[0xeb, 0xe4],                               // jump to the start
+    &[0xfb, 0xf4, 0xeb, 0xef],                   // wait for a tick, and jump to the inc
+    &[0x50, 0xb0, 0x20, 0xe6, 0x20],             // the handler: confirm the interrupt
+    &[0x2e, 0x0f, 0xba, 0x2e, 0xfc, 0x7d, 0x00, 0x72, 0x0d], // set a flag, and return if it was set
+    &[0xb0, 0x13, 0xfb, 0xf4, 0xfa, 0xfe, 0xc8, 0x75, 0xf9], // wait for 19 ticks
+    &[0x2e, 0xa2, 0xfc, 0x7d, 0x58, 0xcf],       // clear the flag, and return
 ];
 
 /// The VM `web`, with the guest that it first had.
@@ -36,7 +44,11 @@ impl Guest {
         cluster.run(1, format!("vm run counter web --memory 128M {options}").trim());
         let home = cluster.wait_vm_runs("web", None);
         wait_for_writes(cluster, home);
-        Guest { home, others: [home % 3 + 1, (home + 1) % 3 + 1], pids: cluster.vm_pids(home) }
+
+        // A boot sector can write before the daemon's next round of leases, which is up to half a second away.
+        let pids = cluster.vm_pids(home);
+        until("the watchdog knows the guest", LIMIT, || pids.iter().any(|pid| is_watched(pid)));
+        Guest { home, others: [home % 3 + 1, (home + 1) % 3 + 1], pids }
     }
 
     fn has_moved(&self, cluster: &Cluster) -> bool {
@@ -48,6 +60,16 @@ impl Guest {
         assert_eq!(cluster.vm_pids(self.home), self.pids, "the guest was restarted");
         assert!(!self.has_moved(cluster));
     }
+}
+
+/// Returns true if a watchdog holds a descriptor of this process (proc_pid_fdinfo(5)).
+fn is_watched(pid: &str) -> bool {
+    let entries = |folder: PathBuf| folder.read_dir().into_iter().flatten().flatten().map(|it| it.path());
+    let text = |file: PathBuf| std::fs::read_to_string(file).unwrap_or_default();
+
+    let watchdogs = entries("/proc".into()).filter(|process| text(process.join("comm")) == "hf-watchdog\n");
+    let mut descriptors = watchdogs.flat_map(|process| entries(process.join("fdinfo"))).map(text);
+    descriptors.any(|info| info.contains(&format!("\nPid:\t{pid}\n")))
 }
 
 fn wait_for_writes(cluster: &Cluster, host: usize) {

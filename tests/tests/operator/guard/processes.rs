@@ -169,8 +169,14 @@ fn a_flood_is_reported_with_its_sender() {
         );
         let tree = tree_with_programs();
         let send = |kind: &str, packet: &str| {
+            // The guard needs 10,000 packets a second, and looks for a sender with a twentieth of a core. The sender
+            // pauses while it exceeds both by far.
             let program = format!(
-                "from socket import *\ns = socket(AF_INET, {kind})\nwhile True: s.sendto({packet}, ('10.9.0.2', 9))"
+                "from socket import *; from time import *; from itertools import count
+s = socket(AF_INET, {kind}); packet = {packet}; began = monotonic()
+for sent in count(0, 500):
+    sleep(max(0, began + min(sent / 25000, process_time() * 8) - monotonic()))
+    for _ in range(500): s.sendto(packet, ('10.9.0.2', 9))"
             );
             start(&tree, &format!("exec python3 -c \"{program}\""))
         };
