@@ -199,9 +199,10 @@ install_packages() {
 }
 
 install_missing() {
-    local missing=() package
+    local missing=() package installed
+    installed=$(dpkg-query -W -f ' ${Package}=${db:Status-Status} ')
     for package in "$@"; do
-        [ "$(dpkg-query -W -f '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] || missing+=("$package")
+        [[ $installed = *" $package=installed "* ]] || missing+=("$package")
     done
     [ ${#missing[@]} -gt 0 ] || return 0
     [ "$(id -u)" = 0 ] || command -v sudo >/dev/null || fail "missing: ${missing[*]}; as root: apt-get install ${missing[*]}"
@@ -444,13 +445,15 @@ wait_ready() {
     done
 }
 
+# Prints the PID and the working directory of each process that this account may inspect.
+working_directories() { find /proc/[0-9]*/cwd -maxdepth 0 -printf '%h %l\n' 2>/dev/null | sed 's|^/proc/||' || true; }
+
 # Prints the PIDs of host $1's VMs. Their working directories are under the host's directory.
 vm_pids() {
-    local p at vms; vms=$(host_dir "$1")/vms/
-    for p in /proc/[0-9]*; do
-        at=$(readlink "$p/cwd" 2>/dev/null) || continue
-        if [[ $at/ == "$vms"* ]]; then echo "${p#/proc/}"; fi
-    done
+    local pid at vms; vms=$(host_dir "$1")/vms/
+    while read -r pid at; do
+        if [[ $at/ == "$vms"* ]]; then echo "$pid"; fi
+    done < <(working_directories)
 }
 kill_vms() {
     local n pids
@@ -773,13 +776,12 @@ start_host() {
 
 # Succeeds if another host may use this machine's network: an installed one, or a daemon or a guest of another demo.
 has_other_host() {
-    local process at
+    local pid at
     [ ! -e /var/lib/holdfast ] || return 0
-    for process in /proc/[0-9]*; do
-        [ "$process/ns/net" -ef /proc/self/ns/net ] || continue
-        at=$(readlink "$process/cwd" 2>/dev/null) || continue
-        if [[ $at/ == */host[1-9]/vms/* && $at != "$dir"/* ]] || grep -qsaP '\0host\0run\0' "$process/cmdline"; then return 0; fi
-    done
+    while read -r pid at; do
+        [ -n "$at" ] && [ "/proc/$pid/ns/net" -ef /proc/self/ns/net ] || continue
+        if [[ $at/ == */host[1-9]/vms/* && $at != "$dir"/* ]] || grep -qsaP '\0host\0run\0' "/proc/$pid/cmdline"; then return 0; fi
+    done < <(working_directories)
     return 1
 }
 
