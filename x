@@ -55,7 +55,7 @@ lab          |                            |                 |packaging, QEMU, di
 services     |                            |                 |the packages that ./x installs      |that ./x starts and enables no service on a clean Debian
 '
 
-# tests/runner.sh refuses `cargo test` without this.
+# tests/refuse-cargo-test.sh refuses `cargo test` without this.
 export HOLDFAST_CARGO_TEST=1
 
 fail() { printf 'x: %s\n' "$1" >&2; exit "${2:-1}"; }

@@ -1,13 +1,10 @@
-#!/bin/sh
-# Runs a program for cargo, and refuses a plain `cargo test`. That would run many tests in one process, but each test
-# cluster takes its addresses from the ID of its process. nextest, `./x` and an editor's single test may pass.
-if [ -z "${NEXTEST:-}${HOLDFAST_CARGO_TEST:-}" ]; then
-    case "${1%/*} $* " in
-    *" --exact "* | *" --list "*) ;;
-    */deps\ *)
-        echo "cargo test cannot run these tests, because each needs its own process. Run ./x test, or ./x test FILTER." >&2
-        exit 2
-        ;;
-    esac
+#!/usr/bin/env bash
+# Runs a program for cargo (.cargo/config.toml).
+source "${0%/*}/refuse-cargo-test.sh"
+
+# An editor runs a scenario without nextest, whose setup script would bring the programs up to date (.config/nextest.toml).
+if [[ ${CARGO_PKG_NAME:-} = holdfast-tests && -z ${NEXTEST:-}${HOLDFAST_BIN:-} ]]; then
+    # Some build scripts would run again if they saw this package's variables.
+    (unset "${!CARGO_PKG_@}" "${!CARGO_MANIFEST_@}" && cargo build --workspace --locked --quiet) || exit
 fi
 exec "$@"

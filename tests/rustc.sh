@@ -11,12 +11,6 @@ set -- "$@" -C relocation-model=static
 # An incremental build reuses whole codegen units, so they must be small.
 [[ " $* " != *" -C incremental="* ]] || set -- "$@" -C codegen-units=256
 
-if [[ " $* " = *" --test "* ]]; then
-    # A test program is not optimised, whatever the profile says of its package (docs/decisions/0093). That would compile
-    # the hot crates twice at full cost. The tests of the store and the model are exceptions: they search many histories.
-    [[ $CARGO_PKG_NAME = holdfast-@(model|store) ]] || set -- "$@" -C opt-level=0
-elif [[ " $* " =~ \ --out-dir\ .*/debug/deps\ - ]]; then
-    # clippy sees this code in the crate's unit tests. Here it would only turn off the compiler's first optimisations.
-    exec "$@"
-fi
+# A library or a program is linted in its unit tests, which contain all of its code (tests/tests/repository/tidy.rs).
+[[ " $* " = *" --test "* || ! " $* " =~ \ --out-dir\ .*/debug/deps\ - ]] || exec "$@"
 exec clippy-driver "$@"

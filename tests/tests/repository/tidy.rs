@@ -275,6 +275,15 @@ fn no_package_links_what_it_must_do_without() {
     assert_no_violations("a package links too much (docs/architecture.md)", broken);
 }
 
+/// clippy sees a library or a program only when its unit tests are built (tests/rustc.sh).
+#[test]
+fn no_target_turns_off_its_unit_tests() {
+    let turns_them_off =
+        |source: &Source| source.text.lines().any(|line| line.replace(' ', "") == "test=false");
+    let broken = files(&["Cargo.toml"]).into_iter().filter(turns_them_off).map(|source| source.path);
+    assert_no_violations("a target has `test = false`, so clippy would skip it", broken.collect());
+}
+
 /// Returns the names of the fields that a file assigns to, or whose collections it changes.
 fn changed_fields(source: &Source) -> BTreeSet<&str> {
     let changes = [" = ", " += ", " -= ", ".insert(", ".remove(", ".push(", ".take("];
