@@ -1454,7 +1454,7 @@ fuzz() {
     install_packages $BUILD_PACKAGES $VM_PACKAGES g++
     install_toolchain
     for target in "${targets[@]}"; do
-        RUSTC_WORKSPACE_WRAPPER=$root/tests/fuzz/instrument.sh cargo build --workspace --locked -q \
+        RUSTC_WRAPPER= RUSTC_WORKSPACE_WRAPPER=$root/tests/fuzz/instrument.sh cargo build --workspace --locked -q \
             --features holdfast-fuzz/libfuzzer --example "fuzz-$target" || build_failed
         say "Fuzzing $target for $minutes min"
         tests/fuzz/run.sh "$(target_dir)" "$target" $((minutes * 60)) || fail "fuzzing $target failed; see the output above"
