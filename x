@@ -4,7 +4,7 @@
 # `up` only calls the commands that a real host uses: holdfast init, join, host run, volume create and status. Its only
 # state is in the cluster's directory.
 set -euo pipefail
-called_from=$PWD
+called_from=$PWD command_line=("$@")
 root=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
 cd "$root"
 
@@ -102,7 +102,7 @@ The servers' clocks have a third of the real speed.
 Development:
   test             lint, and run the unit tests, the simulator and the scenarios for the README's promises
     --all            run all other scenarios too, as CI does
-  test FILTER      run the tests whose names contain FILTER, such as failover::, or a filterset of nextest, such as
+  test FILTER...   run the tests whose names contain FILTER, such as failover::, or a filterset of nextest, such as
                    'package(holdfast-store)'; further options, such as --no-capture, go to nextest
   test SUITE       run one of the suites below
   lint             check formatting, clippy, project conventions and dependencies
@@ -121,7 +121,7 @@ Development:
   bench migration  compare a live migration with QEMU's own, or measure the storage beside it (--mbit 1000)
   bench guard      compare the benchmark with and without a guard (about 15 minutes)
   package          build target/package/holdfast_VERSION_ARCHITECTURE.deb
-    --quick          pack the tests' build, which is slow and has no address randomisation; only for trials
+    --quick          pack the tests' build, which is slow and has no address randomisation, into target/package/quick
   deny             check the dependencies' licences, and look for security advisories (needs the internet)
   release [CHECK...]    run the checks of a release that have not passed yet, and write docs/verification.md (many hours)
     --status         only list the checks with their results
@@ -307,21 +307,18 @@ show_progress() {
 # tests, so `./x test` reuses all of this work.
 build_programs() { [ -n "${HOLDFAST_BIN:-}" ] || build "$*" --workspace "${@/#/--bin=}"; }
 
-# The package, the benchmark and `./x release` set this to `dist`, which takes longer to build.
-release_profile=${HOLDFAST_PROFILE:-release}
-
 # Builds these of the package's programs, fully optimised. Selecting all of them gives each library the same features in
 # every command, so none is built twice. The whole workspace would add the features that only tests need.
 build_release() {
     local programs; mapfile -t programs <"$root/packaging/programs"
-    build "$* ($release_profile)" --profile $release_profile "${programs[@]/#/--package=}" "${@/#/--bin=}"
+    build "$* (release)" --release "${programs[@]/#/--package=}" "${@/#/--bin=}"
 }
 
 # Builds the fully optimised daemon and these other programs, and makes them the ones that tests and benchmarks run.
 use_release_build() {
     build_release holdfast "$@"
     export HOLDFAST_BIN
-    HOLDFAST_BIN=$(target_dir)/$release_profile/holdfast
+    HOLDFAST_BIN=$(target_dir)/release/holdfast
 }
 
 # Prints the path of one of the demo's other programs.
@@ -973,8 +970,22 @@ prepare_quick_tests() {
     make_image
 }
 
+# A run of the tests mounts and empties folders in which other runs keep their clusters and results. Suites share the lock.
+lock_kind=--exclusive
+
+# Starts this command again, under a lock that no daemon inherits.
+lock_tests() {
+    local lock; lock=$(target_dir)/tests.lock
+    [ -z "${HOLDFAST_TESTS_LOCKED:-}" ] || return 0
+    mkdir -p "$(target_dir)"
+    flock --nonblock $lock_kind "$lock" true || say "Waiting for another ./x test in this checkout to end"
+    cd "$called_from"
+    HOLDFAST_TESTS_LOCKED=yes exec flock --close $lock_kind "$lock" "$root/x" "${command_line[@]}"
+}
+
 # Builds all tests and the daemon under test. The given command runs meanwhile, because it would leave cores idle.
 build_tests_beside() {
+    lock_tests
     # shellcheck disable=SC2086 # a list of words
     install_packages $BUILD_PACKAGES libiscsi-dev
     install_toolchain
@@ -1084,6 +1095,9 @@ use_browser() {
     [ -z "${HOLDFAST_BROWSER:-}" ] || ignored=(--run-ignored all)
 }
 
+# Prints the filterset for a name, or for a filterset.
+filterset_of() { if [[ $1 == *\(* ]]; then echo "($1)"; else echo "test(~$1)"; fi; }
+
 run_tests() {
     local log failed=0 passed broken left_out skipped flaky ignored=() packages=() filter began
     if cut -d '|' -f 1 <(suites) | grep -xF -- "${1:-}" >/dev/null; then run_suite "$@"; return; fi
@@ -1099,13 +1113,17 @@ run_tests() {
     -h | --help) usage; return ;;
     -*) bad "test has no option $1; ./x help shows what it takes" ;;
     *)
-        filter=$1
-        [[ $filter == *\(* ]] || filter="test(~$filter)"
+        filter=$(filterset_of "$1")
+        while [[ ${2:--} != -* ]]; do
+            filter+=" | $(filterset_of "$2")"
+            set -- "$1" "${@:3}"
+        done
         filter="($filter) - binary(scenarios)"
         # A warning or an unformatted line must not keep a test from running in the middle of an edit.
         lints=no
         build_tests_beside prepare_quick_tests
-        selects_tests --run-ignored all -E "$filter" || bad "'$1' is no suite, and matches no test outside the suites; ./x help lists the suites"
+        selects_tests --run-ignored all -E "$filter" || bad "'$1' is no suite, and no test outside the suites has it in its name; \
+select a crate with 'package(NAME)', or a test program with 'binary(NAME)'; ./x help lists the suites"
         if selects_tests --run-ignored all -E "($filter) - ($(quick_tests))" || selects_tests --run-ignored only -E "$filter"; then
             use_browser
             build_tests "${packages[@]}"
@@ -1133,8 +1151,10 @@ run_tests() {
     [ -z "$skipped" ] || say "" "Skipped tests, each with the way to run it:" "$skipped"
     [ -n "${1:-}" ] || say "" "Most scenarios did not run; ./x test --all runs them."
     say "" "./x help says which suite to run after which change. ./x sim runs all of the simulator's seeds."
-    say "" "Measurements taken while other tests ran (./x test stalls measures in isolation and enforces the goals):"
-    sort -u "$HOLDFAST_RECORD/figures" 2>/dev/null || true
+    if [ -s "$HOLDFAST_RECORD/figures" ]; then
+        say "" "Measurements taken while other tests ran (./x test stalls measures in isolation and enforces the goals):"
+        sort -u "$HOLDFAST_RECORD/figures"
+    fi
     show_costs "$began"
     if [ -s "$HOLDFAST_RECORD/wrong" ]; then
         say "" "Wrong results:"
@@ -1165,6 +1185,7 @@ run_suite() {
         option[$1]=$2
         shift 2
     done
+    lock_kind=--shared
     "suite_${name//-/_}"
 }
 
@@ -1259,7 +1280,7 @@ suite_guard_debian() {
     install_packages $BUILD_PACKAGES $PACKAGE_TEST_PACKAGES
     install_toolchain
     build_release holdfast-guard
-    tests/debian/guard.sh "$(target_dir)" "$(target_dir)/$release_profile/holdfast-guard"
+    tests/debian/guard.sh "$(target_dir)" "$(target_dir)/release/holdfast-guard"
 }
 
 suite_guard_soak() {
@@ -1306,8 +1327,8 @@ suite_services() {
 # ---- other commands for the source tree ------------------------------------------------------------------
 
 lab() {
-    local package_options=()
-    if [ "${1:-}" = --quick ]; then package_options=(--quick); shift; fi
+    local package_options=() package_folder=package
+    if [ "${1:-}" = --quick ]; then package_options=(--quick) package_folder=package/quick; shift; fi
     if [[ ${1:-up} = @(up|test) ]]; then
         # Packing with xz takes over a minute.
         PACKAGE_COMPRESSION=none make_package "${package_options[@]}"
@@ -1317,7 +1338,7 @@ lab() {
         make_signed_images
         as_root tests/lab/images.sh "$(target_dir)/lab"
     fi
-    as_root python3 -B tests/lab/lab.py "$(target_dir)" "${@:-up}"
+    as_root env LAB_PACKAGE_FOLDER=$package_folder python3 -B tests/lab/lab.py "$(target_dir)" "${@:-up}"
 }
 
 # Replays the incident on simulated hosts.
@@ -1350,7 +1371,9 @@ scale() {
     # shellcheck disable=SC2086 # a list of words
     install_packages $BUILD_PACKAGES >&2
     install_toolchain
-    build "holdfast-scale (release)" --release -p holdfast-scale >&2
+    # With the package's programs selected too, their libraries serve both.
+    local programs; mapfile -t programs <packaging/programs
+    build "holdfast-scale (release)" --release "${programs[@]/#/--package=}" -p holdfast-scale --bin=holdfast-scale >&2
     exec "$(target_dir)/release/holdfast-scale" "$@"
 }
 
@@ -1374,13 +1397,13 @@ bench() {
     # shellcheck disable=SC2086 # lists of words
     install_packages $BUILD_PACKAGES $CLIENT_PACKAGES libiscsi-dev iproute2 >&2
     install_toolchain
-    [ -n "${HOLDFAST_BIN:-}" ] || release_profile=dist use_release_build >&2
+    [ -n "${HOLDFAST_BIN:-}" ] || use_release_build >&2
     exec cargo run --release --locked -q -p holdfast-bench -- "$@"
 }
 
 make_package() {
     [ $# = 0 ] || [ "$*" = --quick ] || bad "package takes only --quick; ./x test package tests it"
-    local programs folder=dist
+    local programs folder=release
     mapfile -t programs <packaging/programs
     # shellcheck disable=SC2086 # a list of words
     install_packages $BUILD_PACKAGES dpkg-dev
@@ -1391,7 +1414,7 @@ make_package() {
         folder=debug
         export PACKAGE_COMPRESSION=none
     else
-        release_profile=dist build_release "${programs[@]}"
+        build_release "${programs[@]}"
     fi
 
     say "Packing"
@@ -1424,6 +1447,7 @@ prepare_simulator() {
 seeds() {
     local minutes=2 seed
     prepare_simulator "$@"
+    say "Simulating the last ten failed seeds"
     for seed in $(tail -n 10 tests/sim/tests/failed_seeds.txt); do
         "$(simulator)" --mixed --seed "$seed" >/dev/null || fail "the seed $seed still fails"
     done

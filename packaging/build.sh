@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Packs a build as a Debian package and prints its path. `./x package` calls this script.
 #
-# usage: build.sh TARGET_DIR [dist|debug]
-# The result is TARGET_DIR/package/holdfast_VERSION_ARCHITECTURE.deb.
+# usage: build.sh TARGET_DIR [release|debug]
+# The result is TARGET_DIR/package/holdfast_VERSION_ARCHITECTURE.deb. That of `debug` is in TARGET_DIR/package/quick.
 #
 # The package contains the programs, the files of this directory, the documentation, completions and manual pages.
 set -euo pipefail
 umask 022
 cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.."
-release=${1:?the folder of the build}/${2:-dist} out=$1/package
+release=${1:?the folder of the build}/${2:-release} out=$1/package
 mapfile -t PROGRAMS <packaging/programs
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -95,8 +95,8 @@ depends() {
 SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || stat -c %Y CHANGELOG.md)
 export SOURCE_DATE_EPOCH # fixes all file times, so that the package is reproducible
 version=$(version) architecture=$(dpkg --print-architecture)
-# A package of the tests' build must not pass for a release.
-[ "${2:-dist}" = dist ] || version+="~quick"
+# A package of the tests' build must neither pass for a release nor replace one.
+[ "${2:-release}" = release ] || version+="~quick" out+=/quick
 maintainer="${DEBFULLNAME:-Holdfast} <${DEBEMAIL:-holdfast@localhost}>"
 
 mkdir -p "$tree"/{DEBIAN,usr/bin,usr/lib/systemd/system,usr/lib/udev/rules.d,usr/share/man/man1} "$doc" \

@@ -165,8 +165,7 @@ def run_check(check, arguments, folder):
         fail(f"a result must belong to a commit, but {changed[0]} is not committed")
     log = folder / f"{check}-{time.strftime('%m%d-%H%M%S')}-{os.getpid()}.log"
     print(f"{check}: ./x {' '.join(arguments)} >{log}", flush=True)
-    # The suites test the package's own programs.
-    environment = os.environ | {"HOLDFAST_PROFILE": "dist", "HOLDFAST_RECORD_NAME": check, "NO_COLOR": "1"}
+    environment = os.environ | {"HOLDFAST_RECORD_NAME": check, "NO_COLOR": "1"}
     environment.pop("HOLDFAST_BIN", None)
     with log.open("w") as output:
         process = subprocess.Popen(["./x", *arguments], stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=environment)
@@ -197,7 +196,7 @@ def main():
     parser.add_argument("--again", action="store_true")
     parser.add_argument("--from", dest="earlier")
     given = parser.parse_intermixed_args(sys.argv[4:])
-    checks, folder = all_checks(suites, fuzzers, os.path.relpath(given.earlier or target / "dist/holdfast")), target / "verification"
+    checks, folder = all_checks(suites, fuzzers, os.path.relpath(given.earlier or target / "release/holdfast")), target / "verification"
     for name in set(given.names) - set(checks):
         fail(f"there is no check '{name}'; the checks are {', '.join(checks)}", 2)
     folder.mkdir(parents=True, exist_ok=True)

@@ -48,7 +48,8 @@ def down(folder):
 def boot(target):
     for folder in "share", "backup":
         os.mkdir(folder)
-    for file in [*target.glob("package/*.deb"), *target.glob("images/*.img"), "../debian.img", "../id_ed25519.pub", "../fence-agents"]:
+    packages = (target / os.environ.get("LAB_PACKAGE_FOLDER", "package")).glob("*.deb")
+    for file in [*packages, *target.glob("images/*.img"), "../debian.img", "../id_ed25519.pub", "../fence-agents"]:
         run(["cp", "-r", file, "share"])
     # At its usual pace, this guest's writes leave an emulated server no time for anything else.
     mcopy = ["env", "MTOOLS_SKIP_CHECK=1", "mcopy", "-o", "-i", "share/tiny.img"]
