@@ -8,7 +8,7 @@ if [[ -z ${HOLDFAST_CARGO_TEST:-} && "${parent[*]} " =~ $cargo_test && ! "${pare
     advice="error: cargo test cannot run these tests, because each needs its own process. Run ./x test, or ./x test FILTER."
     # Unless a compiler reports its error in this form, cargo prints the compiler's long command line too.
     [[ " $* " != *" --error-format=json "* ]] ||
-        advice='{"$message_type":"diagnostic","level":"error","message":"refused","rendered":"'$advice'\n"}'
+        advice='{"$message_type":"diagnostic","level":"error","message":"refused","children":[],"rendered":"'$advice'\n"}'
     echo "$advice" >&2
     exit 2
 fi
