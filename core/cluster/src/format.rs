@@ -14,8 +14,10 @@ pub struct Format(pub u8);
 impl Format {
     /// The format of version 0.1, in which every new cluster begins. Lower numbers are refused.
     pub const FIRST: Format = Format(54);
+    /// The format of version 0.2.
+    pub const V0_2: Format = Format(55);
     /// The latest format that this build supports.
-    pub const KNOWN: Format = Format::FIRST;
+    pub const KNOWN: Format = Format::V0_2;
 
     /// Returns true if this build can read the format.
     pub fn is_supported(self) -> bool {
