@@ -5,12 +5,14 @@
 //!
 //! The order of variants is part of the log format: append, never insert.
 
+use crate::format::Handling;
 use crate::{
     AccessCommand, BackupCommand, BinCommand, CopyCommand, DiskCommand, FenceTarget, Format, HostCommand,
     ImageCommand, NetworkCommand, NewHost, PoolCommand, SessionCommand, SnapshotCommand, TaskCommand, TaskId,
     VmCommand, VolumeCommand,
 };
 use alloc::{string::String, vec::Vec};
+use holdfast_alarm::AlarmChange;
 use holdfast_types::{
     ClusterId, DiskIncarnation, Growing, HostId, ProcessIncarnation, SegmentCommand, SegmentCommandResult,
     SnapshotId, Uptime, VmId, VolumeId,
@@ -87,7 +89,7 @@ pub enum CommandOf<B> {
     /// Changes a segment's ownership or membership. Returns `Segment`.
     Segment(SegmentCommand),
     /// Changes the alarm registry.
-    Alarm(Growing<holdfast_alarm::AlarmChange>),
+    Alarm(Growing<AlarmChange>),
     Placement(crate::PlacementCommand),
     Shutdown(crate::ShutdownCommand),
     Reservation(crate::ReservationCommand),
@@ -95,39 +97,49 @@ pub enum CommandOf<B> {
 }
 
 impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
+    fn handling(&self) -> Handling {
+        match self {
+            Self::Bootstrap { .. }
+            | Self::CountUptime { .. }
+            | Self::Segment(SegmentCommand::Grant { .. } | SegmentCommand::Activated { .. }) => {
+                Handling::idempotent(Format::FIRST)
+            }
+            // An older build could decode this one, but would then apply later commands by its own rules.
+            // A faulty host may ask for a format before the first, which no build would read.
+            Self::RaiseFormat { to } => Handling::idempotent(Format::FIRST.max(*to)),
+            Self::Batch(commands) => batch_handling(commands.as_ref()),
+            Self::AtVersion { commands, .. } => Handling::once(batch_handling(commands.as_ref()).format),
+            Self::Alarm(change) => alarm_handling(change),
+            Self::Host(command) => command.handling(),
+            Self::Disk(command) => command.handling(),
+            Self::Pool(command) => command.handling(),
+            Self::Volume(command) => command.handling(),
+            Self::Copy(command) => command.handling(),
+            Self::Session(command) => command.handling(),
+            Self::Vm(command) => command.handling(),
+            Self::Image(command) => command.handling(),
+            Self::Network(command) => command.handling(),
+            Self::Task(command) => command.handling(),
+            Self::Bin(command) => command.handling(),
+            Self::Access(command) => command.handling(),
+            Self::Snapshot(command) => command.handling(),
+            Self::Backup(command) => command.handling(),
+            Self::Placement(command) => command.handling(),
+            Self::Shutdown(command) => command.handling(),
+            Self::Reservation(command) => command.handling(),
+            Self::Update(command) => command.handling(),
+        }
+    }
+
     /// Returns true if the command can be retried after a lost response: the retry gets the same result or is
     /// harmless. For other commands, the retry of a successful attempt would report an error.
     pub fn is_idempotent(&self) -> bool {
-        match self {
-            CommandOf::AtVersion { .. } | CommandOf::Image(_) | CommandOf::Network(_) => false,
-            CommandOf::Disk(command) => command.is_idempotent(),
-            CommandOf::Placement(command) => !matches!(command, crate::PlacementCommand::RemoveRule { .. }),
-            CommandOf::Reservation(command) => !matches!(command, crate::ReservationCommand::Clear { .. }),
-            CommandOf::Pool(command) => command.is_idempotent(),
-            CommandOf::Volume(command) => command.is_idempotent(),
-            CommandOf::Vm(command) => command.is_idempotent(),
-            CommandOf::Task(command) => command.is_idempotent(),
-            CommandOf::Bin(command) => command.is_idempotent(),
-            CommandOf::Access(command) => command.is_idempotent(),
-            CommandOf::Snapshot(command) => command.is_idempotent(),
-            CommandOf::Backup(command) => command.is_idempotent(),
-            CommandOf::Alarm(change) => !matches!(**change, holdfast_alarm::AlarmChange::AddTarget(_)),
-            CommandOf::Batch(commands) => commands.as_ref().iter().all(SingleCommand::is_idempotent),
-            _ => true,
-        }
+        self.handling().is_idempotent
     }
 
     /// Returns the first format that supports this command. Builds with an older format must not read it.
     pub fn format(&self) -> Format {
-        match self {
-            // An older build could decode this one, but would then apply later commands by its own rules.
-            // A faulty host may ask for a format before the first, which no build would read.
-            CommandOf::RaiseFormat { to } => Format::FIRST.max(*to),
-            CommandOf::Batch(commands) | CommandOf::AtVersion { commands, .. } => {
-                commands.as_ref().iter().map(SingleCommand::format).max().unwrap_or_default()
-            }
-            _ => Format::FIRST,
-        }
+        self.handling().format
     }
 
     /// Returns true if a cluster that has agreed on this format may get the command.
@@ -139,6 +151,26 @@ impl<B: AsRef<[SingleCommand]>> CommandOf<B> {
             }
             _ => self.format() <= agreed,
         }
+    }
+}
+
+fn batch_handling(commands: &[SingleCommand]) -> Handling {
+    Handling {
+        format: commands.iter().map(SingleCommand::format).max().unwrap_or_default(),
+        is_idempotent: commands.iter().all(SingleCommand::is_idempotent),
+    }
+}
+
+fn alarm_handling(change: &AlarmChange) -> Handling {
+    match change {
+        AlarmChange::Evaluated { .. }
+        | AlarmChange::Notified { .. }
+        | AlarmChange::Acknowledge { .. }
+        | AlarmChange::Mute(..)
+        | AlarmChange::Unmute { .. }
+        | AlarmChange::SetTarget(..)
+        | AlarmChange::DeleteTarget { .. } => Handling::idempotent(Format::FIRST),
+        AlarmChange::AddTarget(..) => Handling::once(Format::FIRST),
     }
 }
 

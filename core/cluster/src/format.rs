@@ -1,8 +1,8 @@
 //! Format versions, which define the commands and map fields that a build of Holdfast supports.
 //!
-//! Hosts are upgraded one at a time, so the control plane temporarily runs two builds. Commands of a new
-//! format are proposed only after every host has reported support for it. The map then records the agreed
-//! format, and an older build rejects the map with an explicit error (docs/decisions/0036).
+//! Hosts are upgraded one at a time, so the control plane temporarily runs two builds. Whatever needs a new
+//! format waits until every host supports it and an operator has confirmed it. The map then records the agreed
+//! format, and an older build rejects the map with an explicit error (docs/decisions/0036 and 0143).
 
 use core::fmt;
 use serde::{Deserialize, Serialize};
@@ -12,16 +12,48 @@ use serde::{Deserialize, Serialize};
 pub struct Format(pub u8);
 
 impl Format {
-    /// The format of version 0.1, in which every new cluster begins. Lower numbers are refused.
+    /// The format of version 0.1. Lower numbers are refused.
     pub const FIRST: Format = Format(54);
     /// The format of version 0.2.
     pub const V0_2: Format = Format(55);
-    /// The latest format that this build supports.
+    /// The latest format that this build supports. A new cluster begins in it.
     pub const KNOWN: Format = Format::V0_2;
 
     /// Returns true if this build can read the format.
     pub fn is_supported(self) -> bool {
         (Format::FIRST..=Format::KNOWN).contains(&self)
+    }
+
+    /// Returns the abilities that a cluster in this format gains with the format `later`.
+    pub fn gains_with(self, later: Format) -> impl Iterator<Item = &'static str> {
+        let is_gained = move |format: Format| self < format && format <= later;
+        ABILITIES.iter().filter(move |(format, _)| is_gained(*format)).map(|(_, ability)| *ability)
+    }
+}
+
+/// The abilities that wait for each format, as an operator reads them in a list.
+const ABILITIES: &[(Format, &str)] = &[];
+
+/// The rules for proposing a command.
+///
+/// Each enum of commands has one table, `handling`, that names all of its variants. It must have no default arm, so
+/// that a new variant does not compile until its author has chosen.
+#[derive(Clone, Copy)]
+pub(crate) struct Handling {
+    /// The first format that has the command's variant, and every field that the command sets.
+    pub format: Format,
+    pub is_idempotent: bool,
+}
+
+impl Handling {
+    /// Returns the handling of a command whose repeat is harmless, so that it is retried after a lost response.
+    pub fn idempotent(format: Format) -> Self {
+        Self { format, is_idempotent: true }
+    }
+
+    /// Returns the handling of a command whose repeat would fail, or would take effect again.
+    pub fn once(format: Format) -> Self {
+        Self { format, is_idempotent: false }
     }
 }
 

@@ -3,6 +3,7 @@
 //! The hosts execute a shutdown themselves (holdfast-agent). The record only keeps the leader from reacting to it.
 
 use crate::apply::{Changed, Outcome};
+use crate::format::{Format, Handling};
 use crate::vms::apply::migration;
 use crate::{ClusterMap, CommandError, SingleResult, tasks, vms};
 use alloc::collections::BTreeSet;
@@ -90,6 +91,14 @@ pub enum ShutdownCommand {
 }
 
 impl ShutdownCommand {
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
+            Self::Begin { .. } | Self::Halt { .. } | Self::Cancel { .. } | Self::Resume { .. } => {
+                Handling::idempotent(Format::FIRST)
+            }
+        }
+    }
+
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         use ShutdownPhase::{Halted, Over, Stopping};
         let current = map.shutdown.number;

@@ -36,7 +36,7 @@ pub mod timers;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use gateway::Gateway;
-use holdfast_cluster::ClusterMap;
+use holdfast_cluster::{ClusterMap, Format};
 use holdfast_replication::{Message, OwnerConfig, ReplicaConfig};
 use holdfast_store::StoreConfig;
 use holdfast_types::{
@@ -81,6 +81,8 @@ pub struct Engine {
     links: BTreeSet<HostId>,
     /// The number of the latest connection that has brought a message, for each shard and lane of a peer.
     latest_connections: BTreeMap<(HostId, ShardId, Lane), u64>,
+    /// The latest format that a peer's message has needed. The cluster has confirmed it, even if this host's map lags.
+    format_of_peers: Format,
     disks: Disks,
     copies: Copies,
     gateway: Gateway,
@@ -122,6 +124,7 @@ impl Engine {
             shard,
             layout: Arc::new(Layout::new(config.host, config.shards)),
             latest_connections: BTreeMap::new(),
+            format_of_peers: Format::FIRST,
             incarnation: None,
             map: Arc::new(ClusterMap::default()),
             exports: Exports::default(),

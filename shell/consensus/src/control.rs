@@ -14,9 +14,11 @@ use crate::wire::{
 };
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
-use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, ProposeError};
+use holdfast_cluster::{
+    ClusterMap, Command, CommandError, CommandResult, Format, NewHost, ProposeError, SingleCommand,
+};
 use holdfast_director::LeaderSearch;
-use holdfast_types::HostId;
+use holdfast_types::{ClusterId, HostId};
 use openraft::error::{InitializeError, InstallSnapshotError, RaftError};
 use openraft::{BasicNode, Config, ServerState, SnapshotPolicy};
 use std::collections::{BTreeMap, BTreeSet};
@@ -218,21 +220,32 @@ impl Control {
         self.peers.group.lost_state_nonce().is_some()
     }
 
-    /// Makes this host a single-host cluster and proposes `command`. Safe to retry.
-    pub fn bootstrap(&self, command: Command) -> BoxFuture<'_, Result<CommandResult, ProposeError>> {
+    /// Makes this host a single-host cluster that begins in the newest format. Safe to retry: a cluster that
+    /// exists keeps its format.
+    pub fn bootstrap(
+        &self,
+        cluster: ClusterId,
+        name: String,
+        first: NewHost,
+    ) -> BoxFuture<'_, Result<(), ProposeError>> {
         async move {
-            let address = match &command {
-                Command::Bootstrap { first, .. } => first.address.clone(),
-                _ => String::new(),
-            };
-            let members = BTreeMap::from([(raft_id(self.host), BasicNode::new(address))]);
+            let members = BTreeMap::from([(raft_id(self.host), BasicNode::new(&first.address))]);
             match self.raft.initialize(members).await {
                 // `NotAllowed` means that the group is already initialised.
-                Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
-                    self.propose(command).await
-                }
-                Err(_) => Err(ProposeError::Unavailable),
+                Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
+                Err(_) => return Err(ProposeError::Unavailable),
             }
+
+            let mut commands = vec![SingleCommand::Bootstrap { cluster, name, first }];
+            let map = self.linearizable_map().await.ok_or(ProposeError::Unavailable)?;
+            if map.cluster == ClusterId::default() {
+                commands.push(SingleCommand::RaiseFormat { to: Format::KNOWN });
+            }
+
+            let CommandResult::Batch(results) = self.propose(Command::Batch(commands)).await? else {
+                return Err(ProposeError::Unknown);
+            };
+            results.into_iter().try_for_each(|result| result.map(drop).map_err(ProposeError::Rejected))
         }
         .boxed()
     }

@@ -277,16 +277,14 @@ async fn first_run(shared: &Shared, bootstrap: &Bootstrap) -> anyhow::Result<()>
     let BootstrapMode::Init { host_name, token_hash, token_expires_ms } = &bootstrap.start else {
         return Ok(());
     };
-    let command = Command::Bootstrap {
-        cluster: bootstrap.cluster,
-        name: bootstrap.cluster_name.clone(),
-        first: NewHost {
-            name: host_name.clone(),
-            address: shared.config.host_address().to_string(),
-            key: shared.identity.key(),
-        },
+    let first = NewHost {
+        name: host_name.clone(),
+        address: shared.config.host_address().to_string(),
+        key: shared.identity.key(),
     };
-    shared.control.bootstrap(command).await.context("cannot create the cluster")?;
+    let created = shared.control.bootstrap(bootstrap.cluster, bootstrap.cluster_name.clone(), first);
+    created.await.context("cannot create the cluster")?;
+
     let hash = holdfast_api::token::from_hex(token_hash).and_then(|h| h.try_into().ok());
     let hash = TokenHash(hash.context("bootstrap.json: invalid token hash")?);
     let expires = UnixSeconds(token_expires_ms / 1000);

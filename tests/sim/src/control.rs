@@ -18,6 +18,7 @@ use holdfast_procedures::Proposed;
 use holdfast_store::DiskIdentity;
 use holdfast_types::{DiskId, Duration, HostId, SegmentCommandResult, Time};
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::sync::Arc;
 
 /// Interval between director runs.
@@ -85,10 +86,11 @@ pub struct Control {
 
 impl Control {
     /// Applies a command to the cluster map immediately.
-    pub fn apply<B: Into<Vec<SingleCommand>>>(
+    pub fn apply<B: Into<Vec<SingleCommand>> + AsRef<[SingleCommand]> + Debug>(
         &mut self,
         command: CommandOf<B>,
     ) -> Result<CommandResult, holdfast_cluster::CommandError> {
+        assert!(command.is_allowed_in(self.map.format), "format {} lacks {command:?}", self.map.format);
         apply(Arc::make_mut(&mut self.map), command)
     }
 }
@@ -262,7 +264,7 @@ impl World {
             _ => Liveness::Dead,
         };
         let run = self.hosts[&host].process.as_ref().and_then(|p| p.incarnation).unwrap_or_default();
-        HostObservation::new(liveness, run)
+        HostObservation { max_format: self.control.map.format, ..HostObservation::new(liveness, run) }
     }
 
     /// Gives a host the cluster map if it has changed, and schedules the next poll.

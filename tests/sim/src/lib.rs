@@ -47,7 +47,7 @@ pub mod watch;
 pub mod world;
 
 pub use failure::{Checker, Failure, Report};
-pub use options::{FaultKind, Options};
+pub use options::{FaultKind, FormatPlan, Options};
 pub use run::{Summary, run_seed};
 pub use world::World;
 

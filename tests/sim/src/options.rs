@@ -82,6 +82,17 @@ pub enum FaultKind {
     Reservations,
 }
 
+/// The cluster's format during a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum FormatPlan {
+    /// The newest format from the start, as in a new cluster.
+    Newest,
+    /// The first format to the end, as in a cluster whose upgrade nobody has confirmed.
+    First,
+    /// The first format, until an operator confirms the newest amid the faults.
+    Raised,
+}
+
 /// Parameters of a simulation run.
 #[derive(Clone, Debug, PartialEq, Eq, Args)]
 pub struct Options {
@@ -119,6 +130,9 @@ pub struct Options {
     /// Maximum number of shards per host: 1 to 3. Each start of a daemon chooses its own number.
     #[arg(long, default_value_t = Options::default().shards, value_parser = value_parser!(u8).range(1..=MAX_SHARDS as i64))]
     pub shards: u8,
+    /// The cluster's format.
+    #[arg(long, value_enum, default_value_t = Options::default().format)]
+    pub format: FormatPlan,
     /// The kinds of faults to inject.
     #[arg(skip = Options::default().faults)]
     pub faults: BTreeSet<FaultKind>,
@@ -280,6 +294,12 @@ impl Options {
         Self {
             seed,
             one_checksum,
+            // No other choice depends on this remainder.
+            format: match seed % 11 {
+                0 | 1 => FormatPlan::First,
+                2 | 3 => FormatPlan::Raised,
+                _ => FormatPlan::Newest,
+            },
             steps: 300 + rng.below(600),
             hosts: if rng.one_in(3) { 5 } else { 3 },
             disks: if rng.one_in(4) { 2 } else { 1 },
@@ -309,6 +329,7 @@ impl Default for Options {
             tie_breaker: false,
             disks: 1,
             shards: 1,
+            format: FormatPlan::Newest,
             faults,
             disks_lie: false,
             skips_fences: false,

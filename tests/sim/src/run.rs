@@ -2,13 +2,14 @@
 
 use crate::client::{Client, ClientRole};
 use crate::failure::{Checker, Failure, Report};
-use crate::options::Options;
+use crate::options::{FormatPlan, Options};
 use crate::reservations::ReservationCounts;
 use crate::shards::ShardCounts;
 use crate::world::World;
+use holdfast_cluster::{Command, Format};
 use holdfast_engine::FrontEndKind;
 use holdfast_store::testing::Cut;
-use holdfast_types::{Duration, HostId};
+use holdfast_types::{Duration, HostId, Time};
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -185,13 +186,31 @@ impl World {
         self.watch.think_us = self.options.think_ms * 1000;
         self.inject_faults();
         let until = self.queue.now() + Duration::from_secs(self.options.fault_seconds.into());
-        while self.watch.requests_left > 0 && self.queue.now() < until {
-            self.run_for(Duration::from_millis(50))?;
+        if self.options.format == FormatPlan::Raised {
+            let requests_left = self.rng.below(self.options.steps.max(1));
+            self.run_clients(requests_left, until)?;
+            self.confirm_upgrade()?;
         }
+        self.run_clients(0, until)?;
         if self.options.nearly_full {
             self.strain_full_disks()?;
         }
         self.finish()
+    }
+
+    /// Runs until the clients have only so many requests left, or the time has come.
+    fn run_clients(&mut self, requests_left: u64, until: Time) -> Result<(), Failure> {
+        while self.watch.requests_left > requests_left && self.queue.now() < until {
+            self.run_for(Duration::from_millis(50))?;
+        }
+        Ok(())
+    }
+
+    /// Raises the format as an operator does. Each host learns of it with its next map.
+    pub fn confirm_upgrade(&mut self) -> Result<(), Failure> {
+        self.note(|| format!("operator: confirms format {}", Format::KNOWN));
+        let raised = self.control.apply(Command::RaiseFormat { to: Format::KNOWN });
+        raised.map(drop).map_err(|error| Failure::new(Checker::NoError, error.to_string()))
     }
 
     /// Ends the workload with a trim and often with a restart of all hosts. The operator would soon mend a disk

@@ -13,7 +13,7 @@ use crate::layout::Layout;
 use crate::machine::SimVm;
 use crate::net::Net;
 use crate::operator::Operator;
-use crate::options::{FaultKind, Options};
+use crate::options::{FaultKind, FormatPlan, Options};
 use crate::procedures::ControlThread;
 use crate::reservations::SharedVolume;
 use crate::rollbacks::Rollbacks;
@@ -21,7 +21,7 @@ use crate::shards::{Shard, ShardRef};
 use crate::snapshots::Snapshots;
 use crate::watch::Watch;
 use holdfast_cluster::{
-    AccessCommand, ClusterMap, Command, DiskCommand, HostCommand, NewHost, TokenHash, UnixSeconds,
+    AccessCommand, ClusterMap, Command, DiskCommand, Format, HostCommand, NewHost, TokenHash, UnixSeconds,
     VolumeCommand,
 };
 use holdfast_director::{ACTIVATION_TIMEOUT, Leader, LeaderTimeouts};
@@ -164,6 +164,9 @@ impl World {
             let admitted = NewHost { name, address, key: KeyHash::default() };
             let is_tie_breaker = n > self.options.data_hosts();
             commands.extend(admission(host, admitted, is_tie_breaker));
+            if n == 1 && self.options.format == FormatPlan::Newest {
+                commands.push(Command::RaiseFormat { to: Format::KNOWN });
+            }
             let mut disks = BTreeMap::new();
             for number in (0..self.options.disks).filter(|_| !is_tie_breaker) {
                 let (identity, command) = self.blank_disk(disk_id(host, number), size);

@@ -2,6 +2,7 @@
 
 use crate::access::apply::tokens;
 use crate::apply::Outcome;
+use crate::format::{Format, Handling};
 use crate::{ApiToken, ClusterMap, ConsoleCertificate, IdempotentRequest, RequestKey, TokenHash, access};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -45,14 +46,24 @@ pub enum AccessCommand {
 }
 
 impl AccessCommand {
-    pub(crate) fn is_idempotent(&self) -> bool {
-        !matches!(
-            self,
-            Self::DeleteApiToken { .. }
-                | Self::DeleteAllApiTokens
-                | Self::People(_)
-                | Self::RemoveLoginProvider { .. }
-        )
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
+            Self::CreateJoinToken { .. }
+            | Self::RotateAdminToken { .. }
+            | Self::CreateApiToken(..)
+            | Self::ApiTokenUsed { .. }
+            | Self::SetConsoleCertificate { .. }
+            | Self::BeginRequest { .. }
+            | Self::EndRequest { .. }
+            | Self::ForgetRequest { .. }
+            | Self::LogOut { .. }
+            | Self::PutLoginProvider { .. } => Handling::idempotent(Format::FIRST),
+            Self::DeleteApiToken { .. } | Self::DeleteAllApiTokens | Self::RemoveLoginProvider { .. } => {
+                Handling::once(Format::FIRST)
+            }
+            Self::Trust(command) => command.handling(),
+            Self::People(command) => command.handling(),
+        }
     }
 
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {

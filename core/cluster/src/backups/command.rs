@@ -1,5 +1,6 @@
 //! The commands for backups.
 
+use crate::format::{Format, Handling};
 use crate::{BackupJob, BackupTarget, NewTask, Restored, StoredBackup, Subject};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -123,21 +124,29 @@ pub enum BackupCommand {
 }
 
 impl BackupCommand {
-    pub(crate) fn is_idempotent(&self) -> bool {
-        matches!(
-            self,
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
             Self::ConfirmPassword { .. }
-                | Self::Prepare { .. }
-                | Self::Stored { .. }
-                | Self::Restoring(crate::RestoreCommand::Advance { .. } | crate::RestoreCommand::Move { .. })
-                | Self::Site(_)
-                | Self::Damaged { .. }
-                | Self::Checked { .. }
-                | Self::Forget { .. }
-                | Self::Measured { .. }
-                | Self::Listed { .. }
-                | Self::Release { .. }
-                | Self::Expired { .. }
-        )
+            | Self::Prepare { .. }
+            | Self::Stored { .. }
+            | Self::Damaged { .. }
+            | Self::Checked { .. }
+            | Self::Forget { .. }
+            | Self::Measured { .. }
+            | Self::Listed { .. }
+            | Self::Release { .. }
+            | Self::Expired { .. } => Handling::idempotent(Format::FIRST),
+            Self::AddTarget { .. }
+            | Self::RemoveTarget { .. }
+            | Self::SetPolicy { .. }
+            | Self::RemovePolicy { .. }
+            | Self::Begin { .. }
+            | Self::Restore { .. }
+            | Self::AcceptLoss { .. }
+            | Self::SetTarget { .. } => Handling::once(Format::FIRST),
+            Self::Restoring(command) => command.handling(),
+            Self::Site(command) => command.handling(),
+            Self::Rehearsal(command) => command.handling(),
+        }
     }
 }

@@ -3,6 +3,7 @@
 //! A restore in place holds its volumes as a rollback does, so an unfinished one leaves them read-only.
 
 use crate::apply::{Changed, Outcome};
+use crate::format::{Format, Handling};
 use crate::snapshots::apply::rollback;
 use crate::{
     BackupJob, BackupWork, ClusterMap, CommandError, DiskBus, NewTask, Rollback, SingleResult, Subject,
@@ -104,6 +105,13 @@ impl ClusterMap {
 }
 
 impl RestoreCommand {
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
+            Self::Advance { .. } | Self::Move { .. } => Handling::idempotent(Format::FIRST),
+            Self::InPlace { .. } => Handling::once(Format::FIRST),
+        }
+    }
+
     pub(super) fn apply(self, map: &mut ClusterMap) -> Outcome {
         let (task, host, point) = match self {
             Self::InPlace { target, backup, subject, volumes, buses, accept_loss, task, now } => {

@@ -2,6 +2,7 @@
 //! inherited another cluster's backups (docs/decisions/0116).
 
 use crate::apply::{Changed, Outcome};
+use crate::format::{Format, Handling};
 use crate::{
     Attempt, BackupCommand, BackupJob, BackupWork, ClusterMap, CommandError, NewTask, Restored, SingleResult,
     Subject, TaskId, TaskWork, UnixSeconds, tasks,
@@ -70,6 +71,15 @@ impl ClusterMap {
 }
 
 impl SiteCommand {
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
+            Self::Described { .. }
+            | Self::Restore { .. }
+            | Self::Adopt { .. }
+            | Self::SettingRestored { .. } => Handling::idempotent(Format::FIRST),
+        }
+    }
+
     pub(super) fn apply(self, map: &mut ClusterMap) -> Outcome {
         match self {
             Self::Described { target, digest, attempt } => {

@@ -2,6 +2,7 @@
 
 use crate::apply::Outcome;
 use crate::disks::apply::wear;
+use crate::format::{Format, Handling};
 use crate::segments::apply::lost;
 use crate::{ClusterMap, Reclaimable, disks};
 use alloc::{string::String, vec::Vec};
@@ -51,8 +52,25 @@ pub enum DiskCommand {
 }
 
 impl DiskCommand {
-    pub(crate) fn is_idempotent(&self) -> bool {
-        !matches!(self, Self::Remove { .. })
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
+            Self::Add { .. }
+            | Self::Opened { .. }
+            | Self::NewIncarnation { .. }
+            | Self::Failed { .. }
+            | Self::Missing { .. }
+            | Self::Silent { .. }
+            | Self::Slow { .. }
+            | Self::Free { .. }
+            | Self::ReportDamage { .. }
+            | Self::ReportReclaimable { .. }
+            | Self::Evacuate { .. }
+            | Self::EvacuateFailing { .. }
+            | Self::Lost { .. }
+            | Self::Found { .. }
+            | Self::ReportSmart { .. } => Handling::idempotent(Format::FIRST),
+            Self::Remove { .. } => Handling::once(Format::FIRST),
+        }
     }
 
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {

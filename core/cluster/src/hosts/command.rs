@@ -3,6 +3,7 @@
 use super::leases;
 use crate::access::apply::tokens;
 use crate::apply::{Outcome, set};
+use crate::format::{Format, Handling};
 use crate::segments::apply::lost;
 use crate::{ClusterMap, HostCapabilities, HostService, TokenHash, hosts};
 use alloc::string::String;
@@ -72,6 +73,32 @@ pub enum HostCommand {
 }
 
 impl HostCommand {
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
+            Self::Add(..)
+            | Self::Join { .. }
+            | Self::Started { .. }
+            | Self::GatewayRenewed { .. }
+            | Self::Down { .. }
+            | Self::Up { .. }
+            | Self::Stopping { .. }
+            | Self::SetService { .. }
+            | Self::SetCapabilities { .. }
+            | Self::Rename { .. }
+            | Self::SetFailureDomain { .. }
+            | Self::SetMaintenance { .. }
+            | Self::ReportGuard { .. }
+            | Self::ReportWitness { .. }
+            | Self::Lost { .. }
+            | Self::Remove { .. }
+            | Self::Expel { .. }
+            | Self::ConfirmLeases { .. }
+            | Self::ConfirmOff { .. }
+            | Self::EndQuarantine { .. }
+            | Self::UpdateCpuBaselines => Handling::idempotent(Format::FIRST),
+        }
+    }
+
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         match self {
             Self::Add(host) => hosts::add(map, host),

@@ -1,6 +1,7 @@
 //! The commands for images.
 
 use crate::apply::Outcome;
+use crate::format::{Format, Handling};
 use crate::{ClusterMap, ImageKind, NewImage, images};
 use alloc::string::String;
 use holdfast_types::Growing;
@@ -18,6 +19,12 @@ pub enum ImageCommand {
 }
 
 impl ImageCommand {
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
+            Self::Create(..) | Self::Delete { .. } | Self::SetKind { .. } => Handling::once(Format::FIRST),
+        }
+    }
+
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         match self {
             Self::Create(new) => images::create_image(map, &new),

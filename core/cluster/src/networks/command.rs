@@ -1,6 +1,7 @@
 //! The commands for networks.
 
 use crate::apply::Outcome;
+use crate::format::{Format, Handling};
 use crate::{ClusterMap, Network, networks};
 use alloc::string::String;
 use holdfast_types::Growing;
@@ -16,6 +17,12 @@ pub enum NetworkCommand {
 }
 
 impl NetworkCommand {
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
+            Self::Create(..) | Self::Delete { .. } => Handling::once(Format::FIRST),
+        }
+    }
+
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         match self {
             Self::Create(new) => networks::create(map, new),

@@ -2,6 +2,7 @@
 
 use super::apply;
 use crate::apply::{Outcome, set};
+use crate::format::{Format, Handling};
 use crate::{ClusterMap, Rule, RuleChange};
 use alloc::string::String;
 use holdfast_types::{Growing, HostId};
@@ -46,6 +47,20 @@ pub enum PlacementCommand {
 }
 
 impl PlacementCommand {
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
+            Self::AddRule { .. }
+            | Self::ChangeRule { .. }
+            | Self::SetAutomatic { .. }
+            | Self::Rebalance
+            | Self::Recall { .. }
+            | Self::EndRequests { .. }
+            | Self::ForgetFailures { .. }
+            | Self::SetMigrationRate { .. } => Handling::idempotent(Format::FIRST),
+            Self::RemoveRule { .. } => Handling::once(Format::FIRST),
+        }
+    }
+
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         match self {
             Self::AddRule { name, rule } => apply::add_rule(map, name, rule),

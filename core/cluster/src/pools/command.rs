@@ -1,6 +1,7 @@
 //! The commands for pools.
 
 use crate::apply::Outcome;
+use crate::format::{Format, Handling};
 use crate::{ClusterMap, pools};
 use alloc::string::String;
 use serde::{Deserialize, Serialize};
@@ -19,8 +20,11 @@ pub enum PoolCommand {
 }
 
 impl PoolCommand {
-    pub(crate) fn is_idempotent(&self) -> bool {
-        !matches!(self, Self::Create { .. } | Self::Delete { .. })
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
+            Self::PauseBalancing { .. } | Self::SetReclaim { .. } => Handling::idempotent(Format::FIRST),
+            Self::Create { .. } | Self::Delete { .. } => Handling::once(Format::FIRST),
+        }
     }
 
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {

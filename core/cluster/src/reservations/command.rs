@@ -2,6 +2,7 @@
 
 use super::apply;
 use crate::apply::Outcome;
+use crate::format::{Format, Handling};
 use crate::{ClusterMap, SessionKey};
 use holdfast_types::{GatewayId, Generation, ReservationChange, SessionId, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -32,6 +33,13 @@ pub enum ReservationCommand {
 }
 
 impl ReservationCommand {
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
+            Self::Change { .. } | Self::Settle { .. } => Handling::idempotent(Format::FIRST),
+            Self::Clear { .. } => Handling::once(Format::FIRST),
+        }
+    }
+
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         match self {
             Self::Change { from, change, version } => apply::change(map, &from, change, version),

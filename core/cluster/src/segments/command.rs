@@ -1,6 +1,7 @@
 //! The commands for the copies of segments.
 
 use crate::apply::Outcome;
+use crate::format::{Format, Handling};
 use crate::segments::apply::{damage, differences, members};
 use crate::{ClusterMap, CopyReport, Difference, volumes};
 use alloc::vec::Vec;
@@ -37,6 +38,20 @@ pub enum CopyCommand {
 }
 
 impl CopyCommand {
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
+            Self::Replace { .. }
+            | Self::Move { .. }
+            | Self::Balance { .. }
+            | Self::Remove { .. }
+            | Self::Freed { .. }
+            | Self::Report { .. }
+            | Self::ReportUnreadable { .. }
+            | Self::ReportDifference { .. }
+            | Self::ReportEqual { .. } => Handling::idempotent(Format::FIRST),
+        }
+    }
+
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         match self {
             Self::Replace { segment, expect, from, to } => {

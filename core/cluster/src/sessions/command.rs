@@ -1,6 +1,7 @@
 //! The commands for initiator sessions.
 
 use crate::apply::Outcome;
+use crate::format::{Format, Handling};
 use crate::{Chap, ClusterMap, SessionKey, sessions};
 use alloc::string::String;
 use holdfast_types::{GatewayId, Generation, SessionId, VolumeId};
@@ -38,6 +39,16 @@ pub enum SessionCommand {
 }
 
 impl SessionCommand {
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
+            Self::Register { .. }
+            | Self::Fenced { .. }
+            | Self::Renew { .. }
+            | Self::End { .. }
+            | Self::SetChap { .. } => Handling::idempotent(Format::FIRST),
+        }
+    }
+
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         match self {
             Self::Register { nexus, gateway, session, volume, seen } => {

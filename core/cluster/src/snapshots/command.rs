@@ -1,5 +1,6 @@
 //! The commands for snapshots, clones and rollbacks.
 
+use crate::format::{Format, Handling};
 use crate::{NewSnapshot, NewTask, Schedule, Subject};
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{Growing, SnapshotId, UnixSeconds, VolumeId};
@@ -29,14 +30,14 @@ pub enum SnapshotCommand {
 }
 
 impl SnapshotCommand {
-    pub(crate) fn is_idempotent(&self) -> bool {
-        matches!(
-            self,
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
             Self::Finish { .. }
-                | Self::Delete { .. }
-                | Self::Abort { .. }
-                | Self::SetSchedule { .. }
-                | Self::Flattened { .. }
-        )
+            | Self::Delete { .. }
+            | Self::Abort { .. }
+            | Self::SetSchedule { .. }
+            | Self::Flattened { .. } => Handling::idempotent(Format::FIRST),
+            Self::Begin(..) | Self::Clone { .. } | Self::Rollback { .. } => Handling::once(Format::FIRST),
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! The commands for tasks.
 
 use crate::apply::{Changed, Outcome};
+use crate::format::{Format, Handling};
 use crate::volumes::apply::space;
 use crate::{ClusterMap, NewDisk, NewTask, NewVm, SingleResult, SpaceNeed, TaskId, TaskWork, tasks};
 use alloc::string::String;
@@ -30,8 +31,16 @@ pub enum TaskCommand {
 }
 
 impl TaskCommand {
-    pub(crate) fn is_idempotent(&self) -> bool {
-        !matches!(self, Self::Begin { .. } | Self::CreateVolume { .. })
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
+            Self::ClaimSpace { .. }
+            | Self::Done { .. }
+            | Self::End { .. }
+            | Self::Report { .. }
+            | Self::CreateVm { .. }
+            | Self::Cancel { .. } => Handling::idempotent(Format::FIRST),
+            Self::Begin { .. } | Self::CreateVolume { .. } => Handling::once(Format::FIRST),
+        }
     }
 
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {

@@ -1,6 +1,7 @@
 //! The commands for the bin.
 
 use crate::apply::Outcome;
+use crate::format::{Format, Handling};
 use crate::{ClusterMap, Subject, trash};
 use alloc::{string::String, vec::Vec};
 use holdfast_types::UnixSeconds;
@@ -23,8 +24,11 @@ pub enum BinCommand {
 }
 
 impl BinCommand {
-    pub(crate) fn is_idempotent(&self) -> bool {
-        !matches!(self, Self::Add { .. } | Self::Restore { .. })
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
+            Self::Delete { .. } => Handling::idempotent(Format::FIRST),
+            Self::Add { .. } | Self::Restore { .. } => Handling::once(Format::FIRST),
+        }
     }
 
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {

@@ -2,6 +2,7 @@
 
 use super::apply;
 use crate::apply::Outcome;
+use crate::format::{Format, Handling};
 use crate::{ClusterMap, ResetStage, TokenHash};
 use alloc::{collections::BTreeSet, vec::Vec};
 use holdfast_types::{HostId, KeyHash, UnixSeconds};
@@ -28,6 +29,18 @@ pub enum TrustCommand {
 }
 
 impl TrustCommand {
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
+            Self::Begin { .. }
+            | Self::Offer { .. }
+            | Self::Finish { .. }
+            | Self::StopWaiting { .. }
+            | Self::Advance { .. }
+            | Self::Issue { .. }
+            | Self::Rejoin { .. } => Handling::idempotent(Format::FIRST),
+        }
+    }
+
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         match self {
             Self::Begin { now, no_token, without, voters } => {

@@ -1,6 +1,7 @@
 //! The commands of an update, and their handlers. Each names the state that it expects, so a retry does no harm.
 
 use crate::apply::{Changed, Outcome, check_limit};
+use crate::format::{Format, Handling};
 use crate::{
     ClusterMap, CommandError, MAX_UPDATE_TEXT_BYTES, PlacementCommand, SingleResult, TurnEnd, Update,
     UpdateAction, UpdatePhase, UpdateReport, UpdateStep, UpdateTerms, UpdateTurn, hosts,
@@ -39,6 +40,16 @@ pub enum UpdateChange {
 }
 
 impl UpdateCommand {
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
+            Self::Begin { .. }
+            | Self::Advance { .. }
+            | Self::Report { .. }
+            | Self::Resume { .. }
+            | Self::Cancel { .. } => Handling::idempotent(Format::FIRST),
+        }
+    }
+
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         let state = (map.update.phase, map.update.attempt);
         match self {

@@ -1,6 +1,7 @@
 //! The commands for VMs.
 
 use crate::apply::Outcome;
+use crate::format::{Format, Handling};
 use crate::hosts::leases;
 use crate::vms::apply::devices;
 use crate::vms::apply::migration;
@@ -63,22 +64,32 @@ pub enum VmCommand {
 }
 
 impl VmCommand {
-    pub(crate) fn is_idempotent(&self) -> bool {
-        if let Self::Change { change, .. } = self {
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
             // Each repeat inserts the CD-ROMs again.
-            return change.settings.cdroms.is_none();
-        }
-        !matches!(
-            self,
+            Self::Change { change, .. } if change.settings.cdroms.is_some() => Handling::once(Format::FIRST),
+            Self::Create(..)
+            | Self::Change { .. }
+            | Self::SetDesiredState { .. }
+            | Self::Stalled { .. }
+            | Self::Ended { .. }
+            | Self::Switch { .. }
+            | Self::Loaded { .. }
+            | Self::DeviceGone { .. }
+            | Self::DisarmHa { .. }
+            | Self::SetTakeoverTime { .. }
+            | Self::CountWaits(..)
+            | Self::Ready { .. }
+            | Self::Survived { .. } => Handling::idempotent(Format::FIRST),
             Self::Start { .. }
-                | Self::Migrate { .. }
-                | Self::AddDisk { .. }
-                | Self::AddInterface { .. }
-                | Self::ChangeInterface { .. }
-                | Self::RemoveDevice { .. }
-                | Self::Delete { .. }
-                | Self::Restart { .. }
-        )
+            | Self::Migrate { .. }
+            | Self::AddDisk { .. }
+            | Self::AddInterface { .. }
+            | Self::ChangeInterface { .. }
+            | Self::RemoveDevice { .. }
+            | Self::Delete { .. }
+            | Self::Restart { .. } => Handling::once(Format::FIRST),
+        }
     }
 
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {

@@ -1,6 +1,7 @@
 //! The commands for volumes.
 
 use crate::apply::Outcome;
+use crate::format::{Format, Handling};
 use crate::segments::apply::{differences, lost};
 use crate::volumes::apply::{copies, space};
 use crate::{ClusterMap, Subject, volumes};
@@ -29,11 +30,15 @@ pub enum VolumeCommand {
 }
 
 impl VolumeCommand {
-    pub(crate) fn is_idempotent(&self) -> bool {
-        !matches!(
-            self,
-            Self::Create { .. } | Self::Salvage { .. } | Self::Delete { .. } | Self::Resolve { .. }
-        )
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
+            Self::Resize { .. } | Self::ReportSizes(..) | Self::SetCopies { .. } => {
+                Handling::idempotent(Format::FIRST)
+            }
+            Self::Create { .. } | Self::Salvage { .. } | Self::Delete { .. } | Self::Resolve { .. } => {
+                Handling::once(Format::FIRST)
+            }
+        }
     }
 
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {

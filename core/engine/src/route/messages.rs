@@ -1,5 +1,6 @@
 //! Exchanges frames with peers, tracks links, and dispatches messages to local components.
 
+use super::formats::message_format;
 use crate::io::{EngineEvent, Lane, Output, Outputs, PeerConnection};
 use crate::shards::Content;
 use crate::{Engine, Work};
@@ -45,6 +46,7 @@ impl Engine {
         let latest = self.latest_connections.entry((from.host, from.shard, from.lane)).or_default();
         if from.number >= *latest {
             *latest = from.number;
+            self.format_of_peers = self.format_of_peers.max(message_format(&message));
             self.deliver(now, from.host, message, out);
         }
     }
@@ -61,6 +63,10 @@ impl Engine {
             let message = self.forward(message, Content::Own, out);
             return self.work.extend(message.map(Work::Message));
         }
+        debug_assert!(
+            message_format(&message) <= self.map.format.max(self.format_of_peers),
+            "a host of an earlier version may get {message:?}"
+        );
         if !self.links.contains(&to) {
             // Drop the message. The sender is notified when the link is back, and resends it.
             return;

@@ -6,6 +6,7 @@ mod damage;
 pub mod disks;
 pub mod early;
 pub mod follow;
+mod formats;
 pub mod lookup;
 pub mod map;
 pub mod messages;

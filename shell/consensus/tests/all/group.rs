@@ -2,7 +2,7 @@
 //! hosts.
 
 use crate::common::{Cluster, new_host, timings};
-use holdfast_cluster::{Command, CommandError, CommandResult, HostCommand, ObjectType, PoolCommand};
+use holdfast_cluster::{Command, CommandError, CommandResult, Format, HostCommand, ObjectType, PoolCommand};
 use holdfast_consensus::{MembershipStatus, ProposeError, Timings};
 use holdfast_types::*;
 use std::collections::BTreeSet;
@@ -49,16 +49,12 @@ fn three_hosts_agree_on_what_a_follower_proposed() {
 fn bootstrap_and_add_voter_may_be_repeated() {
     let cluster = Cluster::new(2, timings());
     let first = &cluster.hosts[&HostId(1)];
-    let command = |id| Command::Bootstrap { cluster: ClusterId(id), name: "test".into(), first: new_host(1) };
-    assert_eq!(
-        first.runtime.block_on(first.control.bootstrap(command(7))),
-        Ok(CommandResult::Host(HostId(1)))
-    );
+    assert_eq!(cluster.map(1).format, Format::KNOWN, "a new cluster needs no confirmation");
+    let bootstrap =
+        |id| first.runtime.block_on(first.control.bootstrap(ClusterId(id), "test".into(), new_host(1)));
+    assert_eq!(bootstrap(7), Ok(()));
     let other = CommandError::AlreadyBootstrapped { have: ClusterId(7) };
-    assert_eq!(
-        first.runtime.block_on(first.control.bootstrap(command(8))),
-        Err(ProposeError::Rejected(other))
-    );
+    assert_eq!(bootstrap(8), Err(ProposeError::Rejected(other)));
     first.runtime.block_on(first.control.add_voter(HostId(2), "10.0.0.2".into())).expect("it votes already");
     first.runtime.block_on(first.control.remove_voter(HostId(2))).expect("it can be removed");
     first.runtime.block_on(first.control.remove_voter(HostId(2))).expect("and again");

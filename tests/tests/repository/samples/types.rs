@@ -12,8 +12,7 @@ type Types = BTreeMap<String, (Vec<String>, bool)>;
 /// Returns the version that an addition to a format must raise, if there is one.
 fn version(format: &str) -> Option<u16> {
     match format {
-        "map" | "json" => Some(holdfast_cluster::Format::KNOWN.0.into()),
-        "data" => Some(holdfast_net::hello::WIRE_VERSION),
+        "map" | "json" | "data" => Some(holdfast_cluster::Format::KNOWN.0.into()),
         "disk" => Some(holdfast_store::format::VERSION),
         _ => None,
     }

@@ -2,6 +2,7 @@
 
 use super::check_actor_name;
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
+use crate::format::{Format, Handling};
 use crate::{
     ClusterMap, CommandError, Grant, GrantId, Grantee, MAX_GRANTS, MAX_PROVIDED_NAME_BYTES, MAX_USERS,
     ObjectType, OneTimeCode, PasswordHash, People, Person, Role, SingleResult, Totp, User, UserId,
@@ -54,6 +55,18 @@ pub enum PeopleCommand {
 }
 
 impl PeopleCommand {
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
+            Self::AddUser { .. }
+            | Self::RemoveUser { .. }
+            | Self::ResetUser { .. }
+            | Self::SetTotp { .. }
+            | Self::UseCode { .. }
+            | Self::AddGrant(..)
+            | Self::RemoveGrant(..) => Handling::once(Format::FIRST),
+        }
+    }
+
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         if matches!(self, Self::AddUser { .. } | Self::ResetUser { .. }) {
             // A host with a stolen key could still read the new hash.

@@ -2,6 +2,7 @@
 
 use super::{BootVerdict, Rehearsal, RehearsalPlan, Rehearsals, Rehearsing};
 use crate::apply::{Changed, Outcome};
+use crate::format::{Format, Handling};
 use crate::{
     BackupJob, BackupWork, ClusterMap, CommandError, DesiredState, NewTask, NewVm, RestoreState,
     SingleResult, Subject, Task, TaskCommand, TaskId, TaskWork, UnixSeconds, VmSettings, backups, tasks, vms,
@@ -29,6 +30,16 @@ pub enum RehearsalCommand {
 }
 
 impl RehearsalCommand {
+    pub(crate) fn handling(&self) -> Handling {
+        match self {
+            Self::Begin { .. }
+            | Self::Create { .. }
+            | Self::Boot { .. }
+            | Self::Record(..)
+            | Self::Postpone { .. } => Handling::once(Format::FIRST),
+        }
+    }
+
     pub(crate) fn apply(self, map: &mut ClusterMap) -> Outcome {
         match self {
             Self::Begin { vm, target, wait_seconds, task, now } => {

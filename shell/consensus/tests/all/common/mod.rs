@@ -152,10 +152,9 @@ impl Cluster {
         let mut cluster =
             Cluster { net: Arc::default(), dir, hosts: BTreeMap::new(), timings, ran: BTreeSet::new() };
         cluster.start(1);
-        let command = Command::Bootstrap { cluster: ClusterId(7), name: "test".into(), first: new_host(1) };
         let first = &cluster.hosts[&HostId(1)];
-        let admitted = first.runtime.block_on(first.control.bootstrap(command));
-        assert_eq!(admitted, Ok(CommandResult::Host(HostId(1))));
+        let created = first.control.bootstrap(ClusterId(7), "test".into(), new_host(1));
+        assert_eq!(first.runtime.block_on(created), Ok(()));
         for n in 2..=count {
             let add = Command::Host(HostCommand::Add(new_host(n)));
             assert_eq!(cluster.propose(1, add), Ok(CommandResult::Host(HostId(n))));
