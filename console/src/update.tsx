@@ -5,14 +5,14 @@ import { now, time } from "./format.js";
 import { Section, State, Text } from "./parts.js";
 import { link } from "./store.js";
 import { Table } from "./table.js";
-import type { UpdateStatus } from "./types.js";
+import type { UpdateStatus, UpgradeStatus } from "./types.js";
 
 const POLL_MS = 3000;
 const TONES = { pending: "off", running: "info", stopped: "warning", cancelled: "off", skipped: "warning", done: "ok" } as const;
 
 export const UpdatePlan = ({ of }: { of: UpdateStatus }) => (
   <>
-    {of.reason && <p><b>{of.state === "stopped" ? "Cause:" : "Waiting:"}</b> <Text of={of.reason} /></p>}
+    {of.reason && <p><b>{of.state === "stopped" ? "Cause:" : of.state === "done" ? "Next:" : "Waiting:"}</b> <Text of={of.reason} /></p>}
     <Table rows={of.hosts} id={(host) => host.name} empty="" sort="turn" texts
       columns={[
         { title: "Turn", by: (host) => of.hosts.indexOf(host) + 1 },
@@ -33,4 +33,18 @@ export function UpdateProgress() {
   }
   const tools = <>{is.state === "stopped" && <Creations of="stopped-update" />}<Creations of="update" /></>;
   return <Section title={is.state === "stopped" ? "The update has stopped" : "The hosts are being updated"} tools={tools}><UpdatePlan of={is} /></Section>;
+}
+
+/** Offers the confirmation of an upgrade of Holdfast, or names the hosts that it waits for. */
+export function UpgradeReminder() {
+  const { is } = useAnswer<UpgradeStatus>(link.value === "live" ? "/cluster/upgrade" : undefined, Math.floor(now.value / POLL_MS));
+  if (!is || is.state === "confirmed") return null;
+  return (
+    <Section title="The upgrade is not confirmed" tools={is.state === "ready" && <Creations of="upgrade" />}>
+      {is.state === "ready" && <p>Every host has the new version. Until you confirm it, any host can go back to the earlier one.</p>}
+      {is.earlier_hosts.length > 0 && <p>An earlier version still runs on {is.earlier_hosts.join(", ")}.</p>}
+      {is.silent_hosts.length > 0 && <p>No heartbeat shows the version of {is.silent_hosts.join(", ")}.</p>}
+      {is.missing_abilities.length > 0 && <p>The cluster still lacks: {is.missing_abilities.join(", ")}.</p>}
+    </Section>
+  );
 }

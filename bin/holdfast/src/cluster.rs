@@ -75,6 +75,17 @@ that ran start again on their hosts. `holdfast cluster resume` cancels it. The h
 Each host uses its own apt sources. Its VMs migrate away before a reboot, and return afterwards. The update
 stops at the first failure. It continues if you interrupt the command.")]
     Update(update::Update),
+    /// Turn on the formats and abilities of a new version of Holdfast, which ends all downgrades
+    #[command(after_help = "Examples:
+  holdfast cluster confirm-upgrade --dry-run
+  holdfast cluster confirm-upgrade
+
+Every host must run the new version. Until the confirmation, any host can go back to the earlier one.")]
+    ConfirmUpgrade {
+        /// Check the hosts and list the abilities that wait, without changing anything
+        #[arg(long)]
+        dry_run: bool,
+    },
 }
 
 impl Cluster {
@@ -88,6 +99,7 @@ impl Cluster {
             Cluster::Test { image, memory, uefi } => TestCluster { image, memory, uefi },
             Cluster::Shutdown(shutdown) => return shutdown.run(context),
             Cluster::Update(update) => return update.run(context),
+            Cluster::ConfirmUpgrade { dry_run } => return update::confirm_upgrade(context, dry_run),
             Cluster::Resume => {
                 let text = "The cluster is in service. VMs that a shutdown has stopped start again.";
                 return output::done(context.json(), &context.ask(&RESUME_CLUSTER, ())?, text);

@@ -11,7 +11,7 @@ import { Age, Facts, NotFound, Section, SeverityMark, State, Text, UsageBar } fr
 import { type Objects, all, cluster } from "../store.js";
 import { Table } from "../table.js";
 import type { Disk, HostLoss, Host, HostDetail, Summary } from "../types.js";
-import { UpdateProgress } from "../update.js";
+import { UpdateProgress, UpgradeReminder } from "../update.js";
 import { HostedVms } from "./vm-list.js";
 
 /** Describes a drive from its SMART data. */
@@ -20,7 +20,7 @@ const drive = ({ smart }: Disk) =>
 
 const memory = (host: Host) => all("vm").filter((vm) => vm.host === host.id).reduce((sum, vm) => sum + vm.memory, 0);
 
-export const Hosts = () => <><HostTable summary={useCurrent<Summary>("/summary")} /><UpdateProgress /><CpuModels /><ClusterTest /></>;
+export const Hosts = () => <><HostTable summary={useCurrent<Summary>("/summary")} /><UpgradeReminder /><UpdateProgress /><CpuModels /><ClusterTest /></>;
 
 const HostTable = ({ summary }: { summary?: Summary }) => (
   <Table title="Hosts" rows={all("host")} id={(host) => host.id} sort="host" empty="No hosts."

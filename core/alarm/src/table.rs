@@ -226,6 +226,12 @@ codes! {
         advice: "remove the cause, then run `holdfast cluster update --resume`; `holdfast cluster update --cancel` \
             ends the update",
     }
+    UpgradeUnconfirmed = "upgrade-unconfirmed", Info after 0 s, Healthy {
+        title: "An upgrade waits for its confirmation",
+        impact: "The cluster keeps the formats of the earlier version, so any host can still go back to it. The \
+            abilities that need the new formats are off.",
+        advice: "run `holdfast cluster confirm-upgrade` once you no longer want to go back to the earlier version",
+    }
     VmForcedOff = "vm-forced-off", Warning after 0 s, Healthy {
         title: "A guest was forced off when the cluster shut down",
         impact: "The guest has lost what it had not written to its disks, as in a power cut.",

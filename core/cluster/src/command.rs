@@ -56,8 +56,8 @@ pub enum CommandOf<B> {
         name: String,
         first: NewHost,
     },
-    /// Records that every host supports the format version `to`. The commands that this version adds may then
-    /// be proposed.
+    /// Records that an operator has confirmed the format version `to`, which every host supports.
+    /// The commands that this version adds may then be proposed.
     RaiseFormat {
         to: Format,
     },

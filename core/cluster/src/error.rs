@@ -251,7 +251,7 @@ pub enum CommandError {
     ShutdownGoesOn,
     #[error("virtual machine {name} would now break the strict rule {rule} on {host}")]
     BreaksRule { name: String, rule: String, host: String },
-    #[error("this change needs the cluster's new format, which is not confirmed yet")]
+    #[error("this change needs the new version's format, and the upgrade is not confirmed yet")]
     FormatNotAgreed,
     #[error("another update is running, or has stopped")]
     UpdateIsOpen,

@@ -4,7 +4,10 @@
 //! format waits until every host supports it and an operator has confirmed it. The map then records the agreed
 //! format, and an older build rejects the map with an explicit error (docs/decisions/0036 and 0143).
 
+use crate::ClusterMap;
+use alloc::{collections::BTreeMap, vec::Vec};
 use core::fmt;
+use holdfast_types::{HostId, ProcessIncarnation};
 use serde::{Deserialize, Serialize};
 
 /// A format version of the control plane's commands and map. Each version is a superset of the earlier ones.
@@ -24,15 +27,60 @@ impl Format {
         (Format::FIRST..=Format::KNOWN).contains(&self)
     }
 
-    /// Returns the abilities that a cluster in this format gains with the format `later`.
-    pub fn gains_with(self, later: Format) -> impl Iterator<Item = &'static str> {
-        let is_gained = move |format: Format| self < format && format <= later;
-        ABILITIES.iter().filter(move |(format, _)| is_gained(*format)).map(|(_, ability)| *ability)
+    /// Returns the abilities that a cluster in this format lacks.
+    pub fn missing_abilities(self) -> impl Iterator<Item = &'static str> {
+        ABILITIES.iter().filter(move |(format, _)| *format > self).map(|(_, ability)| *ability)
     }
 }
 
 /// The abilities that wait for each format, as an operator reads them in a list.
 const ABILITIES: &[(Format, &str)] = &[];
+
+/// A daemon's statement in its heartbeats about the formats that it supports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FormatSupport {
+    pub daemon: ProcessIncarnation,
+    pub latest: Format,
+}
+
+/// The progress of a cluster towards [`Format::KNOWN`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Upgrade {
+    Confirmed,
+    /// Every host supports the format, and an operator may confirm it.
+    Ready,
+    Waiting {
+        /// The hosts that run an earlier version.
+        earlier: Vec<HostId>,
+        /// The hosts that are not heard. They may have been downgraded since their last heartbeat.
+        silent: Vec<HostId>,
+    },
+}
+
+impl ClusterMap {
+    /// Returns the progress of the upgrade, given the hosts' recent heartbeats.
+    pub fn upgrade(&self, heard: &BTreeMap<HostId, FormatSupport>) -> Upgrade {
+        if self.format >= Format::KNOWN {
+            return Upgrade::Confirmed;
+        }
+
+        let mut earlier = Vec::new();
+        let mut silent = Vec::new();
+        for host in self.members() {
+            let is_current =
+                |it: &&FormatSupport| it.daemon == host.incarnation && host.state.is_responsive();
+            match heard.get(&host.id).filter(is_current) {
+                Some(support) if support.latest >= Format::KNOWN => {}
+                Some(_) => earlier.push(host.id),
+                None => silent.push(host.id),
+            }
+        }
+
+        // A host that has no map yet knows of no members.
+        let is_ready = earlier.is_empty() && silent.is_empty() && !self.hosts.is_empty();
+        if is_ready { Upgrade::Ready } else { Upgrade::Waiting { earlier, silent } }
+    }
+}
 
 /// The rules for proposing a command.
 ///
@@ -72,11 +120,10 @@ impl fmt::Display for Format {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::HostCommand;
     use crate::{Command, SingleCommand, UnixSeconds};
-    use alloc::{vec, vec::Vec};
+    use crate::{Host, HostCommand, HostState, NewHost};
+    use alloc::vec;
     use holdfast_alarm::{AlarmChange, AlarmRegistry, Code, Problem, Subject};
-    use holdfast_types::HostId;
 
     #[test]
     fn an_alarm_with_an_unknown_code_is_applied_and_stored_under_its_name() {
@@ -103,6 +150,34 @@ mod tests {
         let (known, unknown) = (stored_after(&change), stored_after(&renamed(change)));
         assert_ne!(unknown, known);
         assert_eq!(unknown, renamed(known));
+    }
+
+    #[test]
+    fn an_upgrade_is_ready_only_when_the_running_daemon_of_every_member_supports_it() {
+        let daemon = ProcessIncarnation(2);
+        let mut map = ClusterMap::default();
+        let mut heard = BTreeMap::new();
+        assert_ne!(map.upgrade(&heard), Upgrade::Ready, "a joining host has no map");
+
+        let ids = [1, 2, 3, 4, 5, 6].map(HostId);
+        for id in ids {
+            let new = NewHost { name: "n".into(), address: "a".into(), key: Default::default() };
+            map.hosts.insert(id, Host { incarnation: daemon, state: HostState::Up, ..Host::new(id, new) });
+            heard.insert(id, FormatSupport { daemon, latest: Format::KNOWN });
+        }
+        assert_eq!(map.upgrade(&heard), Upgrade::Ready);
+
+        let [downgraded, unheard, restarted, stopped, expelled, _] = ids;
+        heard.insert(downgraded, FormatSupport { daemon, latest: Format::FIRST });
+        heard.retain(|host, _| ![unheard, expelled].contains(host));
+        map.hosts.get_mut(&restarted).expect("it is a member").incarnation.0 += 1;
+        map.hosts.get_mut(&stopped).expect("it is a member").state = HostState::Stopped;
+        map.hosts.get_mut(&expelled).expect("it is a member").is_expelled = true;
+        let silent = vec![unheard, restarted, stopped];
+        assert_eq!(map.upgrade(&heard), Upgrade::Waiting { earlier: vec![downgraded], silent });
+
+        map.format = Format::KNOWN;
+        assert_eq!(map.upgrade(&heard), Upgrade::Confirmed);
     }
 
     #[test]

@@ -73,7 +73,7 @@ pub use disks::failing::{DAMAGE_MEMORY_DAYS, DiskWear, FAILING_EXTENTS, Smart, S
 pub use disks::record::*;
 pub use disks::shortage::{MAX_RECLAIMABLE, Reclaimable, RecoveryPoint, SHORTAGE_PERCENT};
 pub use error::{CommandError, NameFault, ProposeError, VmResource, copies_text};
-pub use format::Format;
+pub use format::{Format, FormatSupport, Upgrade};
 pub use holdfast_alarm::ObjectType;
 pub use holdfast_placement::BalanceMove;
 pub use holdfast_settings::{

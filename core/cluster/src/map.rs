@@ -21,6 +21,9 @@ use serde::{Deserialize, Serialize};
 /// zeros (0, false, `None`, empty), because fields missing from an older map are read as zeros. Other values
 /// may be proposed only after the cluster has agreed on the [`Format`] that adds the field. The records
 /// of objects gain fields in the same way, so a fact about one object belongs in its record (docs/decisions/0077).
+///
+/// Only a record that is stored as [`Growing`] can gain a field. All others cannot, such as `SegmentInfo`, `Session`,
+/// `Tombstone`, `Chap`, `Retention` and `Smart`. The tests `samples::` refuse such a field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterMap {
     /// The cluster ID. Zero before [`crate::Command::Bootstrap`].

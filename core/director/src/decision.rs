@@ -3,7 +3,7 @@
 use crate::vms::PlannedStart;
 use alloc::{string::String, vec::Vec};
 use holdfast_cluster::{
-    BlockedSegment, CommandResult, Format, Replacement, SingleCommand, SingleResult, Unplaced, VmCommand,
+    BlockedSegment, CommandResult, Replacement, SingleCommand, SingleResult, Unplaced, VmCommand,
 };
 use holdfast_types::{HostId, SegmentCommandResult};
 
@@ -41,8 +41,6 @@ pub struct DecisionOutcome {
     pub grants: usize,
     /// The accepted replacements of lost copies.
     pub replaced: Vec<Replacement>,
-    /// The cluster's new format, if it was raised.
-    pub raised: Option<Format>,
     /// The VMs that were assigned a new process.
     pub started: Vec<PlannedStart>,
     /// The descriptions of the accepted deletions that free space.
@@ -63,7 +61,6 @@ impl Decision {
                 outcome.mover = Some(step.clone());
             }
             match (command, result) {
-                (SingleCommand::RaiseFormat { to }, Ok(_)) => outcome.raised = Some(*to),
                 (command @ (SingleCommand::Snapshot(_) | SingleCommand::Bin(_)), Ok(_)) => {
                     let found = self.reclaimed.iter().find(|(other, _)| other == command);
                     outcome.reclaimed.extend(found.map(|(_, description)| description.clone()));

@@ -5,7 +5,7 @@ use crate::Decision;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use holdfast_cluster::{
-    ClusterMap, Format, Host, HostCommand, HostFault, HostService, HostState, ServicePhase, ServiceReport,
+    ClusterMap, Host, HostCommand, HostFault, HostService, HostState, ServicePhase, ServiceReport,
     SingleCommand,
 };
 use holdfast_liveness::Liveness;
@@ -20,8 +20,6 @@ pub struct HostObservation {
     pub liveness: Liveness,
     /// The daemon incarnation in the host's last heartbeat. Zero if no heartbeat was received.
     pub run: ProcessIncarnation,
-    /// The latest format that this daemon incarnation supports.
-    pub max_format: Format,
     pub service: ServiceReport,
     /// The version of the host's map.
     pub map_version: u64,
@@ -33,7 +31,7 @@ impl HostObservation {
     /// Returns the observation of a daemon of this build that has no fault.
     pub fn new(liveness: Liveness, run: ProcessIncarnation) -> Self {
         let service = ServiceReport { fault: None, phase: ServicePhase::Stable };
-        Self { liveness, run, max_format: Format::KNOWN, service, map_version: u64::MAX, awaited_since: None }
+        Self { liveness, run, service, map_version: u64::MAX, awaited_since: None }
     }
 }
 
@@ -137,11 +135,4 @@ pub(crate) fn current<'a>(
     seen: &'a BTreeMap<HostId, HostObservation>,
 ) -> Option<&'a HostObservation> {
     seen.get(&host.id).filter(|s| s.run == host.incarnation && s.run.0 > 0)
-}
-
-/// Returns the latest format that every host supports. A host without a heartbeat is assumed to run the
-/// oldest build.
-pub(crate) fn known_to_all(map: &ClusterMap, seen: &BTreeMap<HostId, HostObservation>) -> Format {
-    let known = map.members().map(|host| current(host, seen).map_or(Format::FIRST, |s| s.max_format));
-    known.min().unwrap_or_default()
 }

@@ -3,7 +3,7 @@
 
 use crate::Decision;
 use crate::disks::{Balancer, FailingDisks};
-use crate::hosts::{HostJudge, HostObservation, known_to_all};
+use crate::hosts::{HostJudge, HostObservation};
 use crate::mover::Mover;
 use crate::protection::SnapshotKeeper;
 use crate::rehearsals::Rehearser;
@@ -138,10 +138,6 @@ impl Leader {
         self.mover.plan((now, clock), &next, seen, &mut decision);
         self.snapshots.plan(now, &next, &mut decision);
         decision.commands.extend(self.uptime.plan(now, &next));
-        let known = known_to_all(map, seen);
-        if known > map.format {
-            decision.commands.push(SingleCommand::RaiseFormat { to: known });
-        }
         decision
     }
 

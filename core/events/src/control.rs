@@ -148,7 +148,6 @@ pub enum LeaderEvent {
     ResignedStuck,
     ResignedDeaf,
     ResignedSlow,
-    FormatRaised { format: String },
     SpaceReclaimed { deletion: String },
     NoMajority { failure: String },
     DaemonPaused { silence: Duration },
@@ -178,14 +177,6 @@ impl LeaderEvent {
                 "this host transferred leadership: writes to its control plane database are slow",
             )
             .because("the disk that holds its data directory is slow"),
-            Self::FormatRaised { format } => info(
-                "format-raised",
-                format!(
-                    "the control plane was upgraded to format {format}: versions without support for it \
-                     can no longer take part"
-                ),
-            )
-            .because("every host supports the new format"),
             Self::SpaceReclaimed { deletion } => warning("space-reclaimed", deletion),
             Self::NoMajority { failure } => warning("no-majority", failure),
             Self::DaemonPaused { silence } => warning(

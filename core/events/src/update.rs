@@ -14,6 +14,7 @@ pub enum UpdateEvent {
     HostDone { host: HostId, result: String },
     Stopped { host: HostId, reason: String },
     Done,
+    UpgradeConfirmed { format: u8 },
 }
 
 impl UpdateEvent {
@@ -41,6 +42,12 @@ impl UpdateEvent {
                     .about("host", host)
             }
             Self::Done => info("update-done", "the update has ended").by("control"),
+            Self::UpgradeConfirmed { format } => info(
+                "format-raised",
+                format!(
+                    "the upgrade to format {format} was confirmed: earlier versions can no longer take part"
+                ),
+            ),
         }
     }
 }

@@ -91,6 +91,8 @@ pub struct HealthFacts<'a> {
     pub hosts: &'a [HostFacts],
     /// The report of each host that is heard.
     pub clients: BTreeMap<HostId, ClientReport>,
+    /// The formats that each of these hosts supports.
+    pub format_support: BTreeMap<HostId, holdfast_cluster::FormatSupport>,
     /// History of the free space on each disk.
     pub space_history: &'a SpaceHistory,
 }
@@ -113,6 +115,7 @@ impl<'a> HealthFacts<'a> {
             preparing: Vec::new(),
             hosts: &[],
             clients: BTreeMap::new(),
+            format_support: BTreeMap::new(),
             space_history: &EMPTY_HISTORY,
         }
     }
@@ -170,6 +173,7 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     }
     crate::update::excuse(map, &mut found);
     found.extend(crate::update::stopped(map));
+    found.extend(crate::update::unconfirmed(map, &facts.format_support));
     // The sort is stable, so problems of equal severity keep their order.
     found.sort_by_key(|problem| core::cmp::Reverse(problem.severity));
     found

@@ -1,9 +1,11 @@
 //! The problems for which an update waits, those that it excuses, and its own (docs/decisions/0140).
 
-use alloc::{collections::BTreeSet, format, vec::Vec};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::{format, string::String, vec::Vec};
 use holdfast_alarm::{Alarm, Code, Health, Problem, Severity, Subject};
-use holdfast_cluster::{ClusterMap, UpdatePhase, UpdateStep};
+use holdfast_cluster::{ClusterMap, FormatSupport, UpdatePhase, UpdateStep, Upgrade};
 use holdfast_director::update::Delay;
+use holdfast_types::HostId;
 
 /// The warnings that a bad kernel or QEMU can cause in a cluster that still counts as healthy.
 const REGRESSIONS: &[Code] = &[
@@ -109,12 +111,24 @@ pub(crate) fn stopped(map: &ClusterMap) -> Option<Problem> {
     Some(if is_away { Problem { severity: Severity::Critical, ..problem } } else { problem })
 }
 
+/// Returns the reminder to confirm an upgrade that every host has received.
+pub(crate) fn unconfirmed(map: &ClusterMap, heard: &BTreeMap<HostId, FormatSupport>) -> Option<Problem> {
+    if map.upgrade(heard) != Upgrade::Ready {
+        return None;
+    }
+
+    let mut what = String::from("every host has the new version, but the upgrade is not confirmed");
+    let abilities = Vec::from_iter(map.format.missing_abilities());
+    if !abilities.is_empty() {
+        what += &format!(", so the cluster still lacks: {}", abilities.join(", "));
+    }
+    Some(Problem::new(Code::UpgradeUnconfirmed, Subject::cluster(), what))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::string::String;
     use holdfast_cluster::{Host, NewHost, UnixSeconds, UpdateTurn};
-    use holdfast_types::HostId;
 
     fn problem(code: Code) -> Problem {
         Problem::new(code, Subject::cluster(), String::new())

@@ -1,8 +1,9 @@
 //! The settings of a VM and of its network ports. The cluster map, the API, the hosts and backups all use these
 //! types (docs/decisions/0078).
 //!
-//! The map stores fields by position, and backups store them by name. A new field therefore goes at the end, has a
-//! default that encodes as zeros, and needs `#[serde(default)]`.
+//! The map stores fields by position, and backups store them by name. A new field of [`VmSettings`] therefore goes at
+//! the end, has a default that encodes as zeros, and needs `#[serde(default)]`. The types inside it cannot grow, and
+//! neither can [`PortSettings`]: the map stores them without their length.
 #![no_std]
 #![forbid(unsafe_code)]
 extern crate alloc;

@@ -202,6 +202,20 @@ impl Store {
         }
     }
 
+    /// Returns the version that both superblocks of the open disk have. Only then does an earlier build refuse the disk
+    /// whichever superblock is lost, so no structure of a later version may be written.
+    pub fn version(&self) -> Option<u16> {
+        self.disk().map(|disk| disk.journal.version())
+    }
+
+    /// Begins to record a later version in both superblocks, which locks out the builds that lack it.
+    pub fn raise_version(&mut self, version: u16) {
+        assert!(version <= format::VERSION, "this build could not open the disk again");
+        if let Some(disk) = self.disk_mut().filter(|disk| disk.closing.is_none()) {
+            disk.journal.raise_version(version);
+        }
+    }
+
     /// Creates an empty copy of a segment unless one exists. The copy becomes durable together with its first
     /// durable request. Requests for an existing copy that still wait for the journal are refused.
     pub fn create_replica(&mut self, key: SegmentKey, out: &mut Vec<StoreOutput>) {

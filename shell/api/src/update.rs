@@ -57,7 +57,7 @@ pub struct UpdateStatus {
     pub sequence: u64,
     pub state: UpdateState,
     pub started_ms: u64,
-    /// The reason why the update waits, or has stopped.
+    /// The reason why the update waits, or has stopped. After its end, the step that is left to the operator.
     pub reason: Option<String>,
     /// The hosts, in their order.
     pub hosts: Vec<HostUpdate>,
@@ -79,6 +79,41 @@ pub struct HostUpdate {
     /// The interruptions that a reboot would cause. Only a dry run lists them.
     pub downtime: Vec<String>,
 }
+
+/// The progress of an upgrade to the responding host's version of Holdfast.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UpgradeStatus {
+    pub state: UpgradeState,
+    /// The format that the cluster uses.
+    pub format: u8,
+    /// The format that a confirmation gives it.
+    pub newest_format: u8,
+    /// The abilities that wait for the confirmation.
+    pub missing_abilities: Vec<String>,
+    /// Names of the hosts that run an earlier version.
+    pub earlier_hosts: Vec<String>,
+    /// Names of the hosts whose version is unknown, because they send no heartbeats.
+    pub silent_hosts: Vec<String>,
+}
+
+/// The state of an upgrade. It is `waiting` for hosts, `ready` for its confirmation, or `confirmed`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum UpgradeState {
+    Waiting,
+    Ready,
+    Confirmed,
+}
+
+pub const UPGRADE: Endpoint<(), Empty, Empty, UpgradeStatus> =
+    Endpoint::get("/v1/cluster/upgrade", "Show whether an upgrade of Holdfast waits for its confirmation");
+pub const CONFIRM_UPGRADE: Endpoint<(), Empty, Empty, UpgradeStatus> = Endpoint::post(
+    "/v1/cluster/upgrade/confirm",
+    Role::Admin,
+    "Confirm an upgrade of Holdfast, and begin to use its formats",
+)
+.dry_run()
+.dangerous(&[Danger::irreversible("No host can go back to the earlier version of Holdfast.")]);
 
 pub const UPDATE: Endpoint<(), Empty, Empty, UpdateStatus> =
     Endpoint::get("/v1/cluster/update", "Show the progress of the last update of the hosts");

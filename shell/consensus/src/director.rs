@@ -10,8 +10,8 @@ use crate::{Control, ProposeError};
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt};
 use holdfast_cluster::{
-    BlockedSegment, ClientReport, ClusterMap, Command, CommandResult, Format, Replacement, ServiceReport,
-    SingleCommand, TaskCommand, TaskId, Unplaced,
+    BlockedSegment, ClientReport, ClusterMap, Command, CommandResult, Format, FormatSupport, Replacement,
+    ServiceReport, SingleCommand, TaskCommand, TaskId, Unplaced,
 };
 use holdfast_director::vms::PlannedStart;
 use holdfast_director::{
@@ -86,8 +86,6 @@ pub enum DirectorEvent {
     Replaced(Vec<Replacement>),
     /// Lost copies for which no replacement disk is available. Emitted when the list changes.
     Unplaced(Vec<Unplaced>),
-    /// The cluster switched to this format, because every host supports it.
-    Raised(Format),
     /// This leader committed VM starts.
     Started(Vec<PlannedStart>),
     /// This leader deleted a snapshot or an entry of the bin, as described, to free space.
@@ -307,14 +305,13 @@ impl Director {
                     let HeartbeatStatus { service, map_version, ref lead, .. } = beat.status;
                     lead.iter()
                         .for_each(|(term, voters)| self.control.following.note_leader(*term, from, voters));
-                    self.network.record_status(from, beat.status);
-                    let (liveness, run, max_format) = (Liveness::Alive, beat.incarnation, beat.max_format);
+                    let support = FormatSupport { daemon: beat.incarnation, latest: beat.max_format };
+                    self.network.record_status(from, beat.status, support);
                     self.last_heartbeats.insert(
                         from,
                         HostObservation {
-                            liveness,
-                            run,
-                            max_format,
+                            liveness: Liveness::Alive,
+                            run: beat.incarnation,
                             service,
                             map_version,
                             awaited_since: None,
@@ -466,7 +463,7 @@ impl Director {
             down: map.hosts.values().filter(|host| !host.state.is_responsive()).map(|host| host.id).collect(),
             lead: group.is_leader.then(|| (group.term, self.control.logged_voter_sets())),
         };
-        self.network.record_status(me, said.clone());
+        self.network.record_status(me, said.clone(), FormatSupport { daemon: incarnation, latest: knows });
         let [hearing, deaf] = [false, true].map(|deaf| {
             let beat =
                 Beat { incarnation, deaf, status: said.clone(), filler: filler.clone(), max_format: knows };
@@ -538,7 +535,6 @@ impl Director {
             true => HostObservation {
                 liveness: Liveness::Alive,
                 run: self.config.incarnation,
-                max_format: self.config.max_format,
                 service: *self.config.service.borrow(),
                 map_version: map.version,
                 awaited_since: None,
@@ -558,8 +554,7 @@ impl Director {
         self.dirty = true;
         match result {
             Ok(result) => {
-                let DecisionOutcome { grants, replaced, raised, started, reclaimed, mover } =
-                    done.outcome(&result);
+                let DecisionOutcome { grants, replaced, started, reclaimed, mover } = done.outcome(&result);
                 if !replaced.is_empty() {
                     self.emit(DirectorEvent::Replaced(replaced));
                 }
@@ -576,9 +571,6 @@ impl Director {
                 }
                 for description in reclaimed {
                     self.emit(DirectorEvent::Reclaimed(description));
-                }
-                if let Some(format) = raised {
-                    self.emit(DirectorEvent::Raised(format));
                 }
                 if grants > 0 || !done.down.is_empty() || !done.up.is_empty() {
                     self.emit(DirectorEvent::Directed { down: done.down, up: done.up, grants, took });

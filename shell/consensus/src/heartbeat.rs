@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use holdfast_cluster::{ClientReport, Format, ServiceReport};
+use holdfast_cluster::{ClientReport, Format, FormatSupport, ServiceReport};
 use holdfast_types::{HostId, Packets, PeerPath, ProcessIncarnation};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ pub trait HeartbeatNetwork: Send + Sync + 'static {
     fn broken(&self) -> Vec<HostId>;
     /// Records the status that a host sent in a heartbeat. Also called with this host's own status on every
     /// round.
-    fn record_status(&self, from: HostId, said: HeartbeatStatus);
+    fn record_status(&self, from: HostId, said: HeartbeatStatus, support: FormatSupport);
     /// Waits for the next event. This method is cancel safe.
     fn receive(&self) -> BoxFuture<'_, HeartbeatEvent>;
 }

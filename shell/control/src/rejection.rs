@@ -219,7 +219,9 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
             fault: RuleFault::VmCount { .. } | RuleFault::NeedsHosts | RuleFault::TakesNoHosts,
             ..
         } => (Invalid, "correct the list; `holdfast rule rm` removes a rule that is no longer needed"),
-        E::FormatNotAgreed => (Conflict, "upgrade all hosts, and then confirm the upgrade"),
+        E::FormatNotAgreed => {
+            (Conflict, "upgrade all hosts, and then run `holdfast cluster confirm-upgrade`")
+        }
         E::BreaksRule { .. } => {
             (Conflict, "another VM or the rule has just changed; see `holdfast vm ls`, and try again")
         }

@@ -8,7 +8,7 @@ use crate::procedures::Caller;
 use crate::shards::ShardRef;
 use crate::world::World;
 use holdfast_cluster::{
-    ClusterMap, Command, CommandOf, CommandResult, DiskCommand, ProposeError, ReplacementReason,
+    ClusterMap, Command, CommandOf, CommandResult, DiskCommand, Format, ProposeError, ReplacementReason,
     SingleCommand, UnixSeconds, apply,
 };
 use holdfast_director::{HostObservation, Leader};
@@ -91,7 +91,11 @@ impl Control {
         command: CommandOf<B>,
     ) -> Result<CommandResult, holdfast_cluster::CommandError> {
         assert!(command.is_allowed_in(self.map.format), "format {} lacks {command:?}", self.map.format);
-        apply(Arc::make_mut(&mut self.map), command)
+        let answer = apply(Arc::make_mut(&mut self.map), command);
+        if self.map.format == Format::FIRST {
+            crate::released::assert_step_is_read(&self.map, &answer);
+        }
+        answer
     }
 }
 
@@ -264,7 +268,7 @@ impl World {
             _ => Liveness::Dead,
         };
         let run = self.hosts[&host].process.as_ref().and_then(|p| p.incarnation).unwrap_or_default();
-        HostObservation { max_format: self.control.map.format, ..HostObservation::new(liveness, run) }
+        HostObservation::new(liveness, run)
     }
 
     /// Gives a host the cluster map if it has changed, and schedules the next poll.

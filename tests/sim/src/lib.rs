@@ -35,6 +35,7 @@ pub mod net;
 mod operator;
 pub mod options;
 pub mod procedures;
+pub mod released;
 pub mod reservations;
 mod rollbacks;
 pub mod run;

@@ -242,6 +242,9 @@ impl World {
                 self.queue.after(delay, Event::Disk { disk, process });
             }
             Output::Send { to, frame, .. } => {
+                if self.control.map.format == holdfast_cluster::Format::FIRST {
+                    crate::released::assert_frame_is_read(&frame);
+                }
                 let payload = match &frame.payload[..] {
                     [only] => only.clone(),
                     pieces => pieces.concat().into(),

@@ -1,13 +1,13 @@
 //! Checks docs/formats.md against the code. Changing a field must change exactly the encoded bytes at its
 //! documented offset and size.
 
-use holdfast_store::format::VERSION;
 use holdfast_store::format::journal::{
     BATCH_HEADER_BYTES, BatchHeader, ENTRY_HEADER_BYTES, Entry, MAX_BATCH_BYTES, MAX_ENTRIES_BYTES, NewBatch,
     SegmentState, encode_entry,
 };
 use holdfast_store::format::page::Page;
 use holdfast_store::format::superblock::Superblock;
+use holdfast_store::format::{FIRST_VERSION, VERSION};
 use holdfast_store::{BatchPosition, DiskIdentity, Layout, StoreConfig, layout};
 use holdfast_types::{
     BLOCK_BYTES, BlockIndex, BlockRange, ClusterId, DiskId, DiskIncarnation, Epoch, ExtentIndex, GatewayId,
@@ -89,7 +89,15 @@ fn superblock() -> Superblock {
     };
     let layout = Layout { size: 0, journal: 0..0, metadata: 0..0, extents: 0..0, grown: Vec::new() };
     let tail = BatchPosition { sequence: 0, offset: 0 };
-    Superblock { generation: 0, identity, format_nonce: 0, layout, page_limit: 0, tail }
+    Superblock {
+        version: FIRST_VERSION,
+        generation: 0,
+        identity,
+        format_nonce: 0,
+        layout,
+        page_limit: 0,
+        tail,
+    }
 }
 
 #[test]
@@ -129,10 +137,13 @@ fn every_structure_on_a_disk_begins_as_documented() {
     let zero = BatchPosition { sequence: 0, offset: 0 };
     let page = Page::empty(KEY, 0, ExtentIndex(0)).encode(0);
     let batch = NewBatch::default().encode(zero, [].into_iter()).1.to_vec();
-    assert!(document().contains(&format!("| format version: {VERSION} |")));
+    assert!(
+        document()
+            .contains(&format!("| format version: {FIRST_VERSION}; in a superblock, up to {VERSION} |"))
+    );
     for bytes in [superblock().encode(), batch, page] {
         assert_eq!(bytes[8..12], holdfast_checksum::crc32c(&bytes[12..]).to_le_bytes());
-        assert_eq!(bytes[12..14], VERSION.to_le_bytes());
+        assert_eq!(bytes[12..14], FIRST_VERSION.to_le_bytes());
     }
 }
 

@@ -1,12 +1,12 @@
-//! `holdfast cluster update`. The daemons do the work, so the command only gives the order and watches.
+//! `holdfast cluster update` and `confirm-upgrade`. The daemons do the work, so an update only gives the order and watches.
 
 use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, value};
 use clap::{Args, ValueEnum};
 use holdfast_api::update::{
-    CANCEL_UPDATE, HostUpdate, RESUME_UPDATE, ResumeUpdate, UPDATE, UPDATE_CLUSTER, UpdateCluster,
-    UpdateReboot, UpdateState, UpdateStatus,
+    CANCEL_UPDATE, CONFIRM_UPGRADE, HostUpdate, RESUME_UPDATE, ResumeUpdate, UPDATE, UPDATE_CLUSTER,
+    UpdateCluster, UpdateReboot, UpdateState, UpdateStatus, UpgradeState,
 };
 use holdfast_api::{ApiError, Client, ErrorKind};
 use std::io::Write;
@@ -107,6 +107,31 @@ impl Update {
     }
 }
 
+pub fn confirm_upgrade(context: &Context, dry_run: bool) -> Result<(), Failure> {
+    // The dry run comes first, so that nobody is asked a question whose answer changes nothing.
+    let plan = context.dry_run(true).ask(&CONFIRM_UPGRADE, ())?;
+    if plan.state == UpgradeState::Confirmed {
+        let text =
+            format!("No upgrade waits: the cluster has format {}, the newest of this version.", plan.format);
+        return output::done(context.json(), &plan, &text);
+    }
+
+    let ability = |ability: &String| format!("\n  + {}", output::printable(ability));
+    let abilities = String::from_iter(plan.missing_abilities.iter().map(ability));
+    if dry_run {
+        let text = format!(
+            "Every host has the new version. Nothing was changed.\n\
+             A confirmation ends all downgrades, and takes the cluster from format {} to {}.{abilities}",
+            plan.format, plan.newest_format
+        );
+        return output::done(context.json(), &plan, &text);
+    }
+
+    let status = context.ask(&CONFIRM_UPGRADE, ())?;
+    let text = format!("The upgrade is confirmed, and the cluster has format {}.{abilities}", status.format);
+    output::done(context.json(), &status, &text)
+}
+
 /// Tells each step on the standard error, until the update no longer runs.
 async fn follow(client: &Client, mut last: UpdateStatus, quiet: bool) -> Result<UpdateStatus, ApiError> {
     let (began, mut told, mut silent_since) = (Instant::now(), Vec::new(), None);
@@ -173,6 +198,7 @@ fn status_text(status: &UpdateStatus) -> String {
     let state = match (status.state, status.reason.as_deref().map(output::printable)) {
         _ if status.number == 0 => return "This cluster has never run an update.".into(),
         (UpdateState::Stopped, Some(reason)) => format!("has stopped: {reason}.\nTo go on, {GO_ON}"),
+        (UpdateState::Done, Some(next)) => format!("is done: {next}"),
         (_, Some(reason)) => format!("is waiting: {reason}"),
         (state, None) => format!("is {}", output::api_name(&state)),
     };

@@ -2,8 +2,7 @@
 
 use crate::common::{CLOCK, TERMS, all_alive, apply_decision, at, cluster, new_host};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, Format, HostCommand, HostState, IdempotentRequest, SingleCommand,
-    apply,
+    ClusterMap, Command, CommandResult, HostCommand, HostState, IdempotentRequest, SingleCommand, apply,
 };
 use holdfast_director::{Decision, DecisionOutcome, HostObservation, Leader};
 use holdfast_liveness::Liveness;
@@ -55,38 +54,6 @@ fn an_unactivated_grant_times_out_and_the_next_owner_gets_a_full_timeout() {
     let decision = leader.decide(at(4), CLOCK, &map, &seen);
     assert!(apply_decision(&mut map, &decision).grants > 0 && owners(&map) != first);
     assert_eq!(leader.decide(at(5), CLOCK, &map, &seen).commands, [], "a full term");
-}
-
-#[test]
-fn a_newer_format_is_proposed_once_every_running_daemon_supports_it() {
-    let later = Format(Format::KNOWN.0 + 1);
-    let all_upgraded = |map: &ClusterMap| {
-        let mut seen = all_alive(map);
-        seen.values_mut().for_each(|host| host.max_format = later);
-        seen
-    };
-    let mut map = cluster(3, 3, 3);
-    let mut leader = Leader::new(TERMS);
-    let mut seen = all_upgraded(&map);
-    seen.get_mut(&HostId(3)).expect("it was seen").max_format = Format::KNOWN;
-    assert_eq!(leader.decide(at(1), CLOCK, &map, &seen).commands, [], "host 3 has an earlier build");
-    seen.remove(&HostId(3));
-    assert_eq!(leader.decide(at(2), CLOCK, &map, &seen).commands, [], "nobody knows which build host 3 has");
-    seen = all_upgraded(&map);
-    seen.get_mut(&HostId(3)).expect("it was seen").run = ProcessIncarnation(9);
-    assert_eq!(
-        leader.decide(at(3), CLOCK, &map, &seen).commands,
-        [],
-        "it may have another build in this run"
-    );
-    apply(&mut map, Command::Host(HostCommand::Add(new_host(4)))).expect("a host");
-    assert_eq!(leader.decide(at(4), CLOCK, &map, &all_upgraded(&map)).commands, [], "host 4 never ran");
-    apply(&mut map, Command::Host(HostCommand::Remove { host: HostId(4) })).expect("it never ran");
-    let decision = leader.decide(at(5), CLOCK, &map, &all_upgraded(&map));
-    assert_eq!(decision.commands, [SingleCommand::RaiseFormat { to: later }]);
-    let raised = DecisionOutcome { raised: Some(later), ..DecisionOutcome::default() };
-    assert_eq!((apply_decision(&mut map, &decision), map.format), (raised, later));
-    assert_eq!(leader.decide(at(6), CLOCK, &map, &all_upgraded(&map)).commands, []);
 }
 
 #[test]

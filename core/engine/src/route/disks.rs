@@ -2,6 +2,7 @@
 //! after the control plane has accepted the nonce of that opening. This detects a disk that was rolled back
 //! to an older state (replication.md H20).
 
+use super::formats::disk_version;
 use crate::Engine;
 use crate::io::{DiskOpen, EngineEvent, Output, Outputs};
 use crate::timers::TimerKey;
@@ -108,6 +109,18 @@ impl Engine {
         }
         if self.present_disks(before) != self.present_disks(&self.map) {
             self.divide_cache(now);
+        }
+    }
+
+    /// Gives the disks in use the version of the cluster's format.
+    pub(crate) fn raise_disk_versions(&mut self, now: Time, out: &mut Outputs) {
+        let version = disk_version(self.map.format);
+        let earlier =
+            self.stores().filter(|(_, store)| store.version() < Some(version)).map(|(disk, _)| disk);
+        let in_use = Vec::from_iter(earlier.filter(|disk| self.disk_in_use(*disk).is_some()));
+
+        for disk in in_use {
+            self.with_store(now, disk, out, |store, _| store.raise_version(version));
         }
     }
 

@@ -1,14 +1,20 @@
-//! The first format of the cluster in which each data message may be sent (docs/decisions/0143).
+//! The data messages and the version of disks that each format of the cluster allows (docs/decisions/0143).
 //!
 //! A host of an earlier version drops a message that it cannot decode, and its sender would wait for ever. These
 //! tables have no default arm, so a new variant does not compile until its author has named its format.
 
 use holdfast_cluster::Format;
 use holdfast_replication::{Body, Message, SegmentOp, SegmentResult};
+use holdfast_store::format;
 use holdfast_types::{
     BlockContent, BlockError, BlockReply, Record, RecordBody, SnapshotAnswer, SnapshotOp, StoreRefusal,
     WantedSpace,
 };
+
+/// Returns the version that the disks of a cluster in this format get.
+pub(super) fn disk_version(format: Format) -> u16 {
+    if format >= Format::V0_2 { format::VERSION_0_2 } else { format::FIRST_VERSION }
+}
 
 /// Returns the first format whose builds all decode the message.
 pub(super) fn message_format(message: &Message) -> Format {

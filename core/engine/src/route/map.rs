@@ -74,6 +74,8 @@ impl Engine {
     }
 
     fn reconcile(&mut self, now: Time, changed: &MapDiff, out: &mut Outputs) {
+        self.raise_disk_versions(now, out);
+
         let map = self.map.clone();
         for key in &changed.gone {
             self.with_gateway(out, |gateway, o| gateway.segment_removed(now, *key, o));

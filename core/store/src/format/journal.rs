@@ -8,7 +8,7 @@
 
 use super::runs::PageList;
 use super::table::TablePart;
-use super::{Put, Reader, VERSION, has_magic, has_valid_checksum, write_checksum};
+use super::{FIRST_VERSION, Put, Reader, has_magic, has_valid_checksum, write_checksum};
 use crate::journal::BatchPosition;
 use alloc::{sync::Arc, vec::Vec};
 use bytes::Bytes;
@@ -302,7 +302,7 @@ impl BatchHeader {
             return None;
         }
         let mut r = Reader::new(&block[12..]);
-        if r.u16()? != VERSION {
+        if r.u16()? != FIRST_VERSION {
             return None;
         }
         r.u16()?;
@@ -424,7 +424,7 @@ impl NewBatch {
         let mut b = Vec::with_capacity(header.header_bytes() as usize);
         b.bytes(MAGIC);
         b.u32(0);
-        b.u16(VERSION);
+        b.u16(FIRST_VERSION);
         b.u16(0);
         [self.nonce, header.sequence, header.offset, header.opening]
             .into_iter()

@@ -13,8 +13,14 @@ use alloc::vec::Vec;
 use holdfast_checksum::crc32c;
 use holdfast_types::{SegmentId, SegmentIncarnation, SegmentKey, VolumeId};
 
-/// The version of all structures on a disk. Lower versions were never released, and no build reads them any more.
-pub const VERSION: u16 = 9;
+/// The disk version that version 0.1 writes, and that a new disk gets. Lower ones were never released. Pages and
+/// batches have not changed since, and carry this number on every disk.
+pub const FIRST_VERSION: u16 = 9;
+/// The disk version of a cluster that has confirmed the format of version 0.2.
+pub const VERSION_0_2: u16 = 10;
+/// The latest disk version that this build reads. Only the superblocks name a disk's version, so a build must refuse
+/// a later one. A structure that it adds may be written once [`crate::Store::version`] has reached it.
+pub const VERSION: u16 = VERSION_0_2;
 
 /// Offset of the checksum. The checksummed bytes start at `CRC_COVERS_FROM`.
 const CRC_AT: usize = 8;

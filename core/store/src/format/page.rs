@@ -11,7 +11,7 @@
 //! block's LSN holds the version's block index and snapshot range instead.
 
 use super::tally::VersionTally;
-use super::{Put, Reader, VERSION, has_magic, has_valid_checksum, write_checksum};
+use super::{FIRST_VERSION, Put, Reader, has_magic, has_valid_checksum, write_checksum};
 use alloc::{boxed::Box, vec::Vec};
 use holdfast_checksum::crc32c;
 use holdfast_types::{
@@ -167,7 +167,7 @@ impl Page {
         let mut b = Vec::with_capacity(BLOCK_BYTES);
         b.bytes(MAGIC);
         b.u32(0);
-        b.u16(VERSION);
+        b.u16(FIRST_VERSION);
         b.u16(0);
         b.u64(format_nonce);
         b.u64(self.sequence);
@@ -202,7 +202,7 @@ impl Page {
 
     fn fields(block: &[u8], format_nonce: u64) -> Option<Box<Self>> {
         let mut r = Reader::new(&block[12..]);
-        if r.u16()? != VERSION {
+        if r.u16()? != FIRST_VERSION {
             return None;
         }
         r.u16()?;

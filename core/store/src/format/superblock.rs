@@ -5,7 +5,7 @@
 //! limits of both. It writes no page at or above either page limit, and overwrites no batch from either tail
 //! onwards.
 
-use super::{Put, Reader, VERSION, has_magic, has_valid_checksum, write_checksum};
+use super::{FIRST_VERSION, Put, Reader, VERSION, has_magic, has_valid_checksum, write_checksum};
 use crate::api::DiskIdentity;
 use crate::journal::BatchPosition;
 use crate::layout::{GROWTHS_MAX, Layout, Region};
@@ -19,6 +19,8 @@ pub const SUPERBLOCK_OFFSETS: [u64; 2] = [0, 32 << 10];
 /// A decoded superblock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Superblock {
+    /// The version that a build must know to open the disk. It never falls.
+    pub version: u16,
     /// A counter that is incremented with each superblock write.
     pub generation: u64,
     pub identity: DiskIdentity,
@@ -39,7 +41,7 @@ pub enum SuperblockError {
     Blank,
     /// The block contains foreign data or a damaged superblock.
     Damaged,
-    /// The block is a superblock of another version than [`VERSION`].
+    /// The block is a superblock of a version that this build does not read.
     Version(u16),
 }
 
@@ -49,7 +51,7 @@ impl Superblock {
         let mut b = Vec::with_capacity(BLOCK_BYTES);
         b.bytes(MAGIC);
         b.u32(0);
-        b.u16(VERSION);
+        b.u16(self.version);
         b.u16(self.identity.host.0);
         b.u64(self.generation);
         b.u128(self.identity.cluster.0);
@@ -105,13 +107,13 @@ impl Superblock {
         }
         let mut r = Reader::new(&block[12..]);
         let version = r.u16().ok_or(SuperblockError::Damaged)?;
-        if version != VERSION {
+        if !(FIRST_VERSION..=VERSION).contains(&version) {
             return Err(SuperblockError::Version(version));
         }
-        Self::fields(&mut r).filter(Self::is_sound).ok_or(SuperblockError::Damaged)
+        Self::fields(version, &mut r).filter(Self::is_sound).ok_or(SuperblockError::Damaged)
     }
 
-    fn fields(r: &mut Reader<'_>) -> Option<Self> {
+    fn fields(version: u16, r: &mut Reader<'_>) -> Option<Self> {
         let host = HostId(r.u16()?);
         let generation = r.u64()?;
         let cluster = ClusterId(r.u128()?);
@@ -132,6 +134,7 @@ impl Superblock {
             grown.push(Region { metadata: r.u64()?..r.u64()?, extents: r.u64()?..r.u64()? });
         }
         Some(Self {
+            version,
             generation,
             identity: DiskIdentity { cluster, host, disk, incarnation, boot_nonce },
             format_nonce,
@@ -155,6 +158,7 @@ mod tests {
 
     fn known() -> Superblock {
         Superblock {
+            version: FIRST_VERSION,
             generation: 7,
             identity: DiskIdentity {
                 cluster: ClusterId(0x0102_0304),
@@ -198,7 +202,7 @@ mod tests {
     fn blank_damaged_and_other_versions_are_told_apart() {
         assert_eq!(Superblock::decode(&[0; BLOCK_BYTES]), Err(SuperblockError::Blank));
         assert_eq!(Superblock::decode(&[1; BLOCK_BYTES]), Err(SuperblockError::Damaged));
-        for version in (0..VERSION).chain([VERSION + 1]) {
+        for version in (0..FIRST_VERSION).chain([VERSION + 1]) {
             let mut other = known().encode();
             other[12..14].copy_from_slice(&version.to_le_bytes());
             write_checksum(&mut other);

@@ -23,6 +23,14 @@ struct WriteLimits {
     hint: BatchPosition,
     /// Pages below this number may be written.
     page_limit: u32,
+    /// Structures up to this version may be written.
+    version: u16,
+}
+
+impl WriteLimits {
+    fn of(superblock: &Superblock) -> Self {
+        Self { hint: superblock.tail, page_limit: superblock.page_limit, version: superblock.version }
+    }
 }
 
 #[derive(Debug)]
@@ -34,6 +42,8 @@ pub(super) struct Superblocks {
     newer: WriteLimits,
     /// Pages below this number may be written according to both durable superblocks.
     page_limit: u32,
+    /// The version that both durable superblocks have reached.
+    version: u16,
     /// Number of further writes that are wanted.
     wanted: u8,
     /// The time of the next renewal, if entries were written since the last one.
@@ -43,12 +53,13 @@ pub(super) struct Superblocks {
 impl Superblocks {
     /// Starts from `superblock`, whose limits recovery has written to both places.
     pub(super) fn new(superblock: Superblock) -> Self {
-        let newer = WriteLimits { hint: superblock.tail, page_limit: superblock.page_limit };
+        let newer = WriteLimits::of(&superblock);
         Self {
             next: superblock,
             in_flight: None,
             newer,
             page_limit: newer.page_limit,
+            version: newer.version,
             wanted: 0,
             renew_at: None,
         }
@@ -75,6 +86,17 @@ impl Journal {
     /// Requests writes of both superblocks.
     pub(crate) fn renew_superblocks(&mut self) {
         (self.superblocks.wanted, self.superblocks.renew_at) = (2, None);
+    }
+
+    pub(crate) fn version(&self) -> u16 {
+        self.superblocks.version
+    }
+
+    pub(crate) fn raise_version(&mut self, version: u16) {
+        if version > self.superblocks.next.version {
+            self.superblocks.next.version = version;
+            self.renew_superblocks();
+        }
     }
 
     pub(crate) fn renewal_at(&self) -> Option<Time> {
@@ -108,8 +130,7 @@ impl Journal {
             return;
         };
         (next.generation, next.tail) = (next.generation + 1, self.ring.tail());
-        (*wanted, *in_flight) =
-            (*wanted - 1, Some(WriteLimits { hint: next.tail, page_limit: next.page_limit }));
+        (*wanted, *in_flight) = (*wanted - 1, Some(WriteLimits::of(next)));
         let (offset, data) = (next.offset(), vec![Bytes::from(next.encode())]);
         device.submit(
             DiskOrderKind::Write { offset, data, durable: true },
@@ -125,6 +146,7 @@ impl Journal {
         let older = core::mem::replace(&mut superblocks.newer, written);
         self.ring.advance_hint(older.hint);
         superblocks.page_limit = older.page_limit;
+        superblocks.version = older.version;
         self.end_step();
     }
 }

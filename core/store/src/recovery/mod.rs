@@ -23,9 +23,9 @@ pub(crate) use adoption::FoundPage;
 use crate::api::{DiskExpected, DiskIdentity, OpenError, OpenReport, StoreConfig, StoreEvent, StoreOutput};
 use crate::device::{Device, SilenceDetector, WriteRetries};
 use crate::disk::Disk;
-use crate::format::VERSION;
 use crate::format::journal::NewBatch;
 use crate::format::superblock::{SUPERBLOCK_OFFSETS, Superblock, SuperblockError};
+use crate::format::{FIRST_VERSION, VERSION};
 use crate::jobs::slot::ZEROS;
 use crate::journal::{BatchPosition, Echoes, Journal, Ring};
 use crate::layout::{BLOCK, PAGE_BYTES, layout};
@@ -129,6 +129,7 @@ impl Recovery {
         let layout = layout(size, &config).map_err(OpenError::Format)?;
         let tail = BatchPosition { sequence: 1, offset: layout.journal.start };
         let superblock = Superblock {
+            version: FIRST_VERSION,
             generation: 0,
             identity,
             format_nonce: identity.boot_nonce,

@@ -574,7 +574,8 @@ fn a_digest_does_not_claim_a_later_state_because_one_block_was_looked_at_again()
 #[test]
 fn a_disk_of_another_format_version_is_refused_and_left_unchanged() {
     let known = holdfast_store::format::VERSION;
-    let obsolete = (1..known).map(|found| (found, OpenError::ObsoleteVersion { found, known }));
+    let obsolete = (1..holdfast_store::format::FIRST_VERSION)
+        .map(|found| (found, OpenError::ObsoleteVersion { found, known }));
     for (version, error) in
         obsolete.chain([(known + 1, OpenError::UnknownVersion { found: known + 1, known })])
     {
@@ -587,6 +588,33 @@ fn a_disk_of_another_format_version_is_refused_and_left_unchanged() {
             rig.restart(Cut::KeepAll);
             assert_eq!((rig.opened, rig.disk.bytes_written), (Some(Err(error)), written));
         }
+    }
+}
+
+#[test]
+fn a_raised_version_counts_only_when_both_superblocks_have_it_and_survives_a_power_cut_at_any_step() {
+    use holdfast_store::format::{FIRST_VERSION, VERSION};
+    let on_disk = |rig: &Rig| [0, 8].map(|block| u16::from(rig.disk.peek(block)[12]));
+
+    for (steps, cut) in (0..=2).flat_map(|steps| [(steps, Cut::KeepAll), (steps, Cut::Torn)]) {
+        let mut rig = rig();
+        put(&mut rig, write(1, 1, 0, 1));
+        rig.idle();
+        assert_eq!(on_disk(&rig), [FIRST_VERSION; 2]);
+
+        rig.call(|store, _, _| store.raise_version(VERSION));
+        (0..steps).for_each(|_| assert!(rig.step()));
+        assert_eq!(rig.store.version(), Some(if steps == 2 { VERSION } else { FIRST_VERSION }));
+
+        rig.restart(cut);
+        let version = rig.store.version().expect("the disk opens");
+        assert_eq!(on_disk(&rig), [version; 2]);
+        assert!(steps == 0 || version == VERSION, "the version fell after {steps} steps");
+        assert_eq!(joined(rig.run(key(0), read(0, 1))), content(0, 1, 1));
+
+        rig.call(|store, _, _| store.raise_version(FIRST_VERSION));
+        rig.idle();
+        assert_eq!(on_disk(&rig), [version; 2]);
     }
 }
 

@@ -162,27 +162,13 @@ fn a_host_that_was_cut_off_is_up_again_when_it_is_heard() {
 }
 
 #[test]
-fn the_format_is_raised_when_the_last_host_is_upgraded() {
+fn a_raised_format_locks_out_a_build_that_lacks_it() {
     let mut cluster = Cluster::new(3, timings());
     let later = Format(Format::KNOWN.0 + 1);
-    let build = |n: u16| if n == 3 { Format::KNOWN } else { later };
-    for n in 1..=3 {
-        drop(cluster.run_build(n, 100 + u64::from(n), build(n)));
-    }
-    for n in 1..=3 {
-        (1..=3).filter(|from| *from != n).for_each(|from| cluster.wait_beat(n, from));
-    }
-    // Use a command as a barrier: the leader's earlier proposals are committed before it.
-    let token =
-        Command::Access(AccessCommand::CreateJoinToken { hash: TokenHash([1; 32]), expires: UnixSeconds(1) });
-    cluster.propose(1, token).expect("it is decided");
-    assert_eq!(cluster.map(1).format, Format::KNOWN, "host 3 could not read it");
-    cluster.kill(3);
-    cluster.start(3);
-    drop(cluster.run_build(3, 999, later));
+    cluster.propose(1, Command::RaiseFormat { to: later }).expect("it is decided");
     cluster
         .wait("the later format, on every host", |c| (1..=3).all(|n| c.map(n).format == later).then_some(()));
-    // This build only claimed to know the format, so it must refuse the databases from now on.
+    // This build does not know the format, so it must refuse the databases from now on.
     (1..=3).for_each(|n| cluster.kill(n));
     for n in 1..=3 {
         let error = StoppedControl::open(&cluster.host_dir(n), HostId(n)).err().expect("it is refused");

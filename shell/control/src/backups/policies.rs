@@ -19,17 +19,19 @@ fn names(map: &ClusterMap, all: impl Iterator<Item = Subject>) -> Vec<String> {
 }
 
 pub fn api_policy(map: &ClusterMap, name: &str, policy: &cluster::BackupPolicy) -> BackupPolicy {
+    let cluster::BackupPolicy { target, schedule, all_vms_except, subjects, excluded_disks, rehearsal, tags } =
+        policy;
     BackupPolicy {
         name: name.into(),
-        target: policy.target.clone(),
-        schedule: api_schedule(&policy.schedule),
-        all: policy.all_vms_except.is_some(),
-        tags: policy.tags.iter().cloned().collect(),
-        except: names(map, policy.all_vms_except.iter().flatten().copied().map(Subject::Vm)),
-        vms: names(map, policy.subjects.iter().copied().filter(is_vm)),
-        volumes: names(map, policy.subjects.iter().copied().filter(|subject| !is_vm(subject))),
-        rehearse: policy.rehearsal.map(api_plan),
-        exclude_disks: names(map, policy.excluded_disks.iter().copied().map(Subject::Volume)),
+        target: target.clone(),
+        schedule: api_schedule(schedule),
+        all: all_vms_except.is_some(),
+        tags: tags.iter().cloned().collect(),
+        except: names(map, all_vms_except.iter().flatten().copied().map(Subject::Vm)),
+        vms: names(map, subjects.iter().copied().filter(is_vm)),
+        volumes: names(map, subjects.iter().copied().filter(|subject| !is_vm(subject))),
+        rehearse: rehearsal.map(api_plan),
+        exclude_disks: names(map, excluded_disks.iter().copied().map(Subject::Volume)),
     }
 }
 

@@ -302,9 +302,6 @@ impl Events {
             DirectorEvent::PassedLeadStuck => self.record(LeaderEvent::ResignedStuck),
             DirectorEvent::PassedLeadDeaf => self.record(LeaderEvent::ResignedDeaf),
             DirectorEvent::PassedLeadSlow => self.record(LeaderEvent::ResignedSlow),
-            DirectorEvent::Raised(format) => {
-                self.record(LeaderEvent::FormatRaised { format: format.to_string() })
-            }
             DirectorEvent::Started(starts) => {
                 for PlannedStart { name, host, failed_host, waited, .. } in starts {
                     if let Some(holdfast_director::Waited { seconds, unready }) = waited.clone() {

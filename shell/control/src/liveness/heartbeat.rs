@@ -7,6 +7,7 @@ use crate::events::Events;
 use crate::events::refused_connections::ConnectFailureLog;
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use holdfast_cluster::FormatSupport;
 use holdfast_consensus::{HeartbeatEvent, HeartbeatNetwork, HeartbeatStatus};
 use holdfast_net::{
     ConnectError, Delivery, Dialled, FrameReader, FrameWriter, HostStream, Identity, Purpose, connect,
@@ -40,8 +41,14 @@ pub struct Heartbeats {
     /// Arrival time of each host's last heartbeat.
     last_received: Mutex<BTreeMap<HostId, Instant>>,
     /// The status that each host last reported, including this host.
-    statuses: Mutex<BTreeMap<HostId, HeartbeatStatus>>,
+    statuses: Mutex<BTreeMap<HostId, LastBeat>>,
     packets: Arc<Mutex<PacketTotals>>,
+}
+
+/// The content of a host's last heartbeat.
+struct LastBeat {
+    status: HeartbeatStatus,
+    support: FormatSupport,
 }
 
 /// Numbers of packets `(sent, lost)` on the direct path to each host since the daemon started.
@@ -73,11 +80,20 @@ impl Heartbeats {
 
     /// Returns the reported status of this host and of all hosts with a recent heartbeat.
     pub fn statuses(&self) -> BTreeMap<HostId, HeartbeatStatus> {
+        self.recent(|beat| beat.status.clone())
+    }
+
+    /// Returns the formats that the same hosts support.
+    pub fn format_support(&self) -> BTreeMap<HostId, FormatSupport> {
+        self.recent(|beat| beat.support)
+    }
+
+    fn recent<T>(&self, part: impl Fn(&LastBeat) -> T) -> BTreeMap<HostId, T> {
         let (heard, now, me) = (self.last_received(), Instant::now(), self.identity.host());
         let is_current =
             |host: &HostId| *host == me || heard.get(host).is_some_and(|at| now - *at < STATUS_TTL);
         let said = self.statuses.lock();
-        said.iter().filter(|(host, _)| is_current(host)).map(|(host, said)| (*host, said.clone())).collect()
+        said.iter().filter(|(host, _)| is_current(host)).map(|(host, said)| (*host, part(said))).collect()
     }
 
     /// Returns the pairs of hosts whose direct path is reported as broken, with the lower ID first.
@@ -152,8 +168,8 @@ impl HeartbeatNetwork for Heartbeats {
         self.identity.paths().relayed()
     }
 
-    fn record_status(&self, from: HostId, said: HeartbeatStatus) {
-        self.statuses.lock().insert(from, said);
+    fn record_status(&self, from: HostId, status: HeartbeatStatus, support: FormatSupport) {
+        self.statuses.lock().insert(from, LastBeat { status, support });
     }
 
     fn receive(&self) -> BoxFuture<'_, HeartbeatEvent> {

@@ -90,6 +90,7 @@ pub fn problems(
             .map(|(host, said)| (*host, said.clients.clone()))
             .chain([(shared.host, findings.clients.borrow().clone())])
             .collect(),
+        format_support: shared.peers.heartbeats().format_support(),
         hosts: &hosts,
         space_history: &room,
     });

@@ -12,7 +12,7 @@ const ZONE_START: Timestamp = Timestamp::constant(1_735_689_600, 0);
 const ZONE_CHANGES: usize = 100;
 
 pub fn api_schedule(schedule: &Schedule) -> api::Schedule {
-    let Schedule { every_seconds, offset_seconds, retention, .. } = *schedule;
+    let Schedule { every_seconds, offset_seconds, retention, ref zone, since: _, last_run: _ } = *schedule;
     api::Schedule {
         every_seconds,
         offset_seconds,
@@ -21,7 +21,7 @@ pub fn api_schedule(schedule: &Schedule) -> api::Schedule {
         keep_weekly: retention.weekly,
         keep_monthly: retention.monthly,
         keep_yearly: retention.yearly,
-        zone: schedule.zone.name.clone(),
+        zone: zone.name.clone(),
     }
 }
 

@@ -69,8 +69,8 @@ struct StoredOrder {
 
 impl StoredOrder {
     fn of(order: &StartOrder) -> Option<Self> {
-        let StartOrder { wait_seconds, ready, ready_delay_seconds, .. } = *order;
-        let after = order.after.iter().copied().map(uuid_text).collect();
+        let StartOrder { wait_seconds, ready, ready_delay_seconds, ref after } = *order;
+        let after = after.iter().copied().map(uuid_text).collect();
         (*order != StartOrder::default()).then_some(Self { after, wait_seconds, ready, ready_delay_seconds })
     }
 }
@@ -122,25 +122,83 @@ impl Blueprint {
     }
 
     pub(crate) fn without_disks(vm: &Vm) -> Blueprint {
-        let interfaces = vm.spec.interfaces.iter().filter(|interface| !interface.detaching);
-        let interfaces = interfaces.map(|interface| Adapter {
-            network: interface.network.clone(),
-            mac: mac_text(interface.mac),
-            slot: interface.slot,
-            model: interface.model,
-            settings: interface.settings.clone(),
-            static_address: interface.static_address.clone(),
-        });
+        // These patterns have no `..`, so that the author of a new field must choose whether backups keep it.
+        let Vm {
+            uuid,
+            history,
+            spec,
+            labels,
+            start_order,
+            imported_from,
+            // Methods below read these.
+            hardware: _,
+            upgrades_hardware: _,
+            pending_config: _,
+            // The description of a backup or of a site has these.
+            name: _,
+            wanted: _,
+            // A new VM gets its own.
+            id: _,
+            generation_id: _,
+            image: _,
+            created: _,
+            creation_task: _,
+            is_temporary: _,
+            is_rehearsal: _,
+            tagged: _,
+            is_renamed: _,
+            home: _,
+            first_host: _,
+            // These record the VM's processes, and the changes that are under way.
+            run: _,
+            restart: _,
+            ended: _,
+            cpu: _,
+            stall: _,
+            is_stopping: _,
+            is_restarting: _,
+            start_progress: _,
+            resumes_in_place: _,
+            migration: _,
+            migration_failed: _,
+            failed_migrations: _,
+            detached: _,
+            ejecting: _,
+            insertions: _,
+            restored_disks: _,
+        } = vm;
+        let VmSpec { interfaces, settings: _, disks: _, uefi_variables: _ } = &**spec;
+
+        let adapter = |interface: &Interface| {
+            let Interface {
+                mac,
+                network,
+                slot,
+                model,
+                settings,
+                static_address,
+                pending_model: _,
+                detaching: _,
+            } = interface;
+            Adapter {
+                network: network.clone(),
+                mac: mac_text(*mac),
+                slot: *slot,
+                model: *model,
+                settings: settings.clone(),
+                static_address: static_address.clone(),
+            }
+        };
         Blueprint {
-            uuid: uuid_text(vm.uuid),
-            history: Some(uuid_text(vm.history)),
+            uuid: uuid_text(*uuid),
+            history: Some(uuid_text(*history)),
             settings: vm.settings_at_start().clone(),
             disks: Vec::new(),
-            interfaces: interfaces.collect(),
+            interfaces: interfaces.iter().filter(|it| !it.detaching).map(|it| adapter(it)).collect(),
             hardware: vm.kept_hardware().map(String::from),
-            start_order: StoredOrder::of(&vm.start_order),
-            labels: Labels::clone(&vm.labels),
-            imported_from: vm.imported_from.map(|origin| (origin.identity, origin.content)),
+            start_order: StoredOrder::of(start_order),
+            labels: Labels::clone(labels),
+            imported_from: imported_from.map(|origin| (origin.identity, origin.content)),
         }
     }
 

@@ -36,11 +36,12 @@ pub fn create_command(request: AddNetwork) -> Result<Command, ApiError> {
 
 /// Returns the request that would add a network again.
 pub(crate) fn definition(network: &Network) -> AddNetwork {
-    let (vlan, trunk) = match &network.vlans {
+    let Network { name, bridge, uplink, vlans, id: _, created: _ } = network;
+    let (vlan, trunk) = match vlans {
         Vlans::Untagged => (None, None),
         Vlans::Access(id) => (Some(*id), None),
         Vlans::Trunk(set) => (None, Some(set.to_string())),
     };
-    let bridge = network.uplink.is_none().then(|| network.bridge.clone());
-    AddNetwork { name: network.name.clone(), bridge, uplink: network.uplink.clone(), vlan, trunk }
+    let bridge = uplink.is_none().then(|| bridge.clone());
+    AddNetwork { name: name.clone(), bridge, uplink: uplink.clone(), vlan, trunk }
 }

@@ -3,19 +3,25 @@
 use crate::context::Context;
 use crate::routes::Routes;
 use holdfast_api::update::{
-    CANCEL_UPDATE, RESUME_UPDATE, ResumeUpdate, UPDATE, UPDATE_CLUSTER, UpdateCluster, UpdateReboot,
-    UpdateStatus,
+    CANCEL_UPDATE, CONFIRM_UPGRADE, RESUME_UPDATE, ResumeUpdate, UPDATE, UPDATE_CLUSTER, UPGRADE,
+    UpdateCluster, UpdateReboot, UpdateState, UpdateStatus, UpgradeState, UpgradeStatus,
 };
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{Command, RebootPolicy, UpdateCommand, UpdatePhase, UpdateTerms};
+use holdfast_cluster::{
+    ClusterMap, Command, Format, RebootPolicy, UpdateCommand, UpdatePhase, UpdateTerms, Upgrade,
+};
 use holdfast_control::update::{preview, status};
 use holdfast_control::{defaults, unix_seconds};
 use holdfast_events::UpdateEvent;
 use holdfast_health::{update_delay, warnings_before_update};
+use holdfast_types::text::name_some;
 use std::ops::RangeInclusive;
 
 /// The possible times for a reboot. They also limit the time for which a dead host's copies are not rebuilt.
 const BOOT_SECONDS: RangeInclusive<u64> = 60..=4 * 3600;
+const NAMED_HOSTS: usize = 10;
+const CONFIRM_NEXT: &str = "every host has the new version of Holdfast; run `holdfast cluster confirm-upgrade` once \
+    you no longer want to go back";
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
@@ -23,12 +29,61 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&UPDATE_CLUSTER, |ask| ask.host.update_cluster(ask.body))
         .on(&RESUME_UPDATE, |ask| ask.host.resume_update(ask.body))
         .on(&CANCEL_UPDATE, |ask| ask.host.cancel_update())
+        .on(&UPGRADE, |ask| ask.host.upgrade_status())
+        .on(&CONFIRM_UPGRADE, |ask| ask.host.confirm_upgrade())
 }
 
 impl Context {
     async fn update_status(self) -> Result<UpdateStatus, ApiError> {
         // `holdfast status` asks this too, so it must not wait for a majority.
-        Ok(status(&self.shared.map()))
+        let map = self.shared.map();
+        let mut status = status(&map);
+
+        // The command that watches an upgrade is of the earlier version, and prints only this text.
+        if status.state == UpdateState::Done && self.upgrade(&map).state == UpgradeState::Ready {
+            status.reason = Some(CONFIRM_NEXT.into());
+        }
+        Ok(status)
+    }
+
+    fn upgrade(&self, map: &ClusterMap) -> UpgradeStatus {
+        let (state, earlier, silent) = match map.upgrade(&self.shared.peers.heartbeats().format_support()) {
+            Upgrade::Confirmed => (UpgradeState::Confirmed, Vec::new(), Vec::new()),
+            Upgrade::Ready => (UpgradeState::Ready, Vec::new(), Vec::new()),
+            Upgrade::Waiting { earlier, silent } => (UpgradeState::Waiting, earlier, silent),
+        };
+
+        UpgradeStatus {
+            state,
+            format: map.format.0,
+            newest_format: Format::KNOWN.0,
+            missing_abilities: map.format.missing_abilities().map(String::from).collect(),
+            earlier_hosts: earlier.into_iter().map(|host| map.host_name(host)).collect(),
+            silent_hosts: silent.into_iter().map(|host| map.host_name(host)).collect(),
+        }
+    }
+
+    async fn upgrade_status(self) -> Result<UpgradeStatus, ApiError> {
+        Ok(self.upgrade(&self.shared.map()))
+    }
+
+    /// Raises the format. A dry run returns the state before that, which lists the abilities that wait.
+    async fn confirm_upgrade(self) -> Result<UpgradeStatus, ApiError> {
+        let before = self.upgrade(&*self.confirmed_map().await?);
+        if before.state == UpgradeState::Waiting {
+            return Err(not_upgraded(&before));
+        }
+        if before.state == UpgradeState::Confirmed || self.caller().dry_run {
+            return Ok(before);
+        }
+
+        self.propose(Command::RaiseFormat { to: Format::KNOWN }).await?;
+        self.audit(UpdateEvent::UpgradeConfirmed { format: Format::KNOWN.0 });
+
+        // This host must have the new map, because the caller's next request may need the format.
+        self.shared.newest_map().await;
+        let format = before.newest_format;
+        Ok(UpgradeStatus { state: UpgradeState::Confirmed, format, missing_abilities: Vec::new(), ..before })
     }
 
     async fn update_cluster(self, request: UpdateCluster) -> Result<UpdateStatus, ApiError> {
@@ -114,4 +169,18 @@ impl Context {
             .hint("`holdfast cluster update --status` shows it")
         })
     }
+}
+
+/// Returns the refusal of a confirmation, which names the hosts that lack the new version, or may lack it.
+fn not_upgraded(status: &UpgradeStatus) -> ApiError {
+    let refusal = |what: String| ApiError::new(ErrorKind::Refused, what);
+    if status.earlier_hosts.is_empty() {
+        let hosts = name_some(&status.silent_hosts, NAMED_HOSTS);
+        return refusal(format!("no heartbeat shows the version of {hosts}"))
+            .hint("start the daemon there, or remove a host that will not return; then confirm again");
+    }
+
+    let hosts = name_some(&status.earlier_hosts, NAMED_HOSTS);
+    refusal(format!("an earlier version of Holdfast still runs on {hosts}"))
+        .hint("upgrade every host, for example with `holdfast cluster update`; then confirm again")
 }

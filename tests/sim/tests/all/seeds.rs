@@ -6,7 +6,7 @@ use holdfast_sim::disk::disk_id;
 use holdfast_sim::faults::{Healing, PermanentLoss};
 use holdfast_sim::options::FIRST_SMALL_SEED;
 use holdfast_sim::run::drive;
-use holdfast_sim::{Checker, Failure, FaultKind, Options, World};
+use holdfast_sim::{Checker, Failure, FaultKind, FormatPlan, Options, World};
 use holdfast_store::testing::Cut;
 use holdfast_types::{Duration, HostId, SegmentKey};
 use std::collections::BTreeSet;
@@ -36,6 +36,46 @@ fn two_hosts_and_a_tie_breaker_keep_all_invariants_under_random_faults() {
         let more = [[Stop, Vms], [Away, Snapshots], [Hang, Volumes]][seed as usize % 3];
         let faults = FAIR.into_iter().chain(more).collect();
         run(&Options { seed, tie_breaker: true, faults, ..Options::default() });
+    }
+}
+
+#[test]
+fn the_disks_get_the_new_version_only_when_the_format_is_confirmed() {
+    use holdfast_store::format::{FIRST_VERSION, VERSION};
+    let all_have = |world: &World, version| {
+        let engines = world.hosts.values().flat_map(|host| host.engines());
+        engines
+            .flat_map(|engine| engine.stores())
+            .filter(|(_, store)| store.version() == Some(version))
+            .count()
+            == 3
+    };
+    let options = Options { format: FormatPlan::First, ..Options::default() };
+    let mut world = World::new(&options).expect("the cluster starts");
+
+    let upgraded = drive(&mut world, |world| {
+        world.run_for(Duration::from_secs(1))?;
+        assert!(all_have(world, FIRST_VERSION));
+
+        world.crash(HostId(3), Cut::Torn);
+        world.confirm_upgrade()?;
+        world.run_for(Duration::from_secs(1))?;
+        world.start(HostId(3));
+        world.run_until(Duration::from_secs(10), "all disks have the version", |world| {
+            all_have(world, VERSION)
+        })
+    });
+    upgraded.expect("a host that was away follows too");
+}
+
+#[test]
+fn a_cluster_keeps_all_invariants_in_the_first_format_and_while_it_leaves_it() {
+    use FaultKind::{Away, Fail, Reservations, Snapshots, Stop, Volumes};
+    for seed in seeds(0..12) {
+        let more = [[Stop, Reservations], [Away, Snapshots], [Fail, Volumes]][seed as usize % 3];
+        let faults = FAIR.into_iter().chain(more).collect();
+        let format = [FormatPlan::First, FormatPlan::Raised][seed as usize % 2];
+        run(&Options { seed, format, faults, ..Options::default() });
     }
 }
 

@@ -4,11 +4,14 @@
 //! files into the folder of this tree's version.
 
 mod api;
+mod gates;
 mod messages;
 mod source;
 mod types;
 
+use holdfast_cluster::ClusterMap;
 use holdfast_consensus::StoppedControl;
+use holdfast_sim::released::Schema;
 use holdfast_tests::namespaces::isolated;
 use holdfast_tests::process::binary;
 use holdfast_tests::succeed;
@@ -65,14 +68,21 @@ fn the_data_directory_disk_backups_and_guard_history_of_each_release_are_read() 
         let unpacked_map = |release: &str| {
             script("unpack", release);
             let stopped = StoppedControl::open(Path::new("/run/sample/crashed/control"), HostId(1));
-            format!("{:#?}\n", stopped.expect("the database is read").map()).replace("    ", " ")
+            stopped.expect("the database is read").map().clone()
         };
+        let text = |map: &ClusterMap| format!("{map:#?}\n").replace("    ", " ");
         let write_new = |release: &str| {
             script("write", release);
-            write(&format!("{release}/map.txt"), &unpacked_map(release));
+            write(&format!("{release}/map.txt"), &text(&unpacked_map(release)));
         };
         for release in releases(write_new) {
-            assert_same_meaning(&format!("{release}/map.txt"), &unpacked_map(&release));
+            let map = unpacked_map(&release);
+            assert_same_meaning(&format!("{release}/map.txt"), &text(&map));
+
+            let released = Schema::new(&read(&format!("{release}/types.txt")), "map").shape("ClusterMap");
+            let encoded = postcard::to_allocvec(&map).expect("memory can be written");
+            assert_eq!(released.check(&encoded), Ok(()), "{release} makes another map of its log; {ADVICE}");
+
             script("check", &release);
         }
     });

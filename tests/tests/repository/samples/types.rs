@@ -96,17 +96,23 @@ fn json_fault(old: &[&str], new: &[&str], may_add_variants: bool) -> Option<Stri
     Some(format!("`{added}` needs a default, and must be left out where unknown fields are refused"))
 }
 
+fn version_of(key: &str) -> Option<u16> {
+    version(key.split(' ').next()?)
+}
+
+/// Returns the types of this tree, as a release's `types.txt` lists them.
+pub fn current_text() -> String {
+    let paragraphs = current().into_iter().map(|(key, (lines, _))| {
+        let version = version_of(&key).map(|it| format!(", version {it}")).unwrap_or_default();
+        format!("{key}{version}\n  {}\n", lines.join("\n  "))
+    });
+    Vec::from_iter(paragraphs).join("\n")
+}
+
 #[test]
 fn every_stored_or_sent_type_has_changed_only_as_its_format_allows() {
     let types = current();
-    let version_of = |key: &str| version(key.split(' ').next()?);
-    let write_new = |release: &str| {
-        let paragraphs = types.iter().map(|(key, (lines, _))| {
-            let version = version_of(key).map(|it| format!(", version {it}")).unwrap_or_default();
-            format!("{key}{version}\n  {}\n", lines.join("\n  "))
-        });
-        write(&format!("{release}/types.txt"), &Vec::from_iter(paragraphs).join("\n"));
-    };
+    let write_new = |release: &str| write(&format!("{release}/types.txt"), &current_text());
     for release in releases(write_new) {
         let mut faults = Vec::new();
         for paragraph in read(&format!("{release}/types.txt")).split("\n\n") {

@@ -96,7 +96,7 @@ impl HeartbeatNetwork for Wire {
     fn broken(&self) -> Vec<HostId> {
         Vec::new()
     }
-    fn record_status(&self, from: HostId, _: HeartbeatStatus) {
+    fn record_status(&self, from: HostId, _: HeartbeatStatus, _: holdfast_cluster::FormatSupport) {
         self.believed.lock().insert(from);
     }
     fn receive(&self) -> BoxFuture<'_, HeartbeatEvent> {
@@ -271,11 +271,6 @@ impl Cluster {
 
     /// Registers a new daemon incarnation and a disk for host `n`, and starts its director.
     pub fn run_host(&mut self, n: u16, nonce: u64) -> mpsc::Receiver<DirectorEvent> {
-        self.run_build(n, nonce, Format::KNOWN)
-    }
-
-    /// Works like `run_host`, but simulates a build that supports formats only up to `knows`.
-    pub fn run_build(&mut self, n: u16, nonce: u64, knows: Format) -> mpsc::Receiver<DirectorEvent> {
         let host = HostId(n);
         let started =
             Command::Host(HostCommand::Started { host, boot_nonce: nonce, address: format!("10.0.0.{n}") });
@@ -298,7 +293,7 @@ impl Cluster {
             detector: DetectorConfig::default(),
             paths: PathConfig::default(),
             incarnation,
-            max_format: knows,
+            max_format: Format::KNOWN,
             service: tokio::sync::watch::channel(Default::default()).1,
             terms: LeaderTimeouts {
                 stuck_after: holdfast_types::Duration::from_secs(2),

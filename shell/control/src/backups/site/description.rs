@@ -12,7 +12,7 @@ use holdfast_api::backup_policies::BackupPolicy;
 use holdfast_api::snapshots::{Schedule, SubjectType};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::site::StoredSite;
-use holdfast_cluster::{ClusterMap, DesiredState, Subject};
+use holdfast_cluster::{ClusterMap, DesiredState, Subject, Volume};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -58,10 +58,75 @@ impl Object {
 
 impl Site {
     pub fn of(map: &ClusterMap, target: &str) -> Self {
+        // The patterns of a description have no `..`, so that the author of a new field must choose its fate.
+        let ClusterMap {
+            name,
+            vms,
+            volumes,
+            snapshot_schedules,
+            backup_targets,
+            backup_policies,
+            heirs,
+            images,
+            tasks,
+            // `Settings::of` describes these.
+            pools: _,
+            networks: _,
+            takeover_seconds: _,
+            rules: _,
+            vm_balancing: _,
+            alarms: _,
+            login_providers: _,
+            people: _,
+            api_tokens: _,
+            chap: _,
+            // These belong to the hardware, which a new site does not share.
+            hosts: _,
+            disks: _,
+            cpu_baselines: _,
+            migration_rate: _,
+            // These are identities and secrets, of which a new cluster has its own.
+            cluster: _,
+            tokens: _,
+            admin_token: _,
+            trust: _,
+            console_certificate: _,
+            logouts: _,
+            // These concern data that no backup has, or that the target lists by itself.
+            segments: _,
+            tombstones: _,
+            copy_reports: _,
+            unreadable_segments: _,
+            differences: _,
+            lineages: _,
+            bin: _,
+            backups: _,
+            // These record the cluster's running work and its counters.
+            version: _,
+            format: _,
+            sessions: _,
+            sessions_forgotten: _,
+            iscsi_disconnects: _,
+            reservations: _,
+            writers: _,
+            requests: _,
+            balancing: _,
+            rollbacks: _,
+            disarmed_until: _,
+            shutdown: _,
+            update: _,
+            uptime: _,
+            restored_settings: _,
+            last_site_request: _,
+            last_backup_sequence: _,
+            next_host: _,
+            next_volume: _,
+            last_vm: _,
+            last_task: _,
+        } = map;
+
         let mut inherited = BTreeMap::<Subject, Vec<String>>::new();
-        map.heirs
-            .iter()
-            .for_each(|(owner, heir)| inherited.entry(heir.subject).or_default().push(owner.clone()));
+        heirs.iter().for_each(|(owner, heir)| inherited.entry(heir.subject).or_default().push(owner.clone()));
         let object = |subject, subject_type| Object {
             subject_type,
             name: map.name_of(subject).unwrap_or_default().into(),
@@ -70,10 +135,11 @@ impl Site {
                 .chain(inherited.get(&subject).into_iter().flatten())
                 .cloned()
                 .collect(),
-            snapshot_schedule: map.snapshot_schedules.get(&subject).map(|schedule| api_schedule(schedule)),
+            snapshot_schedule: snapshot_schedules.get(&subject).map(|schedule| api_schedule(schedule)),
             ..Object::default()
         };
-        let vms = map.vms.values().filter(|vm| !vm.is_temporary).map(|vm| {
+
+        let machines = vms.values().filter(|vm| !vm.is_temporary).map(|vm| {
             let disk = |id| Some((map.export_name(id)?, map.disk_identity(Some(vm), id)));
             Object {
                 priority: Some(vm.settings_at_start().priority),
@@ -83,27 +149,41 @@ impl Site {
                 ..object(Subject::Vm(vm.id), SubjectType::Vm)
             }
         });
+
         let users: BTreeMap<_, _> =
-            map.vms.values().flat_map(|vm| vm.spec.volumes().map(|id| (id, &vm.name))).collect();
-        let temporary =
-            map.tasks.values().flat_map(|task| &task.temporary).flat_map(|it| map.volumes_of(*it));
-        let skipped: BTreeSet<_> = map.images.values().map(|it| it.volume).chain(temporary).collect();
+            vms.values().flat_map(|vm| vm.spec.volumes().map(|id| (id, &vm.name))).collect();
+        let temporary = tasks.values().flat_map(|task| &task.temporary).flat_map(|it| map.volumes_of(*it));
+        let skipped: BTreeSet<_> = images.values().map(|it| it.volume).chain(temporary).collect();
         let volumes =
-            map.volumes.values().filter(|it| !it.is_hidden() && !skipped.contains(&it.id)).map(|it| Object {
-                disk_of: users.get(&it.id).copied().cloned(),
-                ..object(Subject::Volume(it.id), SubjectType::Volume)
+            volumes.values().filter(|it| !it.is_hidden() && !skipped.contains(&it.id)).map(|volume| {
+                // Each backup of a volume has its size, its pool and its number of copies.
+                let Volume {
+                    id,
+                    name: _,
+                    size: _,
+                    pool: _,
+                    copies: _,
+                    unique_id: _,
+                    created: _,
+                    former_name: _,
+                    space: _,
+                } = volume;
+                Object {
+                    disk_of: users.get(id).copied().cloned(),
+                    ..object(Subject::Volume(*id), SubjectType::Volume)
+                }
             });
-        let policies = map.backup_policies.iter().filter(|(_, policy)| policy.target == target);
+
+        let policies = backup_policies.iter().filter(|(_, policy)| policy.target == target);
         Self {
-            name: map.name.clone(),
-            left_behind: map
-                .backup_targets
+            name: name.clone(),
+            left_behind: backup_targets
                 .get(target)
                 .map(|it| it.adopted.left_behind.clone())
                 .unwrap_or_default(),
             settings: Settings::of(map, target),
             policies: policies.map(|(name, policy)| api_policy(map, name, policy)).collect(),
-            objects: vms.chain(volumes).collect(),
+            objects: machines.chain(volumes).collect(),
         }
     }
 }

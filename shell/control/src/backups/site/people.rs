@@ -5,7 +5,7 @@
 use super::plan::Planner;
 use super::some_names;
 use crate::unix_seconds;
-use holdfast_cluster::{AccessCommand, Command, Grant, Grantee, People, PeopleCommand, Role};
+use holdfast_cluster::{AccessCommand, Command, Grant, Grantee, People, PeopleCommand, Role, User};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -19,11 +19,14 @@ pub(super) struct DescribedPeople {
 
 impl DescribedPeople {
     pub fn of(people: &People) -> Self {
-        let users = people.users.values().map(|user| {
-            let roles = people.grants.values().filter(|it| it.grantee == Grantee::User(user.id));
-            (user.name.clone(), roles.map(|it| (it.role, it.tag.clone())).collect())
+        let People { users, grants, last_user: _, last_grant: _ } = people;
+        let users = users.values().map(|user| {
+            let User { id, name, created: _, password: _, totp: _, generation: _, spared_session: _ } =
+                &**user;
+            let roles = grants.values().filter(|it| it.grantee == Grantee::User(*id));
+            (name.clone(), roles.map(|it| (it.role, it.tag.clone())).collect())
         });
-        let provided = people.grants.values().filter(|it| it.grantee.provider().is_some());
+        let provided = grants.values().filter(|it| it.grantee.provider().is_some());
         Self { users: users.collect(), provider_grants: provided.map(|it| Grant::clone(it)).collect() }
     }
 

@@ -4,7 +4,7 @@ use super::plan::Planner;
 use super::some_names;
 use crate::view::rule_kind;
 use holdfast_api::placement as api;
-use holdfast_cluster::{ClusterMap, Command, PlacementCommand, Rule, RuleBook, RuleKind, apply};
+use holdfast_cluster::{ClusterMap, Command, PlacementCommand, Rule, RuleBook, RuleKind, VmBalancing, apply};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,14 +27,19 @@ struct StoredRule {
 
 impl Placement {
     pub fn of(map: &ClusterMap) -> Self {
-        let rules = RuleBook::new(map).rules.into_iter().map(|bound| StoredRule {
-            name: bound.name.into(),
-            kind: rule_kind(&bound.rule.kind),
-            vms: bound.vms().map(|vm| (vm.name.clone(), format!("{:x}", vm.history))).collect(),
-            hosts: bound.hosts().into_iter().flatten().map(|host| map.host_name(*host)).collect(),
-            strict: bound.rule.is_strict,
+        let rules = RuleBook::new(map).rules.into_iter().map(|bound| {
+            let Rule { kind, vms: _, is_strict } = bound.rule;
+            StoredRule {
+                name: bound.name.into(),
+                kind: rule_kind(kind),
+                vms: bound.vms().map(|vm| (vm.name.clone(), format!("{:x}", vm.history))).collect(),
+                hosts: bound.hosts().into_iter().flatten().map(|host| map.host_name(*host)).collect(),
+                strict: *is_strict,
+            }
         });
-        Self { rules: rules.collect(), balances_automatically: map.vm_balancing.is_automatic }
+
+        let VmBalancing { is_automatic, is_requested: _, requests: _ } = *map.vm_balancing;
+        Self { rules: rules.collect(), balances_automatically: is_automatic }
     }
 
     pub fn plan(&self, planner: &mut Planner<'_>) {

@@ -60,10 +60,10 @@ struct OtherTarget {
 
 impl Settings {
     pub fn of(map: &ClusterMap, target: &str) -> Self {
-        let pools = map
-            .pools
-            .values()
-            .map(|it| Pool { name: it.name.clone(), reclaim_after_seconds: it.reclaim_after_seconds });
+        let pools = map.pools.values().map(|pool| {
+            let holdfast_cluster::Pool { name, reclaim_after_seconds, is_balancing_paused: _ } = pool;
+            Pool { name: name.clone(), reclaim_after_seconds: *reclaim_after_seconds }
+        });
         let notifications =
             map.alarms.iter().flat_map(|registry| registry.targets.values()).map(|it| Notification {
                 target: shown_target(it),

@@ -1,0 +1,58 @@
+//! Tests that whatever was added to the commands since a release waits for a later format (docs/decisions/0143).
+
+use super::types::current_text;
+use super::{ADVICE, read, releases};
+use holdfast_cluster::{Command, Format};
+use holdfast_sim::released::Schema;
+use std::collections::BTreeSet;
+
+/// Returns the format that a release's list of types names for the map.
+fn format_of(types: &str) -> Format {
+    let (_, rest) = types.split_once("\nmap core/cluster ClusterMap, version ").expect("it lists the map");
+    Format(rest.lines().next().and_then(|number| number.parse().ok()).expect("a version is a number"))
+}
+
+/// Returns the variants and fields that a release lacks, although a cluster in its format would accept them.
+fn ungated(released_types: &str) -> BTreeSet<String> {
+    let released = Schema::new(released_types, "map").shape("Command");
+    let format = format_of(released_types);
+
+    let mut faults = BTreeSet::new();
+    for example in Schema::new(&current_text(), "map").shape("Command").examples() {
+        let command: Command = postcard::from_bytes(&example).unwrap_or_else(|_| {
+            panic!("{example:?} is refused; a type that checks its value needs a `Shape::Checked`")
+        });
+        if command.format() <= format {
+            faults.extend(released.check(&example).err());
+        }
+    }
+    faults
+}
+
+#[test]
+fn no_command_with_a_new_variant_or_field_is_allowed_in_the_format_of_a_release() {
+    for release in releases(|_| ()) {
+        let faults = ungated(&read(&format!("{release}/types.txt")));
+        assert!(
+            faults.is_empty(),
+            "`handling` must name a later format than {release}; {ADVICE}: {faults:#?}"
+        );
+    }
+}
+
+#[test]
+fn a_forgotten_gate_is_found_at_any_depth() {
+    // Without these lines, the release looks as if they had been added since.
+    let mut types = read(&super::in_tree("tests/samples/0.1.0/types.txt"));
+    for line in ["  UpdateCpuBaselines\n", "  ForceClear\n", "  boot_first: bool\n"] {
+        assert_eq!(types.matches(line).count(), 1, "{line}");
+        types = types.replace(line, "");
+    }
+
+    let expected = [
+        "in VmChange, in VmDiskChange, a new field is set",
+        "variant 20 of HostCommand is new",
+        "variant 9 of ReservationChange is new",
+    ];
+    assert_eq!(Vec::from_iter(ungated(&types)), expected);
+}
