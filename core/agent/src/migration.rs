@@ -8,13 +8,8 @@ use crate::{HostFeatures, launch};
 use alloc::{string::String, vec::Vec};
 use core::num::NonZeroU64;
 use holdfast_cluster::{ClusterMap, Command, FenceTarget, Migration, TaskId, Vm, VmCommand};
-use holdfast_types::{Duration, ProcessId, SegmentKey, VmId};
+use holdfast_types::{ProcessId, VmId, VolumeId};
 use holdfast_vm::LaunchInterface;
-
-/// The longest pause of a guest with small disks while these pass to the target.
-const HANDOVER_LIMIT: Duration = Duration::from_secs(2);
-/// Additional time for each segment, which must be fenced.
-const LIMIT_PER_SEGMENT: Duration = Duration::from_millis(1);
 
 /// A migration of a VM away from this host.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,21 +83,13 @@ impl OutgoingMigration {
         Command::Vm(VmCommand::Switch { vm: self.vm, process: self.target.process })
     }
 
-    /// Returns the time for the handover and its fences, after which the guest resumes on the source.
-    pub fn handover_limit(&self, map: &ClusterMap) -> Duration {
-        let volumes = map.vms.get(&self.vm).into_iter().flat_map(|vm| vm.spec.volumes());
-        let segments = volumes.flat_map(|volume| map.segments_of(volume)).count() as u64;
-        Duration(HANDOVER_LIMIT.0 + segments * LIMIT_PER_SEGMENT.0)
-    }
-
-    /// Returns the segments to fence for each disk, given a map that includes the handover. Returns `None` if the
-    /// target does not own the disks in it. The rest of the memory must then not be sent.
-    pub fn fences(&self, map: &ClusterMap) -> Option<Vec<(Vec<SegmentKey>, FenceTarget)>> {
+    /// Returns the fence for each disk, given a map that includes the handover. Returns `None` if the target does not
+    /// own the disks in it. The rest of the memory must then not be sent.
+    pub fn fences(&self, map: &ClusterMap) -> Option<Vec<(VolumeId, FenceTarget)>> {
         let vm = map.vms.get(&self.vm).filter(|vm| self.is_with_target(vm))?;
         let fence = |volume| {
             let generation = map.writers.get(&volume).map(|writer| writer.generation).unwrap_or_default();
-            let segments = map.segments_of(volume).map(|segment| segment.key).collect();
-            (segments, FenceTarget::below(generation))
+            (volume, FenceTarget::below(generation))
         };
         Some(vm.spec.volumes().map(fence).collect())
     }

@@ -7,7 +7,7 @@ mod shutdown;
 use common::{CLOCK, at, cluster, must_apply, vms};
 use holdfast_agent::{Action, Agent, HostFeatures, LocalProcess, Outcome, OutgoingMigration, Step, launch};
 use holdfast_cluster::{
-    ClusterMap, Command, DesiredState, Interface, VmCommand, VmExitKind, VmStall, VolumeCommand,
+    ClusterMap, Command, DesiredState, Interface, VmCommand, VmExitKind, VmStall,
 };
 use holdfast_director::migration;
 use holdfast_types::{HostId, VmId};
@@ -161,16 +161,12 @@ fn a_short_pause_leaves_the_clock_alone() {
 }
 
 #[test]
-fn a_vm_with_large_disks_gets_more_time_for_their_handover() {
+fn a_migration_fences_nothing_before_its_handover() {
     let mut host = Host::new();
     let command = migration::command(&host.map, &host.map.vms[&VM], HostId(3), CLOCK).expect("it runs");
     must_apply(&mut host.map, command);
     let task = host.map.vms[&VM].migration.expect("it has begun").task;
     let migration = OutgoingMigration::of_task(&host.map, task).expect("it is the task's");
-    assert_eq!(migration.handover_limit(&host.map).as_millis(), 2001);
-    let volume = host.map.vms[&VM].spec.disks[0].volume;
-    must_apply(&mut host.map, Command::Volume(VolumeCommand::Resize { volume, size: 20 << 30 }));
-    assert_eq!(migration.handover_limit(&host.map).as_millis(), 2020);
     assert_eq!(migration.fences(&host.map), None, "the target does not own the disks yet");
 }
 

@@ -7,9 +7,9 @@ use alloc::{vec, vec::Vec};
 use holdfast_cluster::{BinCommand, ClusterMap, SingleCommand, SnapshotCommand};
 use holdfast_types::{Duration, SnapshotId, SnapshotKind, Time};
 
-/// Time for which a pending snapshot may hold up the writes of ordinary clients.
+/// Time for which a pending snapshot without progress may hold up the writes of ordinary clients.
 pub const HOLD_LIMIT: Duration = Duration::from_secs(10);
-/// Time after which a snapshot that holds up nobody is given up, and an origin that no clone uses is deleted.
+/// The same for a snapshot that holds up nobody. After this time, an origin that no clone uses is deleted.
 pub const PENDING_LIMIT: Duration = Duration::from_secs(120);
 /// Interval between two checks of the bin and the free space.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(5);
@@ -19,9 +19,9 @@ const MAX_DELETIONS: usize = 64;
 /// The leader's timers for snapshots.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SnapshotKeeper {
-    /// The time when each pending snapshot was first seen.
-    pending: BTreeMap<SnapshotId, Time>,
-    /// The same for nameless origins without a clone.
+    /// The time when each pending snapshot was first seen with its current progress.
+    pending: BTreeMap<(SnapshotId, u32), Time>,
+    /// The time when each nameless origin was first seen without a clone.
     unused: BTreeMap<SnapshotId, Time>,
     reclaimer: Reclaimer,
     next_cleanup: Time,
@@ -45,14 +45,16 @@ impl SnapshotKeeper {
         }
     }
 
-    /// Aborts the snapshots whose proposer has not finished them in time.
+    /// Aborts the snapshots whose proposer has neither finished them nor reported progress in time.
     fn abandoned(&mut self, now: Time, map: &ClusterMap) -> Vec<SnapshotCommand> {
         let pending = map.lineages.iter().filter_map(|(volume, lineage)| {
-            Some(SnapshotId { volume: *volume, number: lineage.pending()?.number })
+            let snapshot = lineage.pending()?;
+            Some((SnapshotId { volume: *volume, number: snapshot.number }, snapshot.progress))
         });
         self.pending = first_seen(&self.pending, pending, now);
-        let is_late = |(id, since): &(&SnapshotId, &Time)| now.since(**since) >= time_limit(map, **id);
-        let snapshots: Vec<SnapshotId> = self.pending.iter().filter(is_late).map(|(id, _)| *id).collect();
+
+        let late = self.pending.iter().filter(|((id, _), since)| now.since(**since) >= time_limit(map, *id));
+        let snapshots: Vec<SnapshotId> = late.map(|((id, _), _)| *id).collect();
         if snapshots.is_empty() { Vec::new() } else { vec![SnapshotCommand::Abort { snapshots }] }
     }
 
@@ -71,15 +73,11 @@ impl SnapshotKeeper {
     }
 }
 
-fn first_seen(
-    known: &BTreeMap<SnapshotId, Time>,
-    ids: impl Iterator<Item = SnapshotId>,
-    now: Time,
-) -> BTreeMap<SnapshotId, Time> {
+fn first_seen<K: Copy + Ord>(known: &BTreeMap<K, Time>, ids: impl Iterator<Item = K>, now: Time) -> BTreeMap<K, Time> {
     ids.map(|id| (id, known.get(&id).copied().unwrap_or(now))).collect()
 }
 
-/// Returns the time for which a snapshot may be pending.
+/// Returns the time for which a snapshot may be pending without progress.
 pub fn time_limit(map: &ClusterMap, id: SnapshotId) -> Duration {
     let generation = map.writers.get(&id.volume).map(|writer| writer.generation);
     if generation < map.snapshot(id).map(|snapshot| snapshot.generation) { HOLD_LIMIT } else { PENDING_LIMIT }

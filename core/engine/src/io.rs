@@ -9,7 +9,7 @@ use crate::route::sessions::SessionTransfer;
 use crate::shards::{Layout, ShardId, ShardMessage};
 use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 use bytes::Bytes;
-use holdfast_cluster::{ClusterMap, Requester, SessionKey};
+use holdfast_cluster::{ClusterMap, FenceTarget, Requester, SessionKey};
 use holdfast_replication::wire::Frame;
 use holdfast_replication::{CheckReport, ReplicationEvent};
 use holdfast_store::{DiskIdentity, OpenError, OpenReport, StoreEvent};
@@ -132,13 +132,12 @@ pub enum Input {
     },
     /// A session on any host has reset its volume. A cold reset ends the volume's other iSCSI sessions.
     UnitReset { sender: SessionKey, cold: bool },
-    /// Appends a fence against a session to the log of a segment that this host owns.
-    FenceSession {
-        /// Number that is returned in [`Output::SessionFenced`].
+    /// Appends a fence to the logs of those segments of one volume that this host owns.
+    Fence {
+        /// Number that is returned in [`Output::Fenced`].
         number: u64,
-        segment: SegmentKey,
-        gateway: GatewayId,
-        session: SessionId,
+        target: FenceTarget,
+        segments: Vec<SegmentKey>,
     },
     /// Transfers every segment that this host owns to another host that holds a copy.
     HandOver,
@@ -282,12 +281,13 @@ pub enum Output {
     /// Reads or changes a volume's reservations. The response is [`Input::ReservationsServed`] or
     /// [`Input::SessionMoved`].
     ServeReservations { from: Requester, request: ReservationRequest },
-    /// The response to an [`Input::FenceSession`].
-    SessionFenced {
-        /// The number from [`Input::FenceSession`].
+    /// A shard's response to its part of an [`Input::Fence`].
+    Fenced {
         number: u64,
-        /// True if the fence is committed. False if this host does not, or no longer, own the segment.
-        done: bool,
+        /// The number of segments in this part.
+        asked: usize,
+        /// The indexes of the segments that have committed the fence. The caller must ask again for the others.
+        committed: Vec<u32>,
     },
     /// Requests a new gateway incarnation from the control plane, because the gateway was fenced while the
     /// host was unresponsive. The response is [`Input::GatewayRenewed`]. See [`crate::shards::Dispatcher::begins_renewal`].

@@ -14,6 +14,7 @@
 //! - [`route::copies`] handles owners and replicas
 //! - [`route::disks`] handles stores
 //! - [`route::map`] handles updates from the control plane
+//! - [`route::fences`] logs a fence in many segments
 //! - [`route::follow`] moves ownership to the source of the I/O
 //! - `reader` reads snapshots, and the blocks that clones inherit from them
 //!
@@ -50,6 +51,7 @@ pub use io::{
 use route::copies::Copies;
 use route::disks::Disks;
 use route::early::EarlyConnections;
+use route::fences::Fences;
 use route::follow::IoSourceTracker;
 use route::lookup::VolumeLookups;
 use route::sessions::Sessions;
@@ -85,6 +87,7 @@ pub struct Engine {
     format_of_peers: Format,
     disks: Disks,
     copies: Copies,
+    fences: Fences,
     gateway: Gateway,
     reader: reader::Reader,
     sessions: Sessions,
@@ -131,6 +134,7 @@ impl Engine {
             links: BTreeSet::from([config.host]),
             disks: Disks::default(),
             copies: Copies::default(),
+            fences: Fences::default(),
             gateway: Gateway::new(config.host),
             reader: reader::Reader::default(),
             sessions: Sessions::default(),
@@ -181,9 +185,7 @@ impl Engine {
             Input::PingInitiator(connection) => self.ping_initiator(now, connection, out),
             Input::RegistrationDelayed(connection) => self.answer_login(connection, out),
             Input::SessionMoved(connection) => self.session_moved(now, connection, out),
-            Input::FenceSession { number, segment, gateway, session } => {
-                self.fence_session(now, number, segment, (gateway, session), out);
-            }
+            Input::Fence { number, target, segments } => self.fence_segments(now, number, target, &segments),
             Input::ReservationsServed { connection, tag, request, result } => {
                 self.reservations_served(now, connection, tag, request, result, out)
             }
@@ -203,6 +205,7 @@ impl Engine {
     /// Ends a burst of inputs. Sends the owners' accumulated records to the copies, and the stores' batches
     /// to the disks, and updates [`Self::next_timer`].
     pub fn pump(&mut self, now: Time, out: &mut Outputs) {
+        self.pump_fences(now, out);
         loop {
             while let Some(segment) = self.copies.touched.first() {
                 self.pump_owner(now, segment, out);
@@ -229,6 +232,7 @@ impl Engine {
         earliest([
             self.timers.next(),
             self.gateway.next_timer(),
+            self.fences.next_timer(),
             self.follow.next_timer(),
             self.reader.next_timer(),
         ])

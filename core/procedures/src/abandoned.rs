@@ -2,7 +2,7 @@
 //!
 //! This cleanup is not urgent, because a new login under the same name fences the old session anyway.
 
-use crate::fencing::fence;
+use crate::fencing::Fences;
 use crate::session::EndFenced;
 use crate::{Context, Procedure, Reply};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -10,11 +10,11 @@ use alloc::{sync::Arc, vec::Vec};
 use core::convert::Infallible;
 use core::task::{Poll, ready};
 use holdfast_cluster::{ClusterMap, FenceTarget, SessionKey, abandoned_sessions};
-use holdfast_types::{Duration, HostId, SegmentKey, SessionId, Time};
+use holdfast_types::{Duration, HostId, SessionId, Time};
 
 /// The daemon's interval between scans. A session is ended only if two consecutive scans find it abandoned.
 pub const SCAN_INTERVAL: Duration = Duration::from_secs(30);
-/// Timeout for fencing a session in one segment. After a timeout, the next scan tries again.
+/// Time without progress after which the fencing of a session is left to the next scan.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks the engine for its open sessions. The result is `None` if the engine does not answer.
@@ -38,12 +38,10 @@ enum State {
     ReadingMap,
     /// The map must be older than the list of open sessions.
     Listing(Arc<ClusterMap>),
-    /// The segments are fenced one at a time, because each fence writes to the journal of every copy.
     Fencing {
         key: SessionKey,
         session: FenceTarget,
-        fences: Vec<(SegmentKey, FenceTarget)>,
-        until: Time,
+        fences: Fences,
     },
     Ending(EndFenced),
 }
@@ -57,9 +55,8 @@ impl EndAbandonedSessions {
         let Some((key, session)) = self.due.pop() else { return State::Sleeping(now + self.interval) };
         let mut targets = map.sessions.get(&key).map(|known| known.unfenced.clone()).unwrap_or_default();
         targets.push(session);
-        let segments = map.segments_of(key.volume);
-        let fences = segments.flat_map(|info| targets.iter().map(|target| (info.key, *target))).collect();
-        State::Fencing { key, session, fences, until: now + FENCE_TIMEOUT }
+        let fences = Fences::of_volume(map, key.volume, &targets);
+        State::Fencing { key, session, fences }
     }
 }
 
@@ -91,15 +88,10 @@ impl Procedure for EndAbandonedSessions {
                     }
                     State::Choosing
                 }
-                State::Fencing { key, session, fences, until } => match fences.last() {
-                    None => State::Ending(EndFenced::new(key.clone(), *session)),
-                    Some(_) if cx.has_passed(*until) => State::Choosing,
-                    Some(&(segment, target)) => {
-                        ready!(fence(cx, segment, target));
-                        fences.pop();
-                        *until = cx.now + FENCE_TIMEOUT;
-                        continue;
-                    }
+                State::Fencing { key, session, fences } => match fences.advance(cx) {
+                    Poll::Ready(()) => State::Ending(EndFenced::new(key.clone(), *session)),
+                    Poll::Pending if fences.is_stuck(cx, FENCE_TIMEOUT) => State::Choosing,
+                    Poll::Pending => return Poll::Pending,
                 },
                 State::Ending(end) => {
                     ready!(end.advance(cx));

@@ -1,51 +1,107 @@
-//! Logs fences in many segments (replication.md H13, W2). Sessions, reservations, snapshots and migrations share this step.
+//! Logs fences in all segments of a volume (replication.md H13, W2). Sessions, reservations, snapshots and migrations
+//! share this step.
+//!
+//! Each owner gets one request for many segments, and paces them itself (docs/decisions/0147). It soon answers with
+//! those that are committed, and is asked again for the rest.
 
 use crate::{Context, Order};
-use alloc::{collections::VecDeque, vec::Vec};
-use core::task::Poll;
+use alloc::{collections::BTreeMap, vec::Vec};
+use core::task::{Poll, ready};
 use holdfast_cluster::{ClusterMap, FenceTarget};
-use holdfast_types::{SegmentKey, VolumeId};
+use holdfast_types::{Duration, HostId, SegmentKey, Time, VolumeId};
 
-/// Maximum number of concurrent fences in a volume. The limit keeps fencing fast on large volumes without crowding
-/// out other requests.
-const MAX_CONCURRENT_FENCES: usize = 32;
+/// Maximum number of segments in a request. It bounds the size of the message, and the work of repeating it.
+const MAX_SEGMENTS_PER_REQUEST: usize = 8192;
 
 /// The fences of one volume that are not committed yet.
-pub(crate) struct Fences(VecDeque<(SegmentKey, FenceTarget)>);
+pub(crate) struct Fences {
+    targets: Vec<FenceTarget>,
+    /// The segments that each owner is asked for. No list is empty.
+    groups: BTreeMap<Group, Vec<SegmentKey>>,
+    committed: usize,
+    /// The time of the start, or of the last answer that reported a committed fence.
+    last_progress: Option<Time>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Group {
+    /// The position in `Fences::targets`.
+    target: usize,
+    owner: HostId,
+}
 
 impl Fences {
-    pub(crate) fn new(segments: &[SegmentKey], targets: &[FenceTarget]) -> Self {
-        Self(targets.iter().flat_map(|target| segments.iter().map(|segment| (*segment, *target))).collect())
-    }
-
     pub(crate) fn of_volume(map: &ClusterMap, volume: VolumeId, targets: &[FenceTarget]) -> Self {
-        Self::new(&Vec::from_iter(map.segments_of(volume).map(|segment| segment.key)), targets)
+        let mut fences = Self { targets: targets.to_vec(), groups: BTreeMap::new(), committed: 0, last_progress: None };
+        for target in 0..targets.len() {
+            fences.assign(map, target, map.segments_of(volume).map(|info| info.key));
+        }
+        fences
     }
 
-    /// Waits until every fence is committed.
+    /// Waits until every fence is committed, or its segment is deleted.
     pub(crate) fn advance<A: Clone + PartialEq>(&mut self, cx: &mut Context<'_, A>) -> Poll<()> {
-        let mut open = 0;
-        while open < MAX_CONCURRENT_FENCES
-            && let Some(&(segment, target)) = self.0.get(open)
-        {
-            match fence(cx, segment, target) {
-                Poll::Ready(()) => _ = self.0.remove(open),
-                Poll::Pending => open += 1,
+        self.last_progress.get_or_insert(cx.now);
+
+        let mut due: Vec<Group> = self.groups.keys().copied().collect();
+        while let Some(group) = due.pop() {
+            if let Poll::Ready(rest) = self.ask(cx, group) {
+                self.assign(cx.map, group.target, rest);
+                due = self.groups.keys().copied().collect();
             }
         }
-        if self.0.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+
+        if self.groups.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    /// Returns true if no fence was committed for `limit`. Otherwise sets the timer.
+    pub(crate) fn is_stuck<A: Clone + PartialEq>(&self, cx: &mut Context<'_, A>, limit: Duration) -> bool {
+        self.last_progress.is_some_and(|at| cx.has_passed(at + limit))
+    }
+
+    pub(crate) fn committed(&self) -> usize {
+        self.committed
+    }
+
+    pub(crate) fn uncommitted(&self) -> usize {
+        self.groups.values().map(Vec::len).sum()
+    }
+
+    /// Adds each segment that still exists to the group of its owner.
+    fn assign(&mut self, map: &ClusterMap, target: usize, segments: impl IntoIterator<Item = SegmentKey>) {
+        for segment in segments {
+            if let Some(owner) = owner_of(map, segment) {
+                self.groups.entry(Group { target, owner }).or_default().push(segment);
+            }
+        }
+    }
+
+    /// Asks an owner until some fences are committed. Then removes the group, and returns its other segments.
+    fn ask<A: Clone + PartialEq>(&mut self, cx: &mut Context<'_, A>, group: Group) -> Poll<Vec<SegmentKey>> {
+        let segments = &self.groups[&group];
+        let owner = group.owner;
+        let target = self.targets[group.target];
+
+        // The first segment must be fenced in any case, so a new owner of a later one can be found after that.
+        let mut committed = Vec::new();
+        if owner_of(cx.map, segments[0]) == Some(owner) {
+            let asked = &segments[..segments.len().min(MAX_SEGMENTS_PER_REQUEST)];
+            let order = |reply| Order::Fence { owner, target, segments: asked.to_vec(), reply };
+            committed = ready!(cx.ask_until(order, |indexes| (!indexes.is_empty()).then_some(indexes)));
+            committed.sort_unstable();
+
+            self.committed += committed.len();
+            self.last_progress = Some(cx.now);
+        }
+
+        let mut rest = self.groups.remove(&group).unwrap_or_default();
+        rest.retain(|key| committed.binary_search(&key.segment.index).is_err());
+        Poll::Ready(rest)
     }
 }
 
-/// Asks a segment's current owner until the fence is committed or the segment is deleted.
-pub(crate) fn fence<A: Clone + PartialEq>(
-    cx: &mut Context<'_, A>,
-    segment: SegmentKey,
-    target: FenceTarget,
-) -> Poll<()> {
-    let Some(info) = cx.map.segments.get(&segment.segment).filter(|info| info.key == segment) else {
-        return Poll::Ready(());
-    };
-    let owner = info.granted.owner;
-    cx.ask_until(|reply| Order::Fence { owner, segment, target, reply }, |is_done| is_done.then_some(()))
+/// Returns `None` for a deleted segment.
+fn owner_of(map: &ClusterMap, segment: SegmentKey) -> Option<HostId> {
+    let info = map.segments.get(&segment.segment).filter(|info| info.key == segment)?;
+    Some(info.granted.owner)
 }

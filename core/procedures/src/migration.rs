@@ -18,6 +18,8 @@ const THAW_TIMEOUT: Duration = Duration::from_secs(2);
 const TARGET_ERROR_WAIT: Duration = Duration::from_secs(3);
 /// Time for which a paused guest waits for its TPM, before it resumes on the source.
 const TPM_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time without progress of the disks' handover, after which the paused guest resumes on the source.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between polls of the migration progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -94,7 +96,6 @@ enum State {
     Copying(Precopy),
     HandingOver {
         paused_at: Time,
-        until: Time,
         step: Handover,
     },
     SwitchingOver {
@@ -140,15 +141,11 @@ impl Procedure for SendVm {
                 State::Copying(precopy) => match ready!(precopy.advance(cx)) {
                     Ok(()) => State::HandingOver {
                         paused_at: precopy.paused_at.unwrap_or(now),
-                        until: now + migration.handover_limit(cx.map),
-                        step: Handover::Proposing,
+                        step: Handover::Proposing { until: now + HANDOVER_TIMEOUT },
                     },
                     Err(error) => State::Failed(error),
                 },
-                State::HandingOver { until, .. } if cx.has_passed(*until) => {
-                    State::Failed(MigrationError::HandoverTimedOut)
-                }
-                State::HandingOver { paused_at, step, .. } => match ready!(step.advance(cx, migration)) {
+                State::HandingOver { paused_at, step } => match ready!(step.advance(cx, migration)) {
                     Ok(()) => State::SwitchingOver { paused_at: *paused_at },
                     Err(error) => State::Failed(error),
                 },
@@ -270,8 +267,8 @@ impl Precopy {
 
 /// Passes the disks of the paused guest to the target process.
 enum Handover {
-    Proposing,
-    ReadingMap,
+    Proposing { until: Time },
+    ReadingMap { until: Time },
     Fencing(Vec<Fences>),
 }
 
@@ -283,19 +280,24 @@ impl Handover {
     ) -> Poll<Result<(), MigrationError>> {
         loop {
             *self = match self {
-                Self::Proposing => {
-                    ready!(cx.propose(migration.handover())).map_err(MigrationError::HandoverRefused)?;
-                    Self::ReadingMap
+                Self::Proposing { until } | Self::ReadingMap { until } if cx.has_passed(*until) => {
+                    return Poll::Ready(Err(MigrationError::HandoverTimedOut));
                 }
-                Self::ReadingMap => {
+                Self::Proposing { until } => {
+                    ready!(cx.propose(migration.handover())).map_err(MigrationError::HandoverRefused)?;
+                    Self::ReadingMap { until: *until }
+                }
+                Self::ReadingMap { .. } => {
                     let map = ready!(cx.newest_map());
                     let disks = migration.fences(&map).ok_or(MigrationError::Aborted)?;
-                    Self::Fencing(
-                        disks.iter().map(|(segments, target)| Fences::new(segments, &[*target])).collect(),
-                    )
+                    let fences = disks.iter().map(|(volume, target)| Fences::of_volume(&map, *volume, &[*target]));
+                    Self::Fencing(fences.collect())
                 }
                 Self::Fencing(disks) => {
                     disks.retain_mut(|fences| fences.advance(cx).is_pending());
+                    if disks.iter().any(|fences| fences.is_stuck(cx, HANDOVER_TIMEOUT)) {
+                        return Poll::Ready(Err(MigrationError::HandoverTimedOut));
+                    }
                     return if disks.is_empty() { Poll::Ready(Ok(())) } else { Poll::Pending };
                 }
             };

@@ -3,7 +3,7 @@
 //! Every order contains a [`Reply`], which states the type of its result. Only a `Reply` can make an [`Answer`], so an
 //! answer of the wrong type does not compile.
 
-use alloc::{boxed::Box, format, string::String, sync::Arc};
+use alloc::{boxed::Box, format, string::String, sync::Arc, vec::Vec};
 use core::{any::Any, fmt, marker::PhantomData};
 use holdfast_cluster::{ClusterMap, Command, CommandResult, FenceTarget, ProposeError};
 use holdfast_types::{HostId, SegmentKey};
@@ -30,12 +30,13 @@ pub enum Order<A> {
         is_patient: bool,
         reply: Reply<Option<Arc<ClusterMap>>>,
     },
-    /// Asks an owner to log a fence. The result is true if the fence is known to be committed.
+    /// Asks an owner to log a fence in some segments of one volume. The result has the indexes of those that are known
+    /// to have committed it.
     Fence {
         owner: HostId,
-        segment: SegmentKey,
         target: FenceTarget,
-        reply: Reply<bool>,
+        segments: Vec<SegmentKey>,
+        reply: Reply<Vec<u32>>,
     },
     Act(A),
 }

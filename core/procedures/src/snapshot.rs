@@ -1,7 +1,8 @@
 //! Takes snapshots (docs/replication.md §5).
 //!
 //! The map first records pending snapshots, while the guest is frozen. Every segment then logs the boundary, and
-//! the map finishes the snapshots. The leader aborts those of a host that fails in between.
+//! the map finishes the snapshots. A snapshot is given up only if it makes no progress. The leader aborts those of a
+//! host that fails in between.
 
 use crate::fencing::Fences;
 use crate::running::RETRY_DELAY;
@@ -10,17 +11,19 @@ use alloc::vec::Vec;
 use core::convert::Infallible;
 use core::task::{Poll, ready};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, FenceTarget, NewSnapshot, ProposeError,
+    ClusterMap, Command, CommandError, CommandResult, FenceTarget, Format, NewSnapshot, ProposeError,
     SnapshotCommand, Subject, UnixSeconds, VmRun,
 };
 use holdfast_director::protection::time_limit;
 use holdfast_health::UnhealthySegments;
 use holdfast_types::{Duration, HostId, ProcessId, SnapshotId, Time, VolumeId};
 
-/// Time to wait for another snapshot of the same volume, or for its segments to accept writes.
+/// Time to wait for another snapshot of the same volume, or for a further segment to accept writes.
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest time for the fences. With the other steps, it stays below the timeout of API clients.
-const MAX_FENCE_TIME: Duration = Duration::from_secs(30);
+/// Longest time without progress of the fences. With the other steps, it stays below the timeout of API clients.
+const MAX_STALL: Duration = Duration::from_secs(30);
+/// Interval between reports of progress to the leader. Most snapshots end before their first one.
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The work that a snapshot leaves to its driver.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -36,8 +39,12 @@ pub enum SnapshotAction {
 /// The reason why no snapshot was taken.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SnapshotError {
-    /// Some segments accept no writes.
+    /// The map shows that some segments accept no writes.
     Stalled,
+    /// No further segment has confirmed its boundary for this long.
+    NoProgress { segments_left: usize, waited: Duration },
+    /// The leader or an operator has removed the pending snapshot.
+    Removed,
     Proposal(ProposeError),
     UnexpectedResult,
 }
@@ -63,6 +70,9 @@ pub fn responsible_host(map: &ClusterMap, subject: Subject) -> Option<HostId> {
 pub struct TakeSnapshot {
     new: NewSnapshot,
     began: Time,
+    /// The lowest number of segments that accepted no writes, and the time since which it has not fallen.
+    fewest_stalled: u64,
+    waits_since: Time,
     snapshots: Vec<SnapshotId>,
     was_frozen: bool,
     state: State,
@@ -78,27 +88,100 @@ enum State {
     /// The guest may continue once this host's gateway gives its writes the new generation.
     UpdatingEngine,
     Thawing(Result<(), SnapshotError>),
-    /// The boundary of each snapshot, with its deadline.
-    Fencing(Vec<(Fences, Time)>),
+    Fencing(Boundaries),
     Finishing,
-    Aborting,
+    Aborting(SnapshotError),
+}
+
+/// The fencing of all volumes of a snapshot.
+struct Boundaries {
+    volumes: Vec<(SnapshotId, Fences)>,
+    /// The number of fenced segments in the last report, or in the one that is being proposed.
+    reported: u32,
+    /// The earliest time of the next report. `None` while a report is being proposed.
+    report_at: Option<Time>,
+}
+
+impl Boundaries {
+    fn new(now: Time, map: &ClusterMap, snapshots: &[SnapshotId]) -> Option<Self> {
+        let volumes = snapshots.iter().map(|id| Some((*id, boundary(map, *id)?))).collect::<Option<_>>()?;
+        Some(Self { volumes, reported: 0, report_at: Some(now + REPORT_INTERVAL) })
+    }
+
+    fn advance(&mut self, cx: &mut Context<'_, SnapshotAction>) -> Poll<Result<(), SnapshotError>> {
+        let mut is_finished = true;
+        for (id, fences) in &mut self.volumes {
+            if cx.map.snapshot(*id).is_none() {
+                return Poll::Ready(Err(SnapshotError::Removed));
+            }
+            if fences.advance(cx).is_ready() {
+                continue;
+            }
+
+            let waited = time_limit(cx.map, *id).min(MAX_STALL);
+            if fences.is_stuck(cx, waited) {
+                return Poll::Ready(Err(SnapshotError::NoProgress { segments_left: fences.uncommitted(), waited }));
+            }
+            is_finished = false;
+        }
+
+        if is_finished {
+            return Poll::Ready(Ok(()));
+        }
+        if cx.map.format >= Format::V0_2 {
+            self.report_progress(cx);
+        }
+        Poll::Pending
+    }
+
+    /// Keeps the leader from aborting the snapshots while further segments log their boundaries.
+    fn report_progress(&mut self, cx: &mut Context<'_, SnapshotAction>) {
+        let fenced = self.volumes.iter().map(|(_, fences)| fences.committed() as u32).sum();
+        if fenced > self.reported && self.report_at.is_some_and(|at| cx.has_passed(at)) {
+            self.reported = fenced;
+            self.report_at = None;
+        }
+
+        if self.report_at.is_none() {
+            let snapshots = self.volumes.iter().map(|(id, _)| *id).collect();
+            let progress = SnapshotCommand::Progress { snapshots, fenced: self.reported };
+            if cx.propose(Command::Snapshot(progress)).is_ready() {
+                self.report_at = Some(cx.now + REPORT_INTERVAL);
+                self.report_progress(cx);
+            }
+        }
+    }
 }
 
 impl TakeSnapshot {
     /// Prepares a snapshot. `new` has the wall-clock time that corresponds to `now`.
     pub fn new(now: Time, new: NewSnapshot) -> Self {
-        Self { new, began: now, snapshots: Vec::new(), was_frozen: false, state: State::Checking { at: now } }
+        Self {
+            new,
+            began: now,
+            fewest_stalled: u64::MAX,
+            waits_since: now,
+            snapshots: Vec::new(),
+            was_frozen: false,
+            state: State::Checking { at: now },
+        }
     }
 
     fn may_wait(&self, now: Time) -> bool {
-        now.since(self.began) < READY_TIMEOUT
+        now.since(self.waits_since) < READY_TIMEOUT
     }
 
-    fn check(&self, now: Time, map: &ClusterMap) -> Result<State, SnapshotError> {
+    fn check(&mut self, now: Time, map: &ClusterMap) -> Result<State, SnapshotError> {
         let volumes = map.volumes_of(self.new.subject);
-        let mut segments = volumes.iter().map(|volume| UnhealthySegments::of_volume(map, *volume));
+        let segments = volumes.iter().map(|volume| UnhealthySegments::of_volume(map, *volume));
         // A frozen guest should not wait for a new owner.
-        let is_stalled = segments.any(|it| it.stalled + it.changing_owner > 0);
+        let stalled: u64 = segments.map(|it| it.stalled + it.changing_owner).sum();
+        if stalled < self.fewest_stalled {
+            self.fewest_stalled = stalled;
+            self.waits_since = now;
+        }
+
+        let is_stalled = stalled > 0;
         let is_pending =
             volumes.iter().any(|volume| map.lineages.get(volume).is_some_and(|l| l.pending().is_some()));
         if self.may_wait(now) && (is_stalled || is_pending) {
@@ -116,15 +199,11 @@ impl TakeSnapshot {
         map: &ClusterMap,
         begun: Result<(), SnapshotError>,
     ) -> Result<State, SnapshotError> {
-        let limited =
-            |id: &SnapshotId| Some((boundary(map, *id)?, now + time_limit(map, *id).min(MAX_FENCE_TIME)));
         match begun {
-            Ok(()) => Ok(self
-                .snapshots
-                .iter()
-                .map(limited)
-                .collect::<Option<_>>()
-                .map_or(State::Aborting, State::Fencing)),
+            Ok(()) => {
+                let boundaries = Boundaries::new(now, map, &self.snapshots);
+                Ok(boundaries.map_or(State::Aborting(SnapshotError::Removed), State::Fencing))
+            }
             Err(SnapshotError::Proposal(ProposeError::Rejected(CommandError::SnapshotPending {
                 ..
             }))) if self.may_wait(now) => Ok(State::Checking { at: now }),
@@ -177,24 +256,20 @@ impl Procedure for TakeSnapshot {
                     let begun = begun.clone();
                     self.after_thaw(cx.now, cx.map, begun)?
                 }
-                State::Fencing(volumes) => {
-                    volumes.retain_mut(|(fences, _)| fences.advance(cx).is_pending());
-                    match volumes.iter().map(|(_, deadline)| *deadline).min() {
-                        None => State::Finishing,
-                        Some(deadline) if cx.has_passed(deadline) => State::Aborting,
-                        Some(_) => return Poll::Pending,
-                    }
-                }
+                State::Fencing(boundaries) => match ready!(boundaries.advance(cx)) {
+                    Ok(()) => State::Finishing,
+                    Err(error) => State::Aborting(error),
+                },
                 State::Finishing => {
                     let (subject, snapshots) = (self.new.subject, self.snapshots.clone());
                     let finish = SnapshotCommand::Finish { subject, snapshots, was_frozen: self.was_frozen };
                     let finished = ready!(cx.propose(Command::Snapshot(finish)));
-                    break finished.map(|_| self.snapshots.clone()).map_err(|_| SnapshotError::Stalled);
+                    break finished.map(|_| self.snapshots.clone()).map_err(|_| SnapshotError::Removed);
                 }
-                State::Aborting => {
+                State::Aborting(error) => {
                     let abort = SnapshotCommand::Abort { snapshots: self.snapshots.clone() };
                     _ = ready!(cx.propose(Command::Snapshot(abort)));
-                    break Err(SnapshotError::Stalled);
+                    break Err(error.clone());
                 }
             };
         })

@@ -121,6 +121,8 @@ pub struct Snapshot {
     /// `None` unless this is a part of a VM's snapshot.
     pub attachment: Option<Attachment>,
     pub description: Option<String>,
+    /// A number that rises while the segments of a slow pending snapshot log their boundaries. Zero before format 55.
+    pub progress: u32,
 }
 
 impl Snapshot {

@@ -1,13 +1,11 @@
 //! Drives the state machines of `holdfast-procedures` with the real clock, consensus and peers.
 
 use crate::Shared;
-use crate::rpc::fences::Fence;
+use crate::rpc::fences;
 use futures::future::{BoxFuture, OptionFuture, abortable};
 use futures::stream::{FuturesUnordered, StreamExt};
-use holdfast_cluster::FenceTarget;
 use holdfast_data::boot_time;
 use holdfast_procedures::{Answer, Order, Output, Procedure, Running};
-use holdfast_types::{HostId, SegmentKey};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -67,15 +65,10 @@ fn execute<'a, A>(
             };
             reply.with(map)
         }),
-        Order::Fence { owner, segment, target, reply } => {
-            Box::pin(async move { reply.with(fence(shared, owner, segment, target).await) })
-        }
+        Order::Fence { owner, target, segments, reply } => Box::pin(async move {
+            let format = shared.map().format;
+            reply.with(fences::ask_owner(&shared.peers, format, owner, target, &segments).await)
+        }),
         Order::Act(action) => act(action),
     }
-}
-
-/// Returns false if the owner has not committed the fence yet. The procedure then retries.
-async fn fence(shared: &Shared, owner: HostId, segment: SegmentKey, target: FenceTarget) -> bool {
-    let request = Fence { segment, gateway: target.gateway, session: target.session };
-    shared.peers.call_host(owner, &request).await.unwrap_or(false)
 }

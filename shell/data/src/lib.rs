@@ -53,12 +53,14 @@ pub enum Report {
     EndSession(Registration),
     /// A session reads or changes reservations. The reply is [`Input::ReservationsServed`] or [`Input::SessionMoved`].
     ServeReservations { from: Requester, request: ReservationRequest },
-    /// The reply to [`Input::FenceSession`].
-    SessionFenced {
+    /// A shard's reply to its part of an [`Input::Fence`].
+    Fenced {
         /// The request ID.
         number: u64,
-        /// True if the fence is committed.
-        done: bool,
+        /// The number of segments in this part.
+        asked: usize,
+        /// The indexes of the segments that have committed the fence.
+        committed: Vec<u32>,
     },
     /// A deleted segment's copy is freed.
     Freed { segment: SegmentKey, disk: DiskId, map_version: u64 },

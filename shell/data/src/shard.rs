@@ -344,7 +344,7 @@ impl Shard {
             }
             Output::EndSession(registration) => Report::EndSession(registration),
             Output::ServeReservations { from, request } => Report::ServeReservations { from, request },
-            Output::SessionFenced { number, done } => Report::SessionFenced { number, done },
+            Output::Fenced { number, asked, committed } => Report::Fenced { number, asked, committed },
             Output::Freed { segment, disk, map_version } => Report::Freed { segment, disk, map_version },
             Output::DiskOpened { disk, report } => Report::DiskOpened { disk, report },
             Output::DiskRefused { disk, error } => {

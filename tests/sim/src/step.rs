@@ -303,7 +303,7 @@ impl World {
             Output::ServeReservations { from, request } => self.serve_reservations(host, from, request),
             Output::SnapshotsQueried { number, answer } => self.rollbacks.listed(number, answer),
             Output::Rewritten { .. } => {}
-            Output::SessionFenced { number, done } => self.fence_answered(host, number, done),
+            Output::Fenced { number, asked, committed } => self.fence_answered(host, number, asked, committed),
         }
         Ok(())
     }

@@ -27,6 +27,8 @@ pub enum SnapshotCommand {
     /// Reports that a clone has copied all blocks that it inherited. `salvages` is the lineage's count from before
     /// the first block was looked at.
     Flattened { volume: VolumeId, salvages: u32 },
+    /// Reports that `fenced` segments of pending snapshots have logged their boundaries, so that the leader keeps waiting.
+    Progress { snapshots: Vec<SnapshotId>, fenced: u32 },
 }
 
 impl SnapshotCommand {
@@ -38,6 +40,7 @@ impl SnapshotCommand {
             | Self::SetSchedule { .. }
             | Self::Flattened { .. } => Handling::idempotent(Format::FIRST),
             Self::Begin(..) | Self::Clone { .. } | Self::Rollback { .. } => Handling::once(Format::FIRST),
+            Self::Progress { .. } => Handling::idempotent(Format::V0_2),
         }
     }
 }

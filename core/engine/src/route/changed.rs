@@ -8,7 +8,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::iter;
 use holdfast_cluster::{ClusterMap, Disk, Host};
-use holdfast_types::{HostId, SegmentInfo, SegmentKey};
+use holdfast_types::{HostId, SegmentInfo, SegmentKey, VolumeId};
 
 /// The parts of a cluster map that the engine must reconcile.
 #[derive(Debug, Default)]
@@ -20,12 +20,15 @@ pub(crate) struct MapDiff {
     pub(crate) gone: Vec<SegmentKey>,
     /// Segments whose local copies must be freed.
     pub(crate) freed: Vec<SegmentKey>,
+    /// Volumes whose snapshots have changed.
+    pub(crate) lineages: Vec<VolumeId>,
 }
 
 impl MapDiff {
     pub(crate) fn everything(map: &ClusterMap, gone: Vec<SegmentKey>) -> Self {
         let infos = map.segments.values().cloned().collect();
-        Self { is_everything: true, infos, gone, freed: map.tombstones.keys().copied().collect() }
+        let freed = map.tombstones.keys().copied().collect();
+        Self { is_everything: true, infos, gone, freed, lineages: Vec::new() }
     }
 
     /// Returns the changes from `before` to `map`.
@@ -60,10 +63,7 @@ impl MapDiff {
         }
         let snapshots =
             map.lineages.iter().filter(|(volume, lineage)| before.lineages.get(volume) != Some(lineage));
-        let is_local = |info: &&Arc<SegmentInfo>| info.members.iter().any(|member| member.host == host);
-        changed
-            .infos
-            .extend(snapshots.flat_map(|(volume, _)| map.segments_of(*volume)).filter(is_local).cloned());
+        changed.lineages.extend(snapshots.map(|(volume, _)| *volume));
         // Reconcile all segments if any host or local disk has changed. These determine which local copies
         // may be used and where requests may go.
         let of_disk = |d: &Disk| (d.id, d.incarnation, d.boot_nonce, d.state);
@@ -86,7 +86,7 @@ mod tests {
     use holdfast_cluster::{DiskState, HostState, Tombstone};
     use holdfast_types::{
         DiskId, DiskIncarnation, Epoch, KeyHash, ProcessIncarnation, ReplicaRef, SegmentId,
-        SegmentIncarnation, VolumeId,
+        SegmentIncarnation,
     };
 
     const ME: HostId = HostId(1);

@@ -8,12 +8,12 @@ use crate::timers::TimerKey;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::RangeBounds;
-use holdfast_cluster::HostState;
+use holdfast_cluster::{FenceTarget, HostState};
 use holdfast_replication::{Message, Owner, OwnerOutput, RecordTimes, Replica, ReplicaOutput, WriteTimes};
 use holdfast_store::HintedMap;
 use holdfast_types::{
     BlockError, BlockRange, DequeSet, DiskId, Duration, Epoch, GatewayId, GrantReason, HostId, OrderSource,
-    OrderToken, SegmentCommandResult, SegmentId, SegmentKey, SessionId, StoreOrder, StoreOutcome, Time,
+    OrderToken, SegmentCommandResult, SegmentId, SegmentKey, StoreOrder, StoreOutcome, Time,
     VolumeId,
 };
 
@@ -92,8 +92,6 @@ pub(crate) struct OwnedSegment {
     pub(crate) disk: DiskId,
     /// Numbers of the pending check requests.
     pub(crate) checks: Vec<u64>,
-    /// Numbers of the requested session fences that are not committed yet.
-    pub(crate) fences: BTreeSet<u64>,
     /// Gateways against which a fence has already been requested.
     pub(crate) fenced: BTreeSet<GatewayId>,
 }
@@ -162,13 +160,11 @@ impl Engine {
                 });
             }
             OwnerOutput::CheckProgress { .. } => {}
-            OwnerOutput::Fenced { number } => {
-                // Report only session fences, which are listed in `fences`. No caller waits for a fence
-                // against a dead gateway.
-                if self.copies.owners.get_mut(&segment).is_some_and(|o| o.fences.remove(&number)) {
-                    out.push(Output::SessionFenced { number, done: true });
-                }
+            OwnerOutput::Fenced { gateway, session: Some(session) } => {
+                self.fences.note_committed(segment, FenceTarget { gateway, session });
             }
+            // No caller waits for a fence against a dead gateway.
+            OwnerOutput::Fenced { session: None, .. } => {}
             OwnerOutput::CheckDone(report) => {
                 let Some(owned) = self.copies.owners.get_mut(&segment) else { return };
                 for number in owned.checks.drain(..) {
@@ -304,22 +300,6 @@ impl Engine {
             Some(key) => self.with_gateway(out, |gateway, o| gateway.rewrite(now, number, key, range, o)),
             None => out.push(Output::Rewritten { number, result: Err(BlockError::Gone) }),
         }
-    }
-
-    /// Appends a session fence to a segment's log, if this host owns the segment.
-    pub(crate) fn fence_session(
-        &mut self,
-        now: Time,
-        number: u64,
-        segment: SegmentKey,
-        whose: (GatewayId, SessionId),
-        out: &mut Outputs,
-    ) {
-        let Some(owned) = self.copies.owners.get_mut(&segment) else {
-            return out.push(Output::SessionFenced { number, done: false });
-        };
-        owned.fences.insert(number);
-        self.with_owner(now, segment, out, |owner, o| owner.fence(now, whose.0, Some(whose.1), number, o));
     }
 
     /// Compares all copies of a segment, if this host owns it.

@@ -14,7 +14,7 @@ use holdfast_cluster::{ClusterMap, HostState};
 use holdfast_replication::{Owner, Replica};
 use holdfast_types::{
     DiskId, GatewayId, HostId, ProcessIncarnation, ReplicaRef, SegmentInfo, SegmentKey, SnapshotId,
-    SnapshotNumber, Time,
+    SnapshotNumber, Time, VolumeId, SegmentId, SegmentIncarnation,
 };
 
 impl Engine {
@@ -82,6 +82,9 @@ impl Engine {
             self.lose_owner(*key, out);
         }
         self.refresh_copies(now, changed, out);
+        for volume in &changed.lineages {
+            self.keep_snapshots_of(now, *volume, out);
+        }
         self.free_deleted(now, &map, changed, out);
         for info in &changed.infos {
             self.accept_loss(now, info, out);
@@ -148,6 +151,15 @@ impl Engine {
         }
     }
 
+    /// Tells the stores about a volume whose snapshots have changed. Its owners and routes need no visit.
+    fn keep_snapshots_of(&mut self, now: Time, volume: VolumeId, out: &mut Outputs) {
+        let first = SegmentKey { segment: SegmentId { volume, index: 0 }, incarnation: SegmentIncarnation(0) };
+        let replicas = self.copies.replicas.range((first, DiskId(0))..);
+        let copies = replicas.map(|((key, _), replica)| (*key, replica.me()));
+        let copies: Vec<_> = copies.take_while(|(key, _)| key.segment.volume == volume).collect();
+        self.keep_snapshots(now, &copies, out);
+    }
+
     /// Frees the local copies that have a tombstone. Absence from the map never frees a copy (replication.md
     /// H19).
     ///
@@ -200,7 +212,6 @@ impl Engine {
             epoch,
             disk,
             checks: Vec::new(),
-            fences: BTreeSet::new(),
             fenced: BTreeSet::new(),
         };
         self.copies.owners.insert(info.key, owned);
@@ -210,7 +221,7 @@ impl Engine {
     pub(super) fn lose_owner(&mut self, segment: SegmentKey, out: &mut Outputs) {
         if let Some(owned) = self.copies.end_owner(segment) {
             out.extend(owned.checks.into_iter().map(|number| Output::Checked { number, report: None }));
-            out.extend(owned.fences.into_iter().map(|number| Output::SessionFenced { number, done: false }));
+            self.fences.forget_owner(segment);
         }
         self.timers.set(TimerKey::Owner(segment), None);
         self.copies.touched.remove(&segment);
@@ -241,7 +252,7 @@ impl Engine {
         let Some(owned) = self.copies.owners.get_mut(&segment) else { return };
         owned.fenced.extract_if(gateway.earlier_incarnations(), |_| true).for_each(drop);
         if owned.fenced.insert(gateway) {
-            self.with_owner(now, segment, out, |owner, o| owner.fence(now, gateway, None, 0, o));
+            self.with_owner(now, segment, out, |owner, o| owner.fence(now, gateway, None, o));
         }
     }
 

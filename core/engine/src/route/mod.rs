@@ -5,6 +5,7 @@ pub mod copies;
 mod damage;
 pub mod disks;
 pub mod early;
+pub mod fences;
 pub mod follow;
 mod formats;
 pub mod lookup;

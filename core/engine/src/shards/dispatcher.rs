@@ -2,10 +2,11 @@
 
 use super::{Layout, ShardId};
 use crate::Input;
+use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::{vec, vec::Vec};
-use holdfast_cluster::ClusterMap;
-use holdfast_types::{DiskId, HostId, ProcessIncarnation};
+use holdfast_cluster::{ClusterMap, FenceTarget};
+use holdfast_types::{DiskId, HostId, ProcessIncarnation, SegmentKey};
 
 /// The owner of a host's [`Layout`]. Each shard must get its inputs in the order in which they were dispatched.
 #[derive(Debug)]
@@ -78,9 +79,8 @@ impl Dispatcher {
             }
             Input::MapRefreshDone { shard, .. } => Some(*shard),
             Input::Proposed { number, .. } => Some(ShardId::of_number(*number)),
-            Input::FenceSession { segment, .. } | Input::Check { segment, .. } => {
-                self.layout.of_owner(&self.map, segment.segment)
-            }
+            Input::Fence { number, target, segments } => return self.split_fence(*number, *target, segments),
+            Input::Check { segment, .. } => self.layout.of_owner(&self.map, segment.segment),
             Input::QuerySnapshots { segment, .. } | Input::Rewrite { segment, .. } => {
                 self.layout.of_volume(segment.volume)
             }
@@ -113,6 +113,17 @@ impl Dispatcher {
             }
         }
         self.to_all(|| Input::Layout { layout: self.layout.clone(), map: self.map.clone() })
+    }
+
+    /// Gives each shard the segments that it owns. A shard without any is left out, because it may hang.
+    fn split_fence(&self, number: u64, target: FenceTarget, segments: &[SegmentKey]) -> Vec<(ShardId, Input)> {
+        let mut parts: BTreeMap<ShardId, Vec<SegmentKey>> = BTreeMap::new();
+        for key in segments {
+            let shard = self.layout.of_owner(&self.map, key.segment).unwrap_or_default();
+            parts.entry(shard).or_default().push(*key);
+        }
+
+        parts.into_iter().map(|(shard, segments)| (shard, Input::Fence { number, target, segments })).collect()
     }
 
     fn to_all(&self, input: impl Fn() -> Input) -> Vec<(ShardId, Input)> {

@@ -47,9 +47,9 @@ impl Owner {
         while let Some((to, id)) = self.requests.pop_committed(lsn) {
             self.reply(to, id, SegmentResult::Ok(BlockReply::Done), out);
         }
-        while let Some(number) = self.fences.pop_committed(lsn) {
+        while let Some((gateway, session)) = self.fences.pop_committed(lsn) {
             self.dedup.fold(lsn);
-            out.push(OwnerOutput::Fenced { number });
+            out.push(OwnerOutput::Fenced { gateway, session });
         }
         if self.commit_due.is_none() {
             self.commit_due = Some(now + self.config.commit_heartbeat);

@@ -50,7 +50,7 @@ use alloc::vec::Vec;
 pub use check::{CheckDifference, CheckReport, DifferenceKind, Verdict};
 use copy::Copy;
 use holdfast_types::{
-    ActiveConfig, DequeMap, Epoch, HostId, Lsn, ProcessIncarnation, ReplicaRef, SegmentCommand,
+    ActiveConfig, DequeMap, Epoch, GatewayId, HostId, SessionId, Lsn, ProcessIncarnation, ReplicaRef, SegmentCommand,
     SegmentCommandResult, SegmentInfo, SegmentKey, SnapshotNumber, StoreOrder, StoreOutcome, Time, earliest,
     seal_quorum, write_quorum,
 };
@@ -99,8 +99,8 @@ pub enum OwnerOutput {
     },
     /// A fence that was requested with [`Owner::fence`] is committed.
     Fenced {
-        /// The number that was passed to [`Owner::fence`].
-        number: u64,
+        gateway: GatewayId,
+        session: Option<SessionId>,
     },
     CheckProgress {
         /// Number of extents compared so far.
@@ -294,6 +294,11 @@ impl Owner {
     pub fn request(&mut self, now: Time, from: HostId, request: SegmentRequest, out: &mut Vec<OwnerOutput>) {
         self.last_request = Some(now);
         self.take_request(now, from, request, out);
+    }
+
+    /// Returns the arrival time of the last request from a gateway.
+    pub fn last_request(&self) -> Option<Time> {
+        self.last_request
     }
 
     /// Declares that the segment belongs to a clone. Call this before the first request.

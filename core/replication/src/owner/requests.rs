@@ -147,18 +147,18 @@ impl Requests {
     }
 }
 
-/// Fences that were requested and are not committed yet.
+/// Fences that were requested and are not committed yet. A repeated request adds nothing.
 #[derive(Debug, Default)]
 pub(crate) struct Fences {
     /// Fences requested before this owner became active.
-    wanted: Vec<(GatewayId, Option<SessionId>, u64)>,
-    pending: DequeSet<(Lsn, u64)>,
+    wanted: DequeSet<(GatewayId, Option<SessionId>)>,
+    pending: DequeSet<(Lsn, GatewayId, Option<SessionId>)>,
 }
 
 impl Fences {
-    pub(crate) fn pop_committed(&mut self, commit: Lsn) -> Option<u64> {
-        self.pending.first().filter(|(lsn, _)| *lsn <= commit)?;
-        self.pending.pop_first().map(|(_, number)| number)
+    pub(crate) fn pop_committed(&mut self, commit: Lsn) -> Option<(GatewayId, Option<SessionId>)> {
+        self.pending.first().filter(|(lsn, ..)| *lsn <= commit)?;
+        self.pending.pop_first().map(|(_, gateway, session)| (gateway, session))
     }
 }
 
@@ -374,20 +374,19 @@ impl Owner {
         now: Time,
         gateway: GatewayId,
         session: Option<SessionId>,
-        number: u64,
         out: &mut Vec<OwnerOutput>,
     ) {
         if self.ended() {
             return;
         }
-        self.fences.wanted.push((gateway, session, number));
+        self.fences.wanted.insert((gateway, session));
         if self.active() {
             self.begin_fences(now, out);
         }
     }
 
     pub(super) fn begin_fences(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
-        for (gateway, session, number) in core::mem::take(&mut self.fences.wanted) {
+        while let Some((gateway, session)) = self.fences.wanted.pop_first() {
             let lsn = match self.dedup.fenced(gateway, session) {
                 Some(fence) => fence.lsn,
                 None => {
@@ -396,8 +395,8 @@ impl Owner {
                 }
             };
             match lsn > self.commit {
-                true => self.fences.pending.insert((lsn, number)),
-                false => out.push(OwnerOutput::Fenced { number }),
+                true => self.fences.pending.insert((lsn, gateway, session)),
+                false => out.push(OwnerOutput::Fenced { gateway, session }),
             }
         }
     }

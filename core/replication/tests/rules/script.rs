@@ -108,7 +108,7 @@ pub struct Script {
     /// Pending operations on the local store.
     pub orders: Vec<(u64, StoreOrder)>,
     /// Numbers of the committed fences.
-    pub fenced: Vec<u64>,
+    pub fenced: Vec<Option<SessionId>>,
     /// The candidate hosts of the owner's last takeover request.
     pub takeover_candidates: Vec<HostId>,
     /// Reports of finished checks.
@@ -205,7 +205,7 @@ impl Script {
                 OwnerOutput::Reply { reply, .. } => self.replies.push((reply.id.seq, reply.result)),
                 OwnerOutput::Propose { number, command } => self.proposals.push((number, command)),
                 OwnerOutput::Store { number, order } => self.orders.push((number, order)),
-                OwnerOutput::Fenced { number } => self.fenced.push(number),
+                OwnerOutput::Fenced { session, .. } => self.fenced.push(session),
                 OwnerOutput::Event(event) => self.events.push(event),
                 OwnerOutput::RequestTakeover { hosts } => self.takeover_candidates = hosts,
                 OwnerOutput::CheckDone(report) => self.checks.push(report),

@@ -61,7 +61,7 @@ fn the_first_read_of_a_newer_process_fences_the_older_one() {
 fn a_segment_is_fenced_even_if_the_newer_process_never_uses_it() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     script.request(by(OLD, write(1, 7)));
-    script.call(|o, now, out| o.fence(now, NEW.fence(), Some(SessionId(0)), 44, out));
+    script.call(|o, now, out| o.fence(now, NEW.fence(), Some(SessionId(0)), out));
     assert_eq!(fences(&script), [OLD, NEW]);
     script.request(by(OLD, write(2, 8)));
     assert_eq!(script.replies.last(), Some(&superseded(2)));

@@ -134,8 +134,8 @@ fn a_repeated_compare_and_write_that_had_miscompared_is_not_compared_again() {
 #[test]
 fn a_write_that_comes_after_its_sessions_fence_is_refused() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
-    script.call(|o, now, out| o.fence(now, GATEWAY, Some(SESSION), 44, out));
-    assert_eq!(script.fenced, [44], "the fence is committed");
+    script.call(|o, now, out| o.fence(now, GATEWAY, Some(SESSION), out));
+    assert_eq!(script.fenced, [Some(SESSION)], "the fence is committed");
     script.request(write(1, 7));
     assert_eq!(script.replies, [(1, SegmentResult::Failed(BlockError::Fenced))]);
     let other = SegmentRequest { session: SessionId(6), ..write(2, 8) };
@@ -151,8 +151,8 @@ fn too_many_session_fences_fence_the_whole_gateway() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     let most = MAX_FENCED_SESSIONS as u64;
     let fence = |script: &mut Script, n| {
-        script.call(|o, now, out| o.fence(now, GATEWAY, Some(SessionId(100 + n)), n, out));
-        assert_eq!(script.fenced.last(), Some(&n), "the fence is committed");
+        script.call(|o, now, out| o.fence(now, GATEWAY, Some(SessionId(100 + n)), out));
+        assert_eq!(script.fenced.last(), Some(&Some(SessionId(100 + n))), "the fence is committed");
     };
     (1..=most).for_each(|n| fence(&mut script, n));
     script.request(write(1, 7));
@@ -170,7 +170,7 @@ fn a_write_that_waits_when_its_gateway_is_fenced_is_refused() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).start();
     script.request(write(1, 7));
     assert_eq!(script.owner.unfenced(|g| g == GATEWAY).len(), 1, "it is known, for it waits");
-    script.call(|o, now, out| o.fence(now, GATEWAY, None, 0, out));
+    script.call(|o, now, out| o.fence(now, GATEWAY, None, out));
     script.activate();
     assert_eq!(script.replies, [(1, SegmentResult::Fenced)]);
     assert_eq!(script.writes(2), []);
@@ -184,8 +184,8 @@ fn a_write_that_is_being_merged_when_its_session_is_fenced_is_refused() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     let sector = Bytes::from(vec![7; SECTOR_BYTES]);
     script.request(request(1, SegmentOp::Write { offset: 512, data: vec![sector] }));
-    script.call(|o, now, out| o.fence(now, GATEWAY, Some(SESSION), 44, out));
-    assert_eq!(script.fenced, [44]);
+    script.call(|o, now, out| o.fence(now, GATEWAY, Some(SESSION), out));
+    assert_eq!(script.fenced, [Some(SESSION)]);
     script.store_reads(0);
     assert_eq!(script.replies, [(1, SegmentResult::Failed(BlockError::Fenced))]);
     assert_eq!(script.writes(2), []);

@@ -69,8 +69,8 @@ pub async fn handle_reports(
             Report::ServeReservations { from, request } => {
                 tokio::spawn(reservations::serve(shared.clone(), from, request));
             }
-            Report::SessionFenced { number, done } => {
-                shared.replies.fences.complete(number, done);
+            Report::Fenced { number, asked, committed } => {
+                shared.replies.fences.complete(number, asked, committed);
             }
             Report::Freed { segment, disk, map_version } => {
                 drop(freed.send(CopyCommand::Freed { segment, disk, map_version }))

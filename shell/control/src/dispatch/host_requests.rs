@@ -14,6 +14,7 @@ use crate::update;
 use crate::vms::{self, guest_agent, shutdown};
 use crate::volumes::{check, reservations, sessions};
 use bytes::Bytes;
+use holdfast_cluster::FenceTarget;
 use holdfast_net::Purpose;
 use holdfast_types::Duration;
 use std::sync::Arc;
@@ -84,7 +85,11 @@ async fn handle_request(services: &Services, request: Bytes) -> Option<Bytes> {
     let Services { shared, vms, disks, findings, witnesses, .. } = services;
     serve! { request:
         fences::Fence { segment, gateway, session } => {
-            fences::fence(&shared.replies.fences, &shared.data, (segment, gateway, session)).await
+            let target = FenceTarget { gateway, session };
+            !fences::fence(&shared.replies.fences, &shared.data, target, vec![segment]).await.is_empty()
+        },
+        fences::FenceSegments { target, volume, segments } => {
+            fences::fence(&shared.replies.fences, &shared.data, target, fences::keys(volume, &segments)).await
         },
         members::GetMembers {} => members::roster(&shared.map()),
         members::Reach { host } => members::reaches(shared, host).await,

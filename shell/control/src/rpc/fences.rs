@@ -1,70 +1,124 @@
-//! Writes session fences to the logs of segments that this host owns. A session fence is a log record after
-//! which an old initiator session can no longer write (replication.md H13).
+//! Asks the owners of segments to log a fence, and passes such requests to this host's engines. A fence is a log record
+//! after which an old session or writer generation can no longer write (replication.md H13).
 //!
 //! A segment without quorum commits its fence only when quorum returns, which may take hours. Requests that
-//! stayed open so long could fill the connection that consensus also uses. The caller therefore promptly gets
-//! the reply "not yet", and must retry.
+//! stayed open so long could fill the connection that consensus also uses. The caller therefore promptly learns
+//! which fences are committed so far, and must ask again for the others.
 
 use crate::rpc::engine_replies::NEXT_REQUEST_ID;
 use crate::rpc::host_requests;
+use crate::rpc::peers::PeerClient;
+use futures::future::join_all;
+use holdfast_cluster::{FenceTarget, Format};
 use holdfast_data::DataHandle;
 use holdfast_engine::Input;
-use holdfast_types::{GatewayId, SegmentKey, SessionId};
-use parking_lot::{Mutex, MutexGuard};
+use holdfast_engine::route::fences::REPLY_AFTER;
+use holdfast_types::{GatewayId, HostId, SegmentId, SegmentIncarnation, SegmentKey, SessionId, VolumeId};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
 
-/// Time to wait for a fence to commit before replying "not yet".
-const REPLY_TIMEOUT: Duration = Duration::from_millis(200);
+/// Time after which a shard that hangs is left out of the reply.
+const SHARD_TIMEOUT: Duration = Duration::from_nanos(5 * REPLY_AFTER.0);
+/// Number of concurrent requests to a host of version 0.1, which takes one segment in each.
+const SINGLE_FENCES: usize = 32;
 
 host_requests! {
-    /// Asks the owner of a segment for a fence. The reply is that of [`fence`].
+    /// Asks for a fence in one segment, as version 0.1 does. The reply is true if it is committed.
     Fence { segment: SegmentKey, gateway: GatewayId, session: SessionId } -> bool;
+    /// Asks for a fence in the segments with these indexes. The reply has the indexes of the committed ones.
+    FenceSegments { target: FenceTarget, volume: VolumeId, segments: Vec<(u32, SegmentIncarnation)> } -> Vec<u32>;
 }
 
-/// The segment and the session to fence.
-type Target = (SegmentKey, GatewayId, SessionId);
+/// A shard's answer.
+struct Part {
+    asked: usize,
+    committed: Vec<u32>,
+}
 
-/// A fence and the channel for its result.
-type PendingFence = (Target, watch::Sender<Option<bool>>);
-
-/// Fences in progress in the engine, by request ID. A retry waits for the existing fence instead of starting
-/// a second one.
+/// The requests for fences that the engines are working on, by request ID.
 #[derive(Default)]
-pub struct Fences(Mutex<BTreeMap<u64, PendingFence>>);
+pub struct Fences(Mutex<BTreeMap<u64, mpsc::UnboundedSender<Part>>>);
 
 impl Fences {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, PendingFence>> {
-        self.0.lock()
+    /// Delivers a shard's answer, unless the caller has stopped waiting.
+    pub fn complete(&self, number: u64, asked: usize, committed: Vec<u32>) {
+        if let Some(caller) = self.0.lock().get(&number) {
+            let _ = caller.send(Part { asked, committed });
+        }
     }
 
-    /// Delivers the engine's result for a fence. `done` is false if this host no longer owns the segment.
-    pub fn complete(&self, number: u64, done: bool) {
-        if let Some((_, told)) = self.lock().remove(&number) {
-            told.send_replace(Some(done));
-        }
+    fn expect(&self) -> (u64, mpsc::UnboundedReceiver<Part>) {
+        let number = NEXT_REQUEST_ID.fetch_add(1, Ordering::Relaxed);
+        let (sender, parts) = mpsc::unbounded_channel();
+
+        let mut callers = self.0.lock();
+        callers.retain(|_, caller| !caller.is_closed());
+        callers.insert(number, sender);
+        (number, parts)
     }
 }
 
-/// Starts a fence or joins the one in progress. Returns true once it is committed; otherwise the caller must
-/// retry.
-pub async fn fence(fences: &Fences, data: &DataHandle, target: Target) -> bool {
-    let mut wait = {
-        let mut under_way = fences.lock();
-        match under_way.values().find(|(of, _)| *of == target) {
-            Some((_, told)) => told.subscribe(),
-            None => {
-                let (told, wait) = watch::channel(None);
-                let number = NEXT_REQUEST_ID.fetch_add(1, Ordering::Relaxed);
-                under_way.insert(number, (target, told));
-                let (segment, gateway, session) = target;
-                data.input(Input::FenceSession { number, segment, gateway, session });
-                wait
-            }
-        }
+/// Returns the segments that a [`FenceSegments`] names.
+pub fn keys(volume: VolumeId, segments: &[(u32, SegmentIncarnation)]) -> Vec<SegmentKey> {
+    let key = |&(index, incarnation)| SegmentKey { segment: SegmentId { volume, index }, incarnation };
+    segments.iter().map(key).collect()
+}
+
+/// Logs a fence in segments that this host owns. Returns the indexes of those that have committed it.
+pub async fn fence(fences: &Fences, data: &DataHandle, target: FenceTarget, segments: Vec<SegmentKey>) -> Vec<u32> {
+    let (number, mut parts) = fences.expect();
+    let mut unanswered = segments.len();
+    data.input(Input::Fence { number, target, segments });
+
+    let deadline = Instant::now() + SHARD_TIMEOUT;
+    let mut committed = Vec::new();
+    while unanswered > 0
+        && let Ok(Some(part)) = timeout_at(deadline, parts.recv()).await
+    {
+        unanswered -= part.asked;
+        committed.extend(part.committed);
+    }
+    committed
+}
+
+/// Asks an owner for a fence in segments of one volume. Returns the indexes of those that have committed it.
+pub async fn ask_owner(
+    peers: &PeerClient,
+    format: Format,
+    owner: HostId,
+    target: FenceTarget,
+    keys: &[SegmentKey],
+) -> Vec<u32> {
+    let Some(first) = keys.first() else { return Vec::new() };
+    let segments = keys.iter().map(|key| (key.segment.index, key.incarnation)).collect();
+
+    match peers.call_host(owner, &FenceSegments { target, volume: first.segment.volume, segments }).await {
+        Ok(committed) => committed,
+        Err(_) if format < Format::V0_2 => ask_singly(peers, owner, target, keys).await,
+        Err(_) => Vec::new(),
+    }
+}
+
+/// Works like [`ask_owner`] for a host that may run version 0.1.
+async fn ask_singly(peers: &PeerClient, owner: HostId, target: FenceTarget, keys: &[SegmentKey]) -> Vec<u32> {
+    let FenceTarget { gateway, session } = target;
+    let ask = |segment: SegmentKey| async move {
+        let is_committed = peers.call_host(owner, &Fence { segment, gateway, session }).await.ok()?;
+        is_committed.then_some(segment.segment.index)
     };
-    let done = tokio::time::timeout(REPLY_TIMEOUT, wait.wait_for(Option::is_some)).await;
-    matches!(done, Ok(Ok(done)) if *done == Some(true))
+
+    let deadline = Instant::now() + Duration::from_nanos(REPLY_AFTER.0);
+    let mut committed = Vec::new();
+    for chunk in keys.chunks(SINGLE_FENCES) {
+        let answers = join_all(chunk.iter().copied().map(ask)).await;
+        committed.extend(answers.iter().flatten().copied());
+        if answers.contains(&None) || Instant::now() >= deadline {
+            break;
+        }
+    }
+    committed
 }

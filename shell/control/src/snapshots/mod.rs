@@ -13,7 +13,7 @@ use crate::vms::guest_agent::SnapshotFreeze;
 use crate::{Shared, unix_seconds};
 use futures::future::BoxFuture;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, NewSnapshot, Subject};
+use holdfast_cluster::{ClusterMap, Format, NewSnapshot, Subject};
 use holdfast_data::boot_time;
 use holdfast_engine::Input;
 use holdfast_procedures::Answer;
@@ -71,11 +71,7 @@ pub(super) fn take_here(
         let (subject, freeze) = (new.subject, Mutex::new(None));
         let procedure = TakeSnapshot::new(boot_time(), NewSnapshot { now: unix_seconds(), ..new });
         let taken = drive(&shared, procedure, |action| Box::pin(act(&shared, &vms, &freeze, action))).await;
-        taken.map_err(|error| match error {
-            SnapshotError::Stalled => unavailable(&shared.map(), subject),
-            SnapshotError::Proposal(error) => api_error(error),
-            SnapshotError::UnexpectedResult => unexpected_result(),
-        })
+        taken.map_err(|error| explain(&shared.map(), subject, error))
     };
     Box::pin(async { tokio::spawn(work).await.map_err(|_| unexpected_result())? })
 }
@@ -101,11 +97,25 @@ async fn act(
     }
 }
 
-fn unavailable(map: &ClusterMap, subject: Subject) -> ApiError {
-    let what =
-        format!("no snapshot was taken, because some segments of {} accept no writes", map.describe(subject));
-    ApiError::new(ErrorKind::Unavailable, what)
-        .hint("`holdfast status` shows which hosts or disks are unavailable")
+fn explain(map: &ClusterMap, subject: Subject, error: SnapshotError) -> ApiError {
+    let subject = map.describe(subject);
+    let mut hint = "`holdfast status` shows which hosts or disks are unavailable or slow";
+    let reason = match error {
+        SnapshotError::Proposal(error) => return api_error(error),
+        SnapshotError::UnexpectedResult => return unexpected_result(),
+        SnapshotError::Stalled => format!("some segments of {subject} accept no writes"),
+        SnapshotError::NoProgress { segments_left, waited } => format!(
+            "no further segment of {subject} confirmed it for {} s ({segments_left} left)",
+            waited.as_millis() / 1000
+        ),
+        SnapshotError::Removed if map.format < Format::V0_2 => {
+            hint = "see `holdfast status`; until an upgrade to version 0.2 is confirmed, a slow snapshot is given up too";
+            format!("the segments of {subject} did not confirm it in time, or it was deleted")
+        }
+        SnapshotError::Removed => format!("the leader heard of no progress on {subject}, or it was deleted"),
+    };
+
+    ApiError::new(ErrorKind::Unavailable, format!("no snapshot was taken, because {reason}")).hint(hint)
 }
 
 /// Logs the last boundary of a salvaged volume again.

@@ -92,7 +92,8 @@ fn execute<A>(
             host.daemon.as_mut()?.map = cluster.map.clone();
             reply.with(Some(Arc::new(cluster.map.clone())))
         }
-        Order::Fence { reply, .. } => reply.with(!is_unanswered),
+        Order::Fence { reply, .. } if is_unanswered => reply.with(Vec::new()),
+        Order::Fence { segments, reply, .. } => reply.with(segments.iter().map(|key| key.segment.index).collect()),
     })
 }
 

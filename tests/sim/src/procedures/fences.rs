@@ -13,62 +13,66 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(400);
 /// Maximum delay of a slow request. Clients run between the fences of two segments.
 const MAX_DELAY_US: u64 = 100_000;
 
-/// A fence that an owner is logging, with the requests that wait for it.
+/// A request that an owner's shards are working on.
 pub(super) struct PendingFence {
-    segment: SegmentKey,
-    target: FenceTarget,
-    callers: Vec<Caller<bool>>,
+    caller: Caller<Vec<u32>>,
+    unanswered: usize,
+    committed: Vec<u32>,
 }
 
 impl World {
     pub(super) fn send_fence(
         &mut self,
-        caller: Caller<bool>,
+        caller: Caller<Vec<u32>>,
         owner: HostId,
-        segment: SegmentKey,
         target: FenceTarget,
+        mut segments: Vec<SegmentKey>,
     ) {
-        let pending = self.control.map.pending_reservation_fence(segment.segment.volume);
+        let pending = self.control.map.pending_reservation_fence(segments[0].segment.volume);
         if self.options.skips_fences && pending.is_some_and(|generation| generation.fence() == target.gateway)
         {
-            return self.answer(caller, true);
+            return self.answer(caller, segments.iter().map(|key| key.segment.index).collect());
         }
+
+        // The owner of a large volume fences only some of its segments at once. Those of a small one must get the same.
+        if self.faults.active && self.rng.one_in(2) {
+            segments.truncate(segments.len().div_ceil(2));
+        }
+
         let most = if self.rng.one_in(2) { MAX_DELAY_US } else { 2000 };
         let delay = Duration::from_micros(300 + self.rng.below(most));
-        self.queue.after(delay, Event::Procedure(ProcedureEvent::Fence { caller, owner, segment, target }));
+        self.queue.after(delay, Event::Procedure(ProcedureEvent::Fence { caller, owner, target, segments }));
+
         let (id, reply) = caller;
-        self.queue.after(REQUEST_TIMEOUT, Event::Procedure(ProcedureEvent::Answer(id, reply.with(false))));
+        self.queue.after(REQUEST_TIMEOUT, Event::Procedure(ProcedureEvent::Answer(id, reply.with(Vec::new()))));
     }
 
     pub(super) fn begin_fence(
         &mut self,
-        caller: Caller<bool>,
+        caller: Caller<Vec<u32>>,
         owner: HostId,
-        segment: SegmentKey,
         target: FenceTarget,
+        segments: Vec<SegmentKey>,
     ) -> Result<(), Failure> {
         self.last_number += 1;
-        let (number, arrives) = (self.last_number, self.has_path(caller.0.host, owner));
+        let number = self.last_number;
+        let arrives = self.has_path(caller.0.host, owner);
         let Some(thread) = self.control_thread(owner).filter(|_| arrives) else { return Ok(()) };
-        if let Some(same) =
-            thread.fences.values_mut().find(|open| (open.segment, open.target) == (segment, target))
-        {
-            same.callers.push(caller);
-            return Ok(());
-        }
-        thread.fences.insert(number, PendingFence { segment, target, callers: vec![caller] });
-        self.input(
-            owner,
-            Input::FenceSession { number, segment, gateway: target.gateway, session: target.session },
-        )
+
+        thread.fences.insert(number, PendingFence { caller, unanswered: segments.len(), committed: Vec::new() });
+        self.input(owner, Input::Fence { number, target, segments })
     }
 
-    pub(crate) fn fence_answered(&mut self, owner: HostId, number: u64, done: bool) {
-        let fence = self.control_thread(owner).and_then(|thread| thread.fences.remove(&number));
-        for caller in fence.into_iter().flat_map(|fence| fence.callers) {
-            if self.has_path(owner, caller.0.host) {
-                self.answer(caller, done);
-            }
+    pub(crate) fn fence_answered(&mut self, owner: HostId, number: u64, asked: usize, committed: Vec<u32>) {
+        let Some(thread) = self.control_thread(owner) else { return };
+        let Some(mut fence) = thread.fences.remove(&number) else { return };
+        fence.unanswered -= asked;
+        fence.committed.extend(committed);
+
+        if fence.unanswered > 0 {
+            thread.fences.insert(number, fence);
+        } else if self.has_path(owner, fence.caller.0.host) {
+            self.answer(fence.caller, fence.committed);
         }
     }
 }

@@ -49,10 +49,10 @@ pub enum ProcedureEvent {
     Map(Caller<Option<Arc<ClusterMap>>>, Arc<ClusterMap>),
     /// A request for a fence arrives at the owner.
     Fence {
-        caller: Caller<bool>,
+        caller: Caller<Vec<u32>>,
         owner: HostId,
-        segment: SegmentKey,
         target: FenceTarget,
+        segments: Vec<SegmentKey>,
     },
     /// A notice of changed reservations arrives at a gateway, or has waited there for its map.
     Notice {
@@ -182,8 +182,8 @@ impl World {
                 }
                 self.deliver(id, reply.with(Some(map)))?
             }
-            ProcedureEvent::Fence { caller, owner, segment, target } => {
-                self.begin_fence(caller, owner, segment, target)?
+            ProcedureEvent::Fence { caller, owner, target, segments } => {
+                self.begin_fence(caller, owner, target, segments)?
             }
             ProcedureEvent::Notice { caller, to, notice } => self.take_notice(caller, to, notice)?,
             ProcedureEvent::PollWriteback(caller) => self.poll_writeback(caller)?,
@@ -233,8 +233,8 @@ impl World {
         match order {
             Order::Propose(command, reply) => self.call(id.host, *command, OnReply::Procedure((id, reply))),
             Order::ReadMap { reply, .. } => self.soon(ProcedureEvent::ReadMap((id, reply))),
-            Order::Fence { owner, segment, target, reply } => {
-                self.send_fence((id, reply), owner, segment, target)
+            Order::Fence { owner, target, segments, reply } => {
+                self.send_fence((id, reply), owner, target, segments)
             }
             Order::Act(action) => act(self, id, action)?
                 .into_iter()

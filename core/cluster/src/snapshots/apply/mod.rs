@@ -40,6 +40,7 @@ pub(crate) fn apply(map: &mut ClusterMap, command: SnapshotCommand) -> Outcome {
         }
         SnapshotCommand::SetSchedule { subject, schedule } => set_schedule(map, subject, schedule),
         SnapshotCommand::Flattened { volume, salvages } => flattened(map, volume, salvages),
+        SnapshotCommand::Progress { snapshots, fenced } => note_progress(map, snapshots, fenced),
     }
 }
 
@@ -165,6 +166,15 @@ fn finish(map: &mut ClusterMap, subject: Subject, ids: &[SnapshotId], was_frozen
         _ => {}
     }
     Ok((SingleResult::Done, Changed::Yes))
+}
+
+fn note_progress(map: &mut ClusterMap, mut ids: Vec<SnapshotId>, fenced: u32) -> Outcome {
+    ids.retain(|id| map.snapshot(*id).is_some_and(|snapshot| snapshot.is_pending && snapshot.progress < fenced));
+    for id in &ids {
+        change(map, *id, |snapshot| snapshot.progress = fenced);
+    }
+
+    Ok((SingleResult::Done, if ids.is_empty() { Changed::No } else { Changed::Yes }))
 }
 
 /// Gives the generation of a pending snapshot to the volume's clients, whose writes may be waiting for it.
