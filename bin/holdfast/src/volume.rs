@@ -10,7 +10,7 @@ use clap::Subcommand;
 use holdfast_api::reservations::{Reservations, UNRESERVE_VOLUME};
 use holdfast_api::size::show;
 use holdfast_api::snapshots::{CLONE_VOLUME, SubjectType};
-use holdfast_api::volumes::{
+use holdfast_api::volumes::{CHECK_DIFFERENCES, 
     self, CREATE_VOLUME, ChangedCopies, CreateVolume, DELETE_VOLUME, DeleteVolume, RESIZE_VOLUME,
     RESOLVE_VOLUME, ResizeVolume, ResolveVolume, SALVAGE_VOLUME, SET_VM_COPIES, SET_VOLUME_COPIES, SetCopies,
     VOLUME, VOLUMES,
@@ -120,8 +120,8 @@ Exit code 1 when copies differ or a checksum is wrong.")]
 
 Use this when the alarm copies-differ is open. It affects only the segments (1 GiB each) whose
 copies differ. `holdfast volume check` lists their blocks. Afterwards, check the guest's file
-systems, or restore a backup. The command checks the volume first, so that the other copies can
-repair the one that stays.")]
+systems, or restore a backup. The command checks these segments first, so that the other copies
+can repair the one that stays.")]
     Resolve {
         /// Volume name
         #[arg(value_parser = value::stored_volume)]
@@ -238,7 +238,7 @@ impl Volume {
                     format!("The other copies of volume {name} are being rebuilt from those on {keep}.");
                 let request = ResolveVolume { keep };
                 context.dry_run(true).send(&RESOLVE_VOLUME, &name, &request)?;
-                check::report(context, &name)?;
+                check::report(context, &CHECK_DIFFERENCES, &name)?;
                 let done = context.send(&RESOLVE_VOLUME, &name, &request)?;
                 output::done(context.json(), &done, &text)
             }

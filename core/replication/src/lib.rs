@@ -25,7 +25,7 @@ pub use message::{
     Body, Envelope, Message, SealState, SegmentOp, SegmentReply, SegmentRequest, SegmentResult,
 };
 pub use owner::{
-    CheckDifference, CheckReport, CopyRole, CopyStatus, DifferenceKind, Owner, OwnerOutput, OwnerStatus,
+    CheckDifference, CheckReport, CheckScope, CopyRole, CopyStatus, DifferenceKind, Owner, OwnerOutput, OwnerStatus,
     RecordTimes, ResyncStatus, Verdict, WriteTimes, data_reply, status_reply,
 };
 pub use replica::{Replica, ReplicaOutput, ReplicaStatus};

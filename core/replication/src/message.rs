@@ -48,6 +48,8 @@ impl Message {
                         | Body::ImageReply { .. }
                         | Body::Digest { .. }
                         | Body::DigestReply { .. }
+                        | Body::ListExtents { .. }
+                        | Body::ExtentsReply { .. }
                         | Body::Snapshot { .. }
                         | Body::SnapshotReply { .. }
                 )
@@ -189,6 +191,13 @@ pub enum Body {
         number: u64,
         owner_disk: DiskId,
     },
+    /// Asks in which extents the copy has anything to compare. Since format 55.
+    ListExtents { number: u64 },
+    ExtentsReply {
+        number: u64,
+        /// See [`holdfast_types::StoreOrder::ListExtents`].
+        extents: Vec<ExtentIndex>,
+    },
     /// Appends records after `prev`. Their data travels in the message payload.
     #[serde(skip)]
     Append {
@@ -238,6 +247,7 @@ impl Body {
             | Body::DigestReply { .. }
             | Body::ReserveSpaceReply { .. }
             | Body::SnapshotReply { .. }
+            | Body::ExtentsReply { .. }
             | Body::FinishReply => true,
             Body::Seal { .. }
             | Body::Append { .. }
@@ -252,6 +262,7 @@ impl Body {
             | Body::ReserveSpace { .. }
             | Body::Finish { .. }
             | Body::Snapshot { .. }
+            | Body::ListExtents { .. }
             | Body::Release { .. } => false,
         }
     }

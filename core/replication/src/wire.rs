@@ -411,6 +411,10 @@ fn validate_plain(body: &Body) -> Result<(), WireError> {
         Body::ReserveSpace { wanted: WantedSpace::Versions { range, .. }, .. } => {
             ensure(range.in_segment(), "range")
         }
+        Body::ExtentsReply { extents, .. } => {
+            let is_rising = extents.is_sorted_by(|earlier, later| earlier < later);
+            ensure(is_rising && extents.last().is_none_or(|last| *last <= DISCARD_EXTENT), "extents")
+        }
         Body::DigestReply { blocks, .. } => {
             let rising = blocks.windows(2).all(|w| w[0].block < w[1].block);
             let inside = blocks.last().is_none_or(|b| b.block.0 < STORED_BLOCKS);

@@ -113,8 +113,13 @@ impl Disk {
             StoreOrder::ReadImage { extent, since } => {
                 self.start_job(key, token, JobKind::Image { extent, since }, out);
             }
+            StoreOrder::ListExtents => {
+                self.scrub_journal(now, out);
+                let outcome = StoreOutcome::Extents(self.extents_to_digest(key));
+                out.push(StoreOutput::Done { segment: key, token, outcome });
+            }
             StoreOrder::Digest { extent } => {
-                // Every check of a copy begins with this extent.
+                // A check without a list of extents begins with this one.
                 if extent == ExtentIndex(0) {
                     self.scrub_journal(now, out);
                 }

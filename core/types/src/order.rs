@@ -114,6 +114,9 @@ pub enum StoreOrder {
     /// Returns the LSN and checksum of every block of the extent that was ever written. The data is read from
     /// the disk, bypassing caches. Outcome: `Digest`.
     Digest { extent: ExtentIndex },
+    /// Lists the extents in which a `Digest` has anything to read or to verify. The list is empty only if the copy has
+    /// neither blocks nor versions. Outcome: `Extents`.
+    ListExtents,
     /// Replaces a damaged block with the intact `block`, provided that both have the same LSN. Outcome:
     /// `Healed`.
     Heal { block: ImageBlock },
@@ -184,6 +187,8 @@ pub enum StoreOutcome {
         /// Digests in block order.
         blocks: Vec<BlockDigest>,
     },
+    /// Extents in ascending order.
+    Extents(Vec<ExtentIndex>),
     Healed {
         /// True if the block was replaced. A block whose LSN has changed is not replaced.
         replaced: bool,

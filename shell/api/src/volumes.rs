@@ -282,6 +282,13 @@ pub const RESOLVE_VOLUME: Endpoint<String, Empty, ResolveVolume, Empty> = Endpoi
 .dangerous(&[Danger::irreversible(
     "Where the copies of volume {volume} differ, all but those on the chosen host are discarded.",
 )]);
+pub const CHECK_DIFFERENCES: Endpoint<String, Empty, Empty, Task> = Endpoint::post(
+    "/v1/volumes/{volume}/check-differences",
+    Role::Operator,
+    "Compare the copies of at least those segments that are known to differ; the result of the task is a CheckReport",
+)
+.starts_task()
+.harmless();
 pub const CHECK_VOLUME: Endpoint<String, Empty, Empty, Task> = Endpoint::post(
     "/v1/volumes/{volume}/check",
     Role::Operator,

@@ -7,7 +7,7 @@ use holdfast_engine::shards::{Dispatcher, Layout};
 use holdfast_engine::status::{DiskStatus, EngineStatus};
 use holdfast_engine::{DiskOpen, Engine, Input};
 use holdfast_types::{
-    ConnectionId, DiskId, HostId, ProcessId, ProcessIncarnation, SessionId, Time, VolumeId,
+    ConnectionId, DiskId, HostId, ProcessId, ProcessIncarnation, SegmentKey, SessionId, Time, VolumeId,
 };
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -168,6 +168,23 @@ impl DataHandle {
             }))
         });
         answers.recv().await
+    }
+
+    /// Returns those of the segments for which [`Engine::owns_empty`] is true.
+    pub async fn owned_and_empty(&self, segments: &[SegmentKey]) -> Vec<SegmentKey> {
+        let mut answers = self.ask(|answer| {
+            let mut segments = segments.to_vec();
+            Mail::Query(Box::new(move |engine| {
+                segments.retain(|segment| engine.owns_empty(*segment));
+                let _ = answer.send(segments);
+            }))
+        });
+
+        let mut empty = Vec::new();
+        while let Some(of_shard) = answers.recv().await {
+            empty.extend(of_shard);
+        }
+        empty
     }
 
     /// Attaches a disk to its shard.

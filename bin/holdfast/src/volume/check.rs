@@ -6,16 +6,18 @@ use crate::host_names::HostNames;
 use crate::{output, task};
 use holdfast_api::checks::{CheckFinding, CheckReport};
 use holdfast_api::size::show;
+use holdfast_api::tasks::Task;
+use holdfast_api::endpoint::{Empty, Endpoint};
 use holdfast_api::volumes::CHECK_VOLUME;
 
 /// Message for blocks that changed during every attempt to compare their copies.
 const TOO_BUSY: &str = "written too often to be compared: run it again when the volume is quieter.";
 
 /// Runs a check, and returns its report.
-pub fn report(context: &Context, name: &str) -> Result<CheckReport, Failure> {
+pub fn report(context: &Context, check: &Endpoint<String, Empty, Empty, Task>, name: &str) -> Result<CheckReport, Failure> {
     let client = context.client()?;
     let task = context.block_on(async {
-        let task = client.ask(&CHECK_VOLUME, name).await?;
+        let task = client.ask(check, name).await?;
         task::follow(&client, task.id, context.json()).await
     })?;
     let report = task.result.and_then(|result| serde_json::from_value::<CheckReport>(result).ok());
@@ -24,7 +26,7 @@ pub fn report(context: &Context, name: &str) -> Result<CheckReport, Failure> {
 
 /// Runs a check, and shows its findings. Fails if one was not repaired.
 pub fn require_intact(context: &Context, name: &str) -> Result<(), Failure> {
-    let report = report(context, name)?;
+    let report = report(context, &CHECK_VOLUME, name)?;
     if !report.findings.is_empty() && !context.json() {
         output::line(&text(&report, &context.host_names()?))?;
     }
@@ -35,7 +37,7 @@ pub fn require_intact(context: &Context, name: &str) -> Result<(), Failure> {
 }
 
 pub fn run(context: &Context, name: &str) -> Result<(), Failure> {
-    let report = report(context, name)?;
+    let report = report(context, &CHECK_VOLUME, name)?;
     match context.json() {
         true => output::json(&report)?,
         false => output::line(&text(&report, &context.host_names()?))?,

@@ -38,7 +38,12 @@ impl Difference {
 impl ClusterMap {
     /// Returns true if the copies of any segment of the volume differ.
     pub fn has_difference(&self, volume: VolumeId) -> bool {
-        let first = self.differences.range(SegmentId { volume, index: 0 }..).next();
-        first.is_some_and(|(segment, _)| segment.volume == volume)
+        self.differing_segments(volume).next().is_some()
+    }
+
+    /// Returns the ascending indexes of the volume's segments whose copies differ.
+    pub fn differing_segments(&self, volume: VolumeId) -> impl Iterator<Item = u32> {
+        let all = SegmentId { volume, index: 0 }..=SegmentId { volume, index: u32::MAX };
+        self.differences.range(all).map(|(segment, _)| segment.index)
     }
 }

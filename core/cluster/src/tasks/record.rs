@@ -67,6 +67,8 @@ pub enum TaskWork {
         /// The digest of the request without its secrets, by which a repetition finds the task.
         digest: u64,
     },
+    /// The task compares the copies of the segments with these ascending indexes. Since format 55.
+    CheckSegments(VolumeId, Vec<u32>),
 }
 
 /// The temporary VM of a cluster's test.
@@ -88,7 +90,7 @@ impl TaskWork {
         }
         match *self {
             Self::CreateVm(vm) | Self::Migrate(vm) => Some(Subject::Vm(vm)),
-            Self::Check(volume) | Self::Flatten(volume) => Some(Subject::Volume(volume)),
+            Self::Check(volume) | Self::CheckSegments(volume, _) | Self::Flatten(volume) => Some(Subject::Volume(volume)),
             Self::Rollback(subject)
             | Self::Backup(BackupJob { work: BackupWork::Store { subject, .. }, .. }) => Some(subject),
             Self::Backup(BackupJob { work: BackupWork::Restore { ref volumes, .. }, .. }) => {
@@ -121,12 +123,18 @@ impl crate::ClusterMap {
         self.tasks.values().find(|task| task.ended.is_none() && task.work.test_guest().is_some())
     }
 
-    /// Returns the result of the volume's last check, if that is recent.
-    pub fn recent_check(&self, volume: VolumeId, now: UnixSeconds) -> Option<&str> {
-        let last = self
-            .tasks
-            .values()
-            .rfind(|task| task.work == TaskWork::Check(volume) && task.result.is_some())?;
+    /// Returns the result of the volume's last check, if that is recent. With `needed`, a check of only these segments
+    /// counts too.
+    pub fn recent_check(&self, volume: VolumeId, needed: Option<&[u32]>, now: UnixSeconds) -> Option<&str> {
+        let suffices = |work: &TaskWork| match (work, needed) {
+            (TaskWork::Check(of), _) => *of == volume,
+            (TaskWork::CheckSegments(of, checked), Some(needed)) => {
+                *of == volume && needed.iter().all(|index| checked.binary_search(index).is_ok())
+            }
+            _ => false,
+        };
+
+        let last = self.tasks.values().rfind(|task| suffices(&task.work) && task.result.is_some())?;
         last.result
             .as_deref()
             .filter(|_| last.ended.is_some_and(|ended| now.0.saturating_sub(ended.0) < CHECK_VALID_SECONDS))

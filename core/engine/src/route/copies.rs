@@ -8,8 +8,8 @@ use crate::timers::TimerKey;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::RangeBounds;
-use holdfast_cluster::{FenceTarget, HostState};
-use holdfast_replication::{Message, Owner, OwnerOutput, RecordTimes, Replica, ReplicaOutput, WriteTimes};
+use holdfast_cluster::{FenceTarget, Format, HostState};
+use holdfast_replication::{CheckScope, Message, Owner, OwnerOutput, RecordTimes, Replica, ReplicaOutput, WriteTimes};
 use holdfast_store::HintedMap;
 use holdfast_types::{
     BlockError, BlockRange, DequeSet, DiskId, Duration, Epoch, GatewayId, GrantReason, HostId, OrderSource,
@@ -159,7 +159,6 @@ impl Engine {
                     owner.propose_takeover(now, id, incarnation, o)
                 });
             }
-            OwnerOutput::CheckProgress { .. } => {}
             OwnerOutput::Fenced { gateway, session: Some(session) } => {
                 self.fences.note_committed(segment, FenceTarget { gateway, session });
             }
@@ -315,7 +314,14 @@ impl Engine {
             return out.push(Output::Checked { number, report: None });
         };
         owned.checks.push(number);
-        self.with_owner(now, segment, out, |owner, o| owner.start_check(now, pace, o));
+
+        let scope = if self.map.format >= Format::V0_2 { CheckScope::Listed } else { CheckScope::All };
+        self.with_owner(now, segment, out, |owner, o| owner.start_check(now, pace, scope, o));
+    }
+
+    /// Returns true if this shard owns the segment, and its own copy has no extent on the disk.
+    pub fn owns_empty(&self, segment: SegmentKey) -> bool {
+        self.copies.owners.get(&segment).is_some_and(|owned| self.extents_of(segment, owned.disk) == 0)
     }
 
     /// Proposes a new owner for every segment that this host owns. The candidates are live hosts with an

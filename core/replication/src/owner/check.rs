@@ -1,6 +1,8 @@
 //! `volume check`: compares the on-disk data of all copies in the in-sync set S, extent by extent.
 //!
-//! Each copy reports a digest: the LSN and checksum of every block in the extent. If a block was written
+//! The copies first list their extents, and those that none of them lists are skipped (docs/decisions/0148).
+//!
+//! Each copy then reports a digest: the LSN and checksum of every block in the extent. If a block was written
 //! after any copy took its digest, the block is compared again in a later round. All other blocks must be
 //! equal. A block with a wrong checksum is healed, and a difference with valid checksums is reported,
 //! with the wrong copies if they can be proved (docs/decisions/0098).
@@ -20,7 +22,7 @@ use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 use holdfast_types::{
     BLOCK_BYTES, BlockContent, BlockDigest, BlockIndex, Duration, Epoch, ExtentIndex, Lsn, ReplicaRef,
-    SEGMENT_EXTENTS, SnapshotAnswer, SnapshotNumber, Time, Version,
+    DISCARD_EXTENT, SnapshotAnswer, SnapshotNumber, Time, Version,
 };
 
 /// Maximum number of comparison rounds for blocks that concurrent writes keep changing.
@@ -203,10 +205,23 @@ impl CheckReport {
     }
 }
 
+/// The extents that a check compares.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckScope {
+    /// Those that any copy lists.
+    Listed,
+    /// All, because a copy of version 0.1 cannot list them.
+    All,
+}
+
 /// State of a check in progress.
 #[derive(Debug)]
 pub(crate) struct Check {
-    extent: ExtentIndex,
+    /// The extent that is being compared. `None` while the copies list theirs.
+    extent: Option<ExtentIndex>,
+    remaining: BTreeSet<ExtentIndex>,
+    /// True while no copy has listed anything, so that there are no versions either.
+    is_empty: bool,
     copies: BTreeSet<ReplicaRef>,
     asked: BTreeMap<u64, ReplicaRef>,
     replies: BTreeMap<ReplicaRef, (Lsn, Vec<BlockDigest>)>,
@@ -253,9 +268,9 @@ impl Check {
 }
 
 impl Owner {
-    /// Starts to compare all extents on all copies of the in-sync set S. `pace` is the minimum pause between
+    /// Starts to compare the extents on all copies of the in-sync set S. `pace` is the minimum pause between
     /// extents. If a check is already running, it continues with the shorter of the two pauses.
-    pub fn start_check(&mut self, now: Time, pace: Duration, out: &mut Vec<OwnerOutput>) {
+    pub fn start_check(&mut self, now: Time, pace: Duration, scope: CheckScope, out: &mut Vec<OwnerOutput>) {
         if let Some(check) = &mut self.check {
             check.pace = Duration(check.pace.0.min(pace.0));
             return;
@@ -264,8 +279,15 @@ impl Owner {
             return;
         }
         let copies: BTreeSet<ReplicaRef> = self.set.iter().copied().collect();
+        let mut remaining: BTreeSet<ExtentIndex> = match scope {
+            CheckScope::Listed => BTreeSet::new(),
+            CheckScope::All => (0..=DISCARD_EXTENT.0).map(ExtentIndex).collect(),
+        };
+
         self.check = Some(Check {
-            extent: ExtentIndex(0),
+            extent: remaining.pop_first(),
+            remaining,
+            is_empty: scope == CheckScope::Listed,
             copies,
             asked: BTreeMap::new(),
             replies: BTreeMap::new(),
@@ -306,14 +328,32 @@ impl Owner {
         self.send_pending_digest_requests(now, out);
     }
 
-    /// Sends the digest request to every copy that has not replied yet. Duplicate replies are ignored.
+    /// Sends the request for a digest or a list to every copy that has not replied yet. Duplicate replies are ignored.
     fn send_pending_digest_requests(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let Some(check) = &mut self.check else { return };
         check.resend_at = now + RESEND_INTERVAL;
         let (extent, asked) = (check.extent, check.asked.clone());
         for (number, copy) in asked {
-            self.send(copy, Body::Digest { number, extent }, out);
+            let body = extent.map_or(Body::ListExtents { number }, |extent| Body::Digest { number, extent });
+            self.send(copy, body, out);
         }
+    }
+
+    pub(super) fn check_listed(
+        &mut self,
+        now: Time,
+        copy: ReplicaRef,
+        number: u64,
+        extents: Vec<ExtentIndex>,
+        out: &mut Vec<OwnerOutput>,
+    ) {
+        let is_asked = |check: &&mut Check| check.extent.is_none() && check.asked.get(&number) == Some(&copy);
+        let Some(check) = self.check.as_mut().filter(is_asked) else { return };
+        check.is_empty &= extents.is_empty();
+        check.remaining.extend(extents);
+
+        // The listing ends like the comparison of an extent without blocks.
+        self.check_digest(now, copy, number, Lsn(0), &[], out);
     }
 
     pub(super) fn check_digest(
@@ -396,18 +436,16 @@ impl Owner {
         }
         check.rounds = 0;
         check.absent_at.clear();
-        check.extent = ExtentIndex(check.extent.0 + 1);
-        let done = check.extent.0;
-        // A clone's discard bits follow its data.
-        if done == SEGMENT_EXTENTS + u32::from(self.has_origin) || check.copies.is_empty() {
+        // Only a clone has discard bits, which follow its data.
+        check.extent = check.remaining.pop_first().filter(|next| self.has_origin || *next != DISCARD_EXTENT);
+        if check.extent.is_none() || check.copies.is_empty() {
             let copies = check.copies.iter().copied().collect();
-            let sync = self.had_snapshots().then(|| VersionSync::for_check(now, self, copies));
+            let has_versions = !check.is_empty && self.had_snapshots();
+            let sync = has_versions.then(|| VersionSync::for_check(now, self, copies));
             return self.check_versions(now, sync, out);
         }
+
         let read = check.replies.values().any(|(_, blocks)| !blocks.is_empty());
-        if done.is_multiple_of(64) {
-            out.push(OwnerOutput::CheckProgress { done, total: SEGMENT_EXTENTS });
-        }
         let active = is_recent(self.last_client_activity.max(self.last_request), now);
         let share = if active { PAUSE_FACTOR } else { 0 };
         let pause = (now.since(check.began).0 * share).min(MAX_PAUSE.0);

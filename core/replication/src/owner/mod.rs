@@ -47,7 +47,7 @@ use crate::message::{Body, Envelope, SegmentReply, SegmentRequest};
 use activation::{Activation, Phase};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-pub use check::{CheckDifference, CheckReport, DifferenceKind, Verdict};
+pub use check::{CheckDifference, CheckReport, CheckScope, DifferenceKind, Verdict};
 use copy::Copy;
 use holdfast_types::{
     ActiveConfig, DequeMap, Epoch, GatewayId, HostId, SessionId, Lsn, ProcessIncarnation, ReplicaRef, SegmentCommand,
@@ -101,12 +101,6 @@ pub enum OwnerOutput {
     Fenced {
         gateway: GatewayId,
         session: Option<SessionId>,
-    },
-    CheckProgress {
-        /// Number of extents compared so far.
-        done: u32,
-        /// Total number of extents.
-        total: u32,
     },
     CheckDone(CheckReport),
     /// An entry for the event log.
@@ -274,6 +268,7 @@ impl Owner {
                 self.check_digest(now, copy, number, at, &blocks, out);
                 self.resync_digest(now, copy, number, at, blocks, out);
             }
+            Body::ExtentsReply { number, extents } => self.check_listed(now, copy, number, extents, out),
             Body::ReserveSpaceReply { number, refusal, spare, credit } => {
                 self.reservation_replied(now, copy, number, refusal.map_or(Ok(credit), Err), spare, out);
             }

@@ -22,6 +22,7 @@ pub(crate) enum Service {
     Heal { peer: Peer, number: u64 },
     Image { peer: Peer, number: u64 },
     Digest { peer: Peer, number: u64 },
+    ListExtents { peer: Peer, number: u64 },
     ReserveSpace { peer: Peer, number: u64 },
     Snapshot { peer: Peer, number: u64 },
 }
@@ -34,6 +35,7 @@ impl Service {
             | Service::Heal { peer, .. }
             | Service::Image { peer, .. }
             | Service::Digest { peer, .. }
+            | Service::ListExtents { peer, .. }
             | Service::Snapshot { peer, .. }
             | Service::ReserveSpace { peer, .. } => *peer,
         }
@@ -93,6 +95,7 @@ impl Replica {
             Body::Digest { number, extent } => {
                 (Service::Digest { peer, number }, StoreOrder::Digest { extent })
             }
+            Body::ListExtents { number } => (Service::ListExtents { peer, number }, StoreOrder::ListExtents),
             Body::ReserveSpace { number, wanted, after } => {
                 (Service::ReserveSpace { peer, number }, StoreOrder::ReserveSpace { wanted, after })
             }
@@ -151,6 +154,9 @@ impl Replica {
             (Service::Digest { number, .. }, StoreOutcome::Digest { at, blocks }) => {
                 Body::DigestReply { number, at, blocks }
             }
+            (Service::ListExtents { number, .. }, StoreOutcome::Extents(extents)) => {
+                Body::ExtentsReply { number, extents }
+            }
             (Service::ReserveSpace { number, .. }, StoreOutcome::SpaceReserved { spare, credit }) => {
                 Body::ReserveSpaceReply { number, refusal: None, spare, credit }
             }
@@ -161,8 +167,8 @@ impl Replica {
                 Body::SnapshotReply { number, answer: outcome.into_snapshot_answer() }
             }
             (Service::ReserveSpace { .. }, _) => return,
-            // Send no reply if the store refused to compute the digest. The owner will retry.
-            (Service::Digest { .. }, _) => return,
+            // Send no reply if the store refused. The owner will retry.
+            (Service::Digest { .. } | Service::ListExtents { .. }, _) => return,
         };
         self.send(peer, body, out);
     }

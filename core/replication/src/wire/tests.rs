@@ -110,6 +110,8 @@ fn bodies() -> Vec<Body> {
         Body::Finish { dedup: DedupState::default() },
         Body::FinishReply,
         Body::Release { number: 8, owner_disk: DiskId(78) },
+        Body::ListExtents { number: 9 },
+        Body::ExtentsReply { number: 9, extents: [0, 1024].map(holdfast_types::ExtentIndex).into() },
     ]
 }
 

@@ -173,6 +173,7 @@ impl Store {
                 StoreOutcome::Installed
             }
             StoreOrder::Digest { extent } => self.digest(extent),
+            StoreOrder::ListExtents => StoreOutcome::Extents(self.changed(Lsn(0))),
             StoreOrder::Snapshot(_) => unreachable!("these tests take no snapshots"),
             StoreOrder::Heal { .. } => StoreOutcome::Healed { replaced: false },
             StoreOrder::Reset { base, sealed } => {

@@ -107,7 +107,7 @@ pub struct Script {
     pub proposals: Vec<(u64, SegmentCommand)>,
     /// Pending operations on the local store.
     pub orders: Vec<(u64, StoreOrder)>,
-    /// Numbers of the committed fences.
+    /// The sessions of the committed fences.
     pub fenced: Vec<Option<SessionId>>,
     /// The candidate hosts of the owner's last takeover request.
     pub takeover_candidates: Vec<HostId>,
@@ -209,7 +209,6 @@ impl Script {
                 OwnerOutput::Event(event) => self.events.push(event),
                 OwnerOutput::RequestTakeover { hosts } => self.takeover_candidates = hosts,
                 OwnerOutput::CheckDone(report) => self.checks.push(report),
-                OwnerOutput::CheckProgress { .. } => {}
             }
         }
         for (from, body) in answers {

@@ -205,6 +205,18 @@ impl Disk {
         self.job_step(id, out);
     }
 
+    /// Returns the extents whose digests cover all blocks and all pages of a copy. See [`Self::begin_digest`].
+    pub(crate) fn extents_to_digest(&self, key: SegmentKey) -> Vec<ExtentIndex> {
+        let Some(s) = self.segments.get(&key) else { return Vec::new() };
+        let used = s.extents.iter().map(|(at, _)| at).chain(s.overlay.extents.iter().map(|(at, _)| *at));
+        let verifier = |at: u32| at.checked_sub(VERSION_EXTENT.0).map_or(at, |version| version % SEGMENT_EXTENTS);
+
+        let mut extents: Vec<ExtentIndex> = used.map(verifier).map(ExtentIndex).collect();
+        extents.sort_unstable();
+        extents.dedup();
+        extents
+    }
+
     /// Verifies pages on the disk before a digest, because the cache could hide their damage for months. Each extent
     /// takes its share of the version extents, so that a scrub covers every page that a start needs.
     fn begin_digest(&mut self, id: u64, extent: ExtentIndex, out: &mut Vec<StoreOutput>) {

@@ -7,7 +7,7 @@ use crate::liveness::PeerWork;
 use crate::membership::{members, raft_group};
 use crate::observe::{guard, history, load, log_bundles, measurements, network_check, recorder, report};
 use crate::rpc::peers::OwnRequest;
-use crate::rpc::{HostRequest, fences};
+use crate::rpc::{HostRequest, fences, segment_keys};
 use crate::services::Services;
 use crate::snapshots;
 use crate::update;
@@ -89,7 +89,7 @@ async fn handle_request(services: &Services, request: Bytes) -> Option<Bytes> {
             !fences::fence(&shared.replies.fences, &shared.data, target, vec![segment]).await.is_empty()
         },
         fences::FenceSegments { target, volume, segments } => {
-            fences::fence(&shared.replies.fences, &shared.data, target, fences::keys(volume, &segments)).await
+            fences::fence(&shared.replies.fences, &shared.data, target, segment_keys(volume, &segments)).await
         },
         members::GetMembers {} => members::roster(&shared.map()),
         members::Reach { host } => members::reaches(shared, host).await,
@@ -106,6 +106,9 @@ async fn handle_request(services: &Services, request: Bytes) -> Option<Bytes> {
         trust::GetAuthority {} => trust::share_authority(shared).await,
         login_links::OpenLoginLink { proof } => services.links.open(&proof),
         check::CheckSegment { segment } => check::check_local(shared, segment, Duration::ZERO).await,
+        check::CheckEmptySegments { volume, segments } => {
+            check::check_empty(shared, &segment_keys(volume, &segments)).await
+        },
         sessions::AskInitiator { target } => sessions::is_initiator_alive(shared, target).await,
         reservations::NotifyGateway { notice } => reservations::take_notice(shared, notice).await,
         shutdown::ExchangeShutdown { from, report } => vms.shutdown.exchange(shared, from, report),

@@ -28,7 +28,8 @@ async fn execute(services: Arc<Services>, map: Arc<ClusterMap>, task: TaskId, wo
     let logs_success = matches!(work, TaskWork::Rollback(_) | TaskWork::Backup(_));
     let done = match work {
         TaskWork::TestCluster(_) | TaskWork::Import { .. } => return,
-        TaskWork::Check(volume) => check::volume(shared, volume, task).await,
+        TaskWork::Check(volume) => check::volume(shared, volume, None, task).await,
+        TaskWork::CheckSegments(volume, ref only) => check::volume(shared, volume, Some(only), task).await,
         TaskWork::Rollback(subject) => {
             until_ended(shared, task, rollback::execute(shared, subject, task)).await.map(|()| String::new())
         }

@@ -6,14 +6,14 @@
 //! which fences are committed so far, and must ask again for the others.
 
 use crate::rpc::engine_replies::NEXT_REQUEST_ID;
-use crate::rpc::host_requests;
+use crate::rpc::{SegmentList, host_requests, segment_list};
 use crate::rpc::peers::PeerClient;
 use futures::future::join_all;
 use holdfast_cluster::{FenceTarget, Format};
 use holdfast_data::DataHandle;
 use holdfast_engine::Input;
 use holdfast_engine::route::fences::REPLY_AFTER;
-use holdfast_types::{GatewayId, HostId, SegmentId, SegmentIncarnation, SegmentKey, SessionId, VolumeId};
+use holdfast_types::{GatewayId, HostId, SegmentKey, SessionId, VolumeId};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -30,7 +30,7 @@ host_requests! {
     /// Asks for a fence in one segment, as version 0.1 does. The reply is true if it is committed.
     Fence { segment: SegmentKey, gateway: GatewayId, session: SessionId } -> bool;
     /// Asks for a fence in the segments with these indexes. The reply has the indexes of the committed ones.
-    FenceSegments { target: FenceTarget, volume: VolumeId, segments: Vec<(u32, SegmentIncarnation)> } -> Vec<u32>;
+    FenceSegments { target: FenceTarget, volume: VolumeId, segments: SegmentList } -> Vec<u32>;
 }
 
 /// A shard's answer.
@@ -62,12 +62,6 @@ impl Fences {
     }
 }
 
-/// Returns the segments that a [`FenceSegments`] names.
-pub fn keys(volume: VolumeId, segments: &[(u32, SegmentIncarnation)]) -> Vec<SegmentKey> {
-    let key = |&(index, incarnation)| SegmentKey { segment: SegmentId { volume, index }, incarnation };
-    segments.iter().map(key).collect()
-}
-
 /// Logs a fence in segments that this host owns. Returns the indexes of those that have committed it.
 pub async fn fence(fences: &Fences, data: &DataHandle, target: FenceTarget, segments: Vec<SegmentKey>) -> Vec<u32> {
     let (number, mut parts) = fences.expect();
@@ -94,7 +88,7 @@ pub async fn ask_owner(
     keys: &[SegmentKey],
 ) -> Vec<u32> {
     let Some(first) = keys.first() else { return Vec::new() };
-    let segments = keys.iter().map(|key| (key.segment.index, key.incarnation)).collect();
+    let segments = segment_list(keys);
 
     match peers.call_host(owner, &FenceSegments { target, volume: first.segment.volume, segments }).await {
         Ok(committed) => committed,

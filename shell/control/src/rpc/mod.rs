@@ -5,6 +5,7 @@ pub mod fences;
 pub mod peers;
 
 use bytes::Bytes;
+use holdfast_types::{SegmentId, SegmentIncarnation, SegmentKey, VolumeId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -17,6 +18,19 @@ pub trait HostRequest: Serialize + DeserializeOwned {
     fn encode(&self) -> Bytes {
         format!("{} {}", Self::NAME, serde_json::to_string(self).unwrap_or_default()).into()
     }
+}
+
+/// The indexes and incarnations of some segments of one volume. This form keeps a request for thousands of them short.
+pub type SegmentList = Vec<(u32, SegmentIncarnation)>;
+
+pub fn segment_list(keys: &[SegmentKey]) -> SegmentList {
+    keys.iter().map(|key| (key.segment.index, key.incarnation)).collect()
+}
+
+/// Reverses [`segment_list`].
+pub fn segment_keys(volume: VolumeId, list: &[(u32, SegmentIncarnation)]) -> Vec<SegmentKey> {
+    let key = |&(index, incarnation)| SegmentKey { segment: SegmentId { volume, index }, incarnation };
+    list.iter().map(key).collect()
 }
 
 /// Declares a struct for each request, and the type of its reply. Other hosts know a request by the struct's name.

@@ -9,7 +9,7 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::tasks::Task;
 use holdfast_api::volumes::{
-    CHECK_VOLUME, CREATE_VOLUME, ChangedCopies, CreateVolume, DELETE_VOLUME, DeleteVolume, RESIZE_VOLUME,
+    CHECK_DIFFERENCES, CHECK_VOLUME, CREATE_VOLUME, ChangedCopies, CreateVolume, DELETE_VOLUME, DeleteVolume, RESIZE_VOLUME,
     RESOLVE_VOLUME, ResizeVolume, ResolveVolume, SET_VM_COPIES, SET_VOLUME_COPIES, Session, SetCopies,
     VOLUME, VOLUMES, Volume, VolumeDetail,
 };
@@ -38,6 +38,7 @@ pub(super) fn routes(routes: Routes) -> Routes {
         .on(&SET_VM_COPIES, |ask| ask.host.set_copies(SubjectType::Vm, ask.path, ask.body))
         .on(&RESOLVE_VOLUME, |ask| ask.host.resolve_volume(ask.path, ask.body))
         .on(&CHECK_VOLUME, |ask| ask.host.check_volume(ask.path))
+        .on(&CHECK_DIFFERENCES, |ask| ask.host.check_differences(ask.path))
 }
 
 impl Context {
@@ -197,7 +198,7 @@ impl Context {
         for volume in before.volumes.values().filter(|v| planned.volumes[&v.id].copies < v.copies) {
             let in_sync = before.segments_of(volume.id).flat_map(|info| &info.active.set);
             let may_stay = in_sync.filter(|copy| before.reachable(copy)).map(|copy| copy.host);
-            self.require_check(&before, volume, may_stay)?;
+            self.require_check(&before, volume, None, may_stay)?;
         }
         self.propose(command).await?;
         let after = self.newest_map().await;
@@ -216,10 +217,11 @@ impl Context {
         &self,
         map: &ClusterMap,
         holdfast_cluster::Volume { id, name, .. }: &holdfast_cluster::Volume,
+        segments: Option<&[u32]>,
         staying: impl Iterator<Item = HostId>,
     ) -> Result<(), ApiError> {
         let report = map
-            .recent_check(*id, unix_seconds())
+            .recent_check(*id, segments, unix_seconds())
             .and_then(|text| serde_json::from_str::<CheckReport>(text).ok());
         // No check can read all copies of a host that still lags in some segment.
         let lags = |host: &HostId| {
@@ -245,8 +247,9 @@ impl Context {
     async fn resolve_volume(self, name: String, request: ResolveVolume) -> Result<(), ApiError> {
         let map = self.newest_map().await;
         let (volume, host) = (self.find_stored_volume(&name)?, self.find_host(&request.keep)?);
-        if map.has_difference(volume.id) {
-            self.require_check(&map, &volume, [host].into_iter())?;
+        let differing = Vec::from_iter(map.differing_segments(volume.id));
+        if !differing.is_empty() {
+            self.require_check(&map, &volume, Some(&differing), [host].into_iter())?;
         }
         self.propose(Command::Volume(VolumeCommand::Resolve { volume: volume.id, host })).await?;
         self.audit(VolumeAction::Resolved { name, host });
@@ -269,7 +272,23 @@ impl Context {
     /// Compares all copies of a volume. The task's result is a [`crate::checks::CheckReport`].
     async fn check_volume(self, name: String) -> Result<Task, ApiError> {
         let (map, volume) = (self.newest_map().await, self.find_stored_volume(&name)?.id);
-        let (task, work) = (self.new_task(&map, format!("check volume {name}")), TaskWork::Check(volume));
+        self.begin_check(&map, format!("check volume {name}"), TaskWork::Check(volume)).await
+    }
+
+    /// Compares the copies of the segments that `volume resolve` would change.
+    async fn check_differences(self, name: String) -> Result<Task, ApiError> {
+        let map = self.newest_map().await;
+        if map.format < holdfast_cluster::Format::V0_2 {
+            return self.check_volume(name).await;
+        }
+
+        let volume = self.find_stored_volume(&name)?.id;
+        let work = TaskWork::CheckSegments(volume, map.differing_segments(volume).collect());
+        self.begin_check(&map, format!("check the differing segments of volume {name}"), work).await
+    }
+
+    async fn begin_check(&self, map: &ClusterMap, what: String, work: TaskWork) -> Result<Task, ApiError> {
+        let task = self.new_task(map, what);
         let command = Command::Task(TaskCommand::Begin { task: task.into(), work, now: unix_seconds() });
         let CommandResult::Task(id) = self.propose(command).await? else {
             return Err(unexpected_result());

@@ -3,12 +3,15 @@
 //! The check waits for copies whose host has only just restarted. The report lists any copy that was still
 //! skipped, with advice for the operator.
 
+mod owners;
+
 use crate::Shared;
 use crate::disks::reports;
-use crate::rpc::host_requests;
+use crate::rpc::{SegmentList, host_requests};
+use futures::future::join_all;
+use owners::Owners;
 use holdfast_api::checks::{CheckFinding, CheckReport};
 use holdfast_api::tasks::Progress;
-use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{ClusterMap, Command, CommandResult, CopyCommand, Difference, HostState, TaskId};
 use holdfast_engine::Input;
 use holdfast_replication::{CheckReport as Comparison, Verdict};
@@ -32,14 +35,17 @@ const MAX_FINDINGS: usize = 150;
 const WAIT_FOR_COPIES: Duration = Duration::from_secs(30);
 /// Delay before a segment is checked again because some of its copies could not be compared.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
-/// Maximum number of attempts to reach a segment's owner while ownership is changing.
+/// Maximum number of attempts to report a conflict while the segment's epoch is changing.
 const MAX_OWNER_ATTEMPTS: u32 = 5;
 const OWNER_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 host_requests! {
     /// Checks a segment. The reply is `None` if the host does not own it.
     CheckSegment { segment: SegmentKey } -> Option<SegmentCheckResult>;
+    /// Checks those of the segments that the host owns, and whose own copy is empty. The reply has their indexes.
+    CheckEmptySegments { volume: VolumeId, segments: SegmentList } -> Vec<(u32, SegmentCheckResult)>;
 }
+const DELETED: &str = "the volume was deleted during the check";
 const NOT_CHECKED: &str = "no copy could be checked; see `holdfast status`";
 const IN_DOUBT: &str =
     "differs from the other copies, and none is proved right; see `holdfast volume resolve --help`";
@@ -87,6 +93,13 @@ pub(crate) async fn check_local(
     let skipped = report.skipped.iter().map(|r| r.host).collect();
     let (unsettled, unlisted) = (report.unsettled, report.unlisted());
     Some(SegmentCheckResult { bytes: report.bytes, skipped, unsettled, findings, unlisted })
+}
+
+/// Checks the segments that seem empty, all at once. Each takes one round trip, and no read of data.
+pub(crate) async fn check_empty(shared: &Shared, segments: &[SegmentKey]) -> Vec<(u32, SegmentCheckResult)> {
+    let check = |key: SegmentKey| async move { Some((key.segment.index, check_local(shared, key, Pace::ZERO).await?)) };
+    let empty = shared.data.owned_and_empty(segments).await;
+    join_all(empty.into_iter().map(check)).await.into_iter().flatten().collect()
 }
 
 /// Returns a finding for each copy of a block that is damaged, or differs from the others.
@@ -183,20 +196,35 @@ fn in_snapshots(map: &ClusterMap, volume: VolumeId, range: &RangeInclusive<Snaps
     }
 }
 
-/// Checks all segments of a volume sequentially. Returns the report as JSON, or an error message.
-pub(crate) async fn volume(shared: &Shared, id: VolumeId, task: TaskId) -> Result<String, String> {
+/// Checks the segments of a volume, or `only` those with these ascending indexes. Returns the report as JSON, or an error
+/// message.
+pub(crate) async fn volume(
+    shared: &Shared,
+    id: VolumeId,
+    only: Option<&[u32]>,
+    task: TaskId,
+) -> Result<String, String> {
     let map = shared.map();
-    let volume = map.volumes.get(&id).ok_or("the volume was deleted during the check")?;
-    let mut segments: VecDeque<_> = map.segments_of(id).cloned().collect();
+    let volume = map.volumes.get(&id).ok_or(DELETED)?;
+    let is_wanted = |index| only.is_none_or(|only| only.binary_search(&index).is_ok());
+    let mut segments: VecDeque<_> = map.segments_of(id).filter(|info| is_wanted(info.key.segment.index)).cloned().collect();
     let total = segments.len() as u32;
     let mut report = CheckReport { volume: volume.name.clone(), segments: total, ..Default::default() };
     let (mut skipped, mut behind, mut until) = (BTreeSet::new(), BTreeSet::new(), None);
     let mut earlier = Vec::new();
+    let mut owners = Owners::new(shared);
     while let Some(info) = segments.front() {
         if shared.map().tasks.get(&task).is_none_or(|task| task.ended.is_some()) {
             return Err("cancelled".into());
         }
-        let mut checked = check_segment(shared, info).await.map_err(|e| e.to_string())?;
+        owners.check_empty_ahead(segments.iter().map(|info| info.key)).await;
+        let Some(mut checked) = owners.check(info.key).await? else {
+            report.segments -= 1;
+            add_findings(&mut report, std::mem::take(&mut earlier));
+            segments.pop_front();
+            continue;
+        };
+
         checked.findings = merge(std::mem::take(&mut earlier), checked.findings);
         // Fetch the latest map the first time that a host's copy is skipped, to decide whether to wait for
         // it. The local map may still show the host as down, although the user has already seen it come back.
@@ -232,9 +260,7 @@ pub(crate) async fn volume(shared: &Shared, id: VolumeId, task: TaskId) -> Resul
         report.bytes += checked.bytes;
         report.busy_blocks += checked.unsettled;
         report.omitted_blocks += checked.unlisted;
-        let room = MAX_FINDINGS.saturating_sub(report.findings.len()).min(checked.findings.len());
-        report.omitted_blocks += (checked.findings.len() - room) as u64;
-        report.findings.extend(checked.findings.into_iter().take(room));
+        add_findings(&mut report, checked.findings);
         skipped.extend(checked.skipped);
         let done = u64::from(total) - segments.len() as u64;
         let progress =
@@ -247,7 +273,14 @@ pub(crate) async fn volume(shared: &Shared, id: VolumeId, task: TaskId) -> Resul
         behind.difference(&skipped).map(|host| format!("a copy on {} is not in sync", map.host_name(*host))),
     );
     report.skipped_hosts = skipped.union(&behind).map(|host| host.0).collect();
+    owners.report_unchecked(&map, volume.size, &mut report);
     Ok(json!(report).to_string())
+}
+
+fn add_findings(report: &mut CheckReport, findings: Vec<CheckFinding>) {
+    let room = MAX_FINDINGS.saturating_sub(report.findings.len()).min(findings.len());
+    report.omitted_blocks += (findings.len() - room) as u64;
+    report.findings.extend(findings.into_iter().take(room));
 }
 
 /// Returns a finding for each in-sync copy of a whole segment, so that the check fails.
@@ -264,22 +297,6 @@ fn segment_findings(info: &SegmentInfo, volume_bytes: u64, problem: &str) -> Vec
         repaired: false,
     };
     info.active.set.iter().map(finding).collect()
-}
-
-/// Checks one segment on its owner, retrying a few times if the owner changes.
-async fn check_segment(shared: &Shared, info: &SegmentInfo) -> Result<SegmentCheckResult, ApiError> {
-    for _ in 0..MAX_OWNER_ATTEMPTS {
-        let owner = shared.map().segments.get(&info.key.segment).map(|s| s.granted.owner);
-        let owner = owner
-            .ok_or_else(|| ApiError::new(ErrorKind::NotFound, "the volume was deleted during the check"))?;
-        match shared.peers.call_host(owner, &CheckSegment { segment: info.key }).await? {
-            Some(checked) => return Ok(checked),
-            None => sleep(OWNER_RETRY_DELAY).await,
-        }
-    }
-    let what = format!("segment {} has no owner that can check it now", info.key.segment.index);
-    Err(ApiError::new(ErrorKind::Unavailable, what)
-        .hint("`holdfast status` shows which hosts or disks are unavailable"))
 }
 
 /// Returns the hosts in `skipped` that are up. A check waits for these hosts, because their copies should be
