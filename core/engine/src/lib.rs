@@ -15,6 +15,7 @@
 //! - [`route::disks`] handles stores
 //! - [`route::map`] handles updates from the control plane
 //! - [`route::fences`] logs a fence in many segments
+//! - [`route::resyncs`] gives the resyncs their turns
 //! - [`route::follow`] moves ownership to the source of the I/O
 //! - `reader` reads snapshots, and the blocks that clones inherit from them
 //!
@@ -207,11 +208,12 @@ impl Engine {
     pub fn pump(&mut self, now: Time, out: &mut Outputs) {
         self.pump_fences(now, out);
         loop {
+            self.pump_resyncs(now, out);
             while let Some(segment) = self.copies.touched.first() {
                 self.pump_owner(now, segment, out);
             }
             self.drain_work(now, out);
-            if self.copies.touched.is_empty() {
+            if self.copies.touched.is_empty() && !self.copies.resyncs.is_due {
                 break;
             }
         }
@@ -233,6 +235,7 @@ impl Engine {
             self.timers.next(),
             self.gateway.next_timer(),
             self.fences.next_timer(),
+            self.copies.resyncs.is_due.then_some(Time(0)),
             self.follow.next_timer(),
             self.reader.next_timer(),
         ])

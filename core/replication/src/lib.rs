@@ -26,6 +26,6 @@ pub use message::{
 };
 pub use owner::{
     CheckDifference, CheckReport, CheckScope, CopyRole, CopyStatus, DifferenceKind, Owner, OwnerOutput, OwnerStatus,
-    RecordTimes, ResyncStatus, Verdict, WriteTimes, data_reply, status_reply,
+    RecordTimes, ResyncDemand, ResyncShare, ResyncStatus, ResyncUrgency, Verdict, WriteTimes, data_reply, status_reply,
 };
 pub use replica::{Replica, ReplicaOutput, ReplicaStatus};

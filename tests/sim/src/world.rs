@@ -207,6 +207,8 @@ impl World {
     fn engine_config(&mut self) -> EngineConfig {
         let depth = if self.options.faults.contains(&FaultKind::Flood) { 8 } else { 1 };
         let owner = OwnerConfig {
+            // A run has only a few segments, which wait for each other only under such a limit.
+            resync_ops: if self.options.seed % 3 == 2 { 1 } else { OwnerConfig::default().resync_ops },
             in_flight_bytes: depth * (256 << 10),
             in_flight_records: 32,
             copy_in_flight_bytes: depth * (128 << 10),

@@ -4,6 +4,7 @@ use crate::Engine;
 use crate::Work;
 use crate::gateway::{Gateway, GatewayOutput};
 use crate::io::{EngineEvent, Output, Outputs};
+use crate::route::resyncs::ResyncQueue;
 use crate::timers::TimerKey;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -26,8 +27,7 @@ pub struct Copies {
     pub(crate) touched: DequeSet<SegmentKey>,
     /// Total bytes that all owners retain for lagging copies.
     retained_bytes: usize,
-    /// Total number of resync operations (extent transfers and comparisons) that all owners have in flight.
-    resync_ops_in_flight: usize,
+    pub(crate) resyncs: ResyncQueue,
     /// Arrival time of the last client I/O for any segment.
     pub(crate) last_client_activity: Option<Time>,
     /// The time from which the other shards must be told about client I/O again.
@@ -70,7 +70,7 @@ impl Copies {
     pub(crate) fn end_owner(&mut self, segment: SegmentKey) -> Option<OwnedSegment> {
         let owned = self.owners.remove(&segment)?;
         self.retained_bytes -= owned.owner.retained_bytes();
-        self.resync_ops_in_flight -= owned.owner.resync_ops_in_flight();
+        self.resyncs.update(segment, None, 0);
         self.past.writes.add(&owned.owner.times());
         Some(owned)
     }
@@ -110,11 +110,10 @@ impl Engine {
         owned.owner.note_client_activity(self.copies.last_client_activity);
         let others = self.copies.retained_bytes - owned.owner.retained_bytes();
         owned.owner.retain_at_most(self.config.owner.retained_bytes.saturating_sub(others));
-        let others_under_way = self.copies.resync_ops_in_flight - owned.owner.resync_ops_in_flight();
-        owned.owner.note_other_resync_ops(others_under_way);
+        owned.owner.set_resync_share(self.copies.resyncs.share(segment, self.config.owner.resync_ops));
         call(&mut owned.owner, &mut orders);
         self.copies.retained_bytes = others + owned.owner.retained_bytes();
-        self.copies.resync_ops_in_flight = others_under_way + owned.owner.resync_ops_in_flight();
+        self.copies.resyncs.update(segment, owned.owner.resync_demand(), owned.owner.resync_ops_in_flight());
 
         self.copies.touched.insert(segment);
         for order in orders.drain(..) {

@@ -11,5 +11,6 @@ mod formats;
 pub mod lookup;
 pub mod map;
 pub mod messages;
+pub mod resyncs;
 pub mod sessions;
 mod slow;

@@ -62,6 +62,7 @@ pub use read::{data_reply, status_reply};
 use repair::Repairs;
 use requests::{Fences, Requests};
 use resync::Resync;
+pub use resync::turns::{ResyncDemand, ResyncShare, ResyncUrgency};
 use space::Reservations;
 use status::Counters;
 pub use status::{CopyRole, CopyStatus, OwnerStatus, RecordTimes, ResyncStatus, WriteTimes};
@@ -174,9 +175,7 @@ pub struct Owner {
     write_latency: holdfast_types::Duration,
     /// Current limit, in bytes, on the records retained for lagging copies.
     max_retained_bytes: usize,
-    /// Number of resync operations (extent transfers and comparisons) that the other owners on this host have
-    /// in flight.
-    other_resync_ops: usize,
+    resync_share: ResyncShare,
 }
 
 impl Owner {
@@ -230,7 +229,7 @@ impl Owner {
             last_client_activity: None,
             write_latency: holdfast_types::Duration::ZERO,
             max_retained_bytes: config.retained_bytes,
-            other_resync_ops: 0,
+            resync_share: ResyncShare::ALONE,
             config,
         };
         owner.links.insert(host);

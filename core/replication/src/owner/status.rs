@@ -115,7 +115,7 @@ impl Owner {
             matched: c.matched,
             up: c.up,
             full: c.full,
-            resync: self.resyncs.get(&c.replica).map(super::Resync::status),
+            resync: self.resyncs.get(&c.replica).and_then(super::Resync::status),
         };
         OwnerStatus {
             phase: self.phase.name(),

@@ -3,7 +3,7 @@
 
 use crate::script::*;
 use holdfast_replication::index::LogIndex;
-use holdfast_replication::{Body, Owner, OwnerOutput, ReplicationEvent, SealState};
+use holdfast_replication::{Body, Owner, ReplicationEvent, ResyncShare, ResyncUrgency, SealState};
 use holdfast_types::*;
 
 const EXTENTS: [ExtentIndex; 3] = [ExtentIndex(0), ExtentIndex(1), ExtentIndex(2)];
@@ -245,7 +245,37 @@ fn a_recreated_learner_restarts_its_resync() {
 
 /// Sets the number of resync operations that the other owners on this host have in flight.
 fn set_other_resync_ops(script: &mut Script, under_way: usize) {
-    script.call(|o: &mut Owner, _, _: &mut Vec<OwnerOutput>| o.note_other_resync_ops(under_way));
+    set_share(script, ResyncShare { has_turn: true, other_ops: under_way });
+}
+
+fn set_share(script: &mut Script, share: ResyncShare) {
+    script.owner.set_resync_share(share);
+    script.call(Owner::resume_resyncs);
+}
+
+#[test]
+fn a_learner_keeps_its_log_until_its_turn_and_waits_without_a_timer() {
+    let mut setting = Setting::new(&[1], &[1]);
+    setting.members.push(3);
+    setting.fake(3);
+    setting.min_copies = 2;
+    let mut script = setting.start();
+    set_share(&mut script, ResyncShare { has_turn: false, other_ops: 0 });
+    script.activate();
+
+    script.advance(milliseconds(60_000));
+    assert_eq!((learn_count(&script), script.owner.next_timer()), (0, None));
+    let urgency = |script: &Script| script.owner.resync_demand().map(|demand| demand.urgency);
+    assert_eq!(urgency(&script), Some(ResyncUrgency::Copies(1)));
+
+    script.request(write(1, 7));
+    assert_eq!(urgency(&script), Some(ResyncUrgency::WritesWait));
+    set_share(&mut script, ResyncShare::ALONE);
+    assert_eq!(learn_count(&script), 1);
+
+    // The learner never answers.
+    script.advance(milliseconds(7000));
+    assert!(script.owner.resync_demand().is_some_and(|demand| demand.is_stuck));
 }
 
 #[test]
@@ -257,7 +287,7 @@ fn resyncs_share_a_host_limit_and_do_not_time_out_while_throttled() {
             script.request(write(2, 7));
         }
         list(&mut script);
-        for seq in 3..63 {
+        for seq in 3..303 {
             script.advance(milliseconds(50));
             if clients {
                 script.request(write(seq, 7));
@@ -265,8 +295,8 @@ fn resyncs_share_a_host_limit_and_do_not_time_out_while_throttled() {
         }
         assert_eq!(read(&script), [], "clients: {clients}");
         assert_eq!(learn_count(&script), 1, "clients: {clients}");
+        assert!(clients || script.owner.next_timer().is_none(), "it polls");
         set_other_resync_ops(&mut script, most - 1);
-        script.advance(milliseconds(20));
         assert_eq!(read(&script), EXTENTS[..1], "clients: {clients}");
     }
 }

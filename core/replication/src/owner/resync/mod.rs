@@ -10,7 +10,8 @@
 //!      └─────else: Learn──> Learning ──> Listing ──> Copying ┴─> Listing/Comparing ──equal──> Finishing ──> Proposing
 //! ```
 //!
-//! If the segment has snapshots, the stage `Versions` precedes `Finishing`.
+//! If the segment has snapshots, the stage `Versions` precedes `Finishing`. The stage `Queued` precedes `Learning` until
+//! the segment has its turn, and no extent is compared before that either ([`turns`]).
 //!
 //! A learner keeps its installed images if a restart, a lost connection or an owner change interrupts it. The
 //! next attempt compares the extents first and copies only the differences.
@@ -21,6 +22,7 @@
 
 mod compare;
 mod digests;
+pub(super) mod turns;
 mod versions;
 
 use super::requests::is_recent;
@@ -57,6 +59,8 @@ const COMPARE_ROUNDS: u32 = 8;
 enum Stage {
     /// The learner is catching up from log records alone.
     Tail,
+    /// The learner must restart its log, but the segment waits for its turn.
+    Queued,
     /// The learner is restarting its log.
     Learning,
     /// The store is listing the extents that the learner lacks.
@@ -97,6 +101,10 @@ pub(crate) struct Resync {
     rounds: u32,
     /// Number of images that the learner has refused since it last installed one.
     refused: usize,
+    /// Number of times that the learner was sent `Learn` again.
+    restarts: u32,
+    /// True if the next transfer or comparison waits only for the segment's turn, or for the limit of the host.
+    is_blocked: bool,
     total: u32,
     done: u32,
     images: u64,
@@ -138,6 +146,8 @@ impl Resync {
             comparing: BTreeMap::new(),
             rounds: 0,
             refused: 0,
+            restarts: 0,
+            is_blocked: false,
             total: 0,
             done: 0,
             images: 0,
@@ -150,12 +160,13 @@ impl Resync {
             versions: None,
         }
     }
-    pub(crate) fn status(&self) -> super::status::ResyncStatus {
-        super::status::ResyncStatus {
+    /// Returns `None` while the resync has not begun.
+    pub(crate) fn status(&self) -> Option<super::status::ResyncStatus> {
+        (self.stage != Stage::Queued).then_some(super::status::ResyncStatus {
             extents_done: self.done.min(self.total),
             extents_total: self.total,
             since: self.since,
-        }
+        })
     }
     /// Returns true if some extents may already have been copied to the learner, so that the next attempt
     /// should resume instead of starting over.
@@ -174,14 +185,18 @@ impl Resync {
     /// operations in flight, and `is_free` is false if the host-wide limit is reached. Time spent throttled
     /// does not count towards the step timeout.
     fn may_start_next(&mut self, now: Time, window: usize, is_free: bool) -> bool {
-        if !is_free && self.not_before <= now {
-            self.not_before = now + MAX_PAUSE;
-        }
-        let waits = self.not_before > now;
-        if waits && self.in_flight() == 0 {
+        let is_paused = self.not_before > now;
+        if self.in_flight() == 0 && (is_paused || self.is_blocked) {
             self.note_progress(now);
         }
-        !waits && self.in_flight() < window
+
+        let is_ready = !is_paused && self.in_flight() < window;
+        self.is_blocked = is_ready && !is_free;
+        is_ready && is_free
+    }
+    /// Returns true if only [`Owner::resume_resyncs`] can continue this resync, so that it needs no timer.
+    fn is_waiting(&self) -> bool {
+        self.stage == Stage::Queued || self.is_blocked && self.in_flight() == 0
     }
     fn note_progress(&mut self, now: Time) {
         let factor =
@@ -249,26 +264,34 @@ impl Owner {
         }
     }
 
-    /// Makes the learner restart its log after the current commit LSN.
+    /// Makes the learner restart its log after the current commit LSN, once the segment has its turn.
     fn learn(&mut self, now: Time, copy: ReplicaRef, resumed: bool, out: &mut Vec<OwnerOutput>) {
         let Some(base) = self.log.index().position(self.commit) else { return };
         if let Some(c) = self.copies.get_mut(&copy) {
             c.send_from(None);
             (c.matched, c.too_far_behind, c.regress_hints) = (Lsn(0), false, 0);
         }
-        let mut resync = Resync { resumed, ..Resync::new(now, Stage::Learning, base, Lsn(0)) };
+
+        let stage = if self.resync_share.has_turn { Stage::Learning } else { Stage::Queued };
+        let mut resync = Resync { resumed, ..Resync::new(now, stage, base, Lsn(0)) };
         if let Some(before) = self.resyncs.get(&copy) {
             (resync.reported, resync.began) = (before.reported, before.began);
             if resumed {
                 (resync.images, resync.bytes) = (before.images, before.bytes);
             }
-            let is_late = before.step_until <= now;
+            resync.was_empty = before.was_empty && before.stage == Stage::Queued;
+            resync.restarts = before.restarts + u32::from(before.learned);
+
+            let is_late = before.step_until <= now && !before.is_waiting();
             let times = if is_late { 2 } else { 1 };
             resync.step_timeout = Duration((before.step_timeout.0 * times).min(MAX_STEP_TIMEOUT.0));
         }
         resync.note_progress(now);
         self.resyncs.insert(copy, resync);
-        self.send(copy, Body::Learn { base }, out);
+
+        if stage == Stage::Learning {
+            self.send(copy, Body::Learn { base }, out);
+        }
     }
 
     pub(super) fn learning(
@@ -348,18 +371,12 @@ impl Owner {
     fn resync_limits(&self, now: Time) -> (Duration, usize, usize) {
         if is_recent(self.last_client_activity.max(self.last_request), now) {
             let pause = Duration(self.write_latency.0 * PAUSE_LATENCIES);
-            let most = self.config.resync_ops_with_clients.saturating_sub(self.other_resync_ops);
+            let most = self.config.resync_ops_with_clients.saturating_sub(self.resync_share.other_ops);
             (Duration(pause.0.min(MAX_PAUSE.0)), 1, most)
         } else {
-            let most = self.config.resync_ops.saturating_sub(self.other_resync_ops);
+            let most = self.config.resync_ops.saturating_sub(self.resync_share.other_ops);
             (Duration::ZERO, self.config.resync_window, most)
         }
-    }
-
-    /// Sets the number of resync operations (extent transfers and comparisons) that the other owners on this
-    /// host have in flight.
-    pub fn note_other_resync_ops(&mut self, others: usize) {
-        self.other_resync_ops = others;
     }
 
     /// Returns the number of resync operations (extent transfers and comparisons) that this owner has in
@@ -372,7 +389,7 @@ impl Owner {
     fn drive(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
         let (pause, window, most) = self.resync_limits(now);
         loop {
-            let is_free = self.resync_ops_in_flight() < most;
+            let is_free = self.resync_share.has_turn && self.resync_ops_in_flight() < most;
             let Some(resync) = self.resyncs.get_mut(&copy) else { return };
             match resync.stage {
                 Stage::Copying => {
@@ -381,7 +398,7 @@ impl Owner {
                         resync.step(now, Stage::Comparing);
                         continue;
                     }
-                    if !resync.may_start_next(now, window, is_free) {
+                    if resync.to_copy.is_empty() || !resync.may_start_next(now, window, is_free) {
                         return;
                     }
                     let Some(extent) = resync.to_copy.pop_front() else { return };
@@ -398,7 +415,7 @@ impl Owner {
                     if resync.to_compare.is_empty() && resync.comparing.is_empty() {
                         return self.compared(now, copy, out);
                     }
-                    if !resync.may_start_next(now, window, is_free) {
+                    if resync.to_compare.is_empty() || !resync.may_start_next(now, window, is_free) {
                         return;
                     }
                     let Some(extent) = resync.to_compare.pop_front() else { return };
@@ -410,6 +427,7 @@ impl Owner {
                     self.store(StoreUse::Digest { copy, extent }, StoreOrder::Digest { extent }, out);
                 }
                 Stage::Tail
+                | Stage::Queued
                 | Stage::Learning
                 | Stage::Listing
                 | Stage::Versions
@@ -613,7 +631,7 @@ impl Owner {
     pub(super) fn resyncs_timer(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let all: Vec<ReplicaRef> = self.resyncs.keys().copied().collect();
         for copy in all {
-            let Some(resync) = self.resyncs.get_mut(&copy) else { continue };
+            let Some(resync) = self.resyncs.get_mut(&copy).filter(|resync| !resync.is_waiting()) else { continue };
             let late = resync.step_until <= now;
             match resync.stage {
                 Stage::Listing if resync.not_before <= now => self.list(now, copy, out),
@@ -665,13 +683,13 @@ impl Owner {
                 Some(r.step_until)
             }
             Stage::Versions => r.versions.as_ref().map(|sync| sync.next_timer()),
-            Stage::Tail => None,
+            Stage::Tail | Stage::Queued => None,
         };
         let begin = if self.begin_resyncs_at.is_some() {
             self.begin_resyncs_at
         } else {
             self.has_idle_learner().then_some(Time(0))
         };
-        self.resyncs.values().filter_map(at).chain(begin).min()
+        self.resyncs.values().filter(|resync| !resync.is_waiting()).filter_map(at).chain(begin).min()
     }
 }

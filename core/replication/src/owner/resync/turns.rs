@@ -1,0 +1,98 @@
+//! An owner's side of the queue in which the resyncs of a shard wait (docs/decisions/0148).
+//!
+//! The owner states its demand after each call, and gets its share before the next. It sets no timer while it waits,
+//! because the engine resumes it. A catch-up from the log needs no turn, since a delay could cost it its records.
+
+use super::{Resync, Stage};
+use crate::owner::{Owner, OwnerOutput};
+use alloc::vec::Vec;
+use holdfast_types::{ReplicaRef, Time};
+
+/// Number of restarts from which a resync counts as stuck.
+const STUCK_AFTER_RESTARTS: u32 = 2;
+/// The same for images that the learner has refused in a row.
+const STUCK_AFTER_REFUSALS: usize = 3;
+
+/// The urgency of a segment's resyncs, the highest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ResyncUrgency {
+    /// Writes wait until a learner joins the in-sync set S.
+    WritesWait,
+    /// The set S has this many copies.
+    Copies(usize),
+    /// The resyncs keep failing.
+    Stuck,
+}
+
+/// The needs of an owner's resyncs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ResyncDemand {
+    pub urgency: ResyncUrgency,
+    /// True if the resyncs keep failing. They go on, but must not keep other segments from their turns.
+    pub is_stuck: bool,
+    /// True if a transfer or a comparison could start with a larger share.
+    pub is_blocked: bool,
+}
+
+/// The part of a shard's limits that an owner's resyncs may use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ResyncShare {
+    pub has_turn: bool,
+    /// Number of transfers and comparisons that other owners have in flight, or may start before this one.
+    pub other_ops: usize,
+}
+
+impl ResyncShare {
+    /// The share of a shard's only owner.
+    pub const ALONE: Self = Self { has_turn: true, other_ops: 0 };
+}
+
+impl Resync {
+    fn needs_turn(&self) -> bool {
+        match self.stage {
+            Stage::Tail | Stage::Proposing => false,
+            Stage::Listing => self.learned,
+            Stage::Queued | Stage::Learning | Stage::Copying | Stage::Comparing | Stage::Versions | Stage::Finishing => true,
+        }
+    }
+
+    fn is_stuck(&self) -> bool {
+        self.restarts >= STUCK_AFTER_RESTARTS || self.refused >= STUCK_AFTER_REFUSALS
+    }
+}
+
+impl Owner {
+    /// Returns `None` if no resync needs a turn.
+    pub fn resync_demand(&self) -> Option<ResyncDemand> {
+        let needy = || self.resyncs.values().filter(|resync| resync.needs_turn());
+        if self.ended() || needy().next().is_none() {
+            return None;
+        }
+
+        let is_stuck = needy().all(Resync::is_stuck);
+        let urgency = if self.set.len() < self.min_copies && self.requests.len() > 0 {
+            ResyncUrgency::WritesWait
+        } else if is_stuck {
+            ResyncUrgency::Stuck
+        } else {
+            ResyncUrgency::Copies(self.set.len())
+        };
+        Some(ResyncDemand { urgency, is_stuck, is_blocked: needy().any(|resync| resync.is_blocked) })
+    }
+
+    pub fn set_resync_share(&mut self, share: ResyncShare) {
+        self.resync_share = share;
+    }
+
+    /// Continues the resyncs that have waited for a larger share.
+    pub fn resume_resyncs(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
+        let learners: Vec<ReplicaRef> = self.resyncs.keys().copied().collect();
+        for copy in learners {
+            match self.resyncs.get(&copy) {
+                Some(resync) if resync.stage == Stage::Queued => self.learn(now, copy, resync.resumed, out),
+                Some(resync) if resync.is_blocked => self.drive(now, copy, out),
+                _ => {}
+            }
+        }
+    }
+}
