@@ -73,6 +73,8 @@ pub struct Faults {
     pub gone: Option<PermanentLoss>,
     /// The disk that failed, or the disks that an operator declared lost.
     pub declared_lost: BTreeSet<DiskId>,
+    /// The most segments that an owner fences for one request, which makes a large fence slow.
+    pub fences_per_request: Option<usize>,
 }
 
 /// A permanently lost host or disk.

@@ -165,6 +165,12 @@ pub struct Options {
     /// True if the owners never compare their copies, which costs more than the rest of a small run.
     #[arg(long)]
     pub skips_comparisons: bool,
+    /// The size of each disk, for tests with large volumes. `None` chooses a small one.
+    #[arg(skip)]
+    pub disk_bytes: Option<u64>,
+    /// The size of each disk's journal. `None` chooses the smallest.
+    #[arg(skip)]
+    pub journal_bytes: Option<u64>,
     /// True to print the trace during the run.
     #[arg(long)]
     pub verbose: bool,
@@ -340,6 +346,8 @@ impl Default for Options {
             one_checksum: false,
             samples_space: false,
             skips_comparisons: false,
+            disk_bytes: None,
+            journal_bytes: None,
             verbose: false,
         }
     }

@@ -169,7 +169,7 @@ impl World {
     }
 
     /// Makes a host take a snapshot of the volume with the simulator's ID `number`, for the operator or for a rollback.
-    pub(crate) fn take_snapshot(
+    pub fn take_snapshot(
         &mut self,
         host: HostId,
         number: u64,
@@ -189,6 +189,7 @@ impl World {
         let procedure = TakeSnapshot::new(self.local_time(host), new);
         let id = self.spawn(host, procedure, World::act_for_snapshot, move |world, taken| {
             world.note(|| format!("host {host}: snapshot of {subject:?} -> {taken:?}"));
+            world.watch.last_snapshot = Some(taken.clone().map(drop));
             if let Some(caller) = rollback {
                 world.answer(caller, taken);
             }

@@ -178,7 +178,10 @@ impl World {
 
     fn timer(&mut self, at: ShardRef, number: u64) -> Result<(), Failure> {
         match self.shard(at).and_then(|shard| shard.timer.take_if(|(_, planned)| *planned == number)) {
-            Some(_) => self.run_engine(at, Input::Timer),
+            Some(_) => {
+                self.watch.timer_events += 1;
+                self.run_engine(at, Input::Timer)
+            }
             None => Ok(()),
         }
     }
@@ -245,6 +248,7 @@ impl World {
                 if self.control.map.format == holdfast_cluster::Format::FIRST {
                     crate::released::assert_frame_is_read(&frame);
                 }
+                self.watch.frames += 1;
                 let payload = match &frame.payload[..] {
                     [only] => only.clone(),
                     pieces => pieces.concat().into(),

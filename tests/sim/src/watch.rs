@@ -9,6 +9,7 @@ use crate::world::World;
 use holdfast_cluster::{Command, DiskCommand};
 use holdfast_engine::EngineEvent;
 use holdfast_procedures::disk::AcceptDisk;
+use holdfast_procedures::snapshot::SnapshotError;
 use holdfast_replication::ReplicationEvent;
 use holdfast_store::testing::Cut;
 use holdfast_store::{OpenError, StoreEvent};
@@ -81,6 +82,12 @@ pub struct Watch {
     pub vms_ended: u64,
     /// Writes by other clients to the VM's disk that were rejected because the VM was running.
     pub kept_out: u64,
+    /// Frames that hosts have sent to each other.
+    pub frames: u64,
+    /// Timers of the engines that have fired.
+    pub timer_events: u64,
+    /// The outcome of the last attempt to take a snapshot.
+    pub last_snapshot: Option<Result<(), SnapshotError>>,
     pub shards: ShardCounts,
     activated: BTreeMap<(SegmentKey, Epoch), (ShardRef, Option<ProcessIncarnation>)>,
     second: u64,

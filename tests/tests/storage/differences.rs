@@ -56,7 +56,23 @@ fn a_majority_that_was_built_from_a_wrong_copy_decides_nothing_and_an_operator_c
     let refusal = cluster.refused(right, &["volume", "set", VOLUME, "--copies", "1", "--yes"]);
     assert!(refusal.contains("the copies of volume 'demo' differ"), "{refusal}");
     cluster.run(right, &format!("volume resolve {VOLUME} --keep host-{right} --yes"));
+    let tasks = cluster.run(right, "task ls");
+    assert!(tasks.contains("check the differing segments of volume demo"), "{tasks}");
     assert_rebuilt(&cluster, wrong);
+}
+
+#[test]
+fn a_check_goes_on_without_an_owner_and_fails() {
+    let mut cluster = Cluster::with(Options { copies: Some(1), volume: "6G".into(), ..Options::new(3) });
+    let lost = cluster.owner(0);
+    let others = (0..6).filter(|segment| cluster.owner(*segment) != lost).count();
+    cluster.stop_host(lost);
+    cluster.wait_down(lost % 3 + 1, lost);
+
+    let report = cluster.check();
+    assert!(others > 0 && report["segments"] == others, "{report}");
+    assert_eq!(report["findings"][0]["segment"], 0, "{report}");
+    assert_eq!(report["skipped_hosts"], serde_json::json!([lost]), "{report}");
 }
 
 #[test]

@@ -39,6 +39,7 @@ impl TaskCommand {
             | Self::Report { .. }
             | Self::CreateVm { .. }
             | Self::Cancel { .. } => Handling::idempotent(Format::FIRST),
+            Self::Begin { work: TaskWork::CheckSegments(..), .. } => Handling::once(Format::V0_2),
             Self::Begin { .. } | Self::CreateVolume { .. } => Handling::once(Format::FIRST),
         }
     }

@@ -52,6 +52,7 @@ fn body_format(body: &Body) -> Format {
         | Body::Finish { .. }
         | Body::FinishReply
         | Body::Release { .. } => Format::FIRST,
+        Body::ListExtents { .. } | Body::ExtentsReply { .. } => Format::V0_2,
         Body::Refused { reason } => refusal_format(reason),
         Body::ReserveSpaceReply { refusal, .. } => latest(refusal.iter().map(refusal_format)),
         Body::DigestReply { blocks, .. } => latest(blocks.iter().map(|block| content_format(&block.content))),

@@ -38,6 +38,7 @@ impl World {
         if self.faults.active && self.rng.one_in(2) {
             segments.truncate(segments.len().div_ceil(2));
         }
+        segments.truncate(self.faults.fences_per_request.unwrap_or(usize::MAX));
 
         let most = if self.rng.one_in(2) { MAX_DELAY_US } else { 2000 };
         let delay = Duration::from_micros(300 + self.rng.below(most));

@@ -7,5 +7,6 @@ mod reservations;
 mod seeds;
 mod self_repair;
 mod shards;
+mod sizes;
 mod snapshots;
 mod vms;

@@ -89,7 +89,8 @@ impl<'a> Owners<'a> {
 
         let mut deadline = None;
         loop {
-            let info = self.shared.map().segments.get(&segment.segment).cloned().ok_or(DELETED)?;
+            let map = self.shared.map();
+            let info = map.segments.get(&segment.segment).cloned().ok_or(DELETED)?;
             let is_silent = match self.ask(&info).await {
                 Attempt::Checked(checked) => return Ok(Some(checked)),
                 Attempt::NotOwner => false,
@@ -97,7 +98,9 @@ impl<'a> Owners<'a> {
             };
 
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + WAIT_FOR_OWNER);
-            if self.unchecked.contains_key(&info.granted.owner) || Instant::now() >= deadline {
+            let has_waited = self.unchecked.contains_key(&info.granted.owner) || Instant::now() >= deadline;
+            let may_get_owner = info.active.set.iter().any(|copy| map.is_responsive(copy.host));
+            if has_waited || !may_get_owner {
                 self.give_up(info, is_silent);
                 return Ok(None);
             }
