@@ -10,10 +10,10 @@ use clap::Subcommand;
 use holdfast_api::reservations::{Reservations, UNRESERVE_VOLUME};
 use holdfast_api::size::show;
 use holdfast_api::snapshots::{CLONE_VOLUME, SubjectType};
-use holdfast_api::volumes::{CHECK_DIFFERENCES, 
-    self, CREATE_VOLUME, ChangedCopies, CreateVolume, DELETE_VOLUME, DeleteVolume, RESIZE_VOLUME,
-    RESOLVE_VOLUME, ResizeVolume, ResolveVolume, SALVAGE_VOLUME, SET_VM_COPIES, SET_VOLUME_COPIES, SetCopies,
-    VOLUME, VOLUMES,
+use holdfast_api::volumes::{
+    self, CHECK_DIFFERENCES, CREATE_VOLUME, ChangedCopies, CreateVolume, DELETE_VOLUME, DeleteVolume,
+    RESIZE_VOLUME, RESOLVE_VOLUME, ResizeVolume, ResolveVolume, SALVAGE_VOLUME, SET_VM_COPIES,
+    SET_VOLUME_COPIES, SetCopies, VOLUME, VOLUMES,
 };
 use holdfast_control::copies_text;
 

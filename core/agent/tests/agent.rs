@@ -6,9 +6,7 @@ mod shutdown;
 
 use common::{CLOCK, at, cluster, must_apply, vms};
 use holdfast_agent::{Action, Agent, HostFeatures, LocalProcess, Outcome, OutgoingMigration, Step, launch};
-use holdfast_cluster::{
-    ClusterMap, Command, DesiredState, Interface, VmCommand, VmExitKind, VmStall,
-};
+use holdfast_cluster::{ClusterMap, Command, DesiredState, Interface, VmCommand, VmExitKind, VmStall};
 use holdfast_director::migration;
 use holdfast_types::{HostId, VmId};
 use holdfast_vm::{Lifecycle, PauseReason};

@@ -73,7 +73,11 @@ impl SnapshotKeeper {
     }
 }
 
-fn first_seen<K: Copy + Ord>(known: &BTreeMap<K, Time>, ids: impl Iterator<Item = K>, now: Time) -> BTreeMap<K, Time> {
+fn first_seen<K: Copy + Ord>(
+    known: &BTreeMap<K, Time>,
+    ids: impl Iterator<Item = K>,
+    now: Time,
+) -> BTreeMap<K, Time> {
     ids.map(|id| (id, known.get(&id).copied().unwrap_or(now))).collect()
 }
 

@@ -32,7 +32,8 @@ struct Group {
 
 impl Fences {
     pub(crate) fn of_volume(map: &ClusterMap, volume: VolumeId, targets: &[FenceTarget]) -> Self {
-        let mut fences = Self { targets: targets.to_vec(), groups: BTreeMap::new(), committed: 0, last_progress: None };
+        let mut fences =
+            Self { targets: targets.to_vec(), groups: BTreeMap::new(), committed: 0, last_progress: None };
         for target in 0..targets.len() {
             fences.assign(map, target, map.segments_of(volume).map(|info| info.key));
         }

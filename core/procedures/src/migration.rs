@@ -290,7 +290,8 @@ impl Handover {
                 Self::ReadingMap { .. } => {
                     let map = ready!(cx.newest_map());
                     let disks = migration.fences(&map).ok_or(MigrationError::Aborted)?;
-                    let fences = disks.iter().map(|(volume, target)| Fences::of_volume(&map, *volume, &[*target]));
+                    let fences =
+                        disks.iter().map(|(volume, target)| Fences::of_volume(&map, *volume, &[*target]));
                     Self::Fencing(fences.collect())
                 }
                 Self::Fencing(disks) => {

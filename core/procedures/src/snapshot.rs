@@ -42,7 +42,10 @@ pub enum SnapshotError {
     /// The map shows that some segments accept no writes.
     Stalled,
     /// No further segment has confirmed its boundary for this long.
-    NoProgress { segments_left: usize, waited: Duration },
+    NoProgress {
+        segments_left: usize,
+        waited: Duration,
+    },
     /// The leader or an operator has removed the pending snapshot.
     Removed,
     Proposal(ProposeError),
@@ -120,7 +123,10 @@ impl Boundaries {
 
             let waited = time_limit(cx.map, *id).min(MAX_STALL);
             if fences.is_stuck(cx, waited) {
-                return Poll::Ready(Err(SnapshotError::NoProgress { segments_left: fences.uncommitted(), waited }));
+                return Poll::Ready(Err(SnapshotError::NoProgress {
+                    segments_left: fences.uncommitted(),
+                    waited,
+                }));
             }
             is_finished = false;
         }

@@ -25,7 +25,8 @@ pub use message::{
     Body, Envelope, Message, SealState, SegmentOp, SegmentReply, SegmentRequest, SegmentResult,
 };
 pub use owner::{
-    CheckDifference, CheckReport, CheckScope, CopyRole, CopyStatus, DifferenceKind, Owner, OwnerOutput, OwnerStatus,
-    RecordTimes, ResyncDemand, ResyncShare, ResyncStatus, ResyncUrgency, Verdict, WriteTimes, data_reply, status_reply,
+    CheckDifference, CheckReport, CheckScope, CopyRole, CopyStatus, DifferenceKind, Owner, OwnerOutput,
+    OwnerStatus, RecordTimes, ResyncDemand, ResyncShare, ResyncStatus, ResyncUrgency, Verdict, WriteTimes,
+    data_reply, status_reply,
 };
 pub use replica::{Replica, ReplicaOutput, ReplicaStatus};

@@ -307,7 +307,9 @@ impl World {
             Output::ServeReservations { from, request } => self.serve_reservations(host, from, request),
             Output::SnapshotsQueried { number, answer } => self.rollbacks.listed(number, answer),
             Output::Rewritten { .. } => {}
-            Output::Fenced { number, asked, committed } => self.fence_answered(host, number, asked, committed),
+            Output::Fenced { number, asked, committed } => {
+                self.fence_answered(host, number, asked, committed)
+            }
         }
         Ok(())
     }

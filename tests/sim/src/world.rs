@@ -158,7 +158,11 @@ impl World {
             let small = self.extents_of_small_disk(n).and_then(holding);
             let is_roomy =
                 self.options.has_any(&[FaultKind::Snapshots, FaultKind::Flood]) && !self.options.wide;
-            let disk_bytes = self.options.disk_bytes.or(small).unwrap_or(if is_roomy { SNAPSHOT_DISK_BYTES } else { DISK_BYTES });
+            let disk_bytes = self.options.disk_bytes.or(small).unwrap_or(if is_roomy {
+                SNAPSHOT_DISK_BYTES
+            } else {
+                DISK_BYTES
+            });
             let size = u64::from(extents(&disk_bytes)) * self.claimed_extent_bytes();
             let (name, address) = (format!("host{n}"), format!("10.0.0.{n}:1"));
             let admitted = NewHost { name, address, key: KeyHash::default() };

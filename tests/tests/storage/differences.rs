@@ -66,7 +66,7 @@ fn a_check_goes_on_without_an_owner_and_fails() {
     let mut cluster = Cluster::with(Options { copies: Some(1), volume: "6G".into(), ..Options::new(3) });
     let lost = cluster.owner(0);
     let others = (0..6).filter(|segment| cluster.owner(*segment) != lost).count();
-    cluster.stop_host(lost);
+    cluster.kill(lost);
     cluster.wait_down(lost % 3 + 1, lost);
 
     let report = cluster.check();

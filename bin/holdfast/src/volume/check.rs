@@ -5,16 +5,20 @@ use crate::global::Context;
 use crate::host_names::HostNames;
 use crate::{output, task};
 use holdfast_api::checks::{CheckFinding, CheckReport};
+use holdfast_api::endpoint::{Empty, Endpoint};
 use holdfast_api::size::show;
 use holdfast_api::tasks::Task;
-use holdfast_api::endpoint::{Empty, Endpoint};
 use holdfast_api::volumes::CHECK_VOLUME;
 
 /// Message for blocks that changed during every attempt to compare their copies.
 const TOO_BUSY: &str = "written too often to be compared: run it again when the volume is quieter.";
 
 /// Runs a check, and returns its report.
-pub fn report(context: &Context, check: &Endpoint<String, Empty, Empty, Task>, name: &str) -> Result<CheckReport, Failure> {
+pub fn report(
+    context: &Context,
+    check: &Endpoint<String, Empty, Empty, Task>,
+    name: &str,
+) -> Result<CheckReport, Failure> {
     let client = context.client()?;
     let task = context.block_on(async {
         let task = client.ask(check, name).await?;

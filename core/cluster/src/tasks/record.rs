@@ -2,7 +2,7 @@
 
 use crate::{BackupJob, SpaceNeed};
 use crate::{BackupWork, Subject};
-use alloc::string::String;
+use alloc::{string::String, vec::Vec};
 use holdfast_types::{Growing, HostId, ProcessIncarnation, UnixSeconds, VmId, VolumeId};
 use serde::{Deserialize, Serialize};
 
@@ -36,7 +36,7 @@ pub struct Task {
     /// True if an admin started the task. Only an admin may then cancel it.
     pub is_by_admin: bool,
     /// The VMs and volumes that are deleted when the task ends, however it ends.
-    pub temporary: alloc::vec::Vec<Subject>,
+    pub temporary: Vec<Subject>,
     /// True if the task was cancelled. It then has an error too, because its work is not done.
     pub is_cancelled: bool,
 }
@@ -90,7 +90,9 @@ impl TaskWork {
         }
         match *self {
             Self::CreateVm(vm) | Self::Migrate(vm) => Some(Subject::Vm(vm)),
-            Self::Check(volume) | Self::CheckSegments(volume, _) | Self::Flatten(volume) => Some(Subject::Volume(volume)),
+            Self::Check(volume) | Self::CheckSegments(volume, _) | Self::Flatten(volume) => {
+                Some(Subject::Volume(volume))
+            }
             Self::Rollback(subject)
             | Self::Backup(BackupJob { work: BackupWork::Store { subject, .. }, .. }) => Some(subject),
             Self::Backup(BackupJob { work: BackupWork::Restore { ref volumes, .. }, .. }) => {

@@ -10,12 +10,13 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::ops::RangeBounds;
 use holdfast_cluster::{FenceTarget, Format, HostState};
-use holdfast_replication::{CheckScope, Message, Owner, OwnerOutput, RecordTimes, Replica, ReplicaOutput, WriteTimes};
+use holdfast_replication::{
+    CheckScope, Message, Owner, OwnerOutput, RecordTimes, Replica, ReplicaOutput, WriteTimes,
+};
 use holdfast_store::HintedMap;
 use holdfast_types::{
     BlockError, BlockRange, DequeSet, DiskId, Duration, Epoch, GatewayId, GrantReason, HostId, OrderSource,
-    OrderToken, SegmentCommandResult, SegmentId, SegmentKey, StoreOrder, StoreOutcome, Time,
-    VolumeId,
+    OrderToken, SegmentCommandResult, SegmentId, SegmentKey, StoreOrder, StoreOutcome, Time, VolumeId,
 };
 
 /// The owners and replicas that run on this host.

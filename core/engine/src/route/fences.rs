@@ -82,7 +82,13 @@ impl Fences {
 
 impl Engine {
     /// Accepts a request to fence those of the segments that this shard owns.
-    pub(crate) fn fence_segments(&mut self, now: Time, number: u64, target: FenceTarget, segments: &[SegmentKey]) {
+    pub(crate) fn fence_segments(
+        &mut self,
+        now: Time,
+        number: u64,
+        target: FenceTarget,
+        segments: &[SegmentKey],
+    ) {
         // A snapshot's fence makes the clients of its segment wait for all others, so segments in use come last.
         let last_use = |key: &SegmentKey| Some((self.copies.owners.get(key)?.owner.last_request(), *key));
         let mut owned: Vec<_> = segments.iter().filter_map(last_use).collect();

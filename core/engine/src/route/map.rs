@@ -13,8 +13,8 @@ use alloc::vec::Vec;
 use holdfast_cluster::{ClusterMap, HostState};
 use holdfast_replication::{Owner, Replica};
 use holdfast_types::{
-    DiskId, GatewayId, HostId, ProcessIncarnation, ReplicaRef, SegmentInfo, SegmentKey, SnapshotId,
-    SnapshotNumber, Time, VolumeId, SegmentId, SegmentIncarnation,
+    DiskId, GatewayId, HostId, ProcessIncarnation, ReplicaRef, SegmentId, SegmentIncarnation, SegmentInfo,
+    SegmentKey, SnapshotId, SnapshotNumber, Time, VolumeId,
 };
 
 impl Engine {
@@ -153,7 +153,8 @@ impl Engine {
 
     /// Tells the stores about a volume whose snapshots have changed. Its owners and routes need no visit.
     fn keep_snapshots_of(&mut self, now: Time, volume: VolumeId, out: &mut Outputs) {
-        let first = SegmentKey { segment: SegmentId { volume, index: 0 }, incarnation: SegmentIncarnation(0) };
+        let first =
+            SegmentKey { segment: SegmentId { volume, index: 0 }, incarnation: SegmentIncarnation(0) };
         let replicas = self.copies.replicas.range((first, DiskId(0))..);
         let copies = replicas.map(|((key, _), replica)| (*key, replica.me()));
         let copies: Vec<_> = copies.take_while(|(key, _)| key.segment.volume == volume).collect();
@@ -207,13 +208,7 @@ impl Engine {
             owner.note_origin();
         }
         let (disk, epoch) = (own.disk, grant.epoch);
-        let owned = OwnedSegment {
-            owner,
-            epoch,
-            disk,
-            checks: Vec::new(),
-            fenced: BTreeSet::new(),
-        };
+        let owned = OwnedSegment { owner, epoch, disk, checks: Vec::new(), fenced: BTreeSet::new() };
         self.copies.owners.insert(info.key, owned);
         self.with_owner(now, info.key, out, |_, o| o.extend(orders));
     }

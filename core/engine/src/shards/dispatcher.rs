@@ -116,14 +116,22 @@ impl Dispatcher {
     }
 
     /// Gives each shard the segments that it owns. A shard without any is left out, because it may hang.
-    fn split_fence(&self, number: u64, target: FenceTarget, segments: &[SegmentKey]) -> Vec<(ShardId, Input)> {
+    fn split_fence(
+        &self,
+        number: u64,
+        target: FenceTarget,
+        segments: &[SegmentKey],
+    ) -> Vec<(ShardId, Input)> {
         let mut parts: BTreeMap<ShardId, Vec<SegmentKey>> = BTreeMap::new();
         for key in segments {
             let shard = self.layout.of_owner(&self.map, key.segment).unwrap_or_default();
             parts.entry(shard).or_default().push(*key);
         }
 
-        parts.into_iter().map(|(shard, segments)| (shard, Input::Fence { number, target, segments })).collect()
+        parts
+            .into_iter()
+            .map(|(shard, segments)| (shard, Input::Fence { number, target, segments }))
+            .collect()
     }
 
     fn to_all(&self, input: impl Fn() -> Input) -> Vec<(ShardId, Input)> {

@@ -21,8 +21,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 use holdfast_types::{
-    BLOCK_BYTES, BlockContent, BlockDigest, BlockIndex, Duration, Epoch, ExtentIndex, Lsn, ReplicaRef,
-    DISCARD_EXTENT, SnapshotAnswer, SnapshotNumber, Time, Version,
+    BLOCK_BYTES, BlockContent, BlockDigest, BlockIndex, DISCARD_EXTENT, Duration, Epoch, ExtentIndex, Lsn,
+    ReplicaRef, SnapshotAnswer, SnapshotNumber, Time, Version,
 };
 
 /// Maximum number of comparison rounds for blocks that concurrent writes keep changing.

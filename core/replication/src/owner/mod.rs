@@ -50,9 +50,9 @@ use alloc::vec::Vec;
 pub use check::{CheckDifference, CheckReport, CheckScope, DifferenceKind, Verdict};
 use copy::Copy;
 use holdfast_types::{
-    ActiveConfig, DequeMap, Epoch, GatewayId, HostId, SessionId, Lsn, ProcessIncarnation, ReplicaRef, SegmentCommand,
-    SegmentCommandResult, SegmentInfo, SegmentKey, SnapshotNumber, StoreOrder, StoreOutcome, Time, earliest,
-    seal_quorum, write_quorum,
+    ActiveConfig, DequeMap, Epoch, GatewayId, HostId, Lsn, ProcessIncarnation, ReplicaRef, SegmentCommand,
+    SegmentCommandResult, SegmentInfo, SegmentKey, SessionId, SnapshotNumber, StoreOrder, StoreOutcome, Time,
+    earliest, seal_quorum, write_quorum,
 };
 use laggard::Proposals;
 use lease::Leases;

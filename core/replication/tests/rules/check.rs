@@ -7,7 +7,9 @@ use holdfast_types::*;
 const PACE: Duration = Duration::from_millis(50);
 
 fn start(script: &mut Script, pace: Duration) {
-    script.call(|o: &mut Owner, now: Time, out: &mut Vec<OwnerOutput>| o.start_check(now, pace, CheckScope::All, out));
+    script.call(|o: &mut Owner, now: Time, out: &mut Vec<OwnerOutput>| {
+        o.start_check(now, pace, CheckScope::All, out)
+    });
 }
 
 /// Returns the number of the last digest request for `extent` that a copy received, if any.
@@ -38,13 +40,16 @@ fn a_check_compares_every_extent_that_any_copy_lists_and_no_other() {
     let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
     script.call(|owner, now, out| owner.start_check(now, Duration::ZERO, CheckScope::Listed, out));
     for (host, extents) in [(1, vec![7]), (2, vec![]), (3, vec![7, 900])] {
-        let Some(&Body::ListExtents { number }) = script.fakes[&host].received.last() else { panic!("{host}") };
+        let Some(&Body::ListExtents { number }) = script.fakes[&host].received.last() else {
+            panic!("{host}")
+        };
         let extents = extents.into_iter().map(ExtentIndex).collect();
         script.reply_from(host, Body::ExtentsReply { number, extents });
     }
 
     answer(&mut script, 7, true);
-    let stray = BlockDigest { block: ExtentIndex(900).first_block(), lsn: Lsn(1), content: BlockContent::Good(5) };
+    let stray =
+        BlockDigest { block: ExtentIndex(900).first_block(), lsn: Lsn(1), content: BlockContent::Good(5) };
     answer_with(&mut script, 900, |host| if host == 3 { vec![stray] } else { Vec::new() });
 
     let digests = script.fakes[&2].received.iter().filter(|body| matches!(body, Body::Digest { .. }));

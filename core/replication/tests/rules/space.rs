@@ -57,8 +57,7 @@ impl Scene {
     }
     fn take_snapshot(&mut self, number: u32) {
         self.generation = Generation::new(number.into(), SnapshotNumber(number));
-        self.script
-            .call(|owner, now, out| owner.fence(now, self.generation.fence(), None, out));
+        self.script.call(|owner, now, out| owner.fence(now, self.generation.fence(), None, out));
     }
     /// Lets a copy report a log that has nothing in common with the owner's.
     fn report_foreign_log(&mut self, host: u16) {

@@ -209,7 +209,8 @@ impl Disk {
     pub(crate) fn extents_to_digest(&self, key: SegmentKey) -> Vec<ExtentIndex> {
         let Some(s) = self.segments.get(&key) else { return Vec::new() };
         let used = s.extents.iter().map(|(at, _)| at).chain(s.overlay.extents.iter().map(|(at, _)| *at));
-        let verifier = |at: u32| at.checked_sub(VERSION_EXTENT.0).map_or(at, |version| version % SEGMENT_EXTENTS);
+        let verifier =
+            |at: u32| at.checked_sub(VERSION_EXTENT.0).map_or(at, |version| version % SEGMENT_EXTENTS);
 
         let mut extents: Vec<ExtentIndex> = used.map(verifier).map(ExtentIndex).collect();
         extents.sort_unstable();

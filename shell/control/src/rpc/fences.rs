@@ -6,8 +6,8 @@
 //! which fences are committed so far, and must ask again for the others.
 
 use crate::rpc::engine_replies::NEXT_REQUEST_ID;
-use crate::rpc::{SegmentList, host_requests, segment_list};
 use crate::rpc::peers::PeerClient;
+use crate::rpc::{SegmentList, host_requests, segment_list};
 use futures::future::join_all;
 use holdfast_cluster::{FenceTarget, Format};
 use holdfast_data::DataHandle;
@@ -63,7 +63,12 @@ impl Fences {
 }
 
 /// Logs a fence in segments that this host owns. Returns the indexes of those that have committed it.
-pub async fn fence(fences: &Fences, data: &DataHandle, target: FenceTarget, segments: Vec<SegmentKey>) -> Vec<u32> {
+pub async fn fence(
+    fences: &Fences,
+    data: &DataHandle,
+    target: FenceTarget,
+    segments: Vec<SegmentKey>,
+) -> Vec<u32> {
     let (number, mut parts) = fences.expect();
     let mut unanswered = segments.len();
     data.input(Input::Fence { number, target, segments });

@@ -9,9 +9,9 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::snapshots::SubjectType;
 use holdfast_api::tasks::Task;
 use holdfast_api::volumes::{
-    CHECK_DIFFERENCES, CHECK_VOLUME, CREATE_VOLUME, ChangedCopies, CreateVolume, DELETE_VOLUME, DeleteVolume, RESIZE_VOLUME,
-    RESOLVE_VOLUME, ResizeVolume, ResolveVolume, SET_VM_COPIES, SET_VOLUME_COPIES, Session, SetCopies,
-    VOLUME, VOLUMES, Volume, VolumeDetail,
+    CHECK_DIFFERENCES, CHECK_VOLUME, CREATE_VOLUME, ChangedCopies, CreateVolume, DELETE_VOLUME, DeleteVolume,
+    RESIZE_VOLUME, RESOLVE_VOLUME, ResizeVolume, ResolveVolume, SET_VM_COPIES, SET_VOLUME_COPIES, Session,
+    SetCopies, VOLUME, VOLUMES, Volume, VolumeDetail,
 };
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{

@@ -93,7 +93,9 @@ fn execute<A>(
             reply.with(Some(Arc::new(cluster.map.clone())))
         }
         Order::Fence { reply, .. } if is_unanswered => reply.with(Vec::new()),
-        Order::Fence { segments, reply, .. } => reply.with(segments.iter().map(|key| key.segment.index).collect()),
+        Order::Fence { segments, reply, .. } => {
+            reply.with(segments.iter().map(|key| key.segment.index).collect())
+        }
     })
 }
 

@@ -45,7 +45,8 @@ impl World {
         self.queue.after(delay, Event::Procedure(ProcedureEvent::Fence { caller, owner, target, segments }));
 
         let (id, reply) = caller;
-        self.queue.after(REQUEST_TIMEOUT, Event::Procedure(ProcedureEvent::Answer(id, reply.with(Vec::new()))));
+        self.queue
+            .after(REQUEST_TIMEOUT, Event::Procedure(ProcedureEvent::Answer(id, reply.with(Vec::new()))));
     }
 
     pub(super) fn begin_fence(
@@ -60,7 +61,9 @@ impl World {
         let arrives = self.has_path(caller.0.host, owner);
         let Some(thread) = self.control_thread(owner).filter(|_| arrives) else { return Ok(()) };
 
-        thread.fences.insert(number, PendingFence { caller, unanswered: segments.len(), committed: Vec::new() });
+        thread
+            .fences
+            .insert(number, PendingFence { caller, unanswered: segments.len(), committed: Vec::new() });
         self.input(owner, Input::Fence { number, target, segments })
     }
 

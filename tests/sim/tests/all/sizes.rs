@@ -26,7 +26,13 @@ fn with_volume(options: &Options, segments: u64, copies: u8) -> Result<(World, S
     world.watch.think_us = 1_000_000;
 
     let size = segments * SEGMENT_BYTES;
-    let create = VolumeCommand::Create { name: "large".into(), size, copies, pool: "default".into(), created: UnixSeconds(0) };
+    let create = VolumeCommand::Create {
+        name: "large".into(),
+        size,
+        copies,
+        pool: "default".into(),
+        created: UnixSeconds(0),
+    };
     let created = world.control.apply(Command::Volume(create));
     let Ok(CommandResult::Volume(volume)) = created else { panic!("{created:?}") };
 
@@ -78,14 +84,19 @@ fn the_fences_of_a_snapshot_share_their_flushes_as_far_as_the_journal_has_room()
 
 #[test]
 fn a_slow_snapshot_is_given_up_only_without_progress_or_in_the_first_format() -> Result<(), Failure> {
-    for (format, stops) in [(FormatPlan::Newest, false), (FormatPlan::Newest, true), (FormatPlan::First, false)] {
+    for (format, stops) in
+        [(FormatPlan::Newest, false), (FormatPlan::Newest, true), (FormatPlan::First, false)]
+    {
         let (mut world, volume) = with_volume(&Options { format, ..options() }, 192, 3)?;
         slow_down_disks(&mut world);
         world.faults.fences_per_request = Some(1);
 
         world.take_snapshot(HOSTS[0], VOLUME_NUMBER, volume, None);
         world.run_for(HOLD_LIMIT + Duration::from_secs(1))?;
-        assert_eq!(world.watch.last_snapshot, (format == FormatPlan::First).then_some(Err(SnapshotError::Removed)));
+        assert_eq!(
+            world.watch.last_snapshot,
+            (format == FormatPlan::First).then_some(Err(SnapshotError::Removed))
+        );
         if stops {
             world.crash(HOSTS[1], Cut::KeepAll);
             world.crash(HOSTS[2], Cut::KeepAll);
@@ -148,12 +159,16 @@ fn raised_copies_take_turns_and_wait_without_timers() -> Result<(), Failure> {
 
         let engines = world.hosts.values().flat_map(|host| host.engines());
         let copies = engines.flat_map(|engine| engine.status().replicas);
-        most_incomplete = most_incomplete.max(copies.filter(|(.., copy)| copy.incomplete_since.is_some()).count());
+        most_incomplete =
+            most_incomplete.max(copies.filter(|(.., copy)| copy.incomplete_since.is_some()).count());
     }
 
     let timer_events = world.watch.timer_events - before;
     println!("{most_incomplete} incomplete copies, {timer_events} timer events");
-    assert!((1..=HOSTS.len() * OwnerConfig::default().resync_ops).contains(&most_incomplete), "{most_incomplete}");
+    assert!(
+        (1..=HOSTS.len() * OwnerConfig::default().resync_ops).contains(&most_incomplete),
+        "{most_incomplete}"
+    );
     assert!(timer_events < 20 * SEGMENTS, "{timer_events} timer events");
     Ok(())
 }

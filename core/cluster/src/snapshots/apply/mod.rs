@@ -169,7 +169,9 @@ fn finish(map: &mut ClusterMap, subject: Subject, ids: &[SnapshotId], was_frozen
 }
 
 fn note_progress(map: &mut ClusterMap, mut ids: Vec<SnapshotId>, fenced: u32) -> Outcome {
-    ids.retain(|id| map.snapshot(*id).is_some_and(|snapshot| snapshot.is_pending && snapshot.progress < fenced));
+    ids.retain(|id| {
+        map.snapshot(*id).is_some_and(|snapshot| snapshot.is_pending && snapshot.progress < fenced)
+    });
     for id in &ids {
         change(map, *id, |snapshot| snapshot.progress = fenced);
     }

@@ -631,7 +631,9 @@ impl Owner {
     pub(super) fn resyncs_timer(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let all: Vec<ReplicaRef> = self.resyncs.keys().copied().collect();
         for copy in all {
-            let Some(resync) = self.resyncs.get_mut(&copy).filter(|resync| !resync.is_waiting()) else { continue };
+            let Some(resync) = self.resyncs.get_mut(&copy).filter(|resync| !resync.is_waiting()) else {
+                continue;
+            };
             let late = resync.step_until <= now;
             match resync.stage {
                 Stage::Listing if resync.not_before <= now => self.list(now, copy, out),

@@ -52,7 +52,12 @@ impl Resync {
         match self.stage {
             Stage::Tail | Stage::Proposing => false,
             Stage::Listing => self.learned,
-            Stage::Queued | Stage::Learning | Stage::Copying | Stage::Comparing | Stage::Versions | Stage::Finishing => true,
+            Stage::Queued
+            | Stage::Learning
+            | Stage::Copying
+            | Stage::Comparing
+            | Stage::Versions
+            | Stage::Finishing => true,
         }
     }
 

@@ -9,7 +9,6 @@ use crate::Shared;
 use crate::disks::reports;
 use crate::rpc::{SegmentList, host_requests};
 use futures::future::join_all;
-use owners::Owners;
 use holdfast_api::checks::{CheckFinding, CheckReport};
 use holdfast_api::tasks::Progress;
 use holdfast_cluster::{ClusterMap, Command, CommandResult, CopyCommand, Difference, HostState, TaskId};
@@ -19,6 +18,7 @@ use holdfast_types::{
     BLOCK_BYTES, BlockContent, Duration as Pace, HostId, ReplicaRef, SEGMENT_BYTES, SegmentCommandResult,
     SegmentInfo, SegmentKey, SnapshotNumber, VolumeId,
 };
+use owners::Owners;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::{BTreeSet, VecDeque};
@@ -97,7 +97,9 @@ pub(crate) async fn check_local(
 
 /// Checks the segments that seem empty, all at once. Each takes one round trip, and no read of data.
 pub(crate) async fn check_empty(shared: &Shared, segments: &[SegmentKey]) -> Vec<(u32, SegmentCheckResult)> {
-    let check = |key: SegmentKey| async move { Some((key.segment.index, check_local(shared, key, Pace::ZERO).await?)) };
+    let check = |key: SegmentKey| async move {
+        Some((key.segment.index, check_local(shared, key, Pace::ZERO).await?))
+    };
     let empty = shared.data.owned_and_empty(segments).await;
     join_all(empty.into_iter().map(check)).await.into_iter().flatten().collect()
 }
@@ -207,7 +209,8 @@ pub(crate) async fn volume(
     let map = shared.map();
     let volume = map.volumes.get(&id).ok_or(DELETED)?;
     let is_wanted = |index| only.is_none_or(|only| only.binary_search(&index).is_ok());
-    let mut segments: VecDeque<_> = map.segments_of(id).filter(|info| is_wanted(info.key.segment.index)).cloned().collect();
+    let mut segments: VecDeque<_> =
+        map.segments_of(id).filter(|info| is_wanted(info.key.segment.index)).cloned().collect();
     let total = segments.len() as u32;
     let mut report = CheckReport { volume: volume.name.clone(), segments: total, ..Default::default() };
     let (mut skipped, mut behind, mut until) = (BTreeSet::new(), BTreeSet::new(), None);
@@ -217,7 +220,7 @@ pub(crate) async fn volume(
         if shared.map().tasks.get(&task).is_none_or(|task| task.ended.is_some()) {
             return Err("cancelled".into());
         }
-        owners.check_empty_ahead(segments.iter().map(|info| info.key)).await;
+        owners.check_empty_ahead(&segments).await;
         let Some(mut checked) = owners.check(info.key).await? else {
             report.segments -= 1;
             add_findings(&mut report, std::mem::take(&mut earlier));

@@ -4,15 +4,15 @@
 //! one request. An owner that does not answer costs its own segments, and one wait.
 
 use super::{
-    CheckEmptySegments, CheckSegment, DELETED, OWNER_RETRY_DELAY, SegmentCheckResult, WAIT_FOR_COPIES, add_findings,
-    segment_findings,
+    CheckEmptySegments, CheckSegment, DELETED, OWNER_RETRY_DELAY, SegmentCheckResult, WAIT_FOR_COPIES,
+    add_findings, segment_findings,
 };
 use crate::Shared;
 use crate::rpc::segment_list;
 use holdfast_api::checks::CheckReport;
 use holdfast_cluster::{ClusterMap, Format};
 use holdfast_types::{HostId, SegmentInfo, SegmentKey};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -58,17 +58,16 @@ impl<'a> Owners<'a> {
     }
 
     /// Checks the empty segments among the first of the `remaining` ones, unless an earlier call has covered the next.
-    pub(super) async fn check_empty_ahead(&mut self, remaining: impl Iterator<Item = SegmentKey>) {
+    pub(super) async fn check_empty_ahead(&mut self, remaining: &VecDeque<Arc<SegmentInfo>>) {
         let map = self.shared.map();
-        let mut remaining = remaining.peekable();
-        let Some(next) = remaining.peek().map(|key| key.segment) else { return };
+        let Some(next) = remaining.front().map(|info| info.key.segment) else { return };
         // In the first format, the copies compare an empty segment extent by extent.
         if next.index < self.next_ahead || map.format < Format::V0_2 {
             return;
         }
 
         let mut by_owner: BTreeMap<HostId, Vec<SegmentKey>> = BTreeMap::new();
-        for key in remaining.take(SEGMENTS_AHEAD) {
+        for key in remaining.iter().take(SEGMENTS_AHEAD).map(|info| info.key) {
             self.next_ahead = key.segment.index + 1;
             if let Some(info) = map.segments.get(&key.segment) {
                 by_owner.entry(info.granted.owner).or_default().push(key);
@@ -76,7 +75,8 @@ impl<'a> Owners<'a> {
         }
 
         let hosts = by_owner.keys().copied().filter(|host| !self.is_silent(*host)).collect();
-        let request = |host| CheckEmptySegments { volume: next.volume, segments: segment_list(&by_owner[&host]) };
+        let request =
+            |host| CheckEmptySegments { volume: next.volume, segments: segment_list(&by_owner[&host]) };
         let answers = self.shared.peers.ask_hosts(&map, hosts, AHEAD_TIMEOUT, request, Some).await;
         self.ahead = answers.answered.into_values().flatten().collect();
     }
@@ -114,7 +114,9 @@ impl<'a> Owners<'a> {
         for (owner, unchecked) in self.unchecked {
             let owner = map.host_name(owner);
             let count = unchecked.count;
-            report.skipped.push(format!("{count} of the segments that {owner} owns; see `holdfast status`, and check again"));
+            report.skipped.push(format!(
+                "{count} of the segments that {owner} owns; see `holdfast status`, and check again"
+            ));
 
             add_findings(report, segment_findings(&unchecked.first, volume_bytes, NO_OWNER));
             hosts.extend(unchecked.hosts.iter().map(|host| host.0));
