@@ -119,6 +119,7 @@ Development:
   bench rebuild    compare the rebuild of a lost disk with four and eight hosts, and a client with and without one
   bench locality   compare requests through a host with a copy and through a host without one (needs root)
   bench migration  compare a live migration with QEMU's own, or measure the storage beside it (--mbit 1000)
+  bench size       compare volumes of 16 GiB and 16 TiB that hold the same data (needs root)
   bench guard      compare the benchmark with and without a guard (about 15 minutes)
   package          build target/package/holdfast_VERSION_ARCHITECTURE.deb
     --quick          pack the tests' build, which is slow and has no address randomisation, into target/package/quick
@@ -1388,6 +1389,11 @@ bench() {
         exec bench/guard.sh "$(target_dir)/release"
     fi
     if [ "${1:-}" = migration ]; then install_packages qemu-system-x86 openssl iproute2 >&2; fi
+    if [ "${1:-}" = size ]; then
+        install_packages qemu-system-x86 >&2
+        # shellcheck disable=SC2086 # a list of words
+        [ -n "${HOLDFAST_BIN:-}" ] || { install_packages $BUILD_PACKAGES; install_toolchain; use_release_build $BACKUP_WORKER; } >&2
+    fi
     if [ "${1:-}" = backup ]; then
         # shellcheck disable=SC2086 # a list of words
         install_packages $BUILD_PACKAGES restic qemu-utils python3 >&2

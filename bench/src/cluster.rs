@@ -37,6 +37,8 @@ pub enum Disks<'a> {
     File { mib: u64 },
     /// A large sparse disk.
     Large,
+    /// A sparse disk that is formatted at this size, and thus has a journal to match.
+    Sparse { bytes: u64 },
     /// This number of small sparse disks.
     Small(u8),
     /// An existing file for each host.
@@ -96,6 +98,7 @@ impl Cluster {
         cluster.wait("every host is up", |c| c.hosts_up() == hosts)?;
         let count = match disks {
             Disks::Small(count) => hosts * usize::from(count),
+            Disks::Sparse { .. } => hosts,
             Disks::Given(files) => files.len(),
             Disks::File { .. } | Disks::Large => return Ok(cluster),
         };
@@ -129,6 +132,7 @@ impl Cluster {
             Disks::File { mib } => (Some(format!("{}:{mib}M", file.display())), Vec::new()),
             Disks::Given(files) => (Some(files[n - 1].display().to_string()), Vec::new()),
             Disks::Large => (None, vec![SparseDisk::create(&file)?]),
+            Disks::Sparse { bytes } => (None, vec![SparseDisk::with_size(&file, bytes)?]),
             Disks::Small(count) => (None, (0..count).map(small).collect::<Result<_, _>>()?),
         };
         let mut more = vec!["--dir", &dir_text, "--addr", &address];
@@ -150,16 +154,30 @@ impl Cluster {
             let rest = std::fs::read_to_string(&path).map_err(BenchError::io(&path))?;
             std::fs::write(&path, format!("shards = {shards}\n{rest}")).map_err(BenchError::io(&path))?;
         }
-        let log = folder.join(format!("host{n}.log"));
-        let io = |source| BenchError::Io { path: log.clone(), source };
-        let out = File::create(&log).map_err(io)?;
-        let mut daemon = interrupt::child(&self.binary);
-        daemon.args(["host", "run", "--dir", &dir_text]).stdin(Stdio::null());
-        daemon.stderr(out.try_clone().map_err(io)?).stdout(out);
-        let daemon =
-            daemon.spawn().map_err(|source| BenchError::Start { program: self.binary.clone(), source })?;
+        let daemon = self.spawn(&dir)?;
         self.hosts.push(Host { dir, daemon, sparse });
         self.wait(&format!("host {n} answers"), |c| c.json(n, &["status"]).is_ok())
+    }
+
+    fn spawn(&self, dir: &Path) -> Result<Child, BenchError> {
+        let log = dir.with_extension("log");
+        let out = File::options().create(true).append(true).open(&log).map_err(BenchError::io(&log))?;
+        let mut daemon = interrupt::child(&self.binary);
+        daemon.args(["host", "run", "--dir"]).arg(dir).stdin(Stdio::null());
+        daemon.stderr(out.try_clone().map_err(BenchError::io(&log))?).stdout(out);
+        daemon.spawn().map_err(|source| BenchError::Start { program: self.binary.clone(), source })
+    }
+
+    /// Kills the daemon of host `n`, as a crash would.
+    pub fn kill(&mut self, n: usize) -> Result<(), BenchError> {
+        let Host { dir, daemon, .. } = &mut self.hosts[n - 1];
+        daemon.kill().and_then(|()| daemon.wait()).map(drop).map_err(BenchError::io(dir))
+    }
+
+    /// Starts the daemon of a host that was killed.
+    pub fn restart(&mut self, n: usize) -> Result<(), BenchError> {
+        self.hosts[n - 1].daemon = self.spawn(self.dir(n))?;
+        Ok(())
     }
 
     /// Returns the number of hosts.

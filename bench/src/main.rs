@@ -22,6 +22,7 @@ mod report;
 mod row;
 mod run;
 mod shards;
+mod size;
 mod sparse;
 
 use clap::Parser;
@@ -114,6 +115,7 @@ enum Mode {
     Migration(migration::Options),
     /// Compare requests through a host with a copy and through a host without one (needs root)
     Locality(locality::Options),
+    Size(size::Options),
 }
 
 fn shard_count() -> clap::builder::RangedI64ValueParser<u8> {
@@ -229,6 +231,9 @@ fn measure(arguments: &Arguments) -> Result<String, BenchError> {
     if let Some(Mode::Locality(options)) = &arguments.mode {
         command::isolate()?;
         return locality::measure(options, &binary()?, arguments.folder()?.path(), arguments.json);
+    }
+    if let Some(Mode::Size(options)) = &arguments.mode {
+        return size::measure(options, &binary()?, arguments.folder()?.path(), arguments.json);
     }
     if let Some(shards) = arguments.shards {
         return measure_shards(arguments, shards);

@@ -39,7 +39,12 @@ impl Member {
     /// Logs in as `iqn.2026-11.test:KEY`, with the key in hexadecimal. The ISID is always the same, so a later
     /// login with this key continues the I_T nexus.
     pub fn log_in(cluster: &Cluster, host: usize, volume: &str, key: u64) -> Member {
-        let portal = format!("{}:3260", namespaces::enter(cluster.address(host)));
+        Self::log_in_at(namespaces::enter(cluster.address(host)), volume, key)
+    }
+
+    /// Works like [`Member::log_in`] for the host with this address.
+    pub fn log_in_at(address: &str, volume: &str, key: u64) -> Member {
+        let portal = format!("{address}:3260");
         let (name, target) =
             (format!("iqn.2026-11.test:{key:x}"), format!("iqn.2026-11.io.holdfast:{volume}"));
         Member {

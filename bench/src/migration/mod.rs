@@ -3,7 +3,7 @@
 //! The source's QEMU times each migration, from its first memory until the target has confirmed the last. Holdfast's
 //! time thus includes the handover of the disks, and no time includes the start of the target process.
 
-mod qemu;
+pub mod qemu;
 mod shared_link;
 
 use crate::cluster::{Cluster, Disks};

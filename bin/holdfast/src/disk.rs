@@ -206,6 +206,10 @@ pub fn rows(disks: &[disks::Disk], names: &HostNames) -> Vec<[String; 8]> {
     disks.iter().map(row).collect()
 }
 
+fn journal_text(journal: disks::Journal) -> String {
+    format!("{}; copies and snapshots fill {} % of their room", show(journal.size), journal.fill_percent)
+}
+
 fn text(d: &disks::Disk, names: &HostNames) -> String {
     let mut rows = vec![
         ("disk", d.id.clone()),
@@ -217,6 +221,7 @@ fn text(d: &disks::Disk, names: &HostNames) -> String {
         ("size", show(d.size)),
         ("free", show(d.free)),
         ("copies", d.copies.to_string()),
+        ("journal", output::or_dash(d.journal.map(journal_text))),
     ];
     match &d.smart {
         None => rows.push(("smart", "unknown; it needs smartmontools, and a drive that answers it".into())),

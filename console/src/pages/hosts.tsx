@@ -109,6 +109,7 @@ export function HostPage({ id }: { id: string }) {
             { title: "Free", by: (disk) => disk.free, show: (disk) => bytes(disk.free), right: true, wide: true },
             { title: "Size", by: (disk) => disk.size, show: (disk) => bytes(disk.size), right: true, wide: true },
             { title: "Copies", by: (disk) => disk.copies, right: true, wide: true },
+            { title: "Journal", by: (disk) => disk.journal?.fill_percent ?? -1, show: ({ journal }) => journal && <span title={`The share that copies and snapshots fill. The journal has ${bytes(journal.size)}.`}>{journal.fill_percent} %</span>, right: true, wide: true },
             { title: "Drive", by: drive, wide: true },
             { title: "Pool", by: (disk) => disk.pool, wide: true },
             { title: "ID", by: (disk) => disk.id, show: (disk) => <code>{disk.id.slice(0, 8)}</code>, wide: true },

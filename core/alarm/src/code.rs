@@ -57,7 +57,7 @@ macro_rules! codes {
     ($($code:ident = $word:literal, $severity:ident after $hold:literal s, $health:ident {
         title: $title:literal,
         impact: $impact:literal,
-        advice: $advice:literal,
+        advice: $advice:expr,
         $(is_leader_only: $leader:literal,)?
         $(family: $family:ident,)?
         $(explains: [$($effects:expr),+],)?

@@ -21,6 +21,10 @@ const HOST_EFFECTS: &[Code] = &[
 ];
 const DISK_EFFECTS: &[Code] = &[CopiesMissing, CopiesUnplaceable, WritesBlocked];
 
+const JOURNAL_ADVICE: &str = "delete snapshots, clones, volumes or entries of the bin, or add a disk; a disk that has \
+    grown keeps its small journal until you format it again: run `holdfast disk evacuate DISK`, `holdfast disk rm DISK` \
+    and `holdfast disk add PATH --wipe-disk`, or see \"Give a disk a larger journal\" in the manual";
+
 codes! {
     NoQuorum = "no-quorum", Critical after 15 s, Degraded {
         title: "The control plane has no majority",
@@ -118,6 +122,24 @@ codes! {
         advice: "before writes fail, add a disk, or delete snapshots, entries of the bin or volumes; fstrim \
             in a guest helps only if its volume has no snapshots or clones",
         explains: [&[DiskFilling]],
+    }
+    JournalFull = "journal-full", Critical after 5 s, Degraded {
+        title: "Copies and snapshots fill the journal of a disk",
+        impact: "The disk takes no new copies. Snapshots and backups of its volumes are refused, or soon will be. \
+            Reads and writes continue.",
+        advice: JOURNAL_ADVICE,
+    }
+    JournalNearlyFull = "journal-nearly-full", Warning after 60 s, Healthy {
+        title: "Copies and snapshots nearly fill the journal of a disk",
+        impact: "From 80 % the disk takes no new copies, not even for a rebuild. At 100 % its volumes get no snapshots, \
+            and thus no backups.",
+        advice: JOURNAL_ADVICE,
+    }
+    HostManyCopies = "host-many-copies", Warning after 60 s, Healthy {
+        title: "The copies on a host take much of its memory",
+        impact: "The daemon needs memory that is meant for VMs. At a quarter of the memory, the host gets no copies of \
+            new volumes.",
+        advice: "delete large clones, volumes or entries of the bin, or add memory or hosts",
     }
     DiskFailed = "disk-failed", Warning after 5 s, Healthy {
         title: "A disk has failed",

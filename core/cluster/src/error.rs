@@ -257,6 +257,14 @@ pub enum CommandError {
     UpdateIsOpen,
     #[error("disk {disk} of {host} may hold a newer copy, which the recovery has forgotten")]
     MayHoldNewerCopy { disk: DiskId, host: String },
+    #[error(
+        "the journal of {name} has no room for {what}; each GiB of a volume takes room there, even while empty"
+    )]
+    JournalFull { disk: DiskId, name: String, what: String },
+    #[error(
+        "{host} has too little memory for these copies; each GiB of a volume takes memory, even while empty"
+    )]
+    MemoryFull { host: String },
 }
 
 /// A part of a VM whose amount is limited.

@@ -70,6 +70,7 @@ pub use backups::succession::FormerPlans;
 pub use command::{Command, CommandOf, CommandResult, NoBatch, ResultOf, SingleCommand, SingleResult};
 pub use disks::command::*;
 pub use disks::failing::{DAMAGE_MEMORY_DAYS, DiskWear, FAILING_EXTENTS, Smart, Symptom};
+pub use disks::headroom::{COPY_MEMORY_BYTES, JOURNAL_WARNING_PERCENT};
 pub use disks::record::*;
 pub use disks::shortage::{MAX_RECLAIMABLE, Reclaimable, RecoveryPoint, SHORTAGE_PERCENT};
 pub use error::{CommandError, NameFault, ProposeError, VmResource, copies_text};

@@ -98,3 +98,5 @@ pub const MAX_SNAPSHOTS: usize = 1024;
 pub const MAX_CLONE_DEPTH: usize = 16;
 /// Minimum interval of a schedule.
 pub const MIN_SCHEDULE_SECONDS: u64 = 5;
+/// Maximum number of segments that a data thread activates at once, apart from those for which a client waits.
+pub const ACTIVATION_WINDOW: usize = 256;

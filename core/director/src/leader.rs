@@ -12,8 +12,8 @@ use crate::vms::VmScheduler;
 use alloc::borrow::Cow;
 use alloc::collections::{BTreeMap, BTreeSet};
 use holdfast_cluster::{
-    ClusterMap, OutageTracker, ShutdownPhase, SingleCommand, UnixSeconds, apply, plan_grants,
-    plan_replacements,
+    ACTIVATION_WINDOW, ClusterMap, OutageTracker, ShutdownPhase, SingleCommand, UnixSeconds, apply,
+    plan_grants, plan_replacements,
 };
 use holdfast_types::{Duration, Epoch, HostId, SegmentId, Time};
 
@@ -153,19 +153,40 @@ impl Leader {
         }
     }
 
-    /// Returns the segments whose activation has timed out.
+    /// Returns the segments whose activation has timed out. A host activates many grants in turns, so their time
+    /// starts again whenever it has finished one.
     fn stuck(&mut self, now: Time, map: &ClusterMap) -> BTreeSet<SegmentId> {
-        let mut still = BTreeMap::new();
-        for info in map.unsettled_segments().filter(|info| info.active.epoch != info.granted.epoch) {
-            let id = &info.key.segment;
-            let since = match self.unactivated.get(id) {
-                Some((epoch, since)) if *epoch == info.granted.epoch => *since,
-                _ => now,
+        let mut progress: BTreeMap<HostId, Progress> = BTreeMap::new();
+        self.unactivated.retain(|id, (epoch, _)| {
+            let Some(info) = map.segments.get(id).filter(|info| info.granted.epoch == *epoch) else {
+                return false;
             };
-            still.insert(*id, (info.granted.epoch, since));
+            let is_active = info.active.epoch == *epoch;
+            let of_owner = progress.entry(info.granted.owner).or_default();
+            of_owner.grants += 1;
+            of_owner.has_activated |= is_active;
+            !is_active
+        });
+
+        let timeout = self.terms.stuck_after + self.proposal_delay;
+        let mut stuck = BTreeSet::new();
+        for info in map.unsettled_segments().filter(|info| info.active.epoch != info.granted.epoch) {
+            let (_, since) = self.unactivated.entry(info.key.segment).or_insert((info.granted.epoch, now));
+            if progress
+                .get(&info.granted.owner)
+                .is_some_and(|it| it.has_activated && it.grants > ACTIVATION_WINDOW)
+            {
+                *since = now;
+            }
+            stuck.extend((now >= *since + timeout).then_some(info.key.segment));
         }
-        self.unactivated = still;
-        let is_late = |since: &Time| now >= *since + self.terms.stuck_after + self.proposal_delay;
-        self.unactivated.iter().filter(|(_, (_, since))| is_late(since)).map(|(id, _)| *id).collect()
+        stuck
     }
+}
+
+/// A host's work on the grants that were unactivated at the last decision.
+#[derive(Default)]
+struct Progress {
+    grants: usize,
+    has_activated: bool,
 }

@@ -49,6 +49,7 @@ pub use io::{
     ClientKind, ConnectionInfo, DiskOpen, EngineEvent, FrontEndKind, Input, Lane, Output, Outputs,
     PeerConnection, Registration, SnapshotQuery,
 };
+use route::activations::Activations;
 use route::copies::Copies;
 use route::disks::Disks;
 use route::early::EarlyConnections;
@@ -89,6 +90,7 @@ pub struct Engine {
     disks: Disks,
     copies: Copies,
     fences: Fences,
+    activations: Activations,
     gateway: Gateway,
     reader: reader::Reader,
     sessions: Sessions,
@@ -136,6 +138,7 @@ impl Engine {
             disks: Disks::default(),
             copies: Copies::default(),
             fences: Fences::default(),
+            activations: Activations::default(),
             gateway: Gateway::new(config.host),
             reader: reader::Reader::default(),
             sessions: Sessions::default(),
@@ -207,6 +210,7 @@ impl Engine {
     /// to the disks, and updates [`Self::next_timer`].
     pub fn pump(&mut self, now: Time, out: &mut Outputs) {
         self.pump_fences(now, out);
+        self.begin_activations(now, out);
         loop {
             self.pump_resyncs(now, out);
             while let Some(segment) = self.copies.touched.first() {
@@ -233,6 +237,7 @@ impl Engine {
     pub fn next_timer(&self) -> Option<Time> {
         earliest([
             self.timers.next(),
+            self.activations.next_timer(),
             self.gateway.next_timer(),
             self.fences.next_timer(),
             self.copies.resyncs.is_due.then_some(Time(0)),

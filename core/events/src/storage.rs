@@ -105,6 +105,8 @@ pub enum DiskEvent {
     SpeedRecovered { disk: DiskId, report: String },
     BackingFull { disk: DiskId, report: String },
     BackingRecovered { disk: DiskId, report: String },
+    JournalFull { disk: DiskId, report: String },
+    GrowthLimited { disk: DiskId, report: String },
     Damaged { disk: DiskId, report: String },
     Failed { disk: DiskId, report: String },
 }
@@ -147,6 +149,13 @@ impl DiskEvent {
                 error("backing-full", report).sign_of(Code::DiskFull, ObjectType::Disk, disk).on_disk(disk).because("free some space there; no data is lost")
             }
             Self::BackingRecovered { disk, report } => info("backing-space-recovered", report).on_disk(disk),
+            Self::JournalFull { disk, report } => error("journal-full", report)
+                .sign_of(Code::JournalFull, ObjectType::Disk, disk)
+                .on_disk(disk)
+                .because(Code::JournalFull.entry().advice),
+            Self::GrowthLimited { disk, report } => warning("disk-growth-limited", report)
+                .on_disk(disk)
+                .because("to use all of it, see \"Give a disk a larger journal\" in the manual"),
             Self::Damaged { disk, report } => error("store", report).sign_of(Code::DiskFailing, ObjectType::Disk, disk).on_disk(disk),
             Self::Failed { disk, report } => error("store", report).sign_of(Code::DiskFailed, ObjectType::Disk, disk).on_disk(disk),
         }

@@ -6,14 +6,18 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_cluster::{
-    ClusterMap, DAMAGE_MEMORY_DAYS, Disk, DiskState, ExpiredOutages, FAILING_EXTENTS, HostState, Reclaimable,
-    ReplacementReason, Smart, Symptom, Unplaced, Waiting, segments_to_salvage, unmovable_copies,
-    unplaced_copies,
+    COPY_MEMORY_BYTES, ClusterMap, DAMAGE_MEMORY_DAYS, Disk, DiskState, ExpiredOutages, FAILING_EXTENTS,
+    HostState, JOURNAL_WARNING_PERCENT, Reclaimable, ReplacementReason, Smart, Symptom, Unplaced, Waiting,
+    segments_to_salvage, unmovable_copies, unplaced_copies,
 };
-use holdfast_types::Size;
+use holdfast_types::{HostId, Size};
 
 /// Number of recovery points that a problem names.
 const MAX_NAMED: usize = 5;
+/// The fill from which a journal counts as full. It may never reach 100, because the last snapshot is refused.
+const JOURNAL_FULL_PERCENT: u64 = 95;
+/// The share of a host's memory that its VMs leave to the daemon.
+const MEMORY_WARNING_PERCENT: u64 = 10;
 
 pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
     let state = map.disks.values().filter_map(|disk| {
@@ -66,7 +70,37 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
         .chain(short)
         .chain(hot)
         .chain(unread)
+        .chain(map.disks.values().filter_map(|disk| full_journal(map, disk)))
+        .chain(map.hosts.keys().filter_map(|host| many_copies(map, *host)))
         .chain(map.disks.values().filter_map(|disk| failing(map, disk)))
+}
+
+fn full_journal(map: &ClusterMap, disk: &Disk) -> Option<Problem> {
+    let percent = map.journal_percent(disk).filter(|_| disk.serves())?;
+    let code = match percent {
+        ..JOURNAL_WARNING_PERCENT => return None,
+        JOURNAL_WARNING_PERCENT..JOURNAL_FULL_PERCENT => Code::JournalNearlyFull,
+        JOURNAL_FULL_PERCENT.. => Code::JournalFull,
+    };
+    let copies = map.copies_on_disk(disk);
+    Some(problem(
+        map,
+        code,
+        disk,
+        format!("has {copies} copies, which fill {percent} % of its journal with their snapshots"),
+    ))
+}
+
+fn many_copies(map: &ClusterMap, host: HostId) -> Option<Problem> {
+    let copies = map.copies_on_host(host);
+    if copies <= map.copies_in_memory(host, MEMORY_WARNING_PERCENT)? {
+        return None;
+    }
+
+    let memory = Size(copies * COPY_MEMORY_BYTES);
+    let what =
+        format!("{} has {copies} copies, which take up to {memory} of its memory", map.host_name(host));
+    Some(Problem::new(Code::HostManyCopies, Subject::new(ObjectType::Host, host), what))
 }
 
 /// Returns the problem of a disk on which deleting snapshots or entries of the bin would free needed space.
@@ -253,7 +287,7 @@ pub fn unplaced_problems(map: &ClusterMap, unplaced: &[Unplaced]) -> Vec<Problem
 #[cfg(test)]
 mod tests {
     use super::*;
-    use holdfast_types::{DiskId, DiskIncarnation, HostId, ReplicaRef, SegmentKey};
+    use holdfast_types::{DiskId, DiskIncarnation, ReplicaRef, SegmentKey};
     use std::string::ToString;
 
     #[test]

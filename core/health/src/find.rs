@@ -485,6 +485,7 @@ mod tests {
             is_evacuating: false,
             wear: Default::default(),
             reclaimable: Default::default(),
+            journal: None,
         }
     }
 

@@ -241,6 +241,7 @@ mod tests {
             is_evacuating: false,
             wear: Default::default(),
             reclaimable: Default::default(),
+            journal: None,
         };
         let mut map = ClusterMap::default();
         let mut room = SpaceHistory::default();

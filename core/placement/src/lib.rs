@@ -22,6 +22,6 @@ pub use balance::{
 };
 pub use localize::localize;
 pub use mix::mix;
-pub use place::{Candidate, PlaceError, Placement, Shares, place_segments};
+pub use place::{Candidate, Capacity, PlaceError, Placement, Shares, place_segments};
 pub use replace::replacement;
 pub use takeover::{CopyAvailability, NextGrant, TakeoverInput, next_grant};

@@ -4,7 +4,7 @@
 
 use crate::mix;
 use alloc::{collections::BTreeMap, vec::Vec};
-use holdfast_types::{DiskId, HostId, ReplicaRef, SEGMENT_BYTES, write_quorum};
+use holdfast_types::{HostId, ReplicaRef, SEGMENT_BYTES, write_quorum};
 use thiserror::Error;
 
 /// A disk may exceed its share of the copies by as many as would fill this fraction of it. Balancing tolerates as much.
@@ -52,26 +52,41 @@ impl Shares {
 /// The copies of one segment, with the owner's copy first.
 pub type Placement = Vec<ReplicaRef>;
 
-/// The error returned when too few hosts are available for a placement.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("{need} hosts with free space are needed and there are {have}; {up} are up and {need_up} must be")]
-pub struct PlaceError {
-    /// Number of hosts required.
-    pub need: usize,
-    /// Number of hosts that have a disk with free space.
-    pub have: usize,
-    /// Number of hosts that have free space and are up.
-    pub up: usize,
-    /// Number of hosts that must be up to form a write quorum.
-    pub need_up: usize,
+/// The limits for what a plan puts on a disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Capacity {
+    /// The bytes that new data may use. Segments are thin, so a plan may exceed this.
+    pub bytes: u64,
+    /// The number of new copies, which no plan exceeds.
+    pub copies: u64,
 }
 
-/// Plans segments of the given `lengths` in bytes, with `copies` copies each. `room` returns the bytes that new data
-/// may use on a disk. `owned` is the number of segments that each host already owns. `near` is the host of the
-/// segments' VM.
+/// The reason why segments cannot be placed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+pub enum PlaceError {
+    #[error(
+        "{need} hosts with free space are needed and there are {have}; {up} are up and {need_up} must be"
+    )]
+    TooFewHosts {
+        /// Number of hosts required.
+        need: usize,
+        /// Number of hosts that have a disk with free space.
+        have: usize,
+        /// Number of hosts that have free space and are up.
+        up: usize,
+        /// Number of hosts that must be up to form a write quorum.
+        need_up: usize,
+    },
+    /// The plan needs this disk, or another one that has reached its [`Capacity::copies`].
+    #[error("disk {} can take no more copies", .0.disk)]
+    TooManyCopies(ReplicaRef),
+}
+
+/// Plans segments of the given `lengths` in bytes, with `copies` copies each. `owned` is the number of segments that
+/// each host already owns. `near` is the host of the segments' VM.
 pub fn place_segments(
     candidates: &[Candidate],
-    room: impl Fn(DiskId) -> u64,
+    capacity: impl Fn(ReplicaRef) -> Capacity,
     owned: &BTreeMap<HostId, u64>,
     copies: usize,
     lengths: impl IntoIterator<Item = u64>,
@@ -84,11 +99,11 @@ pub fn place_segments(
     let up = hosts.values().filter(|up| **up).count();
     let need_up = write_quorum(copies);
     if hosts.len() < copies || up < need_up {
-        return Err(PlaceError { need: copies, have: hosts.len(), up, need_up });
+        return Err(PlaceError::TooFewHosts { need: copies, have: hosts.len(), up, need_up });
     }
     let mut owned = owned.clone();
     let mut spaces: Vec<Space> =
-        disks.iter().map(|d| Space { room: room(d.replica.disk), planned: 0 }).collect();
+        disks.iter().map(|d| Space { left: capacity(d.replica), planned: 0 }).collect();
     let mut plan = Vec::new();
     let mut shares = Shares::new(&disks);
     let is_near = |d: &Candidate| Some(d.replica.host) == near && d.up && !d.slow;
@@ -96,17 +111,20 @@ pub fn place_segments(
     for length in lengths {
         let mut chosen: Placement = Vec::with_capacity(copies);
         for nth in 1..=copies {
-            let mut best = least_loaded(&disks, |index| spaces[index].overcommit(length), &chosen, copies);
+            let rank = |index: usize| (spaces[index].left.copies == 0, spaces[index].overcommit(length));
+            let mut best = least_loaded(&disks, rank, &chosen, copies);
+            if spaces[best].left.copies == 0 {
+                return Err(PlaceError::TooManyCopies(disks[best].replica));
+            }
             if nth == copies && chosen.iter().all(|copy| Some(copy.host) != near) {
-                let overcommit = |index: usize| spaces[index].overcommit(length);
-                let is_allowed =
-                    |i: &usize| overcommit(*i) <= overcommit(best) && shares.allow_another_copy(&disks[*i]);
+                let is_allowed = |i: &usize| rank(*i) <= rank(best) && shares.allow_another_copy(&disks[*i]);
                 let allowed = nearby.iter().copied().filter(is_allowed);
                 best =
                     allowed.reduce(|a, b| if lighter(&disks[b], &disks[a]) { b } else { a }).unwrap_or(best);
             }
             shares.copies += 1;
             spaces[best].planned += length;
+            spaces[best].left.copies -= 1;
             disks[best].copies += 1;
             chosen.push(disks[best].replica);
         }
@@ -121,7 +139,7 @@ pub fn place_segments(
 
 /// The room of a disk, and the bytes that the plan puts on it if its segments are written in full.
 struct Space {
-    room: u64,
+    left: Capacity,
     planned: u64,
 }
 
@@ -129,15 +147,16 @@ impl Space {
     /// Returns how many times the plan needs the room with one more segment: 1 if it fits, otherwise 2, 4, 8 and so
     /// on. The steps are coarse, so that a thin volume spreads evenly over disks with similar room.
     fn overcommit(&self, length: u64) -> u64 {
-        (self.planned + length).div_ceil(self.room.max(1)).next_power_of_two()
+        (self.planned + length).div_ceil(self.left.bytes.max(1)).next_power_of_two()
     }
 }
 
-/// Returns the index of the best disk on a host not yet chosen. Prefers hosts that are up, then disks that
-/// are not slow, then the lowest `overcommit`, then the fewest copies relative to size.
+/// Returns the index of the best disk on a host not yet chosen. `rank` says whether a disk can take no more copies,
+/// and gives its overcommit. Prefers disks that can take a copy, then hosts that are up, then disks that are not slow,
+/// then the lowest overcommit, then the fewest copies relative to size.
 fn least_loaded(
     disks: &[Candidate],
-    overcommit: impl Fn(usize) -> u64,
+    rank: impl Fn(usize) -> (bool, u64),
     chosen: &[ReplicaRef],
     copies: usize,
 ) -> usize {
@@ -150,8 +169,12 @@ fn least_loaded(
             || !lighter(&disks[b], &disks[a]) && disks[a].copies > 0 && order(a) < order(b)
     };
     let free = |d: &Candidate| !chosen.iter().any(|c| c.host == d.replica.host);
-    let ranked =
-        disks.iter().enumerate().filter(|(_, d)| free(d)).map(|(i, d)| ((!d.up, d.slow, overcommit(i)), i));
+    // The first copies form the write quorum, so no host that is down may stand in for a full disk there.
+    let must_be_up = chosen.len() < write_quorum(copies);
+    let ranked = disks.iter().enumerate().filter(|(_, d)| free(d)).map(|(i, d)| {
+        let (is_full, overcommit) = rank(i);
+        ((must_be_up && !d.up, is_full, !d.up, d.slow, overcommit), i)
+    });
     let best = ranked.reduce(|best, other| {
         let is_better = other.0 < best.0 || other.0 == best.0 && precedes(other.1, best.1);
         if is_better { other } else { best }
@@ -185,11 +208,15 @@ fn least_owning(chosen: &[ReplicaRef], owned: &BTreeMap<HostId, u64>, disks: &[C
 mod tests {
     use super::*;
     use alloc::{format, string::String, vec};
-    use holdfast_types::DiskIncarnation;
+    use holdfast_types::{DiskId, DiskIncarnation};
 
     fn disk(host: u16, id: u128, gib: u64, copies: u64) -> Candidate {
         let replica = ReplicaRef { host: HostId(host), disk: DiskId(id), incarnation: DiskIncarnation(1) };
         Candidate { replica, size: gib << 30, copies, up: true, slow: false }
+    }
+
+    fn with_bytes(bytes: u64) -> Capacity {
+        Capacity { bytes, copies: u64::MAX }
     }
 
     /// Plans whole segments on disks that have room for all.
@@ -199,13 +226,13 @@ mod tests {
         copies: usize,
         count: usize,
     ) -> Result<Vec<Placement>, PlaceError> {
-        place_segments(disks, |_| u64::MAX, owned, copies, vec![SEGMENT_BYTES; count], None)
+        place_segments(disks, |_| with_bytes(u64::MAX), owned, copies, vec![SEGMENT_BYTES; count], None)
     }
 
     /// Returns the number of segments that each of two equal disks gets. They have `(copies, MiB of room)`.
     fn shares(state: [(u64, u64); 2], mib: u64, count: usize) -> [usize; 2] {
         let disks = [disk(1, 0, 1024, state[0].0), disk(1, 1, 1024, state[1].0)];
-        let room = |id: DiskId| state[id.0 as usize].1 << 20;
+        let room = |copy: ReplicaRef| with_bytes(state[copy.disk.0 as usize].1 << 20);
         let plan =
             place_segments(&disks, room, &BTreeMap::new(), 1, vec![mib << 20; count], None).expect("a host");
         [0, 1].map(|id| plan.iter().filter(|copies| copies[0].disk == DiskId(id)).count())
@@ -245,7 +272,7 @@ mod tests {
     fn the_host_of_the_vm_owns_a_copy_unless_it_is_loaded_slow_down_or_short_of_room() {
         let local = |count, own: Candidate, own_room: u64| {
             let disks = Vec::from_iter((1..5).map(|n| disk(n, n.into(), 1000, 0)).chain([own]));
-            let room = |id| if id == own.replica.disk { own_room } else { u64::MAX };
+            let room = |copy| with_bytes(if copy == own.replica { own_room } else { u64::MAX });
             let plan = place_segments(
                 &disks,
                 room,
@@ -320,14 +347,14 @@ mod tests {
         let plan = place(&disks, &BTreeMap::new(), 3, 2).expect("two of three are up");
         assert_eq!(drawn(&plan), "2:20 3:30 1:10\n3:30 2:20 1:10");
         disks[1].up = false;
-        let refused = PlaceError { need: 3, have: 3, up: 1, need_up: 2 };
+        let refused = PlaceError::TooFewHosts { need: 3, have: 3, up: 1, need_up: 2 };
         assert_eq!(place(&disks, &BTreeMap::new(), 3, 2), Err(refused));
     }
 
     #[test]
     fn too_few_hosts_are_refused_with_their_number() {
         let disks = vec![disk(1, 10, 6, 0), disk(1, 11, 6, 0)];
-        let refused = PlaceError { need: 2, have: 1, up: 1, need_up: 2 };
+        let refused = PlaceError::TooFewHosts { need: 2, have: 1, up: 1, need_up: 2 };
         assert_eq!(place(&disks, &BTreeMap::new(), 2, 1), Err(refused));
     }
 }

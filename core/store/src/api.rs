@@ -4,8 +4,8 @@ use crate::layout::FormatError;
 use alloc::vec::Vec;
 use core::{fmt, ops::Range};
 use holdfast_types::{
-    BlockIndex, ClusterId, DiskFault, DiskId, DiskIncarnation, DiskOrder, Duration, ExtentIndex, HostId, Lsn,
-    OrderToken, SegmentKey, StoreOutcome, Time,
+    BlockIndex, ClusterId, DiskFault, DiskId, DiskIncarnation, DiskOrder, Duration, ExtentIndex, HostId,
+    JournalFill, Lsn, OrderToken, SegmentKey, Size, StoreOutcome, Time,
 };
 use thiserror::Error;
 
@@ -253,6 +253,10 @@ pub enum StoreEvent {
     BackingFull,
     /// All writes that lacked space have succeeded.
     BackingSpaceAvailable,
+    /// The copies and their snapshots take so much of the journal that the store has begun to refuse new copies.
+    JournalFull,
+    /// Opening the disk has left a part of its grown device unused. Both sizes are in bytes.
+    GrowthLimited { used: u64, device: u64 },
     /// The disk has failed permanently, for all its segments.
     DiskFailed {
         activity: DiskActivity,
@@ -317,6 +321,13 @@ impl fmt::Display for StoreEvent {
                 f.write_str("cannot be written: the file system or thin pool under it is full")
             }
             StoreEvent::BackingSpaceAvailable => f.write_str("can be written again: there is space under it"),
+            StoreEvent::JournalFull => {
+                f.write_str("refuses new copies: the existing ones and their snapshots fill its journal")
+            }
+            StoreEvent::GrowthLimited { used, device } => {
+                write!(f, "uses only {} of its device's {}: ", Size(*used), Size(*device))?;
+                f.write_str("its journal is too small for more, or it has grown too often")
+            }
             StoreEvent::DiskFailed { activity, fault } => {
                 write!(f, "failed permanently while {activity}: ")?;
                 match fault {
@@ -391,6 +402,9 @@ pub struct Usage {
     pub journal_bytes: u64,
     /// Bytes in use in the journal ring.
     pub journal_used: u64,
+    /// The number of copies in the journal, and the figures of the room that they take there.
+    pub copies: u64,
+    pub journal_fill: JournalFill,
     /// The generation that both superblocks have reached. Only an older image of the disk can show a lower one.
     pub generation: u64,
     /// Memory of committed data and discards that have not been written back.

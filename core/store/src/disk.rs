@@ -235,12 +235,15 @@ impl Disk {
     pub(crate) fn usage(&self) -> Usage {
         let (space, is_backing_full) = (self.space.usage(), self.device.is_backing_full());
         let (journal_bytes, journal_used, journal) = self.journal.usage();
+        let (copies, journal_fill) = self.journal.fill();
         Usage {
             disk_bytes: self.layout.size,
             extents_for_new_data: if is_backing_full { 0 } else { space.extents_for_new_data },
             is_backing_full,
             journal_bytes,
             journal_used,
+            copies,
+            journal_fill,
             generation: self.journal.durable_generation(),
             dirty_bytes: self.dirty_bytes,
             cached_bytes: self.cache.bytes(),

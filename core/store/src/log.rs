@@ -134,7 +134,12 @@ impl Disk {
 
     pub(crate) fn commit(&mut self, now: Time, key: SegmentKey, lsn: Lsn) {
         let Some(s) = self.segments.get_mut(&key) else { return };
+        let boundaries = s.versions.boundaries.len();
         s.counting_dirty(&mut self.dirty_bytes, |s| s.commit_up_to(lsn));
+        if s.versions.boundaries.len() != boundaries {
+            self.journal.note_boundaries(s);
+        }
+
         self.journal.note_commit(key, s);
         if s.overlay.is_empty() {
             self.settle(key);

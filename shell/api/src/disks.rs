@@ -60,6 +60,17 @@ pub struct Disk {
     pub evacuation: Option<Evacuation>,
     /// The drive's last report on itself; null for a file, or if `smartctl` is missing or cannot read it.
     pub smart: Option<Smart>,
+    /// The disk's journal; null until its host has reported it, which needs the cluster format of version 0.2.
+    pub journal: Option<Journal>,
+}
+
+/// The journal of a disk. Each copy and each of its snapshots takes room there, even while it holds no data.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Journal {
+    /// Size in bytes. It is chosen when the disk is formatted.
+    pub size: u64,
+    /// The used share of the room for copies and snapshots. New copies are refused beyond 80, and snapshots beyond 100.
+    pub fill_percent: u64,
 }
 
 /// A drive's report on itself (SMART).

@@ -1,6 +1,7 @@
 //! Converts rejected commands into API errors. The message comes from the control plane; this module adds a kind
 //! and a hint.
 
+use holdfast_alarm::Code;
 use holdfast_api::error::list_hint;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{CommandError, DEFAULT_POOL, ObjectType, RuleFault, VmResource};
@@ -105,6 +106,13 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
             (Conflict, "remove its disks first, with `holdfast disk evacuate` and `holdfast disk rm`")
         }
         E::PoolTooSmall { .. } => (Refused, "choose a smaller size, or add disks with `holdfast disk add`"),
+        E::JournalFull { disk, .. } => {
+            return (
+                Refused,
+                format!("{}; `holdfast disk show {disk}` has the figures", Code::JournalFull.entry().advice),
+            );
+        }
+        E::MemoryFull { .. } => (Refused, Code::HostManyCopies.entry().advice),
         E::NoSpace(shortage) if shortage.needed + shortage.reserve <= shortage.free => (
             Refused,
             "try again when the other jobs have ended; see `holdfast task ls` and `holdfast status`",

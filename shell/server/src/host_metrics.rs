@@ -87,6 +87,11 @@ fn encode_disks(e: &mut DescriptorEncoder<'_>, status: &EngineStatus, shared: &S
     let left = open.clone().map(|(_, _, usage)| usage.extents_for_new_data).sum();
     let help = "Extents available for new data; a disk is full at zero";
     gauge(e, "extents_for_new_data", help, None, left)?;
+    let fills = open.clone().map(|(_, _, usage)| usage.journal_fill.percent(usage.copies));
+    let help = "Used share of the room for copies and snapshots, in the fullest journal of this host";
+    gauge(e, "journal_fill_percent", help, None, fills.max().unwrap_or(0))?;
+    let copies = open.clone().map(|(_, _, usage)| usage.copies).sum();
+    gauge(e, "copies", "Copies of segments on this host's disks, each of which takes memory", None, copies)?;
     let full = open.filter(|(_, _, usage)| usage.extents_for_new_data == 0).count() as u64;
     gauge(e, "disks_full", "Disks on this host that are full", None, full)?;
     // Count unresponsive disks from both the cluster map and the engine. A disk that hangs during opening

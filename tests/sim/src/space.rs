@@ -138,6 +138,11 @@ impl World {
                 let result = self.control.apply(Command::Disk(DiskCommand::Slow { disk, incarnation, slow }));
                 self.note(|| format!("control: disk {disk} is slow: {slow} -> {result:?}"));
             }
+            if let Some(report) = known(self).and_then(|d| self.map().journal_report(&d, usage.journal_fill))
+            {
+                let result = self.control.apply(Command::Disk(report));
+                self.note(|| format!("control: disk {disk} has {:?} -> {result:?}", usage.journal_fill));
+            }
             let free = usage.extents_for_new_data * self.claimed_extent_bytes();
             let Some(size) = known(self).filter(|d| d.serves() && d.should_report_free(free)).map(|d| d.size)
             else {

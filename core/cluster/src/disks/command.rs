@@ -6,7 +6,9 @@ use crate::format::{Format, Handling};
 use crate::segments::apply::lost;
 use crate::{ClusterMap, Reclaimable, disks};
 use alloc::{string::String, vec::Vec};
-use holdfast_types::{DiskId, DiskIncarnation, ExtentIndex, HostId, SegmentId, UnixSeconds};
+use holdfast_types::{
+    DiskId, DiskIncarnation, ExtentIndex, Growing, HostId, JournalFill, SegmentId, UnixSeconds,
+};
 use serde::{Deserialize, Serialize};
 
 /// A change to disks. The order of variants is part of the log format.
@@ -49,6 +51,8 @@ pub enum DiskCommand {
     Found { disk: DiskId, path: String },
     /// Reports what the drive says of itself.
     ReportSmart { disk: DiskId, report: crate::Smart },
+    /// Reports the room that copies and snapshots take in a disk's journal.
+    ReportJournal { disk: DiskId, fill: Growing<JournalFill> },
 }
 
 impl DiskCommand {
@@ -69,6 +73,7 @@ impl DiskCommand {
             | Self::Lost { .. }
             | Self::Found { .. }
             | Self::ReportSmart { .. } => Handling::idempotent(Format::FIRST),
+            Self::ReportJournal { .. } => Handling::idempotent(Format::V0_2),
             Self::Remove { .. } => Handling::once(Format::FIRST),
         }
     }
@@ -98,6 +103,7 @@ impl DiskCommand {
             Self::Lost { disk, accept_loss } => lost::disk(map, disk, accept_loss),
             Self::Remove { disk } => disks::remove(map, disk),
             Self::ReportSmart { disk, report } => wear::report_smart(map, disk, report),
+            Self::ReportJournal { disk, fill } => disks::headroom::report_journal(map, disk, fill),
             Self::Found { disk, path } => disks::found(map, disk, path),
         }
     }

@@ -2,7 +2,7 @@
 //! (docs/decisions/0057).
 
 use crate::volumes::space::Room;
-use crate::{ClusterMap, Disk, DiskState, UnixSeconds};
+use crate::{ClusterMap, Disk, DiskState, JOURNAL_WARNING_PERCENT, UnixSeconds};
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use holdfast_types::{DiskId, ExtentIndex, HostId, SegmentId};
 use serde::{Deserialize, Serialize};
@@ -84,7 +84,8 @@ impl ClusterMap {
 
     /// Returns true if a working copy may move to this disk without an operator's request.
     pub(crate) fn is_good_target(&self, disk: &Disk) -> bool {
-        disk.state == DiskState::Ok && !disk.slow && self.symptom(disk.id).is_none()
+        let has_journal_room = self.journal_percent(disk).is_none_or(|fill| fill < JOURNAL_WARNING_PERCENT);
+        disk.state == DiskState::Ok && !disk.slow && self.symptom(disk.id).is_none() && has_journal_room
     }
 
     /// Returns true unless an operator keeps the disk, or must first deal with another failing disk of its

@@ -3,6 +3,7 @@
 pub(crate) mod apply;
 pub(crate) mod command;
 pub(crate) mod failing;
+pub(crate) mod headroom;
 pub(crate) mod record;
 pub(crate) mod shortage;
 

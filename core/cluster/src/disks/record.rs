@@ -2,7 +2,7 @@
 
 use crate::{ClusterMap, DiskWear, FREE_SPACE_REPORT_FRACTION, FULL_FRACTION, Reclaimable};
 use alloc::{string::String, vec::Vec};
-use holdfast_types::{DiskId, DiskIncarnation, Growing, HostId, ReplicaRef};
+use holdfast_types::{DiskId, DiskIncarnation, Growing, HostId, JournalFill, ReplicaRef};
 use serde::{Deserialize, Serialize};
 
 /// A disk of a host.
@@ -30,6 +30,8 @@ pub struct Disk {
     pub wear: Growing<DiskWear>,
     /// The largest recovery points, while the disk is short of space. Use [`ClusterMap::reclaimable_on`].
     pub reclaimable: Growing<Vec<Reclaimable>>,
+    /// The last report on the disk's journal. Use [`ClusterMap::journal_percent`].
+    pub journal: Option<Growing<JournalFill>>,
 }
 
 impl Disk {

@@ -292,9 +292,12 @@ pub(super) fn other_hosts(info: &SegmentInfo, from: &ReplicaRef) -> Vec<HostId> 
 /// Returns the test whether a disk has room for a copy of the segment, and holds no unfreed one.
 pub(super) fn fits(map: &ClusterMap, info: &SegmentInfo, room: &Room) -> impl Fn(&&Candidate) -> bool {
     let (bytes, unfreed) = (map.max_copy_bytes(info.key.segment), map.tombstones.get(&info.key));
+    let snapshots = map.snapshot_count(info.key.segment.volume);
     move |candidate| {
         let disk = candidate.replica.disk;
-        room.on(disk) >= bytes && unfreed.is_none_or(|t| t.copies.iter().all(|c| c.disk != disk))
+        room.on(disk) >= bytes
+            && unfreed.is_none_or(|t| t.copies.iter().all(|c| c.disk != disk))
+            && map.copies_fitting_journal(&map.disks[&disk], snapshots) > 0
     }
 }
 

@@ -7,6 +7,7 @@ mod copies;
 mod damage;
 mod differences;
 mod evacuate;
+mod headroom;
 mod locality;
 mod lost;
 mod pair;

@@ -57,6 +57,32 @@ fn an_unactivated_grant_times_out_and_the_next_owner_gets_a_full_timeout() {
 }
 
 #[test]
+fn many_grants_time_out_only_when_their_owner_has_stopped_activating_them() {
+    let mut map = cluster(2, 2, 1);
+    for disk in [disk_of(1, 0), disk_of(2, 0)] {
+        must_apply(&mut map, Command::Disk(DiskCommand::Free { disk, size: 1 << 40, free: 1 << 40 }));
+    }
+    let volume = *map.volumes.keys().next().expect("a volume");
+    must_apply(&mut map, Command::Volume(VolumeCommand::Resize { volume, size: 1 << 40 }));
+    let seen = all_alive(&map);
+    let mut leader = Leader::new(TERMS);
+    let mut grants_at = |seconds, map: &ClusterMap| {
+        let commands = leader.decide(at(seconds), CLOCK, map, &seen).commands;
+        commands.iter().filter(|command| matches!(command, SingleCommand::Segment(_))).count()
+    };
+
+    for seconds in [0, 2, 4, 6] {
+        for host in [HostId(1), HostId(2)] {
+            let next = map.segments.values().find(|it| it.granted.owner == host && it.active.epoch.0 == 0);
+            let segment = next.expect("many are left").key;
+            map.segments.update(segment.segment, |info| info.active.epoch = info.granted.epoch);
+        }
+        assert_eq!(grants_at(seconds, &map), 0);
+    }
+    assert!(grants_at(9, &map) > 0);
+}
+
+#[test]
 fn an_unapplied_batch_has_an_empty_outcome() {
     let map = cluster(3, 3, 3);
     let decision = Leader::new(TERMS).decide(at(1), CLOCK, &map, &all_alive(&map));

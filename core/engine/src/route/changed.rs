@@ -118,6 +118,7 @@ mod tests {
             is_evacuating: false,
             wear: Default::default(),
             reclaimable: Default::default(),
+            journal: None,
         }
     }
 

@@ -96,7 +96,7 @@ impl Engine {
             self.with_gateway(out, |gateway, o| gateway.route(now, info.key, route, o));
         }
         self.leave_slow_disks(now, out);
-        self.fence_dead_gateways(now, &map, out);
+        self.fence_dead_gateways(now, &map, changed, out);
         let (own, _) = self.gateway.id();
         if own.incarnation.0 > 0 && map.is_gateway_dead(own) {
             self.with_gateway(out, |gateway, o| gateway.end_incarnation(o));
@@ -198,9 +198,8 @@ impl Engine {
             // when it is.
             return;
         };
-        let mut orders = Vec::new();
         let config = self.config.owner.clone();
-        let mut owner = Owner::new(now, self.config.host, info, &self.links, config, &mut orders);
+        let mut owner = Owner::new(now, self.config.host, info, &self.links, config);
         owner.disk_silent(self.disks.slots.get(&own.disk).is_some_and(|slot| slot.store.is_silent()));
         // A flattened clone marks its discards while older snapshots exist, because `Changed` compares the marks.
         let oldest = SnapshotId { volume: info.key.segment.volume, number: SnapshotNumber::NONE };
@@ -210,7 +209,7 @@ impl Engine {
         let (disk, epoch) = (own.disk, grant.epoch);
         let owned = OwnedSegment { owner, epoch, disk, checks: Vec::new(), fenced: BTreeSet::new() };
         self.copies.owners.insert(info.key, owned);
-        self.with_owner(now, info.key, out, |_, o| o.extend(orders));
+        self.activations.push(info.key);
     }
 
     pub(super) fn lose_owner(&mut self, segment: SegmentKey, out: &mut Outputs) {
@@ -220,16 +219,19 @@ impl Engine {
         }
         self.timers.set(TimerKey::Owner(segment), None);
         self.copies.touched.remove(&segment);
+        self.activations.forget(segment);
         self.follow.forget(segment);
         self.reader.forget_owner(segment);
     }
 
-    /// Fences dead gateways in all owned segments, so that their unlogged writes never enter the log
-    /// (replication.md R9).
-    fn fence_dead_gateways(&mut self, now: Time, map: &ClusterMap, out: &mut Outputs) {
+    /// Fences dead gateways in the owned segments, so that their unlogged writes never enter the log
+    /// (replication.md R9). The death of a gateway changes its host, so `changed` then lists all segments.
+    fn fence_dead_gateways(&mut self, now: Time, map: &ClusterMap, changed: &MapDiff, out: &mut Outputs) {
         let dead = |gateway| map.is_gateway_dead(gateway);
-        let owned = self.copies.owners.iter().flat_map(|(segment, owned)| {
-            owned.owner.unfenced(dead).into_iter().map(|gateway| (*segment, gateway))
+        let owners =
+            changed.infos.iter().filter_map(|info| Some((info.key, self.copies.owners.get(&info.key)?)));
+        let owned = owners.flat_map(|(segment, owned)| {
+            owned.owner.unfenced(dead).into_iter().map(move |gateway| (segment, gateway))
         });
         for (segment, gateway) in owned.collect::<Vec<_>>() {
             self.fence_gateway(now, segment, gateway, out);

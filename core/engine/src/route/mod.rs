@@ -1,5 +1,6 @@
 //! The engine's routing logic, with one module per kind of component or input.
 
+pub(crate) mod activations;
 mod changed;
 pub mod copies;
 mod damage;

@@ -2,6 +2,7 @@
 //! activated in-sync set and S' is the granted set. r() is a set's seal quorum, and w() is its write quorum.
 //!
 //! ```text
+//! Queued ──its turn, or a request──> Sealing
 //! Sealing ──r(base) seals, including the local copy──> Fetching ──local log holds the best tail──> Equalising
 //!    Equalising ──w(S') hold START──> Leases ──r(base) have no lease left──> Recording ──recorded──> Active
 //!    any ──another grant──> Ended
@@ -29,6 +30,7 @@ const FETCH_BYTES: u32 = 4 << 20;
 /// The activation phase of an owner. See the diagram in the module documentation.
 #[derive(Debug)]
 pub(crate) enum Phase {
+    Queued,
     Sealing,
     Fetching(Fetch),
     Equalising,
@@ -41,6 +43,7 @@ pub(crate) enum Phase {
 impl Phase {
     pub(crate) fn name(&self) -> &'static str {
         match self {
+            Phase::Queued => "queued",
             Phase::Sealing => "sealing",
             Phase::Fetching(_) => "fetching",
             Phase::Equalising => "equalising",
@@ -108,6 +111,20 @@ impl Activation {
 }
 
 impl Owner {
+    /// Starts to activate the epoch, unless that has happened.
+    pub fn begin(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
+        if let Phase::Queued = self.phase {
+            self.activation.began = now;
+            self.phase(now, Phase::Sealing, out);
+            self.seal_all(now, out);
+        }
+    }
+
+    /// Returns true from [`Self::begin`] until the epoch is active or superseded.
+    pub fn is_activating(&self) -> bool {
+        !matches!(self.phase, Phase::Queued | Phase::Active | Phase::Ended)
+    }
+
     /// Sends a seal to every reachable copy, including those of the last activated and the granted in-sync
     /// set (activation step 2).
     pub(super) fn seal_all(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
@@ -395,7 +412,12 @@ impl Owner {
         match &self.phase {
             Phase::Leases => self.leases_over_at(),
             Phase::Fetching(fetch) => fetch.request.map(|(_, at)| at),
-            Phase::Sealing | Phase::Equalising | Phase::Recording | Phase::Active | Phase::Ended => None,
+            Phase::Queued
+            | Phase::Sealing
+            | Phase::Equalising
+            | Phase::Recording
+            | Phase::Active
+            | Phase::Ended => None,
         }
     }
 }

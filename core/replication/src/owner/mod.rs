@@ -179,15 +179,14 @@ pub struct Owner {
 }
 
 impl Owner {
-    /// Creates the owner and starts to activate the epoch granted to this host. `links` holds the currently
-    /// reachable hosts, including this host.
+    /// Creates the owner of the epoch granted to this host. It waits for [`Self::begin`] or for a request. `links` holds
+    /// the currently reachable hosts, including this host.
     pub fn new(
         now: Time,
         host: HostId,
         info: &SegmentInfo,
         links: &BTreeSet<HostId>,
         config: OwnerConfig,
-        out: &mut Vec<OwnerOutput>,
     ) -> Self {
         let set = info.granted.set.clone();
         let own = set.iter().find(|r| r.host == host).copied().unwrap_or_default();
@@ -205,7 +204,7 @@ impl Owner {
             has_origin: false,
             links: links.clone(),
             copies: DequeMap::default(),
-            phase: Phase::Sealing,
+            phase: Phase::Queued,
             activation: Activation::new(now, config.activation_timeout),
             log: Log::default(),
             commit: Lsn(0),
@@ -234,8 +233,6 @@ impl Owner {
         };
         owner.links.insert(host);
         owner.set_members(now, info);
-        owner.event(ReplicationEvent::Phase { epoch: owner.epoch, phase: "sealing" }, out);
-        owner.seal_all(now, out);
         owner
     }
 
@@ -287,6 +284,7 @@ impl Owner {
     /// Handles a request from a gateway.
     pub fn request(&mut self, now: Time, from: HostId, request: SegmentRequest, out: &mut Vec<OwnerOutput>) {
         self.last_request = Some(now);
+        self.begin(now, out);
         self.take_request(now, from, request, out);
     }
 

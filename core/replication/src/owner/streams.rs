@@ -4,6 +4,7 @@
 //! otherwise from the local store. When a copy reconnects or a reply is missing, the owner sends an empty
 //! append. The reply shows where the copy's log ends and the stream must resume.
 
+use super::activation::Phase;
 use super::{Owner, OwnerOutput, StoreUse};
 use crate::event::ReplicationEvent;
 use crate::index::LogIndex;
@@ -331,6 +332,9 @@ impl Owner {
         c.waiting_since = None;
         c.resend_interval = step;
         c.refused = None;
+        if let Phase::Queued = self.phase {
+            return;
+        }
         c.note_sent(now);
         self.reservations_link_up(now);
         self.probe_copy(now, copy, out);

@@ -77,7 +77,7 @@ impl Owner {
                     out.push(OwnerOutput::RequestTakeover { hosts });
                 }
             }
-            Phase::Leases | Phase::Recording | Phase::Ended => {}
+            Phase::Queued | Phase::Leases | Phase::Recording | Phase::Ended => {}
         }
     }
 

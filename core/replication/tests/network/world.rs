@@ -195,7 +195,8 @@ impl World {
             let up = |(i, host): (usize, &Host)| host.up.then_some(HostId(i as u16 + 1));
             let links: BTreeSet<HostId> = self.hosts.iter().enumerate().filter_map(up).collect();
             let mut out = Vec::new();
-            let owner = Owner::new(now, id, &info, &links, OwnerConfig::default(), &mut out);
+            let mut owner = Owner::new(now, id, &info, &links, OwnerConfig::default());
+            owner.begin(now, &mut out);
             self.hosts[n].owner = Some(owner);
             self.owner_out(n, out);
         }

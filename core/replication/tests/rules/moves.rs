@@ -53,12 +53,9 @@ impl Segment {
 
     fn grant(&mut self, epoch: Epoch, set: Vec<ReplicaRef>) {
         (self.info.granted.epoch, self.info.granted.set) = (epoch, set);
-        let (links, mut first) = (self.copies.keys().map(|copy| copy.host).collect(), Vec::new());
-        self.owners.insert(
-            epoch,
-            Owner::new(self.now, HOST, &self.info, &links, OwnerConfig::default(), &mut first),
-        );
-        self.call(epoch, |_, _, out| out.extend(first));
+        let links = self.copies.keys().map(|copy| copy.host).collect();
+        self.owners.insert(epoch, Owner::new(self.now, HOST, &self.info, &links, OwnerConfig::default()));
+        self.call(epoch, |owner, now, out| owner.begin(now, out));
     }
 
     /// Lets the old owner resync the new disk, and returns the set that it then proposes.

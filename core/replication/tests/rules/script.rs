@@ -160,7 +160,8 @@ impl Setting {
         let info = SegmentInfo { key: key(), active, granted, members, min_copies };
         let (now, mut out) = (Time(1_000_000_000), Vec::new());
         let links: BTreeSet<HostId> = self.fakes.keys().map(|n| HostId(*n)).collect();
-        let owner = Owner::new(now, HostId(1), &info, &links, self.config, &mut out);
+        let mut owner = Owner::new(now, HostId(1), &info, &links, self.config);
+        owner.begin(now, &mut out);
         let (replies, proposals, orders, fenced, events) = Default::default();
         let (passed_on, checks) = Default::default();
         let mut script = Script {

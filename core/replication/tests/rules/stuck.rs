@@ -51,7 +51,8 @@ impl Rig {
     ) -> Rig {
         let links: BTreeSet<HostId> = copies.keys().copied().collect();
         let mut out = Vec::new();
-        let owner = Owner::new(now, info.granted.owner, &info, &links, OwnerConfig::default(), &mut out);
+        let mut owner = Owner::new(now, info.granted.owner, &info, &links, OwnerConfig::default());
+        owner.begin(now, &mut out);
         let (proposals, passed_on, replies, events) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         let mut rig = Rig {
             now,

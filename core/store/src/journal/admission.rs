@@ -7,7 +7,7 @@
 
 use super::ledger::{SMALL_ENTRY_COST, dedup_bytes, entry_cost, record_charge, record_cost, shared_cost};
 use super::ledger::{state_bytes, state_charge};
-use crate::api::StoreOutput;
+use crate::api::{StoreEvent, StoreOutput};
 use crate::disk::{Disk, refuse};
 use crate::segment::Segment;
 use alloc::collections::{BTreeMap, VecDeque};
@@ -33,6 +33,8 @@ pub(super) struct Waiting {
     were: (bool, bool),
     /// True if room may have become free since the last attempt.
     pub is_due: bool,
+    /// True if the last new copy was refused.
+    refuses_copies: bool,
 }
 
 impl Waiting {
@@ -119,7 +121,7 @@ impl Disk {
         let verdict = match self.refusing.get(&key).filter(|_| is_append(&order)) {
             Some(refusal) => Verdict::Refuse(*refusal),
             None if self.journal.waiting.orders.contains_key(&key) => Verdict::Wait,
-            None => self.judge(key, &order),
+            None => self.judge(key, &order, out),
         };
         let bytes = data_bytes(&order);
         let refusal = match verdict {
@@ -137,8 +139,17 @@ impl Disk {
         refuse(key, token, refusal, out);
     }
 
-    fn judge(&mut self, key: SegmentKey, order: &StoreOrder) -> Verdict {
+    fn judge(&mut self, key: SegmentKey, order: &StoreOrder, out: &mut Vec<StoreOutput>) -> Verdict {
         let Some(s) = self.segments.get(&key) else { return Verdict::Refuse(StoreRefusal::Unknown) };
+        if s.account.state_batch.is_none() {
+            let is_full = !self.journal.ledger.accepts_copy();
+            let was_full = core::mem::replace(&mut self.journal.waiting.refuses_copies, is_full);
+            if is_full {
+                out.extend((!was_full).then_some(StoreOutput::Event(StoreEvent::JournalFull)));
+                return Verdict::Refuse(StoreRefusal::Later);
+            }
+        }
+
         let ((cost, charge), has_data) = (cost_of(s, order), data_bytes(order) > 0);
         let (journal, spare) = (&self.journal, self.journal.spare());
         if !journal.may_reserve(charge, has_data) {
@@ -147,7 +158,9 @@ impl Disk {
             if !journal.unmarked.is_empty() {
                 return Verdict::Wait;
             }
-            if self.segments.values().any(|s| s.commit > s.trim.lsn) {
+            // Each new urge costs a visit to every copy, so it waits until the last one has been followed.
+            let is_urged = journal.reclaim.urged_before > journal.ring.tail().sequence;
+            if journal.ledger.trimmable > 0 && !is_urged {
                 self.journal.leave_behind(self.journal.next_sequence() - 1);
             }
             return Verdict::Refuse(StoreRefusal::Later);
@@ -213,7 +226,7 @@ impl Disk {
         queue: &mut VecDeque<(OrderToken, StoreOrder)>,
         out: &mut Vec<StoreOutput>,
     ) -> bool {
-        let verdict = queue.front().map_or(Verdict::Wait, |(_, order)| self.judge(key, order));
+        let verdict = queue.front().map_or(Verdict::Wait, |(_, order)| self.judge(key, order, out));
         let Some((token, order)) = queue.pop_front_if(|_| verdict != Verdict::Wait) else { return false };
         self.journal.waiting.bytes -= data_bytes(&order);
         let was_append = is_append(&order);

@@ -12,28 +12,39 @@
 //! holds the tail can therefore wait behind something that needs space.
 //!
 //! The reserve is limited to half of the ring. Spending it to move the tail thus frees enough room to restore it.
+//!
+//! Charges for records end soon, but a copy's state is charged for as long as the copy exists. New copies are therefore
+//! refused while a part of that half is still left for records (docs/decisions/0149).
 
-use super::{BURST_BLOCKS, Journal};
+use super::{BURST_BLOCKS, Journal, max_batch};
 use crate::format::journal::{BATCH_HEADER_BYTES, MAX_ENTRIES_BYTES};
 use crate::layout::{BLOCK, Layout};
 use crate::segment::{LogEntry, Segment};
-use holdfast_types::{DedupState, Lsn, Record, RecordBody, SnapshotNumber};
+use holdfast_types::{DedupState, EXTENT_BYTES, JournalFill, Lsn, Record, RecordBody, SnapshotNumber};
 
 /// Upper bounds of encoded sizes in bytes: of a record's entry without its checksums, and of the parts of a state.
 const RECORD_BYTES: u64 = 128;
-const STATE_BYTES: u64 = 192;
-const GATEWAY_BYTES: u64 = 40;
-const NUMBER_PAIR_BYTES: u64 = 20;
+const STATE_BYTES: u64 = 144;
+const GATEWAY_BYTES: u64 = 30;
+const REQUEST_BYTES: u64 = 20;
+const SESSION_BYTES: u64 = 10;
+const BOUNDARY_BYTES: u64 = 15;
 const PAGE_BYTES: u64 = 3;
 /// The charge by which each record in the log may enlarge its copy's state, with a request, a fence or a boundary.
-const GROWTH_COST: u64 = shared_cost(GATEWAY_BYTES + NUMBER_PAIR_BYTES);
+const GROWTH_COST: u64 = shared_cost(GATEWAY_BYTES + REQUEST_BYTES);
+/// The charge for the state of a new copy.
+const COPY_COST: u64 = shared_cost(STATE_BYTES);
 /// The cost of a seal, a truncation, a commit position or a drop.
 pub(super) const SMALL_ENTRY_COST: u64 = entry_cost(RECORD_BYTES);
 /// Room for the echoes that earlier batches still need, and for the batches of restarts.
 const MARGIN_BYTES: u64 = 8 * MAX_ENTRIES_BYTES as u64;
-/// Divisor for the share of the ring that only records without data may add to the reserve. Such records commit or
-/// discard the others.
-const DATALESS_DIVISOR: u64 = 16;
+/// Divisor for the share of the ring that records with data must leave to those without, which commit or discard
+/// them. The same share is left in return, so that the activation of many segments stops no write.
+const SHARE_DIVISOR: u64 = 16;
+/// The eighths of [`Ledger::room_for_copies`] that the control plane may hand out.
+const PLANNED_EIGHTHS: u64 = 5;
+/// The eighths from which the store refuses new copies. The distance allows for reports that are under way.
+const ACCEPTED_EIGHTHS: u64 = 6;
 
 /// Returns the most ring bytes that an entry of this size takes: a batch of its own, and all its echoes.
 pub(super) const fn entry_cost(bytes: u64) -> u64 {
@@ -61,13 +72,21 @@ pub(super) fn record_charge(record: &Record) -> u64 {
 
 /// Returns an upper bound of the encoded size of a deduplication state.
 pub(super) fn dedup_bytes(dedup: &DedupState) -> u64 {
-    let numbers = dedup.gateways.values().map(|of| (of.done.len() + of.fenced_sessions.len()) as u64);
-    numbers.map(|count| GATEWAY_BYTES + count * NUMBER_PAIR_BYTES).sum()
+    let lists = dedup
+        .gateways
+        .values()
+        .map(|of| of.done.len() as u64 * REQUEST_BYTES + of.fenced_sessions.len() as u64 * SESSION_BYTES);
+    lists.map(|bytes| GATEWAY_BYTES + bytes).sum()
 }
 
 /// Returns an upper bound of the size of a copy's state, without its list of pages.
 fn unpaged_bytes(s: &Segment) -> u64 {
-    STATE_BYTES + dedup_bytes(&s.repeats) + s.versions.boundaries.len() as u64 * NUMBER_PAIR_BYTES
+    STATE_BYTES + dedup_bytes(&s.repeats) + s.versions.boundaries.len() as u64 * BOUNDARY_BYTES
+}
+
+/// Returns the part of a copy's charge that neither writeback nor the trimming of its log releases.
+fn lasting_charge(s: &Segment) -> u64 {
+    shared_cost(unpaged_bytes(s))
 }
 
 /// Returns an upper bound of the size of a copy's state.
@@ -78,12 +97,21 @@ pub(super) fn state_bytes(s: &Segment) -> u64 {
 /// Returns the part of the reserve that a copy's state needs after any trimming of its log. The lists of pages are
 /// reserved for the whole disk, because they grow without a request.
 pub(super) fn state_charge(s: &Segment) -> u64 {
-    shared_cost(unpaged_bytes(s)) + s.log.len() as u64 * GROWTH_COST
+    lasting_charge(s) + s.log.len() as u64 * GROWTH_COST
 }
 
 /// Returns the part of the reserve that a copy's next state takes.
 pub(super) fn reserved_state_cost(s: &Segment) -> u64 {
     s.account.charge + shared_cost(s.extents.len() * PAGE_BYTES)
+}
+
+/// Returns the size to which a disk with these copies may grow. The lists of further pages take room from the copies.
+pub(crate) fn largest_size<'a>(layout: &Layout, copies: impl Iterator<Item = &'a Segment>) -> u64 {
+    let needed = copies.map(lasting_charge).sum::<u64>() * 8 / ACCEPTED_EIGHTHS;
+    let pages = Ledger::new(layout).room_for_copies.saturating_sub(needed) / shared_cost(PAGE_BYTES);
+
+    // A grown region has nine pages for eight extents.
+    layout.size + pages / 9 * 8 * EXTENT_BYTES as u64
 }
 
 /// The journal's facts about one copy.
@@ -93,6 +121,8 @@ pub(crate) struct Account {
     pub state_batch: Option<u64>,
     /// See [`state_charge`].
     pub(super) charge: u64,
+    /// See [`lasting_charge`]. Zero until the copy has a state entry.
+    lasting: u64,
     /// The `deleted_until` of the latest state entry, durable or not.
     pub deleted_until: SnapshotNumber,
     /// The highest LSN whose record may be in a later batch than its successors, because it was written again.
@@ -113,33 +143,51 @@ impl Account {
 pub(super) struct Ledger {
     /// The cost of the queued entries.
     pub queued: u64,
-    /// The three parts of the reserve.
+    /// The parts of the reserve. Records that are not durably committed count in `unmarked` if they have data, and
+    /// otherwise in `dataless`.
     pub states: u64,
     unmarked: u64,
+    dataless: u64,
     pub direct: u64,
     /// The bytes that the reserve may lack, because a restart or the loss of a page has drawn on it.
     debt: u64,
+    /// The number of durably committed records in all logs. Trimming them releases charges.
+    pub trimmable: u64,
+    /// The number of copies that have a state entry, and the sum of their lasting charges.
+    pub copies: u64,
+    lasting: u64,
+    /// The limit of the reserve, without the room for direct writes.
+    half: u64,
+    /// The part of `half` that the lists of pages leave.
+    room_for_copies: u64,
 }
 
 impl Ledger {
     pub(super) fn new(layout: &Layout) -> Self {
-        Self { states: shared_cost(u64::from(layout.pages()) * PAGE_BYTES), ..Self::default() }
+        let capacity = layout.journal.end - layout.journal.start;
+        let half = (capacity - 2 * max_batch(capacity) - 2 * MARGIN_BYTES) / 2;
+        let pages = shared_cost(u64::from(layout.pages()) * PAGE_BYTES);
+        Self { states: pages, half, room_for_copies: half.saturating_sub(pages), ..Self::default() }
     }
 
     /// Returns the sum that counts a record, and its amount. `marked` is the copy's durable commit position.
     fn post(&mut self, entry: &LogEntry, marked: Lsn) -> (&mut u64, u64) {
-        match entry.record.position.lsn > marked {
-            true => (&mut self.unmarked, record_cost(&entry.record) + SMALL_ENTRY_COST),
-            false => (&mut self.direct, entry.direct.map_or(0, |_| record_cost(&entry.record))),
+        let cost = record_cost(&entry.record);
+        match (entry.record.position.lsn > marked, &entry.record.body) {
+            (true, RecordBody::Write(_)) => (&mut self.unmarked, cost + SMALL_ENTRY_COST),
+            (true, _) => (&mut self.dataless, cost + SMALL_ENTRY_COST),
+            (false, _) => (&mut self.direct, entry.direct.map_or(0, |_| cost)),
         }
     }
     pub(super) fn charge(&mut self, entry: &LogEntry, marked: Lsn) {
         let (sum, amount) = self.post(entry, marked);
         *sum += amount;
+        self.trimmable += u64::from(entry.record.position.lsn <= marked);
     }
     pub(super) fn release(&mut self, entry: &LogEntry, marked: Lsn) {
         let (sum, amount) = self.post(entry, marked);
         *sum -= amount;
+        self.trimmable -= u64::from(entry.record.position.lsn <= marked);
     }
 
     /// Charges a record that enters the copy's log.
@@ -151,9 +199,28 @@ impl Ledger {
 
     /// Computes the charge for a copy's state anew.
     pub(super) fn recharge(&mut self, s: &mut Segment) {
-        let charge = state_charge(s);
+        self.set_charge(s, state_charge(s));
+    }
+
+    fn set_charge(&mut self, s: &mut Segment, charge: u64) {
         self.states = self.states - s.account.charge + charge;
         s.account.charge = charge;
+
+        self.forget_copy(s);
+        s.account.lasting = lasting_charge(s);
+        self.copies += 1;
+        self.lasting += s.account.lasting;
+    }
+
+    /// Stops counting a copy in the journal's fill.
+    pub(super) fn forget_copy(&mut self, s: &Segment) {
+        self.copies -= u64::from(s.account.lasting > 0);
+        self.lasting -= s.account.lasting;
+    }
+
+    /// Returns true if records would still have their room beside another copy.
+    pub(super) fn accepts_copy(&self) -> bool {
+        self.lasting + COPY_COST <= self.room_for_copies / 8 * ACCEPTED_EIGHTHS
     }
 
     /// Raises a copy's durable commit position.
@@ -166,7 +233,7 @@ impl Ledger {
     }
 
     fn total(&self) -> u64 {
-        self.queued + self.states + self.unmarked + self.direct
+        self.queued + self.states + self.unmarked + self.dataless + self.direct
     }
 }
 
@@ -189,10 +256,31 @@ impl Journal {
     /// Returns true if the reserve may grow by `charge`. The room for direct writes does not count, because moving
     /// the tail releases it.
     pub(super) fn may_reserve(&self, charge: u64, has_data: bool) -> bool {
-        let capacity = self.ring.capacity();
-        let half = (capacity - self.max_batch() - self.slack() - 2 * MARGIN_BYTES) / 2;
-        let limit = if has_data { half - capacity / DATALESS_DIVISOR } else { half };
-        charge == 0 || self.ledger.states + self.ledger.unmarked + charge <= limit
+        let Ledger { half, states, unmarked, dataless, .. } = self.ledger;
+        let room = half.saturating_sub(states);
+        let kept_for_others = (self.ring.capacity() / SHARE_DIVISOR).min(room / 2);
+        let (own, others) = if has_data { (unmarked, dataless) } else { (dataless, unmarked) };
+        charge == 0 || own + charge + others.max(kept_for_others) <= room
+    }
+
+    /// Follows a change of a copy's snapshots. Its charge does not rise, because a new boundary is paid by its record.
+    pub(crate) fn note_boundaries(&mut self, s: &mut Segment) {
+        if s.account.state_batch.is_some() {
+            self.ledger.set_charge(s, state_charge(s).min(s.account.charge));
+        }
+    }
+
+    /// Returns the number of copies in the journal, and the figures of their charges.
+    pub(crate) fn fill(&self) -> (u64, JournalFill) {
+        let Ledger { copies, lasting, room_for_copies, .. } = self.ledger;
+        let fill = JournalFill {
+            size: self.ring.capacity(),
+            limit: room_for_copies / 8 * PLANNED_EIGHTHS,
+            per_copy: COPY_COST,
+            per_snapshot: shared_cost(BOUNDARY_BYTES),
+            extra: lasting - copies * COPY_COST,
+        };
+        (copies, fill)
     }
 
     pub(crate) fn has_room_for_state(&self, s: &Segment) -> bool {
@@ -242,6 +330,8 @@ impl crate::disk::Disk {
         let mut are_backlogs_right = true;
         for s in self.segments.values() {
             ledger.states += s.account.charge;
+            ledger.copies += u64::from(s.account.state_batch.is_some());
+            ledger.lasting += s.account.lasting;
             s.log.iter().for_each(|entry| ledger.charge(entry, s.marked));
             let committed = s.unsettled().take_while(|record| record.position.lsn <= s.commit);
             are_backlogs_right &= committed.map(Account::backlog_of).sum::<u64>() == s.account.backlog;
@@ -252,6 +342,50 @@ impl crate::disk::Disk {
         match journal.keeps_invariant() && ledger.queued <= journal.ring.free() {
             true => Ok(()),
             false => Err(crate::SpaceError::RingOverdrawn { needed: ledger.total(), room: journal.room() }),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::journal::{Entry, SegmentState, encode_entry};
+    use alloc::{vec, vec::Vec};
+    use holdfast_types::{
+        Boundary, Epoch, GatewayDedupState, GatewayId, HostId, LogPosition, ProcessIncarnation, SegmentKey,
+        SessionId,
+    };
+
+    #[test]
+    fn the_bounds_cover_a_state_with_the_largest_numbers() {
+        let most = u64::MAX;
+        for count in [0, 1, 200] {
+            let requests = GatewayDedupState {
+                low: most,
+                done: (0..count).map(|n| (most - n, Lsn(most))).collect(),
+                fenced: true,
+                fenced_sessions: vec![SessionId(most); count as usize],
+            };
+            let gateway = |n| GatewayId { host: HostId(u16::MAX), incarnation: ProcessIncarnation(most - n) };
+            let mut copy = Segment::new(most);
+            copy.repeats.gateways.extend((0..count).map(|n| (gateway(n), requests.clone())));
+            copy.versions.boundaries =
+                vec![Boundary { lsn: Lsn(most), snapshot: SnapshotNumber::LIVE }; count as usize];
+
+            let mut state = SegmentState {
+                sealed: Epoch(most),
+                trim: LogPosition::new(Epoch(most), Lsn(most)),
+                applied: Lsn(most),
+                commit: Lsn(most),
+                incomplete_since: Some(Lsn(most)),
+                floor: Lsn(most),
+                deleted_until: SnapshotNumber::LIVE,
+                ..copy.state(true)
+            };
+            state.pages.newest = most;
+            let mut encoded = Vec::new();
+            encode_entry(&mut encoded, SegmentKey::default(), &Entry::State(state));
+            assert!(encoded.len() as u64 <= state_bytes(&copy), "{count} of each");
         }
     }
 }

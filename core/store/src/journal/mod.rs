@@ -21,7 +21,7 @@ mod scrub;
 mod superblocks;
 
 pub(crate) use echo::{BURST_BLOCKS, Echoes};
-pub(crate) use ledger::Account;
+pub(crate) use ledger::{Account, largest_size};
 pub use ring::BatchPosition;
 pub(crate) use ring::Ring;
 pub(crate) use scrub::ScrubRead;
@@ -49,6 +49,11 @@ use superblocks::Superblocks;
 const MIN_BATCHES: u64 = 12;
 // The largest record fits into a batch beside the echoes of two full headers.
 const _: () = assert!(MIN_JOURNAL_BYTES / MIN_BATCHES > (MAX_RECORD_BYTES + 3 * MAX_ENTRIES_BYTES) as u64);
+
+/// Returns the maximum batch size for a ring of `capacity` bytes.
+fn max_batch(capacity: u64) -> u64 {
+    MAX_BATCH_BYTES.min(capacity / MIN_BATCHES)
+}
 
 /// A journal entry that waits for its batch.
 #[derive(Debug)]
@@ -187,7 +192,7 @@ impl Journal {
     }
     /// Returns the maximum batch size for this ring, in bytes.
     pub(crate) fn max_batch(&self) -> u64 {
-        MAX_BATCH_BYTES.min(self.ring.capacity() / MIN_BATCHES)
+        max_batch(self.ring.capacity())
     }
 
     fn push(&mut self, key: SegmentKey, life: u64, entry: QueuedEntry, cost: u64, done: Option<Completion>) {
@@ -278,6 +283,7 @@ impl Journal {
     pub(crate) fn queue_drop(&mut self, key: SegmentKey, s: &Segment) {
         self.unmarked.remove(&key);
         self.request_reclaim();
+        self.ledger.forget_copy(s);
         self.dropping.insert((key, s.life));
         self.deferred_drops.push_back((key, s.life, s.account.charge));
         self.queue_deferred_drops();

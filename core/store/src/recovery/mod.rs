@@ -27,8 +27,8 @@ use crate::format::journal::NewBatch;
 use crate::format::superblock::{SUPERBLOCK_OFFSETS, Superblock, SuperblockError};
 use crate::format::{FIRST_VERSION, VERSION};
 use crate::jobs::slot::ZEROS;
-use crate::journal::{BatchPosition, Echoes, Journal, Ring};
-use crate::layout::{BLOCK, PAGE_BYTES, layout};
+use crate::journal::{BatchPosition, Echoes, Journal, Ring, largest_size};
+use crate::layout::{BLOCK, GROWTH_MIN_BYTES, Layout, PAGE_BYTES, layout};
 use crate::writeback::ROUND_EXTENTS;
 use alloc::{boxed::Box, collections::BTreeMap, vec, vec::Vec};
 use bytes::Bytes;
@@ -228,7 +228,7 @@ impl Recovery {
         if blocks.len() < SUPERBLOCK_OFFSETS.len() {
             return Ok(Stage::Superblocks(expect, blocks));
         }
-        let mut superblock = Superblock::newest(&blocks).map_err(|error| match error {
+        let superblock = Superblock::newest(&blocks).map_err(|error| match error {
             SuperblockError::Version(found) if found < VERSION => {
                 OpenError::ObsoleteVersion { found, known: VERSION }
             }
@@ -251,10 +251,6 @@ impl Recovery {
         if self.size < superblock.layout.size {
             return Err(OpenError::Truncated { expected: superblock.layout.size, found: self.size });
         }
-        // If the device has grown, extend the layout. New space may be used only once both superblocks record
-        // it, and recovery writes both before anything is allocated.
-        let used = superblock.layout.size;
-        self.grown_from = superblock.layout.grow(self.size).then_some(used);
         self.identity = Some(found);
         let walk = Box::new(Walk::new(&superblock));
         self.walk(Box::new(superblock), walk, out)
@@ -262,7 +258,7 @@ impl Recovery {
 
     fn walk(
         &mut self,
-        superblock: Box<Superblock>,
+        mut superblock: Box<Superblock>,
         mut walk: Box<Walk>,
         out: &mut Vec<StoreOutput>,
     ) -> Result<Stage, OpenError> {
@@ -271,11 +267,25 @@ impl Recovery {
             Err(Stop::Failed(error)) => return Err(error),
             Ok(()) => {}
         }
+
+        self.grow(&mut superblock.layout, &walk, out);
         let mut found = Found::new(*walk, *superblock)?;
         if !found.recovered.has_table() {
             found.request_pages(0..found.superblock.page_limit, &mut self.reads);
         }
         Ok(self.load_pages(found, out))
+    }
+
+    /// Extends the layout if the device has grown, as far as the journal allows. New space may be used only once both
+    /// superblocks record it, and recovery writes both before anything is allocated.
+    fn grow(&mut self, layout: &mut Layout, walk: &Walk, out: &mut Vec<StoreOutput>) {
+        let before = layout.size;
+        let allowed = self.size.min(largest_size(layout, walk.replay.copies()));
+        self.grown_from = layout.grow(allowed).then_some(before);
+
+        if layout.size + GROWTH_MIN_BYTES <= self.size {
+            out.push(StoreOutput::Event(StoreEvent::GrowthLimited { used: layout.size, device: self.size }));
+        }
     }
 
     /// Adopts the next part of the table, or waits for the pages that are being read.

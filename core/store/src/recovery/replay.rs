@@ -89,6 +89,11 @@ impl Replay {
         }
     }
 
+    /// Returns the copies as their last state entries describe them.
+    pub(crate) fn copies(&self) -> impl Iterator<Item = &Segment> {
+        self.segments.values().map(|replayed| &replayed.segment)
+    }
+
     fn copy(&mut self, key: SegmentKey) -> &mut Replayed {
         self.segments.entry(key).or_default()
     }

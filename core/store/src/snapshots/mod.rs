@@ -290,6 +290,7 @@ impl Disk {
         if versions.upkeep_from().is_some() {
             self.upkeep.segments.insert(key);
         }
+        self.journal.note_boundaries(s);
         if s.account.state_batch.is_some() && s.versions.deleted_until > s.account.deleted_until {
             self.journal.request_state(key);
         }

@@ -1,7 +1,7 @@
 //! Accepts or refuses everything that needs space: records, images, versions from other copies, and the
 //! reservations with which an owner makes sure that it creates only records that its copies can store.
 
-use super::Claims;
+use super::{Claims, Space};
 use crate::disk::Disk;
 use crate::segment::Segment;
 use holdfast_types::{
@@ -191,21 +191,40 @@ impl Disk {
     /// - Discarded data still occupies an extent or is promised one.
     /// - An extent temporarily occupies a second disk extent, its shadow (`shadow.rs`).
     /// - Records are charged for versions that they may not need.
-    fn will_free_extents(&self) -> bool {
+    fn will_free_extents(&mut self) -> bool {
+        let Space { active, copies, .. } = &mut self.space;
+        active.retain(|key| {
+            let Some((s, claims)) = self.segments.get(key).zip(copies.get_mut(key)) else { return true };
+            claims.is_active = claims.may_shrink() || !s.is_at_rest();
+            claims.is_active
+        });
+
         let space = &self.space;
-        let frees = |(key, s): (&SegmentKey, &Segment)| {
-            let holds = |extent: u32| s.has_location(extent) || space.wants_location(*key, extent);
-            let mut uncommitted = s.log.iter().rev().take_while(|e| e.record.position.lsn > s.commit);
-            !s.empty_extents.is_empty()
-                || s.shadows.extents().any(|extent| s.has_location(extent))
-                || s.overlay.extents.iter().any(|(extent, part)| holds(*extent) && part.discards_data())
-                || uncommitted.any(|e| matches!(e.record.body, RecordBody::Zero(_)))
-        };
         space.holds > 0
             || !space.retired.is_empty()
             || space.page_shortage() == Some(true)
             || self.upkeep.is_freeing()
-            || space.copies.values().any(Claims::may_shrink)
-            || self.segments.iter().any(frees)
+            || space.active.iter().any(|key| self.will_copy_free_extents(*key))
+    }
+
+    pub(super) fn will_copy_free_extents(&self, key: SegmentKey) -> bool {
+        let Some(s) = self.segments.get(&key) else { return false };
+        let holds = |extent: u32| s.has_location(extent) || self.space.wants_location(key, extent);
+        let mut uncommitted = s.log.iter().rev().take_while(|e| e.record.position.lsn > s.commit);
+        self.space.copies.get(&key).is_some_and(Claims::may_shrink)
+            || !s.empty_extents.is_empty()
+            || s.shadows.extents().any(|extent| s.has_location(extent))
+            || s.overlay.extents.iter().any(|(extent, part)| holds(*extent) && part.discards_data())
+            || uncommitted.any(|e| matches!(e.record.body, RecordBody::Zero(_)))
+    }
+}
+
+impl Segment {
+    /// Returns true if writeback has nothing to do for this copy.
+    fn is_at_rest(&self) -> bool {
+        self.settled == self.last().lsn
+            && self.overlay.is_empty()
+            && self.empty_extents.is_empty()
+            && self.shadows.extents().next().is_none()
     }
 }

@@ -33,6 +33,9 @@ impl Disk {
             if s.extents.count_located() != s.located_extents() {
                 return Err(SpaceError::WrongTotal("a copy's extents"));
             }
+            if self.will_copy_free_extents(*key) && !space.active.contains(key) {
+                return Err(SpaceError::WrongTotal("the active copies"));
+            }
             promised = promised.plus(claims.need());
             shadows += s.shadows.extents().count();
             dirty_bytes += s.overlay.bytes;

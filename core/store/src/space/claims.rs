@@ -103,6 +103,8 @@ pub(super) struct Claims {
     logged: Boundary,
     /// Extents that have stopped wanting a location, until the disk has looked at them.
     pub ended: Vec<u32>,
+    /// True if the copy is listed as active, which saves a lookup for each record.
+    pub is_active: bool,
 }
 
 impl Claims {

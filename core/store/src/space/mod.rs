@@ -31,7 +31,7 @@ use crate::format::page::BlockSet;
 use crate::hinted_map::HintedMap;
 use crate::layout::Layout;
 use crate::segment::Segment;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use claims::{Claims, Need};
 use holdfast_types::{Boundary, EXTENT_BLOCKS, Lsn, SegmentKey, Time};
@@ -58,6 +58,8 @@ pub(crate) struct Space {
     extents: Slots,
     pages: Slots,
     copies: HintedMap<SegmentKey, Claims>,
+    /// The copies whose claims have changed since they were last seen at rest. No other copy is about to free space.
+    active: BTreeSet<SegmentKey>,
     /// The need of all copies, plus `held`.
     promised: Need,
     /// Number of promised extents that only credits need.
@@ -82,6 +84,7 @@ impl Space {
             extents: Slots::new(layout.extent_count()),
             pages: Slots::new(layout.pages()),
             copies: HintedMap::default(),
+            active: BTreeSet::new(),
             promised: Need::default(),
             credited: 0,
             held: Need::default(),
@@ -132,6 +135,10 @@ impl Space {
     /// Changes a copy's claims, whatever they need afterwards.
     fn edit<T>(&mut self, key: SegmentKey, change: impl FnOnce(&mut Claims) -> T) -> T {
         let claims = self.copies.get_or_default(key);
+        if !core::mem::replace(&mut claims.is_active, true) {
+            self.active.insert(key);
+        }
+
         let (before, credited) = (claims.need(), claims.credited_extents());
         let result = change(claims);
         self.credited = self.credited - credited + claims.credited_extents();
@@ -185,6 +192,7 @@ impl Space {
         let before = self.promised;
         self.edit(key, |claims| *claims = Claims::default());
         self.copies.remove(&key);
+        self.active.remove(&key);
         self.hold(before);
         s.extents.values().for_each(|entry| self.retire(key, s.life, entry.location, Some(entry.page)));
         for location in s.shadows.locations() {

@@ -3,7 +3,7 @@
 use crate::common::*;
 use holdfast_store::format::superblock::{SUPERBLOCK_OFFSETS, Superblock};
 use holdfast_store::testing::{Cut, Rig, Rng};
-use holdfast_store::{StoreConfig, layout};
+use holdfast_store::{StoreConfig, StoreEvent, layout};
 use holdfast_types::*;
 
 fn of_volume(volume: u64) -> SegmentKey {
@@ -283,4 +283,90 @@ fn the_generation_passes_that_of_an_earlier_image_but_never_that_of_a_superblock
         assert!(image.iter().all(|found| *found < rig.store.usage().generation));
         assert!(stops || rig.store.next_timer().is_none(), "an idle disk is left alone");
     }
+}
+
+/// Adds empty copies until the store refuses one, and returns their number.
+fn fill_with_copies(rig: &mut Rig) -> u32 {
+    rig.unchecked();
+    for first in (1..50_000).step_by(500) {
+        for index in first..first + 500 {
+            rig.call(|store, _, out| store.create_replica(key(index), out));
+            rig.order(key(index), StoreOrder::Seal { epoch: Epoch(1) });
+        }
+        rig.settle();
+        if core::mem::take(&mut rig.outcomes).into_values().any(|outcome| outcome != StoreOutcome::Sealed) {
+            break;
+        }
+    }
+    assert_eq!(rig.store.check_space(), Ok(()));
+    rig.store.usage().copies as u32
+}
+
+/// Writes the ring's size several times to segment 0, and retries as an owner does.
+fn assert_writes_go_on(rig: &mut Rig) {
+    let last = rig.store.replica_state(key(0)).expect("the copy is there").last.lsn.0;
+    for lsn in last + 1..last + 150 {
+        let mut attempts = (0..3).map(|_| rig.run(key(0), append(vec![write(1, lsn, 1, 64)])));
+        assert!(attempts.any(|outcome| matches!(outcome, StoreOutcome::Appended { .. })), "write {lsn}");
+        rig.order(key(0), StoreOrder::Commit { lsn: Lsn(lsn) });
+    }
+    assert_eq!(rig.store.check_space(), Ok(()));
+}
+
+#[test]
+fn a_journal_that_copies_fill_refuses_new_ones_and_keeps_taking_writes() {
+    let mut rig = rig();
+    put(&mut rig, write(1, 1, 0, 1));
+    let copies = fill_with_copies(&mut rig);
+    assert_writes_go_on(&mut rig);
+    assert_eq!(rig.events, [StoreEvent::JournalFull]);
+    assert!(rig.store.usage().journal_fill.percent(copies.into()) > 100, "the control plane refuses first");
+
+    let seal = |rig: &mut Rig| rig.run(key(copies), StoreOrder::Seal { epoch: Epoch(1) });
+    assert_eq!(seal(&mut rig), StoreOutcome::Refused(StoreRefusal::Later));
+    rig.call(|store, now, out| store.drop_replica(now, key(1), out));
+    assert_eq!(seal(&mut rig), StoreOutcome::Sealed);
+}
+
+#[test]
+fn a_disk_grows_only_as_far_as_its_copies_leave_room_in_the_journal() {
+    let mut rig = rig();
+    put(&mut rig, write(1, 1, 0, 1));
+    let copies = fill_with_copies(&mut rig);
+    (1..copies / 4).for_each(|index| rig.call(|store, now, out| store.drop_replica(now, key(index), out)));
+    rig.idle();
+
+    let device = 256 << 30;
+    rig.disk.resize(device);
+    rig.restart(Cut::LoseAll);
+    let used = rig.store.usage().disk_bytes;
+    assert!((device / 4..device / 4 * 3).contains(&used), "{used}");
+    assert_eq!(rig.events.last(), Some(&StoreEvent::GrowthLimited { used, device }));
+    assert_writes_go_on(&mut rig);
+}
+
+#[test]
+fn uncommitted_starts_of_many_segments_leave_room_for_writes() {
+    let mut rig = rig();
+    rig.unchecked();
+    for index in 1..1000 {
+        rig.call(|store, _, out| store.create_replica(key(index), out));
+        rig.order(key(index), append(vec![record(1, 1, RecordBody::Start)]));
+    }
+    rig.settle();
+    assert!(rig.outcomes.values().any(|outcome| *outcome == StoreOutcome::Refused(StoreRefusal::Later)));
+    assert_writes_go_on(&mut rig);
+}
+
+#[test]
+fn the_fill_of_the_journal_follows_the_snapshots_at_once() {
+    let mut rig = rig();
+    rig.call(|store, _, _| store.keep_snapshots(key(0), &kept(3, &[1, 2, 3])));
+    (1..=3).for_each(|number| put(&mut rig, boundary(number.into(), number)));
+    let fill = rig.store.usage().journal_fill;
+    assert_eq!(fill.extra, 3 * fill.per_snapshot);
+
+    rig.idle();
+    rig.call(|store, _, _| store.keep_snapshots(key(0), &kept(3, &[1, 3])));
+    assert_eq!(rig.store.usage().journal_fill.extra, 2 * fill.per_snapshot);
 }

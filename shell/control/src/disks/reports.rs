@@ -3,7 +3,8 @@
 //!
 //! A disk that hangs, becomes slow or recovers is reported immediately. Free space is reported less often, to
 //! keep the Raft log small. A report is sent when a disk becomes full, stops being full, or its free space
-//! changes by 1% of its size. The sizes of owned segments, damaged copies, damaged extents and unreadable
+//! changes by 1% of its size. The fill of journals, the sizes of owned segments,
+//! damaged copies, damaged extents and unreadable
 //! blocks are reported too.
 
 use crate::{Shared, unix_seconds};
@@ -72,6 +73,10 @@ pub async fn report(shared: Arc<Shared>, pending: Arc<DiskReports>) -> anyhow::R
                     Command::Disk(DiskCommand::Slow { disk: *id, incarnation, slow: usage.is_slow }),
                 )
                 .await;
+            }
+            // The journal comes before the size, which would let larger volumes onto a disk that has grown.
+            if let Some(report) = map.journal_report(disk, usage.journal_fill).filter(|_| is_open) {
+                try_propose(&shared, Command::Disk(report)).await;
             }
             let Some(free) = free_space_to_report(disk, usage).filter(|_| is_open) else { continue };
             shared.events.disk_space_changed(disk, free);
@@ -197,6 +202,7 @@ mod tests {
             is_evacuating: false,
             wear: Default::default(),
             reclaimable: Default::default(),
+            journal: None,
         }
     }
     fn usage(extents: u64) -> Usage {

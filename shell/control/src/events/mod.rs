@@ -495,6 +495,8 @@ fn disk_event(disk: DiskId, event: &StoreEvent) -> Event {
         StoreEvent::DiskKeepsUp { .. } => DiskEvent::SpeedRecovered { disk, report }.into(),
         StoreEvent::BackingFull => DiskEvent::BackingFull { disk, report }.into(),
         StoreEvent::BackingSpaceAvailable => DiskEvent::BackingRecovered { disk, report }.into(),
+        StoreEvent::JournalFull => DiskEvent::JournalFull { disk, report }.into(),
+        StoreEvent::GrowthLimited { .. } => DiskEvent::GrowthLimited { disk, report }.into(),
         StoreEvent::DiskFailed { .. } => DiskEvent::Failed { disk, report }.into(),
         _ => DiskEvent::Damaged { disk, report }.into(),
     }

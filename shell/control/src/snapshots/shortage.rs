@@ -73,6 +73,7 @@ mod tests {
             is_evacuating: false,
             wear: Default::default(),
             reclaimable: Default::default(),
+            journal: None,
         };
         let usage = |is_backing_full| Usage { extents_total: 900, is_backing_full, ..Usage::default() };
         assert!(!lacks_extents(&disk, &usage(true)));

@@ -188,6 +188,10 @@ fn disk_with(
         free: disk.free,
         copies,
         evacuation,
+        journal: disk
+            .journal
+            .as_ref()
+            .map(|fill| disks::Journal { size: fill.size, fill_percent: fill.percent(copies) }),
         smart: disk.wear.smart.clone().map(
             |holdfast_cluster::Smart {
                  model, serial, wear_percent, celsius, warnings, is_outdated, ..

@@ -58,6 +58,7 @@ pub(crate) fn add(map: &mut ClusterMap, new: NewDisk) -> Outcome {
         is_evacuating: false,
         wear: Default::default(),
         reclaimable: Default::default(),
+        journal: None,
     };
     map.disks.insert(new.disk, disk);
     Ok((SingleResult::DiskIncarnation(incarnation), Changed::Yes))

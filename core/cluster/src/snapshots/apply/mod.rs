@@ -71,6 +71,7 @@ fn begin(map: &mut ClusterMap, new: &NewSnapshot) -> Outcome {
     check_text("description", new.description.as_deref().unwrap_or_default(), MAX_DESCRIPTION_BYTES)?;
     let volumes = map.volumes_of(new.subject);
     volumes.iter().try_for_each(|volume| check_can_snapshot(map, &map.volumes[volume], new))?;
+    map.check_journals_take_snapshot(&volumes)?;
     let vm = if let Subject::Vm(id) = new.subject { map.vms.get(&id) } else { None };
     // Only disks that were detached since may have a snapshot with this name.
     if let Some(vm) = vm.filter(|vm| !vm.detached.is_empty())

@@ -5,13 +5,14 @@
 
 use super::{check_capacity, check_copies, inherited_bytes, space};
 use crate::apply::{Changed, Outcome};
+use crate::disks::headroom::Headroom;
 use crate::pools::candidates::candidates;
 use crate::segments::evacuate::is_available;
 use crate::volumes::space::Room;
 use crate::{ClusterMap, CommandError, SingleResult, Subject, Volume, snapshots};
 use alloc::{collections::BTreeSet, vec, vec::Vec};
 use holdfast_placement::{Candidate, replacement};
-use holdfast_types::{HostId, ReplicaRef, SegmentInfo, VolumeId, seal_quorum};
+use holdfast_types::{DiskId, HostId, ReplicaRef, SegmentInfo, VolumeId, seal_quorum};
 
 pub(crate) fn set_copies(map: &mut ClusterMap, subject: Subject, copies: u8, may_lower: bool) -> Outcome {
     check_copies(copies)?;
@@ -102,12 +103,16 @@ fn add_members(
     copies: u8,
 ) -> Result<(), CommandError> {
     let mut disks = candidates(map, &volume.pool);
+    let mut awaited = map.awaited_snapshots();
+    let snapshots = map.snapshot_count(volume.id);
     for info in map.segments_of(volume.id).cloned().collect::<Vec<_>>() {
         let segment = info.key.segment;
         let mut hosts: Vec<_> =
             BTreeSet::from_iter(info.members.iter().map(|m| m.host)).into_iter().collect();
         while hosts.len() < copies.into() {
-            let to = place(map, room, volume, &info, &disks, &hosts, copies)?;
+            let headroom = |disk: DiskId| map.headroom(disk, 1, awaited.get(&disk).unwrap_or(&0) + snapshots);
+            let to = place(map, (room, headroom), volume, &info, &disks, &hosts, copies)?;
+            *awaited.entry(to.disk).or_default() += snapshots;
             disks.iter_mut().filter(|disk| disk.replica == to).for_each(|disk| disk.copies += 1);
             room.promise(to.disk, map.max_copy_bytes(segment));
             map.segments.update(segment, |info| info.members.push(to));
@@ -126,7 +131,7 @@ fn add_members(
 /// Chooses the disk for a further copy of a segment that has members on `hosts`.
 fn place(
     map: &ClusterMap,
-    room: &Room,
+    (room, headroom): (&Room, impl Fn(DiskId) -> Headroom),
     volume: &Volume,
     info: &SegmentInfo,
     disks: &[Candidate],
@@ -136,8 +141,12 @@ fn place(
     let bytes = map.max_copy_bytes(info.key.segment);
     let apart = || disks.iter().filter(|disk| !hosts.contains(&disk.replica.host));
     let free = || apart().filter(|disk| disk.up && !map.has_tombstone(info.key, &disk.replica));
-    let roomy = free().filter(|disk| room.on(disk.replica.disk) >= bytes);
-    replacement(roomy, &info.members[0], hosts, false, |_| Some(0)).ok_or_else(|| {
+    let roomy = || free().filter(|disk| room.on(disk.replica.disk) >= bytes);
+    let open = roomy().filter(|disk| headroom(disk.replica.disk).copies > 0);
+    replacement(open, &info.members[0], hosts, false, |_| Some(0)).ok_or_else(|| {
+        if let Some(full) = roomy().map(|disk| headroom(disk.replica.disk)).find(|left| left.copies == 0) {
+            return full.refusal(map);
+        }
         let roomiest = free().map(|disk| disk.replica.disk).max_by_key(|disk| room.on(*disk));
         if let Some(shortage) = roomiest.and_then(|disk| room.shortage(disk, bytes)) {
             return CommandError::NoSpace(shortage.into());

@@ -10,12 +10,12 @@ use crate::{
     ClusterMap, CommandError, MAX_COPIES, MAX_VOLUME_BYTES, OVERCOMMIT, ObjectType, SingleResult, Subject,
     UnixSeconds, Volume, pools::candidates::candidates, snapshots,
 };
-use alloc::{format, string::String, sync::Arc, vec::Vec};
+use alloc::{collections::BTreeMap, format, string::String, sync::Arc, vec::Vec};
 use holdfast_placement::mix;
-use holdfast_placement::{Placement, place_segments};
+use holdfast_placement::{Capacity, PlaceError, Placement, place_segments};
 use holdfast_types::{
-    ActiveConfig, BLOCK_BYTES, ClusterId, DiskId, Epoch, Grant, HostId, Lineage, LogPosition, SEGMENT_BYTES,
-    SegmentId, SegmentIncarnation, SegmentInfo, SegmentKey, SnapshotId, VolumeId,
+    ActiveConfig, BLOCK_BYTES, ClusterId, DiskId, Epoch, Grant, HostId, Lineage, LogPosition, ReplicaRef,
+    SEGMENT_BYTES, SegmentId, SegmentIncarnation, SegmentInfo, SegmentKey, SnapshotId, VolumeId,
 };
 
 /// A volume to be created.
@@ -274,16 +274,20 @@ fn plan_segments(
     let room = Room::new(map);
     let lengths =
         (first..segment_count(size)).map(|index| SEGMENT_BYTES.min(size - u64::from(index) * SEGMENT_BYTES));
-    place_segments(&candidates, |disk| room.on(disk), &owned, usize::from(copies), lengths, near).map_err(
-        |e| CommandError::NotEnoughDisks {
-            pool: pool.into(),
-            copies,
-            need: e.need,
-            have: e.have,
-            up: e.up,
-            need_up: e.need_up,
-        },
-    )
+
+    let mut sharing: BTreeMap<HostId, u64> = BTreeMap::new();
+    candidates.iter().for_each(|disk| *sharing.entry(disk.replica.host).or_default() += 1);
+    let headroom = |copy: ReplicaRef| map.headroom(copy.disk, sharing[&copy.host], 0);
+    let capacity = |copy: ReplicaRef| Capacity { bytes: room.on(copy.disk), copies: headroom(copy).copies };
+
+    place_segments(&candidates, capacity, &owned, usize::from(copies), lengths, near).map_err(|error| {
+        match error {
+            PlaceError::TooFewHosts { need, have, up, need_up } => {
+                CommandError::NotEnoughDisks { pool: pool.into(), copies, need, have, up, need_up }
+            }
+            PlaceError::TooManyCopies(copy) => headroom(copy).refusal(map),
+        }
+    })
 }
 
 fn add_segments(map: &mut ClusterMap, volume: VolumeId, copies: u8, first: u32, plan: Vec<Placement>) {

@@ -1,0 +1,106 @@
+//! Lets new owners activate their segments in turns (docs/decisions/0150).
+//!
+//! A large volume or the death of a host brings thousands of grants at once. Their messages and journal entries would
+//! queue ahead of all writes, and their uncommitted records could fill the journals. Only a window of them is therefore
+//! under way, and the volumes take turns. An owner that gets a client's request begins without waiting for its turn.
+
+use crate::Engine;
+use crate::io::Outputs;
+use alloc::collections::{BTreeMap, BTreeSet};
+use holdfast_cluster::ACTIVATION_WINDOW;
+use holdfast_types::{Duration, SegmentKey, Time, VolumeId};
+
+/// Time after which an activation leaves the window, because it may be waiting for an absent host.
+const TURN: Duration = Duration::from_secs(1);
+
+/// The owners that wait for their turn, and those that have it.
+#[derive(Debug, Default)]
+pub(crate) struct Activations {
+    queued: BTreeMap<VolumeId, BTreeSet<SegmentKey>>,
+    /// The end of each current turn.
+    turns: BTreeMap<SegmentKey, Time>,
+    /// The volume whose segment had the last turn.
+    last: VolumeId,
+}
+
+impl Activations {
+    pub(crate) fn push(&mut self, segment: SegmentKey) {
+        self.queued.entry(segment.segment.volume).or_default().insert(segment);
+    }
+
+    pub(crate) fn forget(&mut self, segment: SegmentKey) {
+        self.turns.remove(&segment);
+        let Some(of_volume) = self.queued.get_mut(&segment.segment.volume) else { return };
+        of_volume.remove(&segment);
+        if of_volume.is_empty() {
+            self.queued.remove(&segment.segment.volume);
+        }
+    }
+
+    /// Returns the time at which a turn ends, if an owner waits for one.
+    pub(crate) fn next_timer(&self) -> Option<Time> {
+        if self.queued.is_empty() { None } else { self.turns.values().min().copied() }
+    }
+
+    /// Ends the turns that are over, and returns the number of new ones. These begin together, so that they share
+    /// their flushes and their change of the cluster map.
+    fn free_turns(&mut self, now: Time, is_activating: impl Fn(&SegmentKey) -> bool) -> usize {
+        if self.queued.is_empty() {
+            return 0;
+        }
+        self.turns.retain(|segment, until| now < *until && is_activating(segment));
+        if self.turns.len() > ACTIVATION_WINDOW / 2 { 0 } else { ACTIVATION_WINDOW - self.turns.len() }
+    }
+
+    /// Gives a turn to the first segment of the next volume.
+    fn next_turn(&mut self, now: Time) -> Option<SegmentKey> {
+        let mut later = self.queued.range(VolumeId(self.last.0 + 1)..);
+        let segment = *later.next().or(self.queued.first_key_value())?.1.first()?;
+        self.forget(segment);
+        self.last = segment.segment.volume;
+        self.turns.insert(segment, now + TURN);
+        Some(segment)
+    }
+}
+
+impl Engine {
+    /// Starts the activations for which the window has room.
+    pub(crate) fn begin_activations(&mut self, now: Time, out: &mut Outputs) {
+        let is_activating =
+            |key: &SegmentKey| self.copies.owners.get(key).is_some_and(|it| it.owner.is_activating());
+        for _ in 0..self.activations.free_turns(now, is_activating) {
+            let Some(segment) = self.activations.next_turn(now) else { break };
+            self.with_owner(now, segment, out, |owner, o| owner.begin(now, o));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use alloc::vec::Vec;
+    use holdfast_types::SegmentId;
+
+    fn key(volume: u64, index: u32) -> SegmentKey {
+        SegmentKey { segment: SegmentId { volume: VolumeId(volume), index }, ..SegmentKey::default() }
+    }
+
+    fn begin(activations: &mut Activations, now: Time, are_done: bool) -> Vec<SegmentKey> {
+        let count = activations.free_turns(now, |_| !are_done);
+        (0..count).map_while(|_| activations.next_turn(now)).collect()
+    }
+
+    #[test]
+    fn a_small_volume_waits_neither_for_a_large_one_nor_for_blocked_segments() {
+        let mut activations = Activations::default();
+        (0..10_000).for_each(|index| activations.push(key(1, index)));
+        assert_eq!(begin(&mut activations, Time(0), false).len(), ACTIVATION_WINDOW);
+
+        activations.push(key(2, 0));
+        assert_eq!(begin(&mut activations, Time(1), false), []);
+        assert_eq!(begin(&mut activations, Time(1), true)[0], key(2, 0));
+
+        let end = activations.next_timer().expect("owners are waiting");
+        assert_eq!(begin(&mut activations, end, false).len(), ACTIVATION_WINDOW);
+    }
+}
