@@ -34,7 +34,7 @@ impl Format {
 }
 
 /// The abilities that wait for each format, as an operator reads them in a list.
-const ABILITIES: &[(Format, &str)] = &[];
+const ABILITIES: &[(Format, &str)] = &[(Format::V0_2, "the return of a failed disk with its data")];
 
 /// A daemon's statement in its heartbeats about the formats that it supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

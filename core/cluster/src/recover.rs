@@ -5,8 +5,8 @@
 //! higher than any epoch that a copy has seen, and gateway IDs stay unique (replication.md, H4, H12). Join
 //! tokens are dropped, because they may have been used.
 //!
-//! The disks of lost hosts are marked as failed. They can only return empty and in a new incarnation (H21),
-//! even if the lost hosts kept writing to them.
+//! The disks of lost hosts are given up. They do not return with their data unless an operator takes them back (H21),
+//! because the lost hosts may have kept writing to them.
 //!
 //! If less than a seal quorum of the in-sync set S survives, the survivors become S, and acknowledged writes
 //! may be lost. [`crate::losses_without`] lists the affected volumes, so that the operator can decide
@@ -16,7 +16,7 @@
 use crate::hosts::leases;
 use crate::segments::loss::{continue_with, disown, is_exchanging, too_few_survivors};
 use crate::snapshots::mark_doubtful;
-use crate::{ClusterMap, DiskState, HostState};
+use crate::{ClusterMap, Disk, HostState};
 use alloc::{collections::BTreeSet, vec::Vec};
 use holdfast_types::{Generation, HostId, LogPosition, Lsn, ProcessIncarnation, SnapshotNumber};
 
@@ -42,7 +42,7 @@ pub fn recover(map: &mut ClusterMap, lost: &BTreeSet<HostId>) {
     map.tokens.clear();
     map.stop_update("the cluster was recovered");
     map.update.make_mut().attempt += LEAP;
-    map.disks.values_mut().filter(|d| lost.contains(&d.host)).for_each(|d| d.state = DiskState::Failed);
+    map.disks.values_mut().filter(|d| lost.contains(&d.host)).for_each(Disk::give_up);
     // The lost part of the log may have repaired these copies. Hosts report again what is still true.
     map.copy_reports.clear();
     for segment in map.segments.values().map(|info| info.key.segment).collect::<Vec<_>>() {

@@ -304,6 +304,8 @@ pub enum Output {
     },
     /// The disk was removed from the cluster. The shell closes it, so that it can be unplugged or reused.
     CloseDisk(DiskId),
+    /// A segment waits for this failed disk. The shell closes it, waits for its requests to end, and attaches it again.
+    ReopenDisk(DiskId),
     /// A check has finished.
     Checked {
         /// The number from [`Input::Check`].

@@ -270,6 +270,7 @@ impl Engine {
                     self.with_owner(now, segment, out, |owner, o| owner.timer(now, o))
                 }
                 TimerKey::Store(disk) => self.with_store(now, disk, out, |store, o| store.timer(now, o)),
+                TimerKey::Reopen(disk) => self.reopen_timer(now, disk, out),
                 TimerKey::Session(connection) => self.session_timer(now, connection, out),
             }
         }

@@ -12,6 +12,8 @@ pub enum TimerKey {
     Owner(SegmentKey),
     /// A disk's store.
     Store(DiskId),
+    /// The next attempt to open a failed disk.
+    Reopen(DiskId),
     /// An initiator's session.
     Session(ConnectionId),
 }
@@ -42,6 +44,10 @@ impl Timers {
         if let Some(at) = at {
             self.by_time.insert((at, machine));
         }
+    }
+
+    pub fn is_set(&self, machine: TimerKey) -> bool {
+        self.by_machine.contains_key(&machine)
     }
 
     /// Returns the earliest deadline.

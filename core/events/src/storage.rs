@@ -109,6 +109,8 @@ pub enum DiskEvent {
     GrowthLimited { disk: DiskId, report: String },
     Damaged { disk: DiskId, report: String },
     Failed { disk: DiskId, report: String },
+    Returned { disk: DiskId },
+    Checked { disk: DiskId, copies: u64, bad_blocks: u64 },
 }
 
 impl DiskEvent {
@@ -158,6 +160,13 @@ impl DiskEvent {
                 .because("to use all of it, see \"Give a disk a larger journal\" in the manual"),
             Self::Damaged { disk, report } => error("store", report).sign_of(Code::DiskFailing, ObjectType::Disk, disk).on_disk(disk),
             Self::Failed { disk, report } => error("store", report).sign_of(Code::DiskFailed, ObjectType::Disk, disk).on_disk(disk),
+            Self::Returned { disk } => warning("disk-returned", "has returned with its data after a failure")
+                .on_disk(disk)
+                .because("volumes were waiting for it; its copies serve again, and are being checked"),
+            Self::Checked { disk, copies, bad_blocks } => {
+                let text = format!("was checked after its return; copies: {copies}, bad blocks: {bad_blocks}");
+                info("disk-checked", text).on_disk(disk)
+            }
         }
     }
 }

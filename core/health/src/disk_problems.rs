@@ -6,9 +6,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_cluster::{
-    COPY_MEMORY_BYTES, ClusterMap, DAMAGE_MEMORY_DAYS, Disk, DiskState, ExpiredOutages, FAILING_EXTENTS,
+    COPY_MEMORY_BYTES, ClusterMap, DAMAGE_MEMORY_DAYS, Disk, DiskState, ExpiredOutages, FAILING_EXTENTS, Format,
     HostState, JOURNAL_WARNING_PERCENT, Reclaimable, ReplacementReason, Smart, Symptom, Unplaced, Waiting,
-    segments_to_salvage, unmovable_copies, unplaced_copies,
+    segments_needing_disk, segments_to_salvage, unmovable_copies, unplaced_copies,
 };
 use holdfast_types::{HostId, Size};
 
@@ -31,9 +31,12 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
             DiskState::Silent => (Code::DiskSilent, "does not answer".into()),
         };
         let found = problem(map, code, disk, what);
-        Some(match map.is_lost(disk.host) {
-            true => found.advice("see the advice for its host; removing a host also removes its disks"),
-            false => found,
+        Some(match way_back(map, disk) {
+            _ if map.is_lost(disk.host) => {
+                found.advice("see the advice for its host; removing a host also removes its disks")
+            }
+            Some(advice) => found.advice(advice),
+            None => found,
         })
     });
     let slow = map.disks.values().filter(|d| d.serves() && d.slow).map(|disk| match map.is_slow(disk.id) {
@@ -103,6 +106,31 @@ fn many_copies(map: &ClusterMap, host: HostId) -> Option<Problem> {
     Some(Problem::new(Code::HostManyCopies, Subject::new(ObjectType::Host, host), what))
 }
 
+/// Returns the advice for a failed disk whose data may be needed.
+fn way_back(map: &ClusterMap, disk: &Disk) -> Option<String> {
+    let Disk { id, path, .. } = disk;
+    let host = map.host_name(disk.host);
+
+    if map.waits_for_disk(disk) {
+        return Some(format!(
+            "keep this disk, because volumes need it; check its cable and controller: it returns with its data within \
+             {} s once it works, or at once with `holdfast disk add {path}` on {host}; only if it is beyond repair, run \
+             `holdfast disk lost {id}`",
+            disk.return_delay().0 / 1_000_000_000
+        ));
+    }
+    let is_needed = disk.is_lost() && segments_needing_disk(map, *id) > 0;
+    is_needed.then(|| {
+        format!("keep this disk, because it may hold the best copy of some data; {}", take_back(map))
+    })
+}
+
+/// Returns the advice that precedes any other for data on lost disks.
+pub(crate) fn take_back(map: &ClusterMap) -> String {
+    let first = if map.format < Format::V0_2 { "confirm the upgrade, and then " } else { "" };
+    format!("if a failed disk works again, {first}take it back with `holdfast disk add PATH` on its host")
+}
+
 /// Returns the problem of a disk on which deleting snapshots or entries of the bin would free needed space.
 fn short_of_space(map: &ClusterMap, disk: &Disk) -> Option<Problem> {
     let items = map.reclaimable_on(disk);
@@ -120,6 +148,13 @@ fn failing(map: &ClusterMap, disk: &Disk) -> Option<Problem> {
         Symptom::Warning => {
             let Smart { model, serial, warnings, .. } = disk.wear.smart.clone()?;
             format!("({model}, serial number {serial}) reports \"{}\"", Vec::from_iter(warnings).join(", "))
+        }
+        Symptom::Errors => {
+            let check = if disk.errors.is_unchecked { ", is being checked" } else { "" };
+            match disk.errors.returns {
+                1 => format!("has failed and returned{check}"),
+                returns => format!("has failed and returned {returns} times{check}"),
+            }
         }
         Symptom::Slowness => "was slow for a long time".into(),
     };

@@ -2,7 +2,7 @@
 
 use crate::backup_problems::check_backups;
 use crate::clients::client_problems;
-use crate::disk_problems::{blocked_evacuations, damaged_volumes, disks, unplaceable_copies};
+use crate::disk_problems::{blocked_evacuations, damaged_volumes, disks, take_back, unplaceable_copies};
 use crate::guard_problems::{MAX_NAMED_HOSTS, guard_findings};
 use crate::host_problems::{HostFacts, SpaceHistory, console_certificate, hosts};
 use crate::path_problems::{is_of_storage, paths};
@@ -140,7 +140,7 @@ pub fn problems(facts: &HealthFacts<'_>) -> Vec<Problem> {
     );
     for loss in losses(map) {
         let gone = loss.gone.saturating_sub(salvageable.get(&loss.volume).copied().unwrap_or(0));
-        found.extend(lost(&Loss { gone, ..loss }));
+        found.extend(lost(map, &Loss { gone, ..loss }));
     }
     found.extend(damaged_volumes(map));
     found.extend(map.hosts.values().filter_map(|n| host(map, n)).map(|it| limit_quiet(facts, it)));
@@ -301,8 +301,7 @@ fn expelled(map: &ClusterMap, holdfast_cluster::Host { id, name, .. }: &holdfast
     Problem::new(Code::HostExpelled, Subject::new(ObjectType::Host, id), what).advice(advice)
 }
 
-/// Returns the advice for a lost host. It covers a host that returns too, because the map does not record
-/// whether the disks failed or were declared lost.
+/// Returns the advice for a lost host. It covers a host that returns too.
 fn lost_host_advice(map: &ClusterMap, host: HostId) -> String {
     let first = if map.volume_needing_host(host).is_some() { "add a replacement host, then " } else { "" };
     let name = map.host_name(host);
@@ -313,15 +312,16 @@ fn lost_host_advice(map: &ClusterMap, host: HostId) -> String {
 }
 
 /// Returns the problems for volume data that is or may be lost with failed disks. They need operator action.
-fn lost(Loss { volume, segments, in_doubt, gone }: &Loss) -> Vec<Problem> {
+fn lost(map: &ClusterMap, Loss { volume, segments, in_doubt, gone }: &Loss) -> Vec<Problem> {
     let subject = || Subject::new(ObjectType::Volume, volume);
+    let take_back = take_back(map);
     let mut found = Vec::new();
     if *in_doubt > 0 {
         let what = format!(
             "volume {volume}: acknowledged writes in {in_doubt} of its {segments} segments may be on failed disks only"
         );
         let next = format!(
-            "if the disks cannot be brought back, `holdfast volume salvage {volume}` resumes I/O without \
+            "{take_back}; if the disks cannot be brought back, `holdfast volume salvage {volume}` resumes I/O without \
              those writes"
         );
         found.push(Problem::new(Code::WritesInDoubt, subject(), what).advice(next));
@@ -329,7 +329,7 @@ fn lost(Loss { volume, segments, in_doubt, gone }: &Loss) -> Vec<Problem> {
     if *gone > 0 {
         let what = format!("volume {volume}: {gone} of its {segments} segments have no in-sync copy left");
         let next = format!(
-            "if the disks cannot be brought back, delete the volume (`holdfast volume rm {volume} --force`) \
+            "{take_back}; if the disks cannot be brought back, delete the volume (`holdfast volume rm {volume} --force`) \
              and restore it from a backup"
         );
         found.push(Problem::new(Code::DataLost, subject(), what).advice(next));
@@ -486,6 +486,7 @@ mod tests {
             wear: Default::default(),
             reclaimable: Default::default(),
             journal: None,
+            errors: Default::default(),
         }
     }
 

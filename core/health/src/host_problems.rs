@@ -242,6 +242,7 @@ mod tests {
             wear: Default::default(),
             reclaimable: Default::default(),
             journal: None,
+            errors: Default::default(),
         };
         let mut map = ClusterMap::default();
         let mut room = SpaceHistory::default();

@@ -1,5 +1,6 @@
 //! The problem of volumes whose reachable copies are stale, and the losses of continuing with those.
 
+use crate::disk_problems::take_back;
 use crate::segments::name_list;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
@@ -24,7 +25,9 @@ pub(crate) fn stale_problem(map: &ClusterMap, stale: &StaleVolumes) -> Option<Pr
     };
     let advice = if stale.values().all(|it| it.given_up == it.segments) {
         format!(
-            "the copies on {has} are lost; restore from a backup, or continue without those writes: run {salvage}"
+            "the copies on {has} are lost; {}; otherwise restore from a backup, or continue without those writes: run \
+             {salvage}",
+            take_back(map)
         )
     } else {
         let steps = Vec::from_iter(current.iter().map(give_up)).join(", ");

@@ -9,8 +9,7 @@ use crate::{Context, Fallible, Procedure, Reply};
 use alloc::{string::String, vec::Vec};
 use core::task::{Poll, ready};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, DiskCommand, DiskState, ProposeError,
-    segments_needing_disk,
+    ClusterMap, Command, CommandError, CommandResult, DiskCommand, ProposeError, segments_needing_disk,
 };
 use holdfast_store::{DiskIdentity, OpenError, OpenReport};
 use holdfast_types::{DiskId, DiskIncarnation, Duration, Time, seal_quorum};
@@ -48,12 +47,23 @@ impl OpenNonces {
         self.reformatting
     }
 
-    /// Records an attempt to open the disk. The nonces must be saved before the attempt. Fails for a failed disk
-    /// whose data is still needed, because an opening writes to the disk.
-    pub fn begin_opening(&mut self, map: &ClusterMap, disk: DiskId, nonce: u64) -> Result<(), CommandError> {
+    /// Records an attempt to open the disk. The nonces must be saved before the attempt. Fails for a lost disk
+    /// whose data is still needed, because an opening writes to the disk. `on_disk` is the nonce that it has now.
+    pub fn begin_opening(
+        &mut self,
+        map: &ClusterMap,
+        disk: DiskId,
+        on_disk: Option<u64>,
+        nonce: u64,
+    ) -> Result<(), CommandError> {
         map.check_may_open(disk)?;
-        if self.tried.len() == MAX_TRIED_NONCES {
-            self.tried.remove(0);
+
+        // A disk may fail its openings for days. It would pass for an old image if a nonce in use were forgotten.
+        let in_use = [on_disk, map.disks.get(&disk).map(|known| known.boot_nonce)];
+        if self.tried.len() >= MAX_TRIED_NONCES
+            && let Some(oldest) = self.tried.iter().position(|tried| !in_use.contains(&Some(*tried)))
+        {
+            self.tried.remove(oldest);
         }
         self.tried.push(nonce);
         Ok(())
@@ -74,11 +84,11 @@ impl OpenNonces {
     }
 
     /// Returns true if a superblock is from the last opening, but older than the disk has been since. That does not
-    /// matter for a failed disk, which starts empty.
+    /// matter for a lost disk, which starts empty.
     pub fn is_reverted(&self, map: &ClusterMap, found: &DiskIdentity, generation: u64) -> bool {
         found.boot_nonce == self.accepted
             && generation < self.generation
-            && map.disks.get(&found.disk).is_some_and(|known| known.state != DiskState::Failed)
+            && map.disks.get(&found.disk).is_some_and(|known| !known.is_lost())
     }
 
     /// Returns the nonces with which an operator takes a reverted disk back, or `None` if no segment waits for it.
@@ -122,7 +132,7 @@ pub enum Obstacle {
 pub enum OpenOutcome {
     /// The disk has the expected state.
     Accepted,
-    /// The disk had failed, or was rolled back to an older state. It starts empty, with a new incarnation.
+    /// The disk had failed and was not needed, or was rolled back to an older state. It starts empty, with a new incarnation.
     Regressed,
 }
 
@@ -267,6 +277,18 @@ mod tests {
         assert!(!openings.is_outdated(6, 5));
         assert!(!openings.is_outdated(6, 6));
         assert!(!openings.is_outdated(7, 6));
+    }
+
+    #[test]
+    fn the_nonce_on_the_disk_outlasts_any_number_of_failed_openings() {
+        let mut openings = OpenNonces::accepted(5);
+        for nonce in 6..3000 {
+            openings
+                .begin_opening(&ClusterMap::default(), DiskId(1), Some(6), nonce)
+                .expect("it is not lost");
+        }
+        assert!(!openings.is_outdated(6, 5));
+        assert_eq!(openings.tried.len(), MAX_TRIED_NONCES);
     }
 
     #[test]

@@ -111,12 +111,14 @@ pub struct OpenReport {
     pub unreadable: Vec<u64>,
 }
 
-/// The identity that a disk must have in order to be opened.
+/// The identity that a disk must have in order to be opened, and what else is known about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskExpected {
     pub cluster: ClusterId,
     pub host: HostId,
     pub disk: DiskId,
+    /// True if the disk's last use ended with an error. Its last writes may then have left any content.
+    pub has_failed: bool,
 }
 
 /// The reason why a disk cannot be used. Each message tells the operator what to do.
@@ -329,12 +331,12 @@ impl fmt::Display for StoreEvent {
                 f.write_str("its journal is too small for more, or it has grown too often")
             }
             StoreEvent::DiskFailed { activity, fault } => {
-                write!(f, "failed permanently while {activity}: ")?;
+                write!(f, "failed while {activity}: ")?;
                 match fault {
                     Some(fault) => write!(f, "{fault}")?,
                     None => f.write_str("the data read has a wrong checksum")?,
                 }
-                f.write_str("; its copies are no longer used: replace it")
+                f.write_str("; its copies are not used, and `holdfast status` names the next step")
             }
             StoreEvent::DamagedRecord { segment, lsn } => {
                 write!(

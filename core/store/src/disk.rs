@@ -133,7 +133,12 @@ impl Disk {
 
     /// Handles the completion of a disk I/O request.
     pub(crate) fn disk_done(&mut self, now: Time, done: DiskDone, out: &mut Vec<StoreOutput>) {
-        let Some((purpose, is_overtaken)) = self.device.complete(now, &done, out) else { return };
+        let (purpose, is_overtaken) = match self.device.complete(now, &done, out) {
+            Ok(Some(completed)) => completed,
+            Ok(None) => return,
+            Err(fault) => return self.fail(DiskActivity::ReadBack, Some(fault), out),
+        };
+
         match purpose {
             Purpose::Batch => match done.result {
                 Ok(_) => self.batch_step(now, out),
@@ -163,7 +168,7 @@ impl Disk {
         }
     }
 
-    /// Marks the disk as permanently failed and refuses all pending requests.
+    /// Marks the disk as failed and refuses all pending requests.
     pub(crate) fn fail(
         &mut self,
         activity: DiskActivity,

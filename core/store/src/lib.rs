@@ -70,7 +70,7 @@ pub struct Store {
 enum Phase {
     Opening(Box<Recovery>),
     Open(Box<Disk>),
-    Refused,
+    Refused(OpenError),
 }
 
 impl Store {
@@ -87,7 +87,7 @@ impl Store {
             Ok(recovery) => Phase::Opening(Box::new(recovery)),
             Err(error) => {
                 out.push(StoreOutput::OpenFailed(error));
-                Phase::Refused
+                Phase::Refused(error)
             }
         };
         Store { phase }
@@ -109,13 +109,13 @@ impl Store {
     fn disk(&self) -> Option<&Disk> {
         match &self.phase {
             Phase::Open(disk) => Some(disk),
-            Phase::Opening(_) | Phase::Refused => None,
+            Phase::Opening(_) | Phase::Refused(_) => None,
         }
     }
     fn disk_mut(&mut self) -> Option<&mut Disk> {
         match &mut self.phase {
             Phase::Open(disk) => Some(disk),
-            Phase::Opening(_) | Phase::Refused => None,
+            Phase::Opening(_) | Phase::Refused(_) => None,
         }
     }
 
@@ -141,12 +141,12 @@ impl Store {
         let progress = match &mut self.phase {
             Phase::Open(disk) => return disk.disk_done(now, done, out),
             Phase::Opening(recovery) => recovery.disk_done(now, done, out),
-            Phase::Refused => return,
+            Phase::Refused(_) => return,
         };
         match progress {
             Progress::Pending => {}
             Progress::Failed(error) => {
-                self.phase = Phase::Refused;
+                self.phase = Phase::Refused(error);
                 out.push(StoreOutput::OpenFailed(error));
             }
             Progress::Open(disk, report) => {
@@ -167,7 +167,7 @@ impl Store {
                 disk.pump(now, out);
             }
             Phase::Opening(recovery) => recovery.silence.burst_ended(now),
-            Phase::Refused => {}
+            Phase::Refused(_) => {}
         }
     }
 
@@ -179,7 +179,7 @@ impl Store {
                 recovery.retries.timer(now, out);
                 recovery.silence.timer(now, out);
             }
-            Phase::Refused => {}
+            Phase::Refused(_) => {}
         }
     }
 
@@ -188,7 +188,7 @@ impl Store {
         let times = match &self.phase {
             Phase::Open(disk) => [disk.next_work(), disk.device.next_timer(), disk.cache.shrink_at()],
             Phase::Opening(recovery) => [recovery.silence.next_timer(), recovery.retries.next_timer(), None],
-            Phase::Refused => return None,
+            Phase::Refused(_) => return None,
         };
         earliest(times)
     }
@@ -198,7 +198,7 @@ impl Store {
         match &mut self.phase {
             Phase::Open(disk) => disk.cache.resize(now, bytes),
             Phase::Opening(recovery) => recovery.resize_cache(bytes),
-            Phase::Refused => {}
+            Phase::Refused(_) => {}
         }
     }
 
@@ -262,6 +262,15 @@ impl Store {
         self.disk().is_some_and(|d| !d.device.has_failed())
     }
 
+    /// Returns true if an I/O error has ended the use of the disk, or its opening.
+    pub fn has_failed(&self) -> bool {
+        match &self.phase {
+            Phase::Open(disk) => disk.device.has_failed(),
+            Phase::Opening(_) => false,
+            Phase::Refused(error) => matches!(error, OpenError::Io(_)),
+        }
+    }
+
     /// Returns true if the open disk has stopped completing its outstanding requests.
     pub fn is_silent(&self) -> bool {
         self.disk().is_some_and(|d| d.device.is_silent())
@@ -272,7 +281,7 @@ impl Store {
         match &self.phase {
             Phase::Open(disk) => Some(disk.journal.superblock().identity),
             Phase::Opening(recovery) => recovery.identity,
-            Phase::Refused => None,
+            Phase::Refused(_) => None,
         }
     }
 
@@ -281,7 +290,7 @@ impl Store {
         match &self.phase {
             Phase::Open(disk) => disk.usage(),
             Phase::Opening(recovery) => Usage { is_silent: recovery.silence.is_silent(), ..Usage::default() },
-            Phase::Refused => Usage::default(),
+            Phase::Refused(_) => Usage::default(),
         }
     }
 

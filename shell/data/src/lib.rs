@@ -68,6 +68,8 @@ pub enum Report {
     DiskOpened { disk: DiskId, report: OpenReport },
     /// A disk was refused.
     DiskRefused { disk: DiskId, error: OpenError },
+    /// A failed disk is to be opened again.
+    ReopenDisk(DiskId),
     /// A segment check has finished.
     Checked {
         /// The request ID.

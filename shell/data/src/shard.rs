@@ -352,6 +352,7 @@ impl Shard {
                 self.close_disk(disk);
                 Report::DiskRefused { disk, error }
             }
+            Output::ReopenDisk(disk) => Report::ReopenDisk(disk),
             Output::CloseDisk(disk) => return self.close_disk(disk),
             Output::Checked { number, report } => Report::Checked { number, report },
             Output::SnapshotsQueried { number, answer } => Report::SnapshotsQueried { number, answer },

@@ -6,7 +6,7 @@ use crate::event::Event;
 use bytes::Bytes;
 use holdfast_procedures::disk::OpenNonces;
 use holdfast_store::DiskIdentity;
-use holdfast_store::testing::{Cut, Rng, SimDisk};
+use holdfast_store::testing::{Cut, Rng, SimDisk, Traces};
 use holdfast_types::{BLOCK_BYTES, DiskDone, DiskId, DiskOrder, DiskOrderKind, HostId};
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -106,9 +106,22 @@ impl Disk {
         self.disk.power_cut(cut);
     }
 
-    /// Sets whether subsequent writes and flushes fail.
+    /// Sets whether subsequent writes and flushes fail, without any effect on the content.
     pub fn fail(&mut self, writes: bool, flushes: bool) {
-        (self.disk.faults.writes, self.disk.faults.flushes) = (writes, flushes);
+        self.disk.faults.writes = writes;
+        self.disk.faults.flushes = flushes;
+        self.worsen_errors(false, Traces::None);
+    }
+
+    /// Sets whether all reads fail too, and what failed writes leave behind.
+    pub fn worsen_errors(&mut self, reads: bool, traces: Traces) {
+        self.disk.faults.all_reads = reads;
+        self.disk.faults.traces = traces;
+    }
+
+    /// Returns true if a request is in flight.
+    pub fn is_busy(&self) -> bool {
+        self.disk.waiting() > 0 || !self.ignored.is_empty()
     }
 
     /// Makes the disk report data as durable while it is only in the cache.

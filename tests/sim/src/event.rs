@@ -109,6 +109,11 @@ pub enum Event {
         /// The daemon incarnation that tries.
         process: u64,
     },
+    /// A daemon opens a failed disk again.
+    Reopen {
+        disk: DiskId,
+        process: u64,
+    },
     /// A random fault is injected.
     Fault,
     /// A fault ends.

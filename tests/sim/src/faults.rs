@@ -10,7 +10,8 @@
 //!   take effect until a request of the new process completes.
 //! - An operator may declare one disk or host lost per run. The control plane refuses if that could lose
 //!   data.
-//! - At most one disk fails per run, and only while every copy is in S.
+//! - At most one disk fails for the rest of a run, and only while every copy is in S. Errors that pass may hit any
+//!   disks at any time.
 //! - At most one host or disk is permanently lost per run, and only while every copy is in S. Otherwise it
 //!   could hold the only in-sync copy, and data loss would be legitimate.
 
@@ -44,6 +45,8 @@ pub enum Healing {
     ResumeWriteback(DiskId),
     /// The slow disk returns to normal speed.
     RestoreDiskSpeed(DiskId),
+    /// The disk executes its requests again.
+    EndErrors(DiskId),
     /// The file system under the disk has free space again.
     FreeSpace(DiskId),
     /// The path between two hosts is restored.
@@ -71,7 +74,9 @@ pub struct Faults {
     pub delayed_io: bool,
     /// The permanently lost host or disk, if any.
     pub gone: Option<PermanentLoss>,
-    /// The disk that failed, or the disks that an operator declared lost.
+    /// Number of times that disks began to have passing errors.
+    pub errors: u64,
+    /// The disks that had errors, or that an operator declared lost.
     pub declared_lost: BTreeSet<DiskId>,
     /// The most segments that an owner fences for one request, which makes a large fence slow.
     pub fences_per_request: Option<usize>,
@@ -202,6 +207,7 @@ impl World {
             FaultKind::Volumes => self.operate(),
             FaultKind::Lost => self.declare_lost(),
             FaultKind::Fail => self.fail_some_disk(),
+            FaultKind::Errors => self.inject_disk_errors(lasts),
             FaultKind::Add => self.add_disk()?,
             FaultKind::Evacuate => self.evacuate(),
             FaultKind::Copies => self.set_copies(),
@@ -329,6 +335,7 @@ impl World {
             Healing::ResumeDisk(disk) => self.resume_disk(disk),
             Healing::ResumeWriteback(disk) => self.resume_writeback(disk),
             Healing::RestoreDiskSpeed(disk) => self.disk(disk).slow = false,
+            Healing::EndErrors(disk) => self.disk(disk).fail(false, false),
             Healing::FreeSpace(disk) => self.disk(disk).refuse_writes(0..0),
             Healing::RestorePath(a, b) => self.restore_path(a, b),
             Healing::Control => {

@@ -19,6 +19,7 @@ pub mod agents;
 pub mod client;
 pub mod control;
 pub mod disk;
+mod disk_errors;
 mod double_faults;
 pub mod event;
 pub mod failure;

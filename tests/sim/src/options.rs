@@ -10,6 +10,16 @@ const MAX_SHARDS: u8 = 3;
 /// The first mixed seed with a small world. All lower seeds have large ones.
 pub const FIRST_SMALL_SEED: u64 = 10_u64.pow(18);
 
+/// The faults that destroy data. Combining two groups could legitimately lose a write.
+const DESTRUCTIVE: [&[FaultKind]; 6] = [
+    &[FaultKind::BitFlip, FaultKind::Unreadable],
+    &[FaultKind::Gone],
+    &[FaultKind::Lost],
+    &[FaultKind::Fail],
+    &[FaultKind::Blackout],
+    &[FaultKind::LastCopy],
+];
+
 /// A kind of fault that is injected at random.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 #[value(rename_all = "lower")]
@@ -41,8 +51,8 @@ pub enum FaultKind {
     /// An operator wrongly declares an unresponsive host or a slow disk lost, once per run. The host or disk
     /// returns, or never stopped working.
     Lost,
-    /// A disk fails writes or flushes and is reported to the control plane, once per run. It starts empty at
-    /// the next daemon start.
+    /// A disk fails writes or flushes and is reported to the control plane, once per run. Unless it is needed, it
+    /// starts empty at the next daemon start.
     Fail,
     /// A disk block is unreadable until it is rewritten.
     Unreadable,
@@ -80,6 +90,8 @@ pub enum FaultKind {
     Copies,
     /// Initiators share a further volume, and fence each other with SCSI reservations. Hosts miss maps for a while.
     Reservations,
+    /// One, several or all disks fail their requests for a while, and failed writes leave traces.
+    Errors,
 }
 
 /// The cluster's format during a run.
@@ -205,6 +217,9 @@ impl Options {
         let mut rng = Rng(seed.rotate_left(16));
         let mut large = Self::large(seed);
         large.faults.remove(&FaultKind::Flood);
+        // A disk with errors may leave the in-sync set, so no other copy may be destroyed.
+        let has_errors = !large.has_any(&DESTRUCTIVE.concat()) && !large.one_checksum && seed % 7 < 3;
+        large.faults.extend(has_errors.then_some(FaultKind::Errors));
 
         let nearly_full = large.nearly_full && rng.one_in(4);
         // The requests of a wide run rarely meet in one cell.
@@ -258,12 +273,7 @@ impl Options {
 
     /// Returns the part of [`Options::mixed`] with which the older seeds in failed_seeds.txt have failed.
     pub fn mixed_without_shards(seed: u64) -> Self {
-        use FaultKind::{
-            BitFlip, Blackout, Crash, Fail, Gone, LastCopy, Lost, Rollbacks, Snapshots, Unreadable,
-        };
-        // These faults destroy data. Combining two groups could legitimately lose a write.
-        const DESTRUCTIVE: [&[FaultKind]; 6] =
-            [&[BitFlip, Unreadable], &[Gone], &[Lost], &[Fail], &[Blackout], &[LastCopy]];
+        use FaultKind::{Crash, Fail, Rollbacks, Snapshots};
         let mut rng = Rng(seed);
         let harmless =
             FaultKind::value_variants().iter().copied().filter(|kind| !DESTRUCTIVE.concat().contains(kind));
@@ -278,6 +288,7 @@ impl Options {
             FaultKind::DroppedWrite,
             FaultKind::Copies,
             FaultKind::Reservations,
+            FaultKind::Errors,
         ];
         let harmless = harmless.filter(|kind| !undrawn.contains(kind));
         let mut faults: BTreeSet<FaultKind> = harmless.filter(|_| rng.one_in(4)).collect();

@@ -123,6 +123,7 @@ impl World {
             let result = self.control.apply(command.clone());
             self.note(|| format!("control: {command:?} -> {result:?}"));
         }
+        self.report_checks();
         for disk in disks {
             let Some((incarnation, usage)) = self.usage(disk) else { continue };
             let known =

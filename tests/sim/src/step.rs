@@ -60,7 +60,10 @@ impl World {
             Event::Attach { disk, process } if self.hosts[&host_of(disk)].run == process => {
                 self.attach(host_of(disk), disk)
             }
-            Event::Attach { .. } => Ok(()),
+            Event::Reopen { disk, process } if self.hosts[&host_of(disk)].run == process => {
+                self.reopen_disk(disk)
+            }
+            Event::Attach { .. } | Event::Reopen { .. } => Ok(()),
             Event::RunDirector => {
                 self.run_director();
                 self.watch_engines()
@@ -109,7 +112,9 @@ impl World {
             Event::Frame { to, .. } => *to,
             Event::LinkLost { from, .. } | Event::Dial { from, .. } => from.host,
             Event::Timer { at, .. } | Event::FetchMap { at, .. } | Event::Mail { to: at, .. } => at.host,
-            Event::Disk { disk, .. } | Event::Attach { disk, .. } => host_of(*disk),
+            Event::Disk { disk, .. } | Event::Attach { disk, .. } | Event::Reopen { disk, .. } => {
+                host_of(*disk)
+            }
             Event::PollMap { host, .. } | Event::Readable { host, .. } => *host,
             Event::Procedure(event) => event.host(),
             Event::Answer(call, _) => call.host,
@@ -287,6 +292,9 @@ impl World {
             }
             Output::DiskOpened { report, .. } => self.disk_opened(host, &report),
             Output::DiskRefused { disk, error } => self.disk_refused(host, disk, error)?,
+            Output::ReopenDisk(disk) => {
+                self.queue.after(Duration::ZERO, Event::Reopen { disk, process: self.hosts[&host].run })
+            }
             Output::CloseDisk(disk) => self.note(|| format!("host {host} closes disk {disk}")),
             Output::Checked { number: BACKGROUND_CHECK, report } => {
                 if let Some(report) = report {

@@ -6,7 +6,7 @@ use crate::failure::{Checker, Failure};
 use crate::faults::Healing;
 use crate::shards::{ShardCounts, ShardRef};
 use crate::world::World;
-use holdfast_cluster::{Command, DiskCommand};
+use holdfast_cluster::{Command, DiskCommand, Format};
 use holdfast_engine::EngineEvent;
 use holdfast_procedures::disk::AcceptDisk;
 use holdfast_procedures::snapshot::SnapshotError;
@@ -208,6 +208,9 @@ impl World {
         }
         if self.faults.declared_lost.contains(&disk) && matches!(error, OpenError::Io(_)) {
             self.note(|| format!("host {host} cannot open disk {disk}: {error}"));
+            if self.control.map.format >= Format::V0_2 {
+                return Ok(());
+            }
             // Simulate an operator who replaces the cable and restarts the host.
             self.crash(host, Cut::KeepAll);
             self.queue.after(REPAIR_DOWNTIME, Event::Heal(Healing::Start(host)));

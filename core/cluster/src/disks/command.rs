@@ -1,7 +1,7 @@
 //! The commands for disks.
 
 use crate::apply::Outcome;
-use crate::disks::apply::wear;
+use crate::disks::apply::{errors, wear};
 use crate::format::{Format, Handling};
 use crate::segments::apply::lost;
 use crate::{ClusterMap, Reclaimable, disks};
@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 pub enum DiskCommand {
     /// Adds a formatted disk to a pool. Returns `DiskIncarnation`.
     Add { disk: DiskId, host: HostId, size: u64, path: String, pool: String, boot_nonce: u64 },
-    /// Reports that a disk was opened. A disk with outdated content gets a new incarnation. Returns `DiskIncarnation`,
+    /// Reports that a disk was opened. It gets a new incarnation if its content is outdated, or if it has failed and no
+    /// segment waits for it. Returns `DiskIncarnation`,
     /// or `MapChanged` unless the map has `expect_nonce`: the late command of a dead daemon must not empty a disk.
     Opened { disk: DiskId, expect_nonce: u64, new_nonce: u64, is_outdated: bool },
     /// Reports that a disk was wiped or has regressed to an older state, and starts empty. Returns
@@ -53,6 +54,11 @@ pub enum DiskCommand {
     ReportSmart { disk: DiskId, report: crate::Smart },
     /// Reports the room that copies and snapshots take in a disk's journal.
     ReportJournal { disk: DiskId, fill: Growing<JournalFill> },
+    /// Lets a lost disk return with its data, as if it had only reported an error.
+    TakeBack { disk: DiskId },
+    /// Reports that all copies on a disk were checked since it has opened with this nonce. Fails with `MapChanged`
+    /// after another opening.
+    Checked { disk: DiskId, boot_nonce: u64 },
 }
 
 impl DiskCommand {
@@ -74,6 +80,7 @@ impl DiskCommand {
             | Self::Found { .. }
             | Self::ReportSmart { .. } => Handling::idempotent(Format::FIRST),
             Self::ReportJournal { .. } => Handling::idempotent(Format::V0_2),
+            Self::TakeBack { .. } | Self::Checked { .. } => Handling::idempotent(Format::V0_2),
             Self::Remove { .. } => Handling::once(Format::FIRST),
         }
     }
@@ -89,7 +96,7 @@ impl DiskCommand {
             Self::NewIncarnation { disk, expect, boot_nonce } => {
                 disks::new_incarnation(map, disk, expect, boot_nonce)
             }
-            Self::Failed { disk, incarnation } => disks::failed(map, disk, incarnation),
+            Self::Failed { disk, incarnation } => errors::failed(map, disk, incarnation),
             Self::Missing { disk, incarnation } => disks::missing(map, disk, incarnation),
             Self::Silent { disk, incarnation, silent } => disks::silent(map, disk, incarnation, silent),
             Self::Slow { disk, incarnation, slow } => disks::slow(map, disk, incarnation, slow),
@@ -104,6 +111,8 @@ impl DiskCommand {
             Self::Remove { disk } => disks::remove(map, disk),
             Self::ReportSmart { disk, report } => wear::report_smart(map, disk, report),
             Self::ReportJournal { disk, fill } => disks::headroom::report_journal(map, disk, fill),
+            Self::TakeBack { disk } => errors::take_back(map, disk),
+            Self::Checked { disk, boot_nonce } => errors::checked(map, disk, boot_nonce),
             Self::Found { disk, path } => disks::found(map, disk, path),
         }
     }

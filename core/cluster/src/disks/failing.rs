@@ -65,16 +65,19 @@ pub enum Symptom {
     Slowness,
     /// The drive has announced its failure.
     Warning,
+    /// The disk has failed, and has returned.
+    Errors,
 }
 
 impl ClusterMap {
     /// Returns the reason why the disk counts as failing, if it does.
     pub fn symptom(&self, disk: DiskId) -> Option<Symptom> {
-        let wear = &self.disks.get(&disk).filter(|d| !d.wear.is_kept)?.wear;
+        let Disk { wear, errors, .. } = self.disks.get(&disk).filter(|d| !d.wear.is_kept)?;
+        let errors = (errors.returns > 0).then_some(Symptom::Errors);
         let damage = (wear.damaged.len() >= FAILING_EXTENTS).then_some(Symptom::Damage);
         let warning =
             wear.smart.as_ref().filter(|smart| !smart.warnings.is_empty()).map(|_| Symptom::Warning);
-        warning.or(damage).or(wear.stayed_slow.then_some(Symptom::Slowness))
+        warning.or(errors).or(damage).or(wear.stayed_slow.then_some(Symptom::Slowness))
     }
 
     /// Returns true if more damage on this disk can still change a decision.

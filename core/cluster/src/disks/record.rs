@@ -1,6 +1,6 @@
 //! The record of a disk, and the queries about disks.
 
-use crate::{ClusterMap, DiskWear, FREE_SPACE_REPORT_FRACTION, FULL_FRACTION, Reclaimable};
+use crate::{ClusterMap, DiskErrors, DiskWear, FREE_SPACE_REPORT_FRACTION, FULL_FRACTION, Reclaimable};
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{DiskId, DiskIncarnation, Growing, HostId, JournalFill, ReplicaRef};
 use serde::{Deserialize, Serialize};
@@ -32,9 +32,14 @@ pub struct Disk {
     pub reclaimable: Growing<Vec<Reclaimable>>,
     /// The last report on the disk's journal. Use [`ClusterMap::journal_percent`].
     pub journal: Option<Growing<JournalFill>>,
+    pub errors: Growing<DiskErrors>,
 }
 
 impl Disk {
+    /// Returns the name that any segment's copy has on this disk, in its current incarnation.
+    pub fn copy(&self) -> ReplicaRef {
+        ReplicaRef { host: self.host, disk: self.id, incarnation: self.incarnation }
+    }
     /// Returns true if the disk serves reads and writes.
     pub fn serves(&self) -> bool {
         matches!(self.state, DiskState::Ok | DiskState::Full)
@@ -66,7 +71,7 @@ pub enum DiskState {
     Ok,
     /// The disk serves I/O but accepts no new segments.
     Full,
-    /// The disk has failed and can return only in a new incarnation (replication.md H21).
+    /// The disk has reported an error, or was given up. [`Disk::is_lost`] tells which (replication.md H21).
     Failed,
     /// The host is running but cannot find the disk.
     Missing,
@@ -90,8 +95,7 @@ impl ClusterMap {
 
     /// Returns the number of segment copies on the disk.
     pub fn copies_on_disk(&self, disk: &Disk) -> u64 {
-        let member = ReplicaRef { host: disk.host, disk: disk.id, incarnation: disk.incarnation };
-        self.segments.count_by_member().get(&member).copied().unwrap_or(0)
+        self.segments.count_by_member().get(&disk.copy()).copied().unwrap_or(0)
     }
 
     /// Returns true if the disk serves I/O but is slow compared with its pool, so its segments should be

@@ -191,7 +191,7 @@ impl ClusterMap {
     pub fn is_lost(&self, host: HostId) -> bool {
         self.hosts.get(&host).is_some_and(|n| !n.state.is_responsive())
             && self.disks_of(host).next().is_some()
-            && self.disks_of(host).all(|disk| disk.state == DiskState::Failed)
+            && self.disks_of(host).all(crate::Disk::is_lost)
     }
 
     /// Returns a volume whose copies cannot leave `host`, because too few other hosts have disks in its pool.

@@ -1,12 +1,12 @@
 //! Computes which copies of an in-sync set S survive the permanent loss of disks and hosts.
 //!
-//! A copy survives unless its disk has failed or was emptied; an unreachable or missing disk may return. A
+//! A copy survives unless its disk is lost or was emptied; an unreachable, missing or failed disk may return. A
 //! seal quorum is enough copies to overlap every write quorum, so a surviving seal quorum has every
 //! acknowledged write. With fewer survivors, an acknowledged write may have existed only on the lost copies.
 //! Only an operator, never a planner, may decide to continue in that case.
 
 use crate::segments::damage::copy_to_salvage;
-use crate::{ClusterMap, CommandError, CopyCondition, Disk, DiskState};
+use crate::{ClusterMap, CopyCondition, Disk, Format};
 use alloc::{collections::BTreeMap, collections::BTreeSet, string::String, sync::Arc, vec::Vec};
 use holdfast_types::{
     DiskId, Epoch, Grant, HostId, LogPosition, ProcessIncarnation, ReplicaRef, SegmentId, SegmentInfo,
@@ -16,7 +16,7 @@ use holdfast_types::{
 /// All disks in the cluster map.
 type Disks = BTreeMap<DiskId, Disk>;
 
-/// An empty set for the `lost` argument of `survivors`. Only disks that the map already shows as failed or
+/// An empty set for the `lost` argument of `survivors`. Only disks that the map already shows as lost or
 /// emptied then count as lost.
 pub(crate) static NO_DISKS: BTreeSet<DiskId> = BTreeSet::new();
 
@@ -34,7 +34,7 @@ pub struct Loss {
     pub gone: usize,
 }
 
-/// Returns the volumes that have or may have lost data because of failed disks.
+/// Returns the volumes that have or may have lost data because of lost disks.
 pub fn losses(map: &ClusterMap) -> Vec<Loss> {
     let segments = map.segments_to_repair().filter(|info| map.best_stray_copy(info).is_none());
     losses_by(map, segments, |info| survivors(&map.disks, &info.active.set, &NO_DISKS))
@@ -67,23 +67,8 @@ pub(crate) fn is_exchanging(info: &SegmentInfo) -> bool {
     info.granted.set.iter().any(|new| info.active.set.iter().any(|old| displaces(new, old)))
 }
 
-impl ClusterMap {
-    /// Refuses to open a failed disk whose data is still needed, because opening would reformat the disk.
-    pub fn check_may_open(&self, disk: DiskId) -> Result<(), CommandError> {
-        let has_failed = self.disks.get(&disk).is_some_and(|d| d.state == DiskState::Failed);
-        match if has_failed { segments_needing_disk(self, disk) } else { 0 } {
-            0 => Ok(()),
-            segments => Err(CommandError::WouldLose { segments }),
-        }
-    }
-}
-
-/// Counts the segments whose acknowledged writes may exist only on this disk or on other failed disks.
-///
-/// A failed disk must not start a new, empty incarnation while the count is above zero. Otherwise a single
-/// write error could fail the disk and cause the last copy of the data to be discarded.
-pub fn segments_needing_disk(map: &ClusterMap, disk: DiskId) -> usize {
-    let Some(disk) = map.disks.get(&disk) else { return 0 };
+/// Counts the segments whose acknowledged writes may exist only on this disk or on lost disks.
+pub(crate) fn last_copies_on(map: &ClusterMap, disk: &Disk) -> usize {
     let without = BTreeSet::from([disk.id]);
     let needs = |info: &SegmentInfo| {
         let set = &info.active.set;
@@ -147,7 +132,7 @@ pub(crate) fn remaining<'a>(
 ) -> impl Iterator<Item = ReplicaRef> + 'a {
     let has_content = |copy: &&ReplicaRef| {
         let disk = disks.get(&copy.disk).filter(|d| !lost.contains(&d.id));
-        disk.is_some_and(|d| d.incarnation == copy.incarnation && d.state != DiskState::Failed)
+        disk.is_some_and(|d| d.incarnation == copy.incarnation && !d.is_lost())
     };
     set.iter().filter(has_content).copied()
 }
@@ -161,13 +146,16 @@ pub(crate) fn too_few_survivors(map: &ClusterMap, info: &SegmentInfo) -> Option<
 /// Shrinks the in-sync set S to `set`, which must not be empty. The caller must then call [`disown`].
 ///
 /// These copies may lack records that other members have applied, and will reuse their LSNs. The other members
-/// therefore get a tombstone and start again empty. A lost copy needs none, because it can only return empty.
+/// therefore get a tombstone and start again empty. So does a lost copy, whose disk an operator may take back.
 pub(crate) fn continue_with(map: &mut ClusterMap, segment: SegmentId, set: Vec<ReplicaRef>) {
     assert!(!set.is_empty(), "S is never empty");
     let Some(info) = map.segments.get(&segment) else { return };
-    let others = remaining(&map.disks, &info.members, &NO_DISKS).filter(|copy| !set.contains(copy));
     let key = info.key;
-    for copy in others.collect::<Vec<_>>() {
+    let members: Vec<_> = match map.format >= Format::V0_2 {
+        true => info.members.clone(),
+        false => remaining(&map.disks, &info.members, &NO_DISKS).collect(),
+    };
+    for copy in members.into_iter().filter(|copy| !set.contains(copy)) {
         map.add_tombstone(key, copy);
     }
     map.segments.update(segment, |info| {

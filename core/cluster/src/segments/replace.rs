@@ -243,8 +243,8 @@ fn reason(
     let host = map.hosts.get(&copy.host)?;
     let disk = map.disks.get(&copy.disk)?;
     match disk.state {
-        // Replace a copy on a failed disk without a grace period, even if its host is down. A disk failure is
-        // permanent.
+        // Replace a copy on a failed disk without a grace period, even if its host is down. The disk returns
+        // only for segments that cannot do without it.
         DiskState::Failed => Some(ReplacementReason::Failed),
         _ if !host.state.is_responsive() => {
             given_up.hosts.contains(&copy.host).then_some(ReplacementReason::Away)

@@ -15,10 +15,6 @@ fn is_recovering(info: &SegmentInfo) -> bool {
     info.granted.epoch.0 - info.active.epoch.0 >= LEAP
 }
 
-fn copy_on(disk: &Disk) -> ReplicaRef {
-    ReplicaRef { host: disk.host, disk: disk.id, incarnation: disk.incarnation }
-}
-
 impl ClusterMap {
     /// Returns the segments whose stray copies are wanted.
     pub fn recovering_segments(&self) -> impl Iterator<Item = &SegmentInfo> {
@@ -59,8 +55,8 @@ impl ClusterMap {
             !self.reachable(copy)
                 || self.may_be_stray(info, copy) && self.copy_report(segment, copy.disk).is_none()
         };
-        let disks = self.disks.values().filter(|d| Some(&d.pool) == pool && d.state != DiskState::Failed);
-        match disks.map(copy_on).find(is_unknown) {
+        let disks = self.disks.values().filter(|d| Some(&d.pool) == pool && !d.is_lost());
+        match disks.map(Disk::copy).find(is_unknown) {
             Some(copy) => {
                 Err(CommandError::MayHoldNewerCopy { disk: copy.disk, host: self.host_name(copy.host) })
             }
@@ -70,7 +66,7 @@ impl ClusterMap {
 
     fn strays(&self, info: &SegmentInfo) -> impl Iterator<Item = (ReplicaRef, CopyReport)> {
         self.copy_reports.get(&info.key.segment).into_iter().flatten().filter_map(move |(id, report)| {
-            let copy = copy_on(self.disks.get(id)?);
+            let copy = self.disks.get(id)?.copy();
             self.is_stray(info, &copy, report.last).then_some((copy, **report))
         })
     }

@@ -119,6 +119,7 @@ mod tests {
             wear: Default::default(),
             reclaimable: Default::default(),
             journal: None,
+            errors: Default::default(),
         }
     }
 

@@ -7,7 +7,7 @@ use holdfast_cluster::{CopyCommand, CopyCondition, CopyReport, SingleCommand};
 use holdfast_types::{DiskId, LogPosition, ReplicaRef, SegmentInfo, SegmentKey, Time};
 
 impl Engine {
-    /// Returns the reports about local copies that the cluster map lacks. The caller proposes them.
+    /// Returns the reports about local copies and failed disks that the cluster map lacks. The caller proposes them.
     pub fn copy_reports(&self) -> Vec<SingleCommand> {
         let members = self.copies.replicas.iter().filter_map(|((segment, _), replica)| {
             let status = replica.status();
@@ -17,7 +17,7 @@ impl Engine {
             .map
             .recovering_segments()
             .flat_map(|info| self.disks.slots.keys().filter_map(|disk| self.stray_report(info.key, *disk)));
-        members.chain(strays).collect()
+        self.failure_reports().chain(members).chain(strays).collect()
     }
 
     /// Returns the report about a copy that a disk holds without a replica.

@@ -64,20 +64,28 @@ impl Engine {
     ) {
         let config = self.config.store;
         let mut orders = self.buffers.store.take();
+        let is_listed_as_failed = self.map.disks.get(&disk).is_some_and(|it| it.state == DiskState::Failed);
+        let has_failed =
+            is_listed_as_failed || self.disks.slots.get(&disk).is_some_and(|it| it.store.has_failed());
+
+        // An owner would take the new store for its copy, which may have lost records or be empty.
+        if is_listed_as_failed || matches!(open, DiskOpen::Format(_)) {
+            self.owned_on(disk).into_iter().for_each(|segment| self.lose_owner(segment, out));
+        }
+
         let store = match open {
             DiskOpen::Existing { boot_nonce } => {
-                let expect = DiskExpected { cluster: self.map.cluster, host: self.config.host, disk };
+                let expect =
+                    DiskExpected { cluster: self.map.cluster, host: self.config.host, disk, has_failed };
                 Store::open(now, size, expect, boot_nonce, config, &mut orders)
             }
-            DiskOpen::Format(identity) => {
-                // An owner would take the empty store for its copy, and resync other copies from it.
-                self.owned_on(disk).into_iter().for_each(|segment| self.lose_owner(segment, out));
-                Store::format(now, size, identity, config, &mut orders)
-            }
+            DiskOpen::Format(identity) => Store::format(now, size, identity, config, &mut orders),
         };
+
         self.copies.end_replicas(.., |(_, d)| *d == disk);
         self.disks.slots.insert(disk, Slot { store, phase: DiskPhase::Opening });
         self.divide_cache(now);
+        self.watch_failed_disks(now);
         self.disks.touched.insert(disk);
         self.store_outputs(now, disk, orders, out);
     }

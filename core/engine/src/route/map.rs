@@ -65,6 +65,7 @@ impl Engine {
         let changed = MapDiff::since(&before, &self.map, self.config.host);
         self.reconcile(now, &changed, out);
         self.close_removed_disks(now, &before, out);
+        self.watch_failed_disks(now);
     }
 
     /// Reconciles all replicas, owners and routes with the map. Idempotent.

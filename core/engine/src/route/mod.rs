@@ -7,6 +7,7 @@ mod damage;
 pub mod disks;
 pub mod early;
 pub mod fences;
+mod failed_disks;
 pub mod follow;
 mod formats;
 pub mod lookup;

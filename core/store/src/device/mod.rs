@@ -1,12 +1,14 @@
 //! The requests in flight on a disk, and what their completions show about the device's health.
 
 mod background;
+mod failed_reads;
 mod no_space;
 mod overtaken;
 mod pace;
 mod silence;
 mod unreadable;
 
+pub(crate) use failed_reads::FailedReads;
 pub(crate) use no_space::WriteRetries;
 pub use pace::{CLEAN_PERIODS, SLOW_FROM};
 pub use silence::SILENT_AFTER;
@@ -57,10 +59,11 @@ pub(crate) enum Purpose {
 #[derive(Debug)]
 pub(crate) struct Device {
     last_token: u64,
-    /// The requests in flight. A read also has its disk offset.
-    in_flight: DequeMap<DiskToken, (Purpose, Option<u64>)>,
+    /// The requests in flight. A read also has its disk offset and its length.
+    in_flight: DequeMap<DiskToken, (Purpose, Option<(u64, usize)>)>,
     background: Background,
     reads: Reads,
+    failed_reads: FailedReads,
     silence: SilenceDetector,
     retries: WriteRetries,
     pace: LatencyMonitor,
@@ -76,6 +79,7 @@ impl Device {
             in_flight: DequeMap::default(),
             background: Background::default(),
             reads: Reads::default(),
+            failed_reads: FailedReads::default(),
             silence: SilenceDetector::default(),
             retries: WriteRetries::default(),
             pace: LatencyMonitor::new(now),
@@ -124,7 +128,7 @@ impl Device {
         let read_at = match kind {
             DiskOrderKind::Read { offset, len } => {
                 self.reads.read_submitted(token, offset, len as u64);
-                Some(offset)
+                Some((offset, len))
             }
             DiskOrderKind::Write { offset, .. } => {
                 self.reads.write_submitted(offset, bytes_of(&kind) as u64);
@@ -137,25 +141,33 @@ impl Device {
     }
 
     /// Handles a completion. Returns the request's purpose, and true if it is a read that a write has overtaken.
-    /// Returns `None` if the request will be retried or the disk has failed.
+    /// Returns `None` if the request will be retried or the disk has failed. Fails if the whole disk is unreadable.
     pub(crate) fn complete(
         &mut self,
         now: Time,
         done: &DiskDone,
         out: &mut Vec<StoreOutput>,
-    ) -> Option<(Purpose, bool)> {
+    ) -> Result<Option<(Purpose, bool)>, DiskFault> {
         self.background.completed(now, done.token);
         self.release_pieces(out);
         if self.retries.will_retry(now, done, out) {
             self.silence.completed(now, false, out);
-            return None;
+            return Ok(None);
         }
-        let (purpose, read_at) = self.in_flight.remove(&done.token).filter(|_| !self.has_failed)?;
+
+        let Some((purpose, read_at)) = self.in_flight.remove(&done.token).filter(|_| !self.has_failed) else {
+            return Ok(None);
+        };
         let waited = self.silence.completed(now, read_at.is_some(), out);
-        if read_at.is_some() {
-            self.pace.read(now, waited, out);
+        let Some((offset, len)) = read_at else { return Ok(Some((purpose, false))) };
+        self.pace.read(now, waited, out);
+
+        if let Some(kind) = self.failed_reads.follow_up(done, offset, len)? {
+            self.in_flight.insert(done.token, (purpose, read_at));
+            self.issue(DiskOrder { token: done.token, kind }, out);
+            return Ok(None);
         }
-        Some((purpose, read_at.is_some_and(|offset| self.reads.finish(done.token, offset))))
+        Ok(Some((purpose, self.reads.finish(done.token, offset))))
     }
 
     /// Records how long a durable write took.
@@ -169,7 +181,7 @@ impl Device {
         is_medium_error(fault) && self.unreadable_blocks <= unreadable::MAX_UNREADABLE_BLOCKS
     }
 
-    /// Marks the device as permanently failed. Returns false if it had failed before.
+    /// Marks the device as failed until it is opened again. Returns false if it had failed before.
     pub(crate) fn fail(&mut self) -> bool {
         (self.silence, self.retries, self.background) = Default::default();
         !core::mem::replace(&mut self.has_failed, true)

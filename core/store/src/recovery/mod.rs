@@ -8,6 +8,10 @@
 //! - Damaged data of any other record makes its copy incomplete, and so does a page that is damaged or outdated
 //!   ([`twins`]). The owner then resyncs the copy. A torn page is repaired, because the log has its changes.
 //!
+//! A disk that has failed is flushed before anything is read, so that its cache can no longer change what was read. Its
+//! last page writes may have left any content. A bad slot then counts as torn, and only the list in a copy's state
+//! proves that a page is lost.
+//!
 //! Before the disk counts as open, an empty batch overwrites any torn batch. Then both superblocks are
 //! written in turn with the new boot nonce. If one kept the previous nonce and the other were lost, the disk
 //! would look like an old image.
@@ -45,6 +49,8 @@ const MAX_SLOT_COPIES: usize = 2 * ROUND_EXTENTS;
 /// The current stage of recovery.
 #[derive(Debug)]
 enum Stage {
+    /// Flushing a disk that has failed.
+    Flushing(DiskExpected),
     /// Reading the superblocks, which arrive here.
     Superblocks(DiskExpected, Vec<Bytes>),
     Journal(Box<Superblock>, Box<Walk>),
@@ -73,6 +79,8 @@ struct Found {
     recovered: Recovered,
     damaged_batches: Vec<BatchPosition>,
     is_torn: bool,
+    /// See [`DiskExpected::has_failed`].
+    has_failed: bool,
     /// The number of the first page of each outstanding read, by disk offset.
     page_reads: BTreeMap<u64, u32>,
     /// Page slots to repair, as (disk offset, new content).
@@ -92,6 +100,8 @@ pub(crate) struct Recovery {
     size: u64,
     boot_nonce: u64,
     config: StoreConfig,
+    /// See [`DiskExpected::has_failed`].
+    has_failed: bool,
     stage: Stage,
     /// The token of the last disk request. A write or a flush is always the only request in flight.
     token: u64,
@@ -113,10 +123,21 @@ impl Recovery {
         config: StoreConfig,
         out: &mut Vec<StoreOutput>,
     ) -> Self {
-        let mut r = Self::new(size, boot_nonce, config, Stage::Superblocks(expect, Vec::new()));
-        SUPERBLOCK_OFFSETS.into_iter().for_each(|offset| r.reads.request(offset, BLOCK));
-        r.submit_reads(out);
-        r
+        let mut recovery = Self::new(size, boot_nonce, config, Stage::Flushing(expect));
+        recovery.has_failed = expect.has_failed;
+
+        if expect.has_failed {
+            recovery.order(DiskOrderKind::Flush, out);
+        } else {
+            recovery.stage = recovery.request_superblocks(expect);
+            recovery.submit_reads(out);
+        }
+        recovery
+    }
+
+    fn request_superblocks(&mut self, expect: DiskExpected) -> Stage {
+        SUPERBLOCK_OFFSETS.into_iter().for_each(|offset| self.reads.request(offset, BLOCK));
+        Stage::Superblocks(expect, Vec::new())
     }
 
     /// Starts formatting a disk.
@@ -150,6 +171,7 @@ impl Recovery {
             size,
             boot_nonce,
             config,
+            has_failed: false,
             stage,
             token: 0,
             reads: Reads::default(),
@@ -166,9 +188,12 @@ impl Recovery {
 
     fn order(&mut self, kind: DiskOrderKind, out: &mut Vec<StoreOutput>) {
         self.token += 1;
-        self.silence.submitted(matches!(kind, DiskOrderKind::Read { .. }));
-        self.retries.submitted(DiskToken(self.token), &kind);
-        out.push(StoreOutput::Disk(DiskOrder { token: DiskToken(self.token), kind }));
+        self.issue(DiskOrder { token: DiskToken(self.token), kind }, out);
+    }
+    fn issue(&mut self, order: DiskOrder, out: &mut Vec<StoreOutput>) {
+        self.silence.submitted(matches!(order.kind, DiskOrderKind::Read { .. }));
+        self.retries.submitted(order.token, &order.kind);
+        out.push(StoreOutput::Disk(order));
     }
     fn submit_reads(&mut self, out: &mut Vec<StoreOutput>) {
         while let Some(kind) = self.reads.submit(DiskToken(self.token + 1)) {
@@ -186,10 +211,21 @@ impl Recovery {
             return Progress::Pending;
         }
         self.silence.completed(now, is_read, out);
+
+        match self.reads.follow_up(&done) {
+            Ok(Some(kind)) => {
+                self.issue(DiskOrder { token: done.token, kind }, out);
+                return Progress::Pending;
+            }
+            Ok(None) => {}
+            Err(fault) => return Progress::Failed(OpenError::Io(fault)),
+        }
+
         let range =
             if is_read { self.reads.done(done.token, done.result) } else { done.result.map(|_| None) };
         let stage = core::mem::replace(&mut self.stage, Stage::Over);
         let next = range.map_err(OpenError::Io).and_then(|range| match stage {
+            Stage::Flushing(expect) => Ok(self.request_superblocks(expect)),
             Stage::Superblocks(expect, mut blocks) => {
                 blocks.extend(range.map(|(_, block)| block));
                 self.read_superblocks(expect, blocks, out)
@@ -238,7 +274,8 @@ impl Recovery {
                 None => OpenError::NotHoldfast { damaged: error != SuperblockError::Blank },
             },
         })?;
-        let (found, DiskExpected { cluster, host, disk }) = (superblock.identity, expect);
+        let found = superblock.identity;
+        let DiskExpected { cluster, host, disk, .. } = expect;
         if found.cluster != cluster {
             return Err(OpenError::OtherCluster { expected: cluster, found: found.cluster });
         }
@@ -270,6 +307,7 @@ impl Recovery {
 
         self.grow(&mut superblock.layout, &walk, out);
         let mut found = Found::new(*walk, *superblock)?;
+        found.has_failed = self.has_failed;
         if !found.recovered.has_table() {
             found.request_pages(0..found.superblock.page_limit, &mut self.reads);
         }
@@ -367,6 +405,7 @@ impl Found {
             echoes,
             damaged_batches: damaged,
             is_torn,
+            has_failed: false,
             page_reads: BTreeMap::new(),
             repairs: Vec::new(),
         }))
@@ -386,10 +425,12 @@ impl Found {
     /// Takes the content of a range. It holds pages unless the walk has read it ahead.
     fn add_pages(&mut self, offset: u64, data: &[u8]) {
         let Some(first) = self.page_reads.remove(&offset) else { return };
+        // A failed write can destroy the sequence number by which a torn slot is recognised.
+        let durable = if self.has_failed { 0 } else { self.recovered.pages_durable };
+
         for (number, both) in (first..).zip(data.chunks_exact(PAGE_BYTES as usize)) {
             let slots = [&both[..BLOCK_BYTES], &both[BLOCK_BYTES..]];
-            let mut verdict =
-                evaluate_slots(slots, self.superblock.format_nonce, self.recovered.pages_durable);
+            let mut verdict = evaluate_slots(slots, self.superblock.format_nonce, durable);
             for (slot, repair) in core::mem::take(&mut verdict.repairs) {
                 let content = match repair {
                     SlotRepair::Copy if self.repairs.len() < MAX_SLOT_COPIES => {

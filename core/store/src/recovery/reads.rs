@@ -3,12 +3,12 @@
 //! A read that fails is repeated block by block, and an unreadable block is treated as damaged
 //! (`device/unreadable.rs`).
 
-use crate::device::{UNREADABLE, is_medium_error};
+use crate::device::{FailedReads, UNREADABLE, is_medium_error};
 use crate::layout::BLOCK;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
-use holdfast_types::{BLOCK_BYTES, DiskFault, DiskOrderKind, DiskToken};
+use holdfast_types::{BLOCK_BYTES, DiskDone, DiskFault, DiskOrderKind, DiskToken};
 
 /// Number of bytes per read of the journal or the pages.
 pub(super) const CHUNK: u64 = 1 << 20;
@@ -32,6 +32,7 @@ pub(super) struct Reads {
     in_flight: BTreeMap<DiskToken, Read>,
     /// The ranges that are read block by block, each with its content and its number of missing blocks.
     blockwise: BTreeMap<u64, (Vec<u8>, usize)>,
+    failed: FailedReads,
     /// The error of each unreadable block, by its disk offset.
     pub unreadable: BTreeMap<u64, DiskFault>,
 }
@@ -54,6 +55,14 @@ impl Reads {
         let read = self.queued.pop_front_if(|_| self.in_flight.len() < DEPTH as usize)?;
         self.in_flight.insert(token, read);
         Some(DiskOrderKind::Read { offset: read.offset, len: read.len })
+    }
+
+    /// Confirms the failed read of a single block; see [`FailedReads::follow_up`].
+    pub(super) fn follow_up(&mut self, done: &DiskDone) -> Result<Option<DiskOrderKind>, DiskFault> {
+        match self.in_flight.get(&done.token) {
+            Some(read) if read.len == BLOCK_BYTES => self.failed.follow_up(done, read.offset, read.len),
+            _ => Ok(None),
+        }
     }
 
     /// Handles a completion. Returns the offset and the content of a range once it is whole.

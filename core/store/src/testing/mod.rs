@@ -6,4 +6,4 @@ mod sim_disk;
 
 pub use colliding::{colliding_block, colliding_number};
 pub use rig::{RIG_DISK, Rig, identity};
-pub use sim_disk::{Cut, Faults, Rng, SimDisk};
+pub use sim_disk::{Cut, Faults, Rng, SimDisk, Traces};

@@ -172,7 +172,12 @@ impl Rig {
         let mut out = Vec::new();
         self.outcomes.clear();
         self.opened = None;
-        let expect = DiskExpected { cluster: ClusterId(7), host: HostId(1), disk: RIG_DISK };
+        let expect = DiskExpected {
+            cluster: ClusterId(7),
+            host: HostId(1),
+            disk: RIG_DISK,
+            has_failed: self.store.has_failed(),
+        };
         self.store = Store::open(self.now, size, expect, nonce, config, &mut out);
         self.take(out);
     }

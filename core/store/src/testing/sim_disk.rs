@@ -42,11 +42,26 @@ pub enum Cut {
     KeepAll,
 }
 
+/// The effect of a failed write or flush on the disk's content.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Traces {
+    #[default]
+    None,
+    /// A part of the failed write stays in the cache, and a part of the earlier unflushed writes is lost.
+    Torn,
+    /// As `Torn`, but the blocks of the failed write may also get any other content.
+    Garbage,
+}
+
 /// The faults to inject into a simulated disk.
 #[derive(Clone, Debug, Default)]
 pub struct Faults {
     /// Numbers of the disk blocks whose reads fail.
     pub reads: BTreeSet<u64>,
+    /// True if every read fails.
+    pub all_reads: bool,
+    /// The traces that a failed write or flush leaves.
+    pub traces: Traces,
     /// True if every write fails.
     pub writes: bool,
     /// True if every flush and every durable write fails.
@@ -145,6 +160,7 @@ impl SimDisk {
             }
             DiskOrderKind::Write { offset, data, durable } => {
                 if self.faults.writes || (durable && self.faults.flushes) {
+                    self.leave_traces(offset, &data);
                     return Err(DiskFault::Io(5));
                 }
                 let touched = self.write(offset, &data)?;
@@ -157,6 +173,7 @@ impl SimDisk {
             }
             DiskOrderKind::Flush => {
                 if self.faults.flushes {
+                    self.leave_traces(0, &[]);
                     return Err(DiskFault::Io(5));
                 }
                 self.flushes += 1;
@@ -164,6 +181,35 @@ impl SimDisk {
                 touched.into_iter().for_each(|n| self.harden(n));
                 Ok(Bytes::new())
             }
+        }
+    }
+
+    /// Applies [`Faults::traces`] for a failed write of `data`.
+    fn leave_traces(&mut self, offset: u64, data: &[Bytes]) {
+        if self.faults.traces == Traces::None {
+            return;
+        }
+
+        let cached: BTreeSet<u64> = self.volatile.iter().map(|(block, _)| *block).collect();
+        let lost: BTreeSet<u64> = cached.into_iter().filter(|_| self.rng.one_in(2)).collect();
+        self.volatile.retain(|(block, _)| !lost.contains(block));
+        for block in lost {
+            self.current.insert(block, Bytes::copy_from_slice(&copy_of(self.durable.get(&block))));
+        }
+
+        let is_whole = self.rng.one_in(3);
+        let blocks = data.iter().flat_map(|piece| piece.chunks_exact(BLOCK_BYTES));
+        for (block, new) in (offset / BLOCK_BYTES as u64..).zip(blocks) {
+            let mut content = self.peek(block);
+            let written = if is_whole { SECTORS } else { self.rng.below(SECTORS as u64 + 1) as usize };
+            content[..written * SECTOR_BYTES].copy_from_slice(&new[..written * SECTOR_BYTES]);
+            if self.faults.traces == Traces::Garbage && !is_whole && self.rng.one_in(2) {
+                content.fill(if self.rng.one_in(2) { 0 } else { 0xa5 });
+            }
+
+            let content = Bytes::copy_from_slice(&content);
+            self.current.insert(block, content.clone());
+            self.volatile.push((block, content));
         }
     }
 
@@ -183,7 +229,7 @@ impl SimDisk {
         }
         let first = offset / BLOCK_BYTES as u64;
         let blocks = first..first + (len / BLOCK_BYTES) as u64;
-        if self.faults.reads.range(blocks.clone()).next().is_some() {
+        if self.faults.all_reads || self.faults.reads.range(blocks.clone()).next().is_some() {
             return Err(DiskFault::Io(61));
         }
 

@@ -370,7 +370,7 @@ fn a_disk_that_is_not_ours_is_refused_by_name() {
         rig.store = Store::open(
             rig.now,
             rig.disk.size(),
-            DiskExpected { cluster: ClusterId(cluster), host: HostId(host), disk },
+            DiskExpected { cluster: ClusterId(cluster), host: HostId(host), disk, has_failed: false },
             5,
             config,
             &mut out,
@@ -620,7 +620,7 @@ fn a_raised_version_counts_only_when_both_superblocks_have_it_and_survives_a_pow
 
 #[test]
 fn a_device_that_hangs_while_it_is_opened_is_silent_until_it_answers() {
-    let expect = DiskExpected { cluster: ClusterId(1), host: HostId(1), disk: DiskId(1) };
+    let expect = DiskExpected { cluster: ClusterId(1), host: HostId(1), disk: DiskId(1), has_failed: false };
     let mut out = Vec::new();
     let mut store = Store::open(Time(0), 1 << 30, expect, 7, StoreConfig::default(), &mut out);
     store.pump(Time(0), &mut out);

@@ -1,12 +1,13 @@
 //! Opens this host's disks, and drives the procedure that accepts or reformats them.
 //!
 //! A disk that cannot be opened is retried for as long as the daemon runs. A device may appear late at boot,
-//! or space may be freed in a full data directory. A failed disk may be reformatted once its data is no
+//! or space may be freed in a full data directory. A lost disk may be reformatted once its data is no
 //! longer needed.
 
 pub mod new_disk;
 pub mod preparing;
 pub mod reports;
+pub mod returning;
 mod search;
 pub mod smart;
 
@@ -142,14 +143,25 @@ impl LocalDisks {
         shared: &Arc<Shared>,
         service: &Arc<DiskService>,
         disk: DiskId,
-        hold: Option<mpsc::Sender<()>>,
+        hold: mpsc::Sender<()>,
     ) {
         if self.wanted.insert(disk) {
-            tokio::spawn(keep_opening(shared.clone(), service.clone(), disk, hold));
+            tokio::spawn(keep_opening(shared.clone(), service.clone(), disk, Some(hold)));
         }
     }
 
-    /// Lists one of this host's disks at the path that an operator has named, and tries to open it there.
+    /// Starts a task that closes a listed disk and opens it again, unless one is trying to open it already.
+    fn start_reopening(&mut self, shared: Arc<Shared>, service: Arc<DiskService>, disk: DiskId) {
+        if self.wanted.insert(disk) {
+            tokio::spawn(async move {
+                shared.data.detach(disk).await;
+                keep_opening(shared, service, disk, None).await;
+            });
+        }
+    }
+
+    /// Lists one of this host's disks at the path that an operator has named, and tries to open it there. A lost disk is
+    /// taken back with its data.
     pub async fn adopt(
         &mut self,
         shared: &Arc<Shared>,
@@ -157,14 +169,20 @@ impl LocalDisks {
         found: &DiskIdentity,
         path: &Path,
     ) -> anyhow::Result<()> {
-        let (map, disk) = (shared.map(), locate(found.disk, path.into()).await?);
-        map.check_may_open(disk.id)?;
+        let disk = locate(found.disk, path.into()).await?;
+        let mut map = shared.map();
         anyhow::ensure!(
             !self.nonces(disk.id).is_old_image(&map, found),
             "{} holds an older state of disk {}, and was left unchanged; name the disk itself",
             path.display(),
             disk.id
         );
+
+        if map.disks.get(&disk.id).is_some_and(Disk::is_lost) {
+            shared.control.propose(Command::Disk(DiskCommand::TakeBack { disk: disk.id })).await?;
+            map = shared.newest_map().await;
+        }
+
         let nonces = self.nonces(disk.id);
         if service.search.generation(path).await.is_some_and(|it| nonces.is_reverted(&map, found, it)) {
             let (path, id) = (path.display(), disk.id);
@@ -176,11 +194,9 @@ impl LocalDisks {
             })?;
             self.save_nonces(shared, id, nonces).await?;
         }
+
         self.list(shared, &disk).await?;
-        if !self.wanted.contains(&disk.id) {
-            shared.data.detach(disk.id).await;
-        }
-        self.start_opening(shared, service, disk.id, None);
+        self.start_reopening(shared.clone(), service.clone(), disk.id);
         Ok(())
     }
 
@@ -333,19 +349,18 @@ async fn locate(id: DiskId, path: PathBuf) -> anyhow::Result<LocalDisk> {
     Ok(spawn_blocking(move || LocalDisk { id, medium: Some(holdfast_disk::medium_ids(&path)), path }).await?)
 }
 
-/// Finds a listed disk, and takes it. Returns its new entry in `disks.json`, the former one, and whether it is an old image.
+/// Finds a listed disk, and takes it. Returns its new entry in `disks.json`, the former one, and what the device holds.
 async fn find(
     shared: &Shared,
     service: &DiskService,
     id: DiskId,
     nonces: &OpenNonces,
-) -> anyhow::Result<(LocalDisk, LocalDisk, bool, OpenDisk)> {
+) -> anyhow::Result<(LocalDisk, LocalDisk, search::Found, OpenDisk)> {
     let listed = shared.with_dir(DataDir::load_disks).await?;
     let hint = listed.iter().find(|disk| disk.id == id).context("the disk is not listed in disks.json")?;
-    let search::Found { path, is_old_image } =
-        service.search.find(&shared.map(), hint, nonces, &listed).await?;
-    let file = open_exclusively(&path).await?;
-    Ok((locate(id, path).await?, hint.clone(), is_old_image, file))
+    let found = service.search.find(&shared.map(), hint, nonces, &listed).await?;
+    let file = open_exclusively(&found.path).await?;
+    Ok((locate(id, found.path.clone()).await?, hint.clone(), found, file))
 }
 
 /// Makes one attempt to open a listed disk. If the disk hangs, reports it as silent and drops `hold`.
@@ -358,8 +373,7 @@ async fn open(
     shared.map().check_may_open(id)?;
     let nonces = service.local.lock().await.nonces(id);
     let (since, mut finding) = (boot_time(), pin!(find(shared, service, id, &nonces)));
-    let (disk, former, is_old_image, file) = match timeout(Duration::from_nanos(SILENT_AFTER.0), &mut finding)
-        .await
+    let (disk, former, found, file) = match timeout(Duration::from_nanos(SILENT_AFTER.0), &mut finding).await
     {
         Ok(found) => found,
         Err(_) => {
@@ -371,9 +385,9 @@ async fn open(
     let (boot_nonce, path) = (fresh_nonce(), disk.path.display().to_string());
     let mut disks = service.local.lock().await;
     let mut openings = disks.nonces(id);
-    openings.begin_opening(&shared.map(), id, boot_nonce)?;
+    openings.begin_opening(&shared.map(), id, found.boot_nonce, boot_nonce)?;
     // With a saved nonce, an old image would pass for the disk itself after an interrupted opening.
-    if !is_old_image || openings.is_reformatting() {
+    if !found.is_old_image || openings.is_reformatting() {
         disks.save_nonces(shared, id, openings).await?;
     }
     if disk != former {
@@ -468,7 +482,7 @@ fn describe_open_failure(error: &anyhow::Error) -> String {
     match would_lose_data(error) {
         true => format!(
             "the disk has failed, and {error}: it is left unchanged, and is reused as an empty disk once \
-             no volume needs its data; `holdfast status` names the volumes and the next step"
+             no volume needs its data; if it works, `holdfast disk add PATH` takes it back with its data"
         ),
         false => format!("{error:#}; the daemon retries automatically"),
     }
@@ -495,6 +509,13 @@ pub(crate) async fn disk_refused(
     disk: DiskId,
     error: OpenError,
 ) {
+    // The alarm about the failure is still open, and the engine will ask for the next attempt.
+    if matches!(error, OpenError::Io(_))
+        && shared.map().disks.get(&disk).is_some_and(|it| it.errors.may_return)
+    {
+        return tracing::warn!(%disk, %error, "a failed disk does not work yet");
+    }
+
     let nonces = service.local.lock().await.nonces(disk);
     let Some(procedure) = AcceptDisk::after_refusal(&shared.map(), disk, &error, nonces) else {
         return refuse_disk(&shared, disk, &error.to_string()).await;
@@ -542,7 +563,7 @@ pub async fn open_disks(
     });
     let (hold, mut holds) = mpsc::channel(1);
     let mut disks = service.local.lock().await;
-    listed.iter().for_each(|disk| disks.start_opening(shared, service, disk.id, Some(hold.clone())));
+    listed.iter().for_each(|disk| disks.start_opening(shared, service, disk.id, hold.clone()));
     drop((disks, hold));
     holds.recv().await;
     // Report this host's disks as missing if they are in the cluster map but not in `disks.json`.

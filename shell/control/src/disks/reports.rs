@@ -203,6 +203,7 @@ mod tests {
             wear: Default::default(),
             reclaimable: Default::default(),
             journal: None,
+            errors: Default::default(),
         }
     }
     fn usage(extents: u64) -> Usage {

@@ -4,7 +4,7 @@
 use crate::config::LocalDisk;
 use crate::disks::new_disk::MIN_DISK_BYTES;
 use futures::future::{BoxFuture, FutureExt, Shared, join_all};
-use holdfast_cluster::{ClusterMap, DiskState, segments_needing_disk};
+use holdfast_cluster::{ClusterMap, segments_needing_disk};
 use holdfast_procedures::disk::OpenNonces;
 use holdfast_store::DiskIdentity;
 use holdfast_store::format::superblock::{SUPERBLOCK_OFFSETS, Superblock, SuperblockError};
@@ -38,6 +38,18 @@ pub(crate) struct Found {
     pub path: PathBuf,
     /// True if the path holds an image from before the disk's last opening.
     pub is_old_image: bool,
+    /// The nonce in its superblock, if that can be read.
+    pub boot_nonce: Option<u64>,
+}
+
+impl Found {
+    fn at(path: &Path, content: &Content) -> Self {
+        let boot_nonce = match content {
+            Content::Disk { identity, .. } => Some(identity.boot_nonce),
+            Content::NoSuperblock(_) | Content::Unknown(_) => None,
+        };
+        Self { path: path.to_owned(), is_old_image: false, boot_nonce }
+    }
 }
 
 type Probe = Shared<BoxFuture<'static, Content>>;
@@ -72,13 +84,13 @@ impl DiskSearch {
         loop {
             let (_, hint) = self.probe(&disk.path);
             let at_hint = timeout_at(Instant::now() + PROBE_TIMEOUT, hint).await.ok();
-            if at_hint.as_ref().is_some_and(is_current) {
-                return Ok(Found { path: disk.path.clone(), is_old_image: false });
+            if let Some(content) = at_hint.as_ref().filter(|content| is_current(content)) {
+                return Ok(Found::at(&disk.path, content));
             }
             let path = disk.path.display();
             let at_hint = match (&self.search(listed, is_current).await?[..], at_hint) {
-                ([found], _) => return Ok(Found { path: found.clone(), is_old_image: false }),
-                ([first, second, ..], _) => anyhow::bail!(
+                ([(found, content)], _) => return Ok(Found::at(found, content)),
+                ([(first, _), (second, _), ..], _) => anyhow::bail!(
                     "both {} and {} hold this disk; set up multipathd if they are paths to one device, or choose \
                      with `holdfast disk add PATH`",
                     first.display(),
@@ -109,7 +121,7 @@ impl DiskSearch {
                 Content::Disk { identity: old, .. } if old.disk == disk.id => {
                     match segments_needing_disk(map, disk.id) {
                         0 if !may_hold_stray_copy(map, disk) => {
-                            return Ok(Found { path: disk.path.clone(), is_old_image: true });
+                            return Ok(Found { is_old_image: true, ..Found::at(&disk.path, &at_hint) });
                         }
                         _ => format!("{path} holds an older state of it, which is left unchanged"),
                     }
@@ -119,7 +131,7 @@ impl DiskSearch {
                 }
                 // The store explains what to do with a disk of another format.
                 Content::NoSuperblock(SuperblockError::Version(_)) => {
-                    return Ok(Found { path: disk.path.clone(), is_old_image: false });
+                    return Ok(Found::at(&disk.path, &at_hint));
                 }
                 Content::NoSuperblock(SuperblockError::Blank) => format!("{path} is blank"),
                 Content::NoSuperblock(SuperblockError::Damaged) => {
@@ -148,7 +160,7 @@ impl DiskSearch {
         &self,
         listed: &[LocalDisk],
         is_wanted: impl Fn(&Content) -> bool,
-    ) -> anyhow::Result<Vec<PathBuf>> {
+    ) -> anyhow::Result<Vec<(PathBuf, Content)>> {
         let devices = spawn_blocking(|| holdfast_disk::block_devices(MIN_DISK_BYTES)).await?;
         let answer = |path: PathBuf| {
             let (began, probe) = self.probe(&path);
@@ -157,11 +169,10 @@ impl DiskSearch {
         };
         let paths = listed.iter().map(|disk| disk.path.clone()).chain(devices);
         let answers = join_all(paths.map(answer)).await.into_iter().flatten();
-        let mut found: Vec<_> =
-            answers.filter(|(_, content)| is_wanted(content)).map(|(path, _)| path).collect();
+        let mut found: Vec<_> = answers.filter(|(_, content)| is_wanted(content)).collect();
         let without_aliases = move || {
             let mut seen = BTreeSet::new();
-            found.retain(|path| seen.insert(path.canonicalize().ok()));
+            found.retain(|(path, _)| seen.insert(path.canonicalize().ok()));
             found
         };
         Ok(spawn_blocking(without_aliases).await?)
@@ -185,7 +196,7 @@ impl DiskSearch {
 /// Returns true if a recovery may have forgotten both the disk's last opening and a copy that a segment waits for.
 fn may_hold_stray_copy(map: &ClusterMap, disk: &LocalDisk) -> bool {
     map.recovering_segments().next().is_some()
-        && map.disks.get(&disk.id).is_some_and(|known| known.state != DiskState::Failed)
+        && map.disks.get(&disk.id).is_some_and(|known| !known.is_lost())
 }
 
 /// Returns true if the marks belong to the medium that held the disk last. A single match is enough, because a new

@@ -81,6 +81,9 @@ pub async fn handle_reports(
             Report::DiskRefused { disk, error } => {
                 tokio::spawn(disks::disk_refused(shared.clone(), services.disks.clone(), disk, error));
             }
+            Report::ReopenDisk(disk) => {
+                tokio::spawn(disks::returning::reopen(shared.clone(), services.disks.clone(), disk));
+            }
             Report::Checked { number, report } => shared.replies.checks.complete(number, report),
             Report::SnapshotsQueried { number, answer } => {
                 shared.replies.snapshot_queries.complete(number, answer)

@@ -74,6 +74,7 @@ mod tests {
             wear: Default::default(),
             reclaimable: Default::default(),
             journal: None,
+            errors: Default::default(),
         };
         let usage = |is_backing_full| Usage { extents_total: 900, is_backing_full, ..Usage::default() };
         assert!(!lacks_extents(&disk, &usage(true)));

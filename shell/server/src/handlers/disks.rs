@@ -10,7 +10,8 @@ use holdfast_api::hosts::DeclareLost;
 use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    ClusterMap, Command, DEFAULT_POOL, DiskCommand, DiskState, ObjectType, segments_needing_disk,
+    ClusterMap, Command, CommandError, DEFAULT_POOL, DiskCommand, DiskState, Format, ObjectType,
+    segments_needing_disk,
 };
 use holdfast_control::config::LocalDisk;
 use holdfast_control::disks::new_disk::{DiskRefused, DiskSpec, RefusedReason, new_disk_id};
@@ -132,7 +133,7 @@ impl Context {
         map.disks.get(&disk.id).map(|d| view::disk(&map, d)).ok_or_else(unexpected_result)
     }
 
-    /// Opens a disk of this cluster at a path where its host has not looked for it.
+    /// Opens a disk of this cluster that has failed, or that is at a path where its host has not looked for it.
     async fn take_disk_back(
         self,
         known: &holdfast_cluster::Disk,
@@ -151,6 +152,10 @@ impl Context {
             return Err(refused(format!("{what}, which already serves as {}", known.path))
                 .hint("this is a copy of that disk or a second path to it; use another disk"));
         }
+        if known.is_lost() && shared.map().format < Format::V0_2 {
+            return Err(rejected(CommandError::FormatNotAgreed));
+        }
+
         self.services
             .disks
             .local
@@ -215,7 +220,7 @@ async fn known_disk<'a>(
     let RefusedReason::Owned(identity) = refusal.reason else { return None };
     map.disks
         .get(&identity.disk)
-        .filter(|disk| check_may_wipe(map, disk.id).is_err())
+        .filter(|disk| check_may_wipe(map, disk.id).is_err() || map.waits_for_disk(disk))
         .map(|disk| (disk, *identity))
 }
 
@@ -238,7 +243,7 @@ pub(super) fn check_may_wipe(map: &ClusterMap, id: DiskId) -> Result<(), ApiErro
         DiskState::Failed if segments_needing_disk(map, id) == 0 => return Ok(()),
         DiskState::Failed => (
             "may hold the only copy of acknowledged writes",
-            "`holdfast status` names the volumes and the next step".to_owned(),
+            "on its host, `holdfast disk add PATH` takes it back with its data; `holdfast status` names the volumes".to_owned(),
         ),
         DiskState::Missing => (
             "is still part of this cluster",

@@ -7,8 +7,8 @@ use holdfast_api::joining::{CREATE_TOKEN, JOIN, JoinAnswer, JoinRequest, Peer, R
 use holdfast_api::token::{self, JOIN_TOKEN_HOURS, JoinToken, Secret};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
-    AccessCommand, ClusterMap, Command, CommandError, CommandResult, DiskState, Host, HostCommand, NewHost,
-    TokenHash, TrustCommand, UnixSeconds,
+    AccessCommand, ClusterMap, Command, CommandError, CommandResult, Host, HostCommand, NewHost, TokenHash,
+    TrustCommand, UnixSeconds,
 };
 use holdfast_control::access::token_sync;
 use holdfast_control::rejection::{rejected, unexpected_result};
@@ -69,7 +69,7 @@ impl Context {
         // The host is stopped, so this proves a majority without it. Its own vote must not commit the command later.
         let map = self.confirmed_map().await?;
         let finding = match &rejoin.past {
-            _ if map.disks_of(host).all(|disk| disk.state == DiskState::Failed) => return Ok(voters),
+            _ if map.disks_of(host).all(|disk| disk.is_lost()) => return Ok(voters),
             Some(it) if !map.is_forked_by(host, (it.incarnation, it.boot_nonce), &it.incarnations) => {
                 return Ok(voters);
             }

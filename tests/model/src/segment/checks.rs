@@ -2,6 +2,7 @@
 
 use super::rules::{Mutation, Rules};
 use super::state::{Epoch, Record, State};
+use super::steps::is_listed;
 
 /// An invariant violation. LSNs and epochs refer to the explored history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +23,8 @@ pub enum Fault {
     StaleRead { epoch: Epoch, reads: usize, committed: usize },
     /// A read returned a record that a crash may undo (violates invariant I2).
     UncommittedRead { lsn: usize },
+    /// No disk was lost, but too few copies are left to activate another epoch (violates invariant I16).
+    Unreachable,
 }
 
 /// Checks the owner's log up to `committed` against the global history, and appends the new records to the
@@ -91,4 +94,15 @@ pub fn reads(state: &State, rules: Rules) -> Result<(), Fault> {
         }
     }
     Ok(())
+}
+
+/// Checks that a seal quorum of the active set would be left if all failed disks worked again.
+pub fn errors_cost_nothing(state: &State) -> Result<(), Fault> {
+    if state.errors == 0 || state.wipes > 0 {
+        return Ok(());
+    }
+
+    let set = state.ownership(state.active).set;
+    let left = set.iter().filter(|copy| is_listed(&state.replicas[*copy], state.active)).count();
+    if left >= set.seal_quorum() { Ok(()) } else { Err(Fault::Unreachable) }
 }

@@ -42,6 +42,15 @@ impl Display for Step {
             Step::Commit { epoch } => write!(f, "the owner of epoch {epoch} commits its next record"),
             Step::Crash { host } => write!(f, "the host of {host} crashes and starts again"),
             Step::Wipe { copy } => write!(f, "the disk of {} comes back empty", NAMES[copy]),
+            Step::Fail { copy, epoch: None } => write!(f, "the disk of {} fails", NAMES[copy]),
+            Step::Fail { copy, epoch: Some(epoch) } => {
+                write!(f, "the disk of {} fails, with a record of epoch {epoch} in its cache", NAMES[copy])
+            }
+            Step::Return { copy, has_cache } => {
+                let cache = if has_cache { "with" } else { "without" };
+                write!(f, "the disk of {} returns {cache} the content of its cache", NAMES[copy])
+            }
+            Step::Empty { copy } => write!(f, "the failed disk of {} is emptied", NAMES[copy]),
             Step::Flush { copy } => write!(f, "{} flushes", NAMES[copy]),
             Step::Lease { epoch, copy, answered } => {
                 write!(f, "{} gives epoch {epoch} a read lease{}", NAMES[copy], lost(answered))
@@ -78,6 +87,9 @@ impl Display for Fault {
                     f,
                     "I10: the owner of epoch {epoch} reads at LSN {reads}, and {committed} is committed"
                 )
+            }
+            Fault::Unreachable => {
+                f.write_str("I16: too few copies are left, although every disk works again")
             }
             Fault::UncommittedRead { lsn } => write!(f, "record {lsn} is read and not committed"),
         }

@@ -10,6 +10,7 @@
 //! plane faults. The simulator covers these with the real code.
 
 pub mod checks;
+mod failed_disks;
 pub mod history;
 pub mod mutants;
 pub mod rules;

@@ -32,6 +32,7 @@ const TAKEOVERS: Bounds = Bounds {
     writes: 3,
     crashes: 2,
     wipes: 0,
+    errors: 0,
     leases: false,
     single_copies: false,
     releases: false,
@@ -41,6 +42,7 @@ const LEASES: Bounds = Bounds { leases: true, ..TAKEOVERS };
 const MOVES: Bounds = Bounds { releases: true, shared_host: true, ..LEASES };
 const WIPES: Bounds = Bounds { wipes: 1, ..TAKEOVERS };
 const WIPES_AND_LEASES: Bounds = Bounds { leases: true, ..WIPES };
+const ERRORS: Bounds = Bounds { errors: 3, single_copies: true, ..TAKEOVERS };
 
 pub const MUTANTS: &[Mutant] = &[
     mutant(Mutation::SealsNewSet, "seals-new-set", "H1", TAKEOVERS, Reproducer::BySeed(112)),
@@ -73,6 +75,27 @@ pub const MUTANTS: &[Mutant] = &[
     mutant(Mutation::ClocksDrift, "clocks-drift", "H10", LEASES, Reproducer::BySeed(3205)),
     mutant(Mutation::ReadsUncommitted, "reads-uncommitted", "H11", LEASES, Reproducer::BySeed(1)),
     mutant(Mutation::DedupInMemory, "repeats-in-memory", "H12", TAKEOVERS, Reproducer::BySeed(1)),
+    mutant(
+        Mutation::ReturnsUnflushed,
+        "returns-unflushed",
+        "H21",
+        ERRORS,
+        Reproducer::ByHistory(CACHED_RECORD),
+    ),
+    mutant(
+        Mutation::EmptiesNeededDisk,
+        "empties-needed-disk",
+        "H21",
+        ERRORS,
+        Reproducer::ByHistory(TWO_ERRORS),
+    ),
+    mutant(
+        Mutation::GrantOutlivesDisk,
+        "grant-outlives-disk",
+        "H21",
+        ERRORS,
+        Reproducer::ByHistory(LATE_ACTIVATION),
+    ),
     mutant(Mutation::TakesOldEpochs, "takes-old-epochs", "I3", TAKEOVERS, Reproducer::BySeed(5)),
     mutant(Mutation::ForgetsPromise, "forgets-promise", "I5", TAKEOVERS, Reproducer::BySeed(3854)),
     mutant(
@@ -140,4 +163,47 @@ const FIGURE_8: &[Step] = &[
     Step::Append { epoch: 4, copy: 2 },
     Step::Append { epoch: 4, copy: 1 },
     Step::Activate { epoch: 4 },
+];
+
+/// A history in which a copy acknowledges a record that a failed write has left in its cache.
+const CACHED_RECORD: &[Step] = &[
+    Step::Write { epoch: 1, write: 1 },
+    Step::Append { epoch: 1, copy: 0 },
+    Step::Fail { copy: 1, epoch: Some(1) },
+    Step::Return { copy: 1, has_cache: true },
+    Step::Append { epoch: 1, copy: 1 },
+    Step::Commit { epoch: 1 },
+    Step::Crash { host: CopySet(0b010) },
+    Step::Grant { owner: 1, set: CopySet(0b110) },
+    Step::Seal { epoch: 2, copy: 1, answered: true },
+    Step::Seal { epoch: 2, copy: 2, answered: true },
+    Step::Adopt { epoch: 2 },
+    Step::Append { epoch: 2, copy: 1 },
+    Step::Append { epoch: 2, copy: 2 },
+    Step::Activate { epoch: 2 },
+];
+
+const TWO_ERRORS: &[Step] = &[
+    Step::Fail { copy: 0, epoch: None },
+    Step::Fail { copy: 1, epoch: None },
+    Step::Empty { copy: 0 },
+    Step::Empty { copy: 1 },
+];
+
+/// A history in which the active set can spare a disk, but the granted set cannot.
+const LATE_ACTIVATION: &[Step] = &[
+    Step::Grant { owner: 0, set: CopySet(0b011) },
+    Step::Seal { epoch: 2, copy: 0, answered: true },
+    Step::Seal { epoch: 2, copy: 1, answered: true },
+    Step::Adopt { epoch: 2 },
+    Step::Append { epoch: 2, copy: 0 },
+    Step::Append { epoch: 2, copy: 1 },
+    Step::Activate { epoch: 2 },
+    Step::Grant { owner: 0, set: CopySet(0b001) },
+    Step::Seal { epoch: 3, copy: 0, answered: true },
+    Step::Adopt { epoch: 3 },
+    Step::Append { epoch: 3, copy: 0 },
+    Step::Fail { copy: 0, epoch: None },
+    Step::Empty { copy: 0 },
+    Step::Activate { epoch: 3 },
 ];

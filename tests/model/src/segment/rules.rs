@@ -4,7 +4,7 @@
 use super::state::{CopySet, MAX_EPOCHS, MAX_WRITES};
 use clap::value_parser;
 
-/// The largest number of crashes or wipes, because `fingerprint` packs each into five bits.
+/// The largest number of crashes, wipes or errors, because `fingerprint` packs each into five bits.
 const MAX_FAULTS: i64 = 31;
 
 /// Limits on the events in an explored history.
@@ -22,6 +22,9 @@ pub struct Bounds {
     /// Maximum number of disk wipes.
     #[arg(long, default_value_t = 0, value_parser = value_parser!(u8).range(0..=MAX_FAULTS))]
     pub wipes: u8,
+    /// Maximum number of disk errors, each of which may pass.
+    #[arg(long, default_value_t = 0, value_parser = value_parser!(u8).range(0..=MAX_FAULTS))]
+    pub errors: u8,
     /// True if owners read from their own copy under leases.
     #[arg(long, default_value_if("releases", "true", "true"))]
     pub leases: bool,
@@ -125,4 +128,10 @@ pub enum Mutation {
     TakesOldEpochs,
     /// A copy acknowledges before it has flushed.
     AcknowledgesEarly,
+    /// A failed disk returns without a flush, and takes what it reads from its cache for durable.
+    ReturnsUnflushed,
+    /// A failed disk is emptied although the other disks of its set have failed too.
+    EmptiesNeededDisk,
+    /// A grant that lists a failed disk can still be activated after that disk was emptied.
+    GrantOutlivesDisk,
 }

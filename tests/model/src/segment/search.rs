@@ -80,7 +80,10 @@ pub fn walk(bounds: &Bounds, rules: Rules, seed: u64) -> Result<usize, Counterex
         }
         let mut step = possible[random.below(possible.len())];
         for _ in 0..3 {
-            let is_rare = matches!(step, Step::Grant { .. } | Step::Crash { .. } | Step::Wipe { .. });
+            let is_rare = matches!(
+                step,
+                Step::Grant { .. } | Step::Crash { .. } | Step::Wipe { .. } | Step::Fail { .. }
+            );
             if is_rare && random.below(rarity) != 0 {
                 step = possible[random.below(possible.len())];
             }
@@ -147,7 +150,7 @@ const PERMUTATIONS: [[usize; COPIES]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1,
 /// Returns a 64-bit hash of the state that is invariant under the given permutations. With 10^8 states,
 /// the chance of any collision is about one in 4,000.
 fn fingerprint(state: &State, symmetries: &[[usize; COPIES]]) -> u64 {
-    let counters = [state.granted, state.active, state.writes, state.crashes, state.wipes];
+    let counters = [state.granted, state.active, state.writes, state.crashes, state.wipes, state.errors];
     let unnamed = mix(packed(counters.map(usize::from)), log_hash(&state.history));
     let replica_logs = state.replicas.map(|replica| log_hash(&replica.log));
     let ownership_logs = state.ownerships.map(|ownership| log_hash(&ownership.log));
@@ -159,7 +162,8 @@ fn fingerprint(state: &State, symmetries: &[[usize; COPIES]]) -> u64 {
         let mut hash = unnamed;
         for copy in copies {
             let replica = &state.replicas[copy];
-            let epochs = [replica.promised, replica.wiped_in, replica.lease].map(usize::from);
+            let epochs = [replica.promised, replica.wiped_in, replica.lease, replica.has_failed.into()]
+                .map(usize::from);
             hash = mix(mix(hash, replica_logs[copy]), packed(epochs) << 5 | replica.flushed as u64);
         }
         for epoch in state.epochs() {

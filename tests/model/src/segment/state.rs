@@ -121,7 +121,7 @@ impl CopySet {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Replica {
     pub log: Log,
-    /// The LSN up to which the log survives a crash. Only a mutated rule leaves part of the log unflushed.
+    /// The LSN up to which the log survives a crash. Only a failed write or a mutated rule leaves a part unflushed.
     pub flushed: usize,
     /// The highest promised epoch. The copy rejects messages from older epochs.
     pub promised: Epoch,
@@ -130,6 +130,8 @@ pub struct Replica {
     pub wiped_in: Epoch,
     /// The epoch whose owner holds a read lease from this copy, or zero.
     pub lease: Epoch,
+    /// True from an error of the disk until it returns or is emptied. The copy answers nothing meanwhile.
+    pub has_failed: bool,
 }
 
 /// The life cycle phase of an owner.
@@ -197,6 +199,7 @@ pub struct State {
     pub writes: u8,
     pub crashes: u8,
     pub wipes: u8,
+    pub errors: u8,
 }
 
 impl State {
@@ -212,6 +215,7 @@ impl State {
             writes: 0,
             crashes: 0,
             wipes: 0,
+            errors: 0,
         };
         state.ownerships[1] = Ownership {
             set,

@@ -4,6 +4,7 @@
 //! Time appears only as lease expiry.
 
 use super::checks::{self, Fault};
+use super::failed_disks;
 use super::rules::{Bounds, Mutation, Rules};
 use super::state::{COPIES, CopySet, Epoch, Log, Phase, Record, Replica, State};
 
@@ -29,6 +30,12 @@ pub enum Step {
     Crash { host: CopySet },
     /// A copy's disk is wiped.
     Wipe { copy: usize },
+    /// A copy's disk reports an error. The failed write may have left the next record of `epoch` in its cache.
+    Fail { copy: usize, epoch: Option<Epoch> },
+    /// A failed disk returns in the same incarnation, with or without the content of its cache.
+    Return { copy: usize, has_cache: bool },
+    /// A failed disk returns empty, in a new incarnation.
+    Empty { copy: usize },
     /// A copy flushes records that it has already acknowledged.
     Flush { copy: usize },
     /// A copy grants an owner a read lease. The reply may be lost.
@@ -100,6 +107,9 @@ pub fn possible(state: &State, bounds: &Bounds, rules: Rules, steps: &mut Vec<St
         for set in SETS.iter().filter(|set| bounds.allows(**set)) {
             steps.extend(set.iter().map(|owner| Step::Grant { owner, set: *set }));
         }
+    }
+    if bounds.errors > 0 {
+        failed_disks::adjust_steps(state, bounds, rules, steps);
     }
 }
 
@@ -234,7 +244,7 @@ fn serving(state: &State, epoch: Epoch, bounds: &Bounds, rules: Rules, steps: &m
 
 /// Returns true if the copy's disk has not been wiped since `epoch` was granted, so that the grant refers to
 /// its current incarnation (rule H5).
-fn is_listed(replica: &Replica, epoch: Epoch) -> bool {
+pub(super) fn is_listed(replica: &Replica, epoch: Epoch) -> bool {
     replica.wiped_in < epoch
 }
 
@@ -291,7 +301,13 @@ pub fn take(state: &mut State, rules: Rules, step: Step) -> Result<(), Fault> {
             state.crashes += 1;
             host.iter().for_each(|copy| crash(state, copy, rules));
         }
-        Step::Wipe { copy } => wipe(state, copy),
+        Step::Wipe { copy } => {
+            state.wipes += 1;
+            wipe(state, copy);
+        }
+        Step::Fail { copy, epoch } => failed_disks::fail(state, copy, epoch),
+        Step::Return { copy, has_cache } => failed_disks::bring_back(state, copy, has_cache, rules),
+        Step::Empty { copy } => failed_disks::empty(state, copy, rules),
         Step::Flush { copy } => state.replicas[copy].flushed = state.replicas[copy].log.len(),
         Step::Lease { epoch, copy, answered } => lease(state, epoch, copy, answered, rules),
         Step::Release { epoch } => {
@@ -305,6 +321,7 @@ pub fn take(state: &mut State, rules: Rules, step: Step) -> Result<(), Fault> {
         Step::CopysLeaseEnds { copy } | Step::ReleaseArrives { copy, .. } => state.replicas[copy].lease = 0,
     }
     forget_ended(state, rules);
+    checks::errors_cost_nothing(state)?;
     checks::reads(state, rules)
 }
 
@@ -363,6 +380,7 @@ fn append(state: &mut State, epoch: Epoch, copy: usize, rules: Rules) -> Result<
     let ownership = &mut state.ownerships[usize::from(epoch)];
     let replica = &mut state.replicas[copy];
     replica.promised = replica.promised.max(epoch);
+    let trusts_cache = rules.has(Mutation::ReturnsUnflushed) && replica.flushed < replica.log.len();
     let (owners, matched) = (ownership.log, ownership.log.matches(&replica.log));
     if rules.has(Mutation::TakesGaps) && owners.len() > replica.log.len() {
         while replica.log.len() + 1 < owners.len() {
@@ -385,7 +403,7 @@ fn append(state: &mut State, epoch: Epoch, copy: usize, rules: Rules) -> Result<
     }
     // Flush the whole log before acknowledging, because a copy may acknowledge only flushed records
     // (invariant I7). The `AcknowledgesEarly` mutation breaks this rule by skipping the flush.
-    let acknowledges_early = rules.has(Mutation::AcknowledgesEarly);
+    let acknowledges_early = rules.has(Mutation::AcknowledgesEarly) || trusts_cache;
     let durable = if acknowledges_early { replica.flushed } else { usize::MAX };
     replica.flushed = durable.min(replica.log.len());
     if is_listed(replica, epoch) || rules.has(Mutation::WipedCounts) {
@@ -408,8 +426,7 @@ fn lease(state: &mut State, epoch: Epoch, copy: usize, answered: bool, rules: Ru
     }
 }
 
-fn wipe(state: &mut State, copy: usize) {
-    state.wipes += 1;
+pub(super) fn wipe(state: &mut State, copy: usize) {
     // Keep the lease across the wipe. A real copy forgets its leases, but after a start it reports a lease of
     // full duration (rule H9).
     let lease = state.replicas[copy].lease;
@@ -449,7 +466,7 @@ fn crash(state: &mut State, copy: usize, rules: Rules) {
     }
 }
 
-fn end(state: &mut State, epoch: Epoch) {
+pub(super) fn end(state: &mut State, epoch: Epoch) {
     let ownership = state.ownership_mut(epoch);
     (ownership.phase, ownership.leases) = (Phase::Ended, CopySet::default());
 }

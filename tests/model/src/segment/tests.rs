@@ -26,6 +26,20 @@ fn nothing_is_lost_in_any_history_of_one_takeover_one_write_and_one_wiped_disk()
 }
 
 #[test]
+fn nothing_is_lost_in_any_history_of_one_takeover_one_write_and_one_disk_error() {
+    complete(Bounds { epochs: 2, writes: 1, errors: 1, ..Bounds::default() }, 0, 0);
+}
+
+#[test]
+fn nothing_is_lost_in_long_histories_with_errors_on_all_disks() {
+    for seed in 0..1500 {
+        let bounds = Bounds { epochs: 7, writes: 4, crashes: 2, errors: 6, shared_host: false, ..MOVE };
+        let walked = search::walk(&bounds, Rules::default(), seed);
+        assert!(walked.is_ok(), "seed {seed}: {walked:?}");
+    }
+}
+
+#[test]
 fn no_read_is_stale_in_any_history_of_one_takeover_with_leases() {
     complete(Bounds { epochs: 2, leases: true, single_copies: true, ..Bounds::default() }, 11_580, 56_716);
 }
@@ -36,6 +50,7 @@ const MOVE: Bounds = Bounds {
     writes: 1,
     crashes: 0,
     wipes: 0,
+    errors: 0,
     leases: true,
     single_copies: true,
     releases: true,

@@ -24,7 +24,7 @@ impl World {
             return self.format_for_operator(identity);
         }
         let (boot_nonce, map) = (self.rng.draw().max(1), self.local_map(host));
-        if self.disk(disk).nonces.begin_opening(&map, disk, boot_nonce).is_err() {
+        if self.disk(disk).nonces.begin_opening(&map, disk, None, boot_nonce).is_err() {
             self.queue.after(OPEN_RETRY_DELAY, Event::Attach { disk, process: self.hosts[&host].run });
             return Ok(());
         }

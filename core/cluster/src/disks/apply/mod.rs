@@ -3,6 +3,7 @@
 //! A disk in a new incarnation stays a member of its segments, and its copies must be resynced. These copies
 //! are not in the in-sync set S until a grant lists them (replication.md H5, H20, H21).
 
+pub(crate) mod errors;
 pub(crate) mod wear;
 
 use crate::apply::{Changed, Outcome, check_limit, check_path, set};
@@ -10,8 +11,8 @@ use crate::hosts::expel::check_not_expelled;
 use crate::hosts::{count_segments_with_copy, forget_tombstones};
 use crate::volumes::apply::space;
 use crate::{
-    ClusterMap, CommandError, Disk, DiskState, MAX_DISKS, MAX_RECLAIMABLE, ObjectType, Reclaimable,
-    SingleResult,
+    ClusterMap, CommandError, Disk, DiskErrors, DiskState, MAX_DISKS, MAX_RECLAIMABLE, ObjectType,
+    Reclaimable, SingleResult,
 };
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{DiskId, DiskIncarnation, HostId};
@@ -59,6 +60,7 @@ pub(crate) fn add(map: &mut ClusterMap, new: NewDisk) -> Outcome {
         wear: Default::default(),
         reclaimable: Default::default(),
         journal: None,
+        errors: Default::default(),
     };
     map.disks.insert(new.disk, disk);
     Ok((SingleResult::DiskIncarnation(incarnation), Changed::Yes))
@@ -71,7 +73,6 @@ pub(crate) fn opened(
     new_nonce: u64,
     is_outdated: bool,
 ) -> Outcome {
-    let may_open = map.check_may_open(disk);
     let d = find_of_member(map, disk)?;
     if d.boot_nonce == new_nonce {
         // The map already has the new nonce, so this command is a retry. Return the incarnation that the
@@ -81,16 +82,19 @@ pub(crate) fn opened(
     if d.boot_nonce != expect_nonce {
         return Err(CommandError::MapChanged);
     }
-    may_open?;
+
     // See replication.md H20 and H21.
-    let as_it_was = !is_outdated && d.state != DiskState::Failed;
-    d.boot_nonce = new_nonce;
-    if as_it_was {
-        d.state = state_by_free_space(d);
-    } else {
+    if d.state == DiskState::Failed {
+        errors::reopened(map, disk, is_outdated)?;
+    } else if is_outdated {
         start_next_incarnation(map, disk);
+    } else {
+        d.state = state_by_free_space(d);
     }
-    Ok((SingleResult::DiskIncarnation(map.disks[&disk].incarnation), Changed::Yes))
+
+    let entry = find(map, disk)?;
+    entry.boot_nonce = new_nonce;
+    Ok((SingleResult::DiskIncarnation(entry.incarnation), Changed::Yes))
 }
 
 pub(crate) fn new_incarnation(
@@ -110,10 +114,6 @@ pub(crate) fn new_incarnation(
     d.boot_nonce = boot_nonce;
     start_next_incarnation(map, disk);
     Ok((SingleResult::DiskIncarnation(map.disks[&disk].incarnation), Changed::Yes))
-}
-
-pub(crate) fn failed(map: &mut ClusterMap, disk: DiskId, incarnation: DiskIncarnation) -> Outcome {
-    set_state(map, disk, incarnation, DiskState::Failed)
 }
 
 pub(crate) fn missing(map: &mut ClusterMap, disk: DiskId, incarnation: DiskIncarnation) -> Outcome {
@@ -170,7 +170,9 @@ pub(crate) fn evacuate(map: &mut ClusterMap, disk: DiskId, on: bool) -> Outcome 
     let is_kept = !on && map.symptom(disk).is_some();
     let d = find(map, disk)?;
     if is_kept {
-        (d.wear.make_mut().is_kept, d.is_evacuating) = (true, false);
+        d.wear.make_mut().is_kept = true;
+        d.errors.make_mut().returns = 0;
+        d.is_evacuating = false;
         return Ok((SingleResult::Done, Changed::Yes));
     }
     set(&mut d.is_evacuating, on)
@@ -222,7 +224,7 @@ fn set_state(map: &mut ClusterMap, disk: DiskId, incarnation: DiskIncarnation, s
     if d.incarnation != incarnation {
         return Err(stale(d, incarnation));
     }
-    // Never change the state of a failed disk here. Only a new disk incarnation clears `Failed`.
+    // Never change the state of a failed disk here. Only an opening or a new incarnation clears `Failed`.
     if d.state == state || d.state == DiskState::Failed {
         return Ok((SingleResult::Done, Changed::No));
     }
@@ -238,6 +240,7 @@ fn start_next_incarnation(map: &mut ClusterMap, disk: DiskId) {
     d.incarnation.0 += 1;
     d.free = d.size;
     (d.state, d.slow) = (DiskState::Ok, false);
+    d.errors = DiskErrors { returns: d.errors.returns, ..DiskErrors::default() }.into();
     let (host, now) = (d.host, d.incarnation);
     let on_disk = map.segments.on_host(host).filter(|info| info.members.iter().any(|m| m.disk == disk));
     for segment in on_disk.map(|info| info.key.segment).collect::<Vec<_>>() {

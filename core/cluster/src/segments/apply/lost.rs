@@ -6,9 +6,7 @@ use crate::hosts::leases;
 use crate::segments::damage::copy_to_salvage;
 use crate::segments::loss::{NO_DISKS, Survivors, continue_with, disown, survivors, too_few_survivors};
 use crate::segments::stray;
-use crate::{
-    ClusterMap, CommandError, CopyCondition, DiskState, SingleResult, UnixSeconds, VmExit, VmExitKind, vms,
-};
+use crate::{ClusterMap, CommandError, CopyCondition, SingleResult, UnixSeconds, VmExit, VmExitKind, vms};
 use alloc::{collections::BTreeSet, sync::Arc, vec, vec::Vec};
 use holdfast_types::{DiskId, HostId, SegmentId, SegmentInfo, VolumeId};
 
@@ -32,7 +30,7 @@ pub(crate) fn disk(map: &mut ClusterMap, disk: DiskId, accept_loss: bool) -> Out
     })
 }
 
-/// Marks the disks as failed. Requires `accept_loss` if this may lose acknowledged writes in any segment.
+/// Marks the disks as lost. Requires `accept_loss` if this may lose acknowledged writes in any segment.
 pub(crate) fn declare_lost(map: &mut ClusterMap, lost: &BTreeSet<DiskId>, accept_loss: bool) -> Outcome {
     let left = |info: &SegmentInfo, lost| {
         (survivors(&map.disks, &info.active.set, lost), copy_to_salvage(map, info, lost).is_some())
@@ -43,8 +41,8 @@ pub(crate) fn declare_lost(map: &mut ClusterMap, lost: &BTreeSet<DiskId>, accept
         return Err(CommandError::WouldLose { segments });
     }
     let mut changed = Changed::No;
-    for disk in map.disks.values_mut().filter(|d| lost.contains(&d.id) && d.state != DiskState::Failed) {
-        disk.state = DiskState::Failed;
+    for disk in map.disks.values_mut().filter(|d| lost.contains(&d.id) && !d.is_lost()) {
+        disk.give_up();
         changed = Changed::Yes;
     }
     Ok((SingleResult::Done, changed))

@@ -58,7 +58,7 @@ const NOT_ACTIVE: &str = "the segment serves no I/O, and this copy may be outdat
 pub struct SegmentCheckResult {
     pub bytes: u64,
     /// Hosts whose copies were not compared.
-    skipped: BTreeSet<HostId>,
+    pub(crate) skipped: BTreeSet<HostId>,
     /// Number of blocks that could not be compared because writes kept changing them.
     unsettled: u64,
     pub findings: Vec<CheckFinding>,
