@@ -107,10 +107,10 @@ fn execute(repository: &Repository, operation: Operation) -> Result<Value, Error
 }
 
 fn new_backup(source: Source) -> Result<NewBackup, Error> {
-    let disk = |SourceDisk { name, export, changed }| {
+    let disk = |SourceDisk { name, export, changed, missing }| {
         let reader = PacedReader::connect(&export)?;
         let size = reader.lock().size;
-        Ok(NewDisk { name, size, reader, changed })
+        Ok(NewDisk { name, size, reader, changed, missing })
     };
     let Source { name, owner, source, created, sequence, description, parent, disks } = source;
     let disks = disks.into_iter().map(disk).collect::<Result<_, Error>>()?;

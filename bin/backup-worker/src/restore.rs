@@ -1,6 +1,6 @@
 //! Writes the disks of a backup to volumes, and reports the points from which another worker can continue.
 
-use holdfast_backup::{DiskWriter, Error, PART_BYTES, Piece, Repository};
+use holdfast_backup::{DiskWriter, Error, PART_BYTES, Piece, Repository, ranges};
 use holdfast_cluster::{RestorePoint, RestoreState};
 use holdfast_worker::{Nbd, Report, overwrite, report_progress, send, volume_error};
 use std::io;
@@ -31,7 +31,14 @@ pub(super) fn run(
                     ..error
                 })?;
             }
-            let (end, lost) = (piece.range.end, piece.lost.clone());
+            let end = piece.range.end;
+            let mut lost = piece.lost.clone();
+            lost.extend(
+                ranges::within(&disk.missing, piece.range.clone())
+                    .flat_map(|it| ranges::gaps(&piece.lost, it)),
+            );
+            lost.sort_by_key(|range| range.start);
+
             write(&mut volume, piece, state.in_place.is_some()).map_err(volume_error)?;
             // An acknowledged write is durable.
             point.offset = end;

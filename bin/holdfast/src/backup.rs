@@ -283,7 +283,13 @@ async fn create(client: &Client, name: &str, target: TargetOption, json: bool) -
     let done: BackupReport =
         report(client, task.id, json, "the next attempt continues where this one stopped").await?;
     let (read, added) = (show(done.read_bytes), show(done.added_bytes));
-    output::done(json, &done, &format!("{} is stored: {read} read, {added} added.", describe(&done.backup)))
+    let mut text = format!("{} is stored: {read} read, {added} added.", describe(&done.backup));
+
+    if done.backup.missing_bytes > 0 {
+        text += &format!("\nIt lacks {} that the cluster has lost:", show(done.backup.missing_bytes));
+        text += &crate::volume::lost_text(&done.missing);
+    }
+    output::done(json, &done, &text)
 }
 
 async fn verify(

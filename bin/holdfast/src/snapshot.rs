@@ -206,9 +206,13 @@ pub struct Clone {
     /// Name of the clone
     #[arg(value_parser = value::name)]
     name: String,
+    /// Number of copies; the origin's number is the default and the maximum
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..=5))]
+    copies: Option<u8>,
 }
 
-fn origin(text: &str) -> Result<(String, Option<String>), String> {
+/// Parses NAME or NAME@SNAPSHOT.
+pub fn origin(text: &str) -> Result<(String, Option<String>), String> {
     match text.split_once('@') {
         Some((name, snapshot)) => Ok((value::name(name)?, Some(value::name(snapshot)?))),
         None => Ok((value::name(text)?, None)),
@@ -218,7 +222,10 @@ fn origin(text: &str) -> Result<(String, Option<String>), String> {
 impl Clone {
     /// Returns the name of the original, and the request.
     pub fn into_request(self, partial: bool) -> (String, CreateClone) {
-        (self.origin.0, CreateClone { name: self.name, snapshot: self.origin.1, partial })
+        (
+            self.origin.0,
+            CreateClone { name: self.name, snapshot: self.origin.1, partial, copies: self.copies },
+        )
     }
 }
 

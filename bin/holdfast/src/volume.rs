@@ -7,13 +7,14 @@ use crate::global::Context;
 use crate::host_names::HostNames;
 use crate::{bin, host, output, snapshot, value};
 use clap::Subcommand;
+use holdfast_api::backups::LostRange;
 use holdfast_api::reservations::{Reservations, UNRESERVE_VOLUME};
 use holdfast_api::size::show;
 use holdfast_api::snapshots::{CLONE_VOLUME, SubjectType};
 use holdfast_api::volumes::{
     self, CHECK_DIFFERENCES, CREATE_VOLUME, ChangedCopies, CreateVolume, DELETE_VOLUME, DeleteVolume,
-    RESIZE_VOLUME, RESOLVE_VOLUME, ResizeVolume, ResolveVolume, SALVAGE_VOLUME, SET_VM_COPIES,
-    SET_VOLUME_COPIES, SetCopies, VOLUME, VOLUMES,
+    LossQuery, Losses, RESIZE_VOLUME, RESOLVE_VOLUME, ResizeVolume, ResolveVolume, SALVAGE_VOLUME,
+    SET_VM_COPIES, SET_VOLUME_COPIES, SetCopies, VOLUME, VOLUME_LOSSES, VOLUMES,
 };
 use holdfast_control::copies_text;
 
@@ -90,7 +91,8 @@ first checks them, which reads the whole volume.")]
     /// Create a volume that shares its blocks with another one until it writes them
     #[command(after_help = "Examples:
   holdfast volume clone demo@before-update test
-  holdfast volume clone demo test")]
+  holdfast volume clone demo test
+  holdfast volume clone demo scratch --copies 1")]
     Clone(snapshot::Clone),
     /// Copy the blocks that a clone inherits, so that it no longer needs its origin; it may be in use
     #[command(after_help = "Examples:
@@ -146,7 +148,10 @@ damaged parts (1 MiB each) may then read as zeros. If all its copies are older t
 map, it also continues with the most recent one, which may be empty.
 
 If no in-sync copy is left, a segment continues with a stale copy, and loses the writes that this
-copy has missed. Its virtual machines restart. Disconnect other clients first.")]
+copy has missed. Its virtual machines restart. Disconnect other clients first.
+
+If no copy at all is left, the segment is given up, and the command lists its bytes. Reads of them
+fail until they are written again. The rest of the volume works.")]
     Salvage {
         /// Volume name
         #[arg(value_parser = value::stored_volume, required_unless_present = "all")]
@@ -157,6 +162,19 @@ copy has missed. Its virtual machines restart. Disconnect other clients first.")
         /// Show what would be lost, without changing anything
         #[arg(long)]
         dry_run: bool,
+    },
+    /// List the bytes that a salvage has given up, and that cannot be read until they are written again
+    #[command(after_help = "Examples:
+  holdfast volume losses demo
+  holdfast volume losses demo@nightly
+  holdfast --json volume losses demo | jq '[.lost[].length] | add'
+
+The list includes what a clone inherits. A write of whole 4 KiB blocks, or a discard, makes them
+readable again. For blocks that are damaged on every copy, see `holdfast volume check`.")]
+    Losses {
+        /// NAME for the current state, or NAME@SNAPSHOT
+        #[arg(value_parser = snapshot::origin)]
+        name: (String, Option<String>),
     },
     /// Remove the SCSI reservation and all keys of a volume, so that every client may write again
     #[command(after_help = "Examples:
@@ -243,6 +261,7 @@ impl Volume {
                 output::done(context.json(), &done, &text)
             }
             Volume::Salvage { name, dry_run, .. } => salvage(context, name, dry_run),
+            Volume::Losses { name: (name, snapshot) } => losses(context, &name, snapshot),
             Volume::Unreserve { name } => {
                 let reservations = context.ask(&VOLUME, &name)?.reservations;
                 // This host's view may be old, so the request is made in any case.
@@ -291,10 +310,39 @@ fn salvage(context: &Context, name: Option<String>, dry_run: bool) -> Result<(),
         let mixed = if done.mixed.contains(name) { " Old and new blocks may be mixed." } else { "" };
         format!("Volume {name} {continues} with its remaining copies.{mixed}")
     }));
+    if !done.lost.is_empty() {
+        lines.push(format!(
+            "Reads of these bytes fail until they are written again:{}",
+            lost_text(&done.lost)
+        ));
+    }
     if dry_run {
         lines.extend(done.losses.iter().cloned().chain(["Nothing was changed.".into()]));
     }
     output::done(context.json(), &done, &lines.join("\n"))
+}
+
+fn losses(context: &Context, name: &str, snapshot: Option<String>) -> Result<(), Failure> {
+    let mut all = Losses { lost: Vec::new(), next: Some(0) };
+    while let Some(from) = all.next {
+        let page = context.query(&VOLUME_LOSSES, name, &LossQuery { snapshot: snapshot.clone(), from })?;
+        all.lost.extend(page.lost);
+        all.next = page.next;
+    }
+
+    let text = match all.lost.iter().map(|range| range.length).sum() {
+        0 => "No blocks are lost.".into(),
+        bytes => format!("{} cannot be read:{}", show(bytes), lost_text(&all.lost)),
+    };
+    output::done(context.json(), &all, &text)
+}
+
+/// Returns an indented line for each range. Each begins with a line break.
+pub fn lost_text(ranges: &[LostRange]) -> String {
+    let line = |LostRange { volume, offset, length }: &LostRange| {
+        format!("\n  volume {volume}: {length} bytes at offset {offset}")
+    };
+    ranges.iter().map(line).collect()
 }
 
 /// Changes the number of copies of a volume or of a VM's disks. If that lowers it, checks the volumes first.
@@ -351,6 +399,12 @@ fn text(detail: &volumes::VolumeDetail, names: &HostNames) -> String {
         v.iqn
     );
     text.extend(v.origin.iter().map(|origin| format!("clone of {origin}\n")));
+    if v.lost_segments > 0 {
+        text.push_str(&format!(
+            "losses   `holdfast volume losses {}` lists the blocks that are still lost\n",
+            v.name
+        ));
+    }
     text.push('\n');
     let urls = detail.urls.iter().map(|u| [names.of(u.host), u.iscsi.clone(), u.nbd.clone()]).collect();
     text.push_str(&format!("{}\n\n", output::table_text(["HOST", "ISCSI", "NBD"], urls)));

@@ -76,7 +76,7 @@ codes! {
     DataLost = "data-lost", Critical after 5 s, Stalled {
         title: "Part of a volume is lost",
         impact: "No in-sync copy is left. Requests to that part are blocked indefinitely.",
-        advice: "restore the volume from a backup",
+        advice: "if no disk can be brought back, `holdfast volume salvage VOLUME` gives up that part and keeps the rest",
         explains: [&[IoWaiting]],
     }
     // Wait longer than a daemon restart takes, so that a restart raises no alarm.

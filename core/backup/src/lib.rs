@@ -6,6 +6,7 @@
 extern crate alloc;
 
 mod error;
+pub mod ranges;
 mod records;
 pub mod site;
 mod target;

@@ -3,6 +3,7 @@
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +24,9 @@ pub struct Backup {
     /// The names of the disks. The list is empty if restic has rewritten the snapshot.
     #[serde(default)]
     pub disks: Vec<String>,
+    /// The bytes that the cluster had lost when it made the backup. The manifest has their ranges.
+    #[serde(default)]
+    pub missing_bytes: u64,
 }
 
 impl Backup {
@@ -52,6 +56,24 @@ pub struct Manifest {
 pub struct Disk {
     pub name: String,
     pub size: u64,
+    /// Ascending byte ranges that include all blocks which the cluster had lost. The backup has zeros for those blocks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing: Vec<Range<u64>>,
+}
+
+impl Disk {
+    /// Fails if a part of `window` is missing. The repository is not at fault for that.
+    pub fn check_present(&self, window: Range<u64>) -> crate::Result<()> {
+        let Some(Range { start, end }) = crate::ranges::within(&self.missing, window).next() else {
+            return Ok(());
+        };
+        let name = &self.name;
+        let bytes = end - start;
+        let message = alloc::format!(
+            "{bytes} bytes at offset {start} of disk {name} were lost before the backup was made"
+        );
+        Err(crate::Error::new(crate::ErrorKind::Invalid, message))
+    }
 }
 
 /// The files that a check downloads, besides new ones and the packs that are known to be bad.

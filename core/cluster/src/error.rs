@@ -265,6 +265,10 @@ pub enum CommandError {
         "{host} has too little memory for these copies; each GiB of a volume takes memory, even while empty"
     )]
     MemoryFull { host: String },
+    #[error("pool {pool} has no working disk with space on which the lost segments can be created again")]
+    NoDiskForLostSegments { pool: String },
+    #[error("a clone cannot have more copies than its origin {name}, which has {copies}")]
+    OriginHasFewerCopies { name: String, copies: u8 },
 }
 
 /// A part of a VM whose amount is limited.

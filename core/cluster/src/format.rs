@@ -34,7 +34,13 @@ impl Format {
 }
 
 /// The abilities that wait for each format, as an operator reads them in a list.
-const ABILITIES: &[(Format, &str)] = &[(Format::V0_2, "the return of a failed disk with its data")];
+const ABILITIES: &[(Format, &str)] = &[
+    (Format::V0_2, "the return of a failed disk with its data"),
+    (Format::V0_2, "the salvage of segments that have no copy left"),
+    (Format::V0_2, "clones with fewer copies than their origin"),
+    (Format::V0_2, "fast checks of empty space"),
+    (Format::V0_2, "alarms about full journals"),
+];
 
 /// A daemon's statement in its heartbeats about the formats that it supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

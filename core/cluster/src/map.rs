@@ -136,6 +136,8 @@ pub struct ClusterMap {
     /// The limit for all migrations from or to one host, if an operator has set it.
     pub migration_rate: Option<holdfast_settings::Rate>,
     pub update: Growing<crate::Update>,
+    /// The uptime at which a copy last left an in-sync set. See [`crate::Departures`].
+    pub last_departure: Option<Uptime>,
 }
 
 /// Encodes each record of a table as a [`Growing`] one, so that it can gain fields.

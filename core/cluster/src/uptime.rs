@@ -37,6 +37,9 @@ impl ClusterMap {
     pub fn uptime_step(&self) -> Option<u64> {
         let of_backups = self.backup_policies.values().map(|policy| &policy.schedule);
         let steps = self.snapshot_schedules.values().chain(of_backups).map(|schedule| schedule.uptime_step());
-        steps.chain((!self.bin.is_empty()).then_some(MAX_STEP_SECONDS)).min()
+        steps
+            .chain((!self.bin.is_empty()).then_some(MAX_STEP_SECONDS))
+            .chain(self.step_after_departure())
+            .min()
     }
 }

@@ -15,7 +15,7 @@ use holdfast_replication::{CheckReport, ReplicationEvent};
 use holdfast_store::{DiskIdentity, OpenError, OpenReport, StoreEvent};
 use holdfast_types::{
     BlockError, BlockRange, CloseReason, ConnectionId, DiskDone, DiskId, DiskOrder, Duration, GatewayId,
-    HostId, ProcessId, ProcessIncarnation, ReservationError, ReservationRequest, SegmentCommand,
+    Generation, HostId, ProcessId, ProcessIncarnation, ReservationError, ReservationRequest, SegmentCommand,
     SegmentCommandResult, SegmentId, SegmentKey, SessionId, SnapshotAnswer, SnapshotNumber, VolumeId,
 };
 
@@ -164,6 +164,15 @@ pub enum Input {
         /// Blocks within one extent.
         range: BlockRange,
     },
+    /// Makes blocks unreadable again that were lost, and have been written or discarded since.
+    Unwrite {
+        /// Number that is returned in [`Output::Rewritten`].
+        number: u64,
+        segment: SegmentId,
+        range: BlockRange,
+        /// The generation of the volume's writer, for which the host acts.
+        generation: Generation,
+    },
     /// Writes all currently committed data back to the extents.
     Checkpoint,
     /// The deadline returned by `next_timer` has been reached.
@@ -181,6 +190,11 @@ pub enum SnapshotQuery {
     Own,
     /// Finds at least the blocks that the volume reads from its origin. Answer: as for `Own`.
     Inherited,
+    /// Finds the blocks that a state cannot read because their segment was lost. Answer: as for `Own`.
+    Lost(SnapshotNumber),
+    /// Waits until every copy with which a salvage could continue has committed a snapshot's boundary. Answer:
+    /// [`SnapshotAnswer::Boundaries`].
+    OnAllCopies(SnapshotNumber),
 }
 
 /// The send queue for a frame to a peer. Separate queues keep bulk transfers from delaying client I/O.
@@ -319,7 +333,7 @@ pub enum Output {
         /// `None` if the snapshots are gone, or no copy answered in time.
         answer: Option<SnapshotAnswer>,
     },
-    /// The response to an [`Input::Rewrite`].
+    /// The response to an [`Input::Rewrite`] or an [`Input::Unwrite`].
     Rewritten { number: u64, result: Result<(), BlockError> },
     /// An entry for the event log.
     Event(EngineEvent),

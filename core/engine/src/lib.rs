@@ -39,11 +39,11 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use gateway::Gateway;
 use holdfast_cluster::{ClusterMap, Format};
-use holdfast_replication::{Message, OwnerConfig, ReplicaConfig};
+use holdfast_replication::{Message, OwnerConfig, ReplicaConfig, SegmentOp};
 use holdfast_store::StoreConfig;
 use holdfast_types::{
-    BlockResult, ConnectionId, Epoch, Exports, HostId, ProcessIncarnation, SegmentKey, SessionId, Time,
-    earliest,
+    BlockResult, ConnectionId, Epoch, Exports, Generation, HostId, ProcessIncarnation, SegmentKey, SessionId,
+    Time, earliest,
 };
 pub use io::{
     ClientKind, ConnectionInfo, DiskOpen, EngineEvent, FrontEndKind, Input, Lane, Output, Outputs,
@@ -199,7 +199,14 @@ impl Engine {
             Input::QuerySnapshots { number, segment, query } => {
                 self.query_snapshots(now, number, segment, query, out)
             }
-            Input::Rewrite { number, segment, range } => self.rewrite(now, number, segment, range, out),
+            Input::Rewrite { number, segment, range } => {
+                let op = SegmentOp::Rewrite { offset: range.start.byte_offset(), len: range.bytes() as u32 };
+                self.send_own(now, number, segment, op, Generation::NONE, out)
+            }
+            Input::Unwrite { number, segment, range, generation } => {
+                let op = SegmentOp::Unwrite { offset: range.start.byte_offset(), len: range.bytes() as u64 };
+                self.send_own(now, number, segment, op, generation, out)
+            }
             Input::Checkpoint => self.checkpoint(now, out),
             Input::Timer => self.timer(now, out),
         }

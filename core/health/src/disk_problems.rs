@@ -6,9 +6,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use holdfast_alarm::{Code, ObjectType, Problem, Subject};
 use holdfast_cluster::{
-    COPY_MEMORY_BYTES, ClusterMap, DAMAGE_MEMORY_DAYS, Disk, DiskState, ExpiredOutages, FAILING_EXTENTS, Format,
-    HostState, JOURNAL_WARNING_PERCENT, Reclaimable, ReplacementReason, Smart, Symptom, Unplaced, Waiting,
-    segments_needing_disk, segments_to_salvage, unmovable_copies, unplaced_copies,
+    COPY_MEMORY_BYTES, ClusterMap, DAMAGE_MEMORY_DAYS, Disk, DiskState, ExpiredOutages, FAILING_EXTENTS,
+    Format, HostState, JOURNAL_WARNING_PERCENT, Reclaimable, ReplacementReason, Smart, Symptom, Unplaced,
+    Waiting, segments_needing_disk, segments_to_salvage, unmovable_copies, unplaced_copies,
 };
 use holdfast_types::{HostId, Size};
 

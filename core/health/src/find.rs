@@ -329,8 +329,8 @@ fn lost(map: &ClusterMap, Loss { volume, segments, in_doubt, gone }: &Loss) -> V
     if *gone > 0 {
         let what = format!("volume {volume}: {gone} of its {segments} segments have no in-sync copy left");
         let next = format!(
-            "{take_back}; if the disks cannot be brought back, delete the volume (`holdfast volume rm {volume} --force`) \
-             and restore it from a backup"
+            "{take_back}; if the disks cannot be brought back, `holdfast volume salvage {volume}` gives up these segments \
+             and keeps the others; then restore what was lost from a backup"
         );
         found.push(Problem::new(Code::DataLost, subject(), what).advice(next));
     }

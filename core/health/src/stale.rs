@@ -1,12 +1,12 @@
-//! The problem of volumes whose reachable copies are stale, and the losses of continuing with those.
+//! The problem of volumes whose reachable copies are stale, and the losses of a salvage.
 
 use crate::disk_problems::take_back;
 use crate::segments::name_list;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_alarm::{Code, Problem, Subject};
-use holdfast_cluster::{ClusterMap, StaleVolume};
-use holdfast_types::{HostId, VolumeId};
+use holdfast_cluster::{ClusterMap, Format, Mixing, StaleVolume, Volume};
+use holdfast_types::{HostId, Size, SnapshotId, SnapshotNumber, VolumeId};
 
 type StaleVolumes = BTreeMap<VolumeId, StaleVolume>;
 
@@ -46,17 +46,95 @@ pub fn stale_losses(map: &ClusterMap, stale: &StaleVolumes) -> Vec<String> {
     let mut losses = Vec::from([format!(
         "A salvage loses the writes to {volumes} that {hosts} has missed; `holdfast why` shows when it was away."
     )]);
-    losses.extend(names(map, stale, |it| it.is_mixed).map(|volumes| {
+    losses.extend(mixing_losses(map, stale, &hosts));
+    losses.extend(names(map, stale, |it| it.lacks_task).map(|volumes| {
         format!(
-            "Old and new blocks may be mixed in {volumes}, because {hosts} had begun to catch up. \
-             Earlier snapshots and their clones may be damaged too, so prefer a backup."
+            "An import, a restore or a rollback of {volumes} ended while {hosts} was away. \
+             A salvage undoes all or a part of it, so repeat it before you use the data."
         )
     }));
+    losses.extend(snapshot_losses(map, stale));
+
     let uses_one = |vm: &holdfast_cluster::Vm| vm.spec.volumes().any(|id| stale.contains_key(&id));
     let running = map.real_vms().filter(|vm| vm.run.is_some() && uses_one(vm));
     let vms = Vec::from_iter(running.map(|vm| vm.name.as_str()));
     if !vms.is_empty() {
         losses.push(format!("A salvage cuts the power of {}.", name_list("virtual machine", vms)));
+    }
+    losses
+}
+
+fn mixing_losses(map: &ClusterMap, stale: &StaleVolumes, hosts: &str) -> Vec<String> {
+    let sentence = |mixing: Mixing| {
+        let volumes = names(map, stale, |it| it.mixing == Some(mixing))?;
+        let reason = match mixing {
+            Mixing::Incomplete => {
+                format!("{hosts} was in the middle of a resync, and may lack blocks of any age")
+            }
+            Mixing::CaughtUp => format!("{hosts} has received only some of the later writes"),
+            Mixing::PartlyCurrent => "other segments keep their latest writes".into(),
+            Mixing::LeftApart => format!("the copies on {hosts} fell behind at different times"),
+            Mixing::Unknown => format!("the cluster has no record of when the copies on {hosts} fell behind"),
+        };
+        Some(format!("Old and new blocks may be mixed in {volumes}, because {reason}. Prefer a backup."))
+    };
+
+    BTreeSet::from_iter(stale.values().filter_map(|it| it.mixing)).into_iter().filter_map(sentence).collect()
+}
+
+/// Returns sentences on the snapshots that may change, and on the clones that inherit from them.
+fn snapshot_losses(map: &ClusterMap, stale: &StaleVolumes) -> Vec<String> {
+    let mut snapshots = Vec::new();
+    let mut clones = BTreeSet::new();
+    for (&volume, first) in stale.iter().filter_map(|(id, it)| Some((id, it.first_changed_snapshot?))) {
+        let listed = map.lineages.get(&volume).into_iter().flat_map(|lineage| lineage.listed());
+        let changed = listed.filter(|snapshot| snapshot.number >= first);
+        snapshots.extend(
+            changed.filter_map(|it| map.export_name(SnapshotId { volume, number: it.number }.export_id())),
+        );
+        clones.extend(map.descendants(volume, first));
+    }
+
+    let mut losses = Vec::new();
+    if !snapshots.is_empty() {
+        let snapshots = name_list("snapshot", snapshots.iter().map(String::as_str).collect());
+        losses.push(format!("The content of {snapshots} may change."));
+    }
+    if !clones.is_empty() {
+        let names = clones.iter().filter_map(|id| map.volumes.get(id)).map(|volume| volume.name.as_str());
+        losses.push(format!("The inherited blocks of {} may change.", name_list("clone", names.collect())));
+    }
+    losses
+}
+
+/// Returns sentences on what a salvage loses in the volume's segments that have no copy left.
+pub fn gone_losses(map: &ClusterMap, volume: &Volume) -> Vec<String> {
+    let ranges = map.ranges_without_copy(volume.id);
+    if ranges.is_empty() {
+        return Vec::new();
+    }
+
+    let name = &volume.name;
+    let bytes = Size(ranges.iter().map(|range| range.end - range.start).sum());
+    if map.format < Format::V0_2 {
+        return Vec::from([format!(
+            "Volume {name} has no copy of {bytes}. Requests to that part keep waiting until the cluster's new format \
+             is confirmed, and the volume is salvaged again."
+        )]);
+    }
+
+    let mut losses = Vec::from([format!(
+        "Volume {name} loses {bytes} for good, also in its snapshots. Reads of that part fail until it is written \
+         again, and so do the requests that wait for it now."
+    )]);
+    let clones = map.descendants(volume.id, SnapshotNumber::NONE);
+    let names =
+        Vec::from_iter(clones.iter().filter_map(|id| map.volumes.get(id)).map(|clone| clone.name.as_str()));
+    if !names.is_empty() {
+        losses.push(format!(
+            "The blocks that {} may inherit from that part are lost too.",
+            name_list("clone", names)
+        ));
     }
     losses
 }

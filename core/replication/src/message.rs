@@ -335,6 +335,12 @@ pub enum SegmentOp {
         offset: u64,
         len: u32,
     },
+    /// Makes whole blocks as if the segment had never written or discarded them. A rollback uses this to make lost
+    /// blocks unreadable again (docs/decisions/0146).
+    Unwrite {
+        offset: u64,
+        len: u64,
+    },
 }
 
 impl SegmentOp {
@@ -346,12 +352,17 @@ impl SegmentOp {
             SegmentOp::Read { .. }
             | SegmentOp::Zero { .. }
             | SegmentOp::Status { .. }
-            | SegmentOp::Rewrite { .. } => 0,
+            | SegmentOp::Rewrite { .. }
+            | SegmentOp::Unwrite { .. } => 0,
         }
     }
     /// Returns true if the operation does not modify the segment.
     pub fn is_read(&self) -> bool {
         matches!(self, SegmentOp::Read { .. } | SegmentOp::Status { .. })
+    }
+    /// Returns true if the operation makes blocks absent.
+    pub(crate) fn is_discard(&self) -> bool {
+        matches!(self, SegmentOp::Zero { .. } | SegmentOp::Unwrite { .. })
     }
     /// Returns true for a [`Self::Rewrite`]. It changes no content, so no writer generation applies to it.
     pub fn is_rewrite(&self) -> bool {
@@ -364,7 +375,9 @@ impl SegmentOp {
                 (*offset, u64::from(*len))
             }
             SegmentOp::Write { offset, .. } => (*offset, self.data_bytes() as u64),
-            SegmentOp::Zero { offset, len } | SegmentOp::Status { offset, len } => (*offset, *len),
+            SegmentOp::Zero { offset, len }
+            | SegmentOp::Unwrite { offset, len }
+            | SegmentOp::Status { offset, len } => (*offset, *len),
             SegmentOp::CompareAndWrite { offset, data, .. } => (*offset, data.len() as u64),
         }
     }

@@ -160,6 +160,7 @@ enum OpHead {
     CompareAndWrite { offset: u64, len: u32 },
     Status { offset: u64, len: u64 },
     Rewrite { offset: u64, len: u32 },
+    Unwrite { offset: u64, len: u64 },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -273,6 +274,7 @@ fn op_head(op: &SegmentOp, payload: &mut Vec<Bytes>) -> OpHead {
             OpHead::CompareAndWrite { offset: *offset, len: data.len() as u32 }
         }
         SegmentOp::Status { offset, len } => OpHead::Status { offset: *offset, len: *len },
+        SegmentOp::Unwrite { offset, len } => OpHead::Unwrite { offset: *offset, len: *len },
         SegmentOp::Rewrite { offset, len } => OpHead::Rewrite { offset: *offset, len: *len },
     }
 }
@@ -474,6 +476,7 @@ fn op_of(head: OpHead, data: &mut PayloadReader) -> Result<SegmentOp, WireError>
             SegmentOp::CompareAndWrite { offset, compare, data }
         }
         OpHead::Status { offset, len } => SegmentOp::Status { offset, len },
+        OpHead::Unwrite { offset, len } => SegmentOp::Unwrite { offset, len },
         OpHead::Rewrite { offset, len } => SegmentOp::Rewrite { offset, len },
     };
     ensure(op_is_valid(&op), "request")?;
@@ -495,6 +498,7 @@ pub(crate) fn op_is_valid(op: &SegmentOp) -> bool {
             let block = BLOCK_BYTES as u64;
             compare.len() == data.len() && len <= block && offset % block + len <= block
         }
+        SegmentOp::Unwrite { .. } => (offset | len).is_multiple_of(BLOCK_BYTES as u64),
         SegmentOp::Zero { .. } | SegmentOp::Status { .. } => true,
     };
     len > 0 && sectors(offset) && sectors(len) && inside && fits()

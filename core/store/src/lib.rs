@@ -252,6 +252,11 @@ impl Store {
         Some(self.disk()?.segments.get(&key)?.replica_state())
     }
 
+    /// Returns an upper bound of the LSNs of a copy's writes and discards. This walks all its extents.
+    pub fn last_write(&self, key: SegmentKey) -> Option<holdfast_types::Lsn> {
+        Some(self.disk()?.segments.get(&key)?.last_write())
+    }
+
     /// Returns the segments that have a copy on this disk.
     pub fn segments(&self) -> Vec<SegmentKey> {
         self.disk().map(|d| d.segments.keys().copied().collect()).unwrap_or_default()

@@ -217,6 +217,17 @@ impl Segment {
         state
     }
 
+    /// Returns an upper bound of the LSNs of the writes and discards that the copy holds.
+    pub(crate) fn last_write(&self) -> Lsn {
+        let live = self.extents.iter().filter(|(extent, _)| *extent < holdfast_types::VERSION_EXTENT.0);
+        let stored = live.map(|(_, entry)| entry.newest);
+        let dirty = self.overlay.extents.iter().map(|(_, extent)| extent.newest());
+        let records = self.log.iter().map(|entry| &entry.record);
+        let logged = records.filter(|record| record.is_client_io()).map(|record| record.position.lsn);
+
+        stored.chain(dirty).chain(logged).fold(self.floor, Lsn::max)
+    }
+
     /// Calls `change`, and adds its effect on the overlay's memory to the disk's `total`. Every change of the
     /// overlay must go through here.
     pub(crate) fn counting_dirty<T>(&mut self, total: &mut u64, change: impl FnOnce(&mut Self) -> T) -> T {

@@ -1,7 +1,7 @@
 //! The control plane's records of snapshots and clones (docs/replication.md §5).
 
 use crate::{Generation, Growing, UnixSeconds, Uptime, VmId, VolumeId};
-use alloc::{string::String, vec::Vec};
+use alloc::{collections::BTreeMap, string::String, vec::Vec};
 use serde::{Deserialize, Serialize};
 
 /// The number of a snapshot within its volume. Numbers count from 1 and are never reused.
@@ -150,6 +150,17 @@ pub struct Lineage {
     pub flattened_after: Option<SnapshotNumber>,
     /// Number of salvages and recoveries that may have lost acknowledged writes.
     pub salvages: u32,
+    /// The segments that had no copy left and were created again, by index (docs/decisions/0146).
+    pub lost: BTreeMap<u32, Growing<LostSegment>>,
+}
+
+/// The accepted loss of a segment. A block is unreadable until it is written or discarded.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostSegment {
+    /// The last snapshot from before the loss. No copy has anything of the snapshots up to this one.
+    pub last_snapshot: SnapshotNumber,
+    /// The blocks that the segment had. Those that a resize adds later read as zeros.
+    pub blocks: u32,
 }
 
 impl Lineage {

@@ -183,6 +183,9 @@ pub struct Backup {
     /// The names of the disks. The list is empty if restic has rewritten the snapshot.
     #[serde(default)]
     pub disks: Vec<String>,
+    /// Bytes that the cluster had lost before it made the backup. A restore then needs `accept_loss`.
+    #[serde(default)]
+    pub missing_bytes: u64,
 }
 
 /// The result of a task that stores a backup.
@@ -194,6 +197,9 @@ pub struct BackupReport {
     pub read_bytes: u64,
     /// Growth of the repository in bytes.
     pub added_bytes: u64,
+    /// The first 100 ranges that the backup lacks, because the cluster had lost them.
+    #[serde(default)]
+    pub missing: Vec<LostRange>,
 }
 
 /// The result of a task that reads a backup back.
@@ -290,7 +296,7 @@ pub struct RestoreReport {
 /// A range that a restore could not read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LostRange {
-    /// Name of the restored volume.
+    /// Name of the volume.
     pub volume: String,
     /// Start in bytes.
     pub offset: u64,

@@ -184,6 +184,9 @@ pub struct CreateClone {
     /// Proceed without the snapshot's `missing` disks.
     #[serde(default)]
     pub partial: bool,
+    /// Number of copies of the clone. The origin's number is the default and the maximum.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copies: Option<u8>,
 }
 
 /// The endpoints that volumes and VMs have in common.

@@ -1,5 +1,6 @@
 //! API types and endpoints for volumes and their sessions.
 
+use crate::backups::LostRange;
 use crate::bin::Deleted;
 use crate::cluster::Health;
 use crate::danger::Danger;
@@ -38,6 +39,10 @@ pub struct Volume {
     pub origin: Option<String>,
     /// A number that changes with the volume's SCSI reservation and keys. Null if it has neither.
     pub reservations_version: Option<u64>,
+    /// Number of segments that a salvage has given up, here or in an origin. Their blocks cannot be read until they are
+    /// written again.
+    #[serde(default)]
+    pub lost_segments: u32,
 }
 
 /// A volume with details of its segments and sessions.
@@ -211,10 +216,34 @@ pub struct DeleteVolume {
 pub struct Salvaged {
     /// The volumes that continue with their remaining copies.
     pub volumes: Vec<String>,
-    /// The volumes among them in which old and new blocks may be mixed, because a resync had begun.
+    /// The volumes among them in which old and new blocks may be mixed.
     pub mixed: Vec<String>,
-    /// Sentences on what is lost by continuing with stale copies.
+    /// Sentences on what is lost.
     pub losses: Vec<String>,
+    /// The ranges of which no copy is left. Reads fail there until the blocks are written again.
+    #[serde(default)]
+    pub lost: Vec<LostRange>,
+}
+
+/// Options for listing the lost blocks of a volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct LossQuery {
+    /// The snapshot to examine. Defaults to the current state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<String>,
+    /// The index of the first segment to examine.
+    #[serde(default)]
+    pub from: u32,
+}
+
+/// The blocks that a salvage has given up, and that have not been written or discarded since.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Losses {
+    /// Ascending ranges. None crosses the border of a segment.
+    pub lost: Vec<LostRange>,
+    /// The value of `from` for the next request. Null at the end of the list.
+    pub next: Option<u32>,
 }
 
 pub const VOLUMES: Endpoint<(), ListQuery, Empty, List<Volume>> =
@@ -253,6 +282,11 @@ pub const SALVAGE_VOLUME: Endpoint<String, Empty, Empty, Salvaged> = Endpoint::p
     Danger::irreversible("Salvaging volume {volume} may lose acknowledged writes."),
     Danger::LOSSES,
 ]);
+pub const VOLUME_LOSSES: Endpoint<String, LossQuery, Empty, Losses> = Endpoint::get(
+    "/v1/volumes/{volume}/losses",
+    "List the byte ranges that a salvage has given up, and that cannot be read until they are written again",
+)
+.scoped(Scope::Volume);
 pub const SALVAGE_ALL: Endpoint<(), Empty, Empty, Salvaged> = Endpoint::post(
     "/v1/salvage",
     Role::Admin,

@@ -16,7 +16,12 @@ pub(crate) const DISKS_MAX: usize = 99;
 pub(crate) const DISK_BYTES_MAX: u64 = 100_000 * GROUP_PARTS * PART_BYTES;
 pub(crate) const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 
+/// Limit for a disk's missing ranges, so that those of [`DISKS_MAX`] disks fit into the manifest.
+pub(crate) const MISSING_RANGES_MAX: usize = 1000;
+
 pub(crate) const VERSION: u32 = 1;
+/// The version of a manifest with missing ranges. An earlier reader would ignore them, and restore zeros in silence.
+pub(crate) const VERSION_WITH_MISSING: u32 = 2;
 pub(crate) const MANIFEST: &str = "manifest.json";
 pub(crate) const ZEROS: &str = "zeros";
 pub(crate) const LINK_TO_ZEROS: &str = "../../zeros";
@@ -101,6 +106,7 @@ pub(crate) fn backup_of(snapshot: &SnapshotFile) -> Option<Backup> {
         // A backup must never be hidden only because its place in the order is unknown.
         sequence: value("sequence").and_then(|text| text.parse().ok()).unwrap_or(created),
         size: value("size")?.parse().ok()?,
+        missing_bytes: value("missing").and_then(|text| text.parse().ok()).unwrap_or_default(),
     })
 }
 

@@ -36,7 +36,7 @@ use std::sync::Arc;
 
 pub use holdfast_backup_core::{
     Backup, Disk, Error, ErrorKind, Findings, Manifest, Options, PART_BYTES, Reading, Statistics, Target,
-    check_location,
+    check_location, ranges,
 };
 pub use lock::Access;
 pub use random_access::RandomAccess;
@@ -88,4 +88,6 @@ pub struct NewDisk {
     pub reader: Arc<dyn DiskReader>,
     /// Byte ranges that may differ from the parent, in any order. `None` means all.
     pub changed: Option<Vec<Range<u64>>>,
+    /// Ascending byte ranges that the cluster has lost. They are not read, and the manifest lists them.
+    pub missing: Vec<Range<u64>>,
 }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-use holdfast_backup_core::{Error, ErrorKind, PART_BYTES};
+use holdfast_backup_core::{Error, ErrorKind, PART_BYTES, ranges};
 
 use crate::layout::GROUP_PARTS;
 use crate::reader::{Piece, Reader, Stored};
@@ -25,6 +25,8 @@ impl<'a> RandomAccess<'a> {
 
     /// Returns the bytes of a range. Fails if any of them is lost.
     pub fn read(&mut self, disk: usize, range: Range<u64>) -> Result<Vec<u8>, Error> {
+        self.reader.disk(disk)?.check_present(range.clone())?;
+
         let (mut data, mut at) = (Vec::new(), range.start);
         while at < range.end {
             let (part, stored) = self.parts_from(disk, at)?[0].clone();
@@ -45,10 +47,17 @@ impl<'a> RandomAccess<'a> {
 
     /// Returns whether `offset` is in a hole, and an offset up to which that stays so. Lost data is never a hole.
     pub fn hole_at(&mut self, disk: usize, offset: u64) -> Result<(bool, u64), Error> {
+        let missing = ranges::within(&self.reader.disk(disk)?.missing, offset..u64::MAX).next();
+        let known_until = match missing {
+            Some(range) if range.start == offset => return Ok((false, range.end)),
+            Some(range) => range.start,
+            None => u64::MAX,
+        };
+
         let parts = self.parts_from(disk, offset)?;
         let is_hole = parts[0].1 == Stored::Hole;
         let alike = parts.iter().take_while(|(_, stored)| (*stored == Stored::Hole) == is_hole).count();
-        Ok((is_hole, parts[alike - 1].0.end))
+        Ok((is_hole, parts[alike - 1].0.end.min(known_until)))
     }
 
     /// Returns the part that has `offset`, and the rest of its group.

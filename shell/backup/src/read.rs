@@ -3,16 +3,16 @@
 //! A part that is missing or has a wrong length is an error, and never reads as zeros.
 
 use std::collections::BTreeMap;
-
+use std::ops::Range;
 use std::sync::Arc;
 
-use holdfast_backup_core::{Error, ErrorKind, PART_BYTES, Result};
+use holdfast_backup_core::{Error, ErrorKind, PART_BYTES, Result, ranges};
 use rustic_core::TreeId;
 use rustic_core::repofile::{BlobType, Node};
 
 use crate::layout::{self, ManifestFile};
 use crate::repository::{Indexed, Repository};
-use crate::{DiskReader, DiskWriter, Manifest};
+use crate::{DiskReader, DiskWriter, Manifest, Piece};
 
 /// Unit in which a restore skips zeros. Smaller units would cause many small writes.
 const SPARSE_BYTES: usize = 64 << 10;
@@ -53,6 +53,7 @@ impl Repository {
     ) -> std::result::Result<(), Error> {
         let backup = self.reader(id, |_, _| {})?;
         let disk = backup.disk(disk_index)?;
+        disk.check_present(0..disk.size)?;
         backup.read_disk(disk_index, 0, |piece| {
             piece.check_whole(&disk.name)?;
             piece
@@ -90,16 +91,14 @@ impl Repository {
             for (index, disk) in disks.iter().enumerate() {
                 backup.read_disk(index, 0, |piece| {
                     piece.check_whole(&disk.name)?;
-                    let (offset, length, data) =
-                        (piece.range.start, piece.range.end - piece.range.start, piece.data.as_deref());
                     if let Some(readers) = &expected
-                        && let Some(at) = first_difference(&*readers[index], offset, length, data)
-                            .map_err(|cause| Error::disk("read", &disk.name, offset, &cause))?
+                        && let Some(at) = first_difference_of(&*readers[index], &piece, &disk.missing)
+                            .map_err(|cause| Error::disk("read", &disk.name, piece.range.start, &cause))?
                     {
                         let message = format!("backup {id} differs from disk {} at offset {at}", disk.name);
                         return Err(Error::new(ErrorKind::Differs, message));
                     }
-                    done += length;
+                    done += piece.range.end - piece.range.start;
                     progress(done, total);
                     Ok(())
                 })?;
@@ -163,7 +162,7 @@ pub(crate) fn parse_manifest(data: &[u8]) -> Result<Manifest> {
     }
     let invalid = |cause: serde_json::Error| Error::damaged(format!("a manifest is not valid: {cause}"));
     let Versioned { version } = serde_json::from_slice(data).map_err(invalid)?;
-    if version != layout::VERSION {
+    if !(layout::VERSION..=layout::VERSION_WITH_MISSING).contains(&version) {
         let message = format!("the backup has format {version}; upgrade Holdfast to read it");
         return Err(Error::new(ErrorKind::Invalid, message));
     }
@@ -171,6 +170,11 @@ pub(crate) fn parse_manifest(data: &[u8]) -> Result<Manifest> {
     let disks = &manifest.disks;
     if disks.len() > layout::DISKS_MAX || disks.iter().any(|disk| disk.size > layout::DISK_BYTES_MAX) {
         return Err(Error::damaged("a manifest lists too many or too large disks"));
+    }
+    let ascend =
+        |disk: &crate::Disk| disk.missing.iter().flat_map(|range| [range.start, range.end]).is_sorted();
+    if !disks.iter().all(ascend) {
+        return Err(Error::damaged("the missing ranges of a manifest do not ascend"));
     }
     Ok(manifest)
 }
@@ -188,6 +192,22 @@ pub(crate) fn write_sparse(writer: &mut dyn DiskWriter, offset: u64, data: &[u8]
     Ok(())
 }
 
+/// Compares a piece with its source, except in the ranges that the source had lost.
+fn first_difference_of(
+    reader: &dyn DiskReader,
+    piece: &Piece,
+    missing: &[Range<u64>],
+) -> std::io::Result<Option<u64>> {
+    let compare = |Range { start, end }| {
+        let in_piece = (start - piece.range.start) as usize..(end - piece.range.start) as usize;
+        first_difference(reader, start, end - start, piece.data.as_ref().map(|data| &data[in_piece]))
+    };
+    ranges::gaps(missing, piece.range.clone())
+        .into_iter()
+        .find_map(|range| compare(range).transpose())
+        .transpose()
+}
+
 fn first_difference(
     reader: &dyn DiskReader,
     offset: u64,
@@ -200,7 +220,8 @@ fn first_difference(
     if length > PART_BYTES {
         // The range is a run of holes.
         let mut parts = (offset..offset + length).step_by(PART_BYTES as usize);
-        return parts.find_map(|at| first_difference(reader, at, PART_BYTES, None).transpose()).transpose();
+        let compare = |at| first_difference(reader, at, PART_BYTES.min(offset + length - at), None);
+        return parts.find_map(|at| compare(at).transpose()).transpose();
     }
     let (mut expected, zeros) = (vec![0; length as usize], vec![0; length as usize]);
     reader.read_at(offset, &mut expected)?;

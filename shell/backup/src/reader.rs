@@ -5,6 +5,7 @@
 
 use std::ops::Range;
 
+use holdfast_backup_core::ranges::append;
 use holdfast_backup_core::{Error, ErrorKind, PART_BYTES, Result};
 use rustic_core::Id;
 use rustic_core::repofile::{Node, SnapshotFile, Tree};
@@ -203,13 +204,6 @@ fn chunk_ids(node: &Node) -> Vec<Id> {
 
 fn all_lost(range: Range<u64>) -> Piece {
     Piece { lost: vec![range.clone()], range, data: None }
-}
-
-fn append(ranges: &mut Vec<Range<u64>>, range: Range<u64>) {
-    match ranges.last_mut() {
-        Some(last) if last.end == range.start => last.end = range.end,
-        _ => ranges.push(range),
-    }
 }
 
 /// Joins the chunks of a part. Unless they have a fixed size, those between two lost ones have no known offset.

@@ -10,11 +10,12 @@
 use std::cell::Cell;
 use std::ffi::OsStr;
 use std::io::Cursor;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
-use holdfast_backup_core::{Error, ErrorKind, PART_BYTES, Result};
+use holdfast_backup_core::{Error, ErrorKind, PART_BYTES, Result, ranges};
 use rustic_core::jiff::Timestamp;
 use rustic_core::jiff::tz::TimeZone;
 use rustic_core::repofile::{Metadata, Node, NodeType, SnapshotFile, SnapshotId};
@@ -26,7 +27,7 @@ use crate::layout::{self, GROUP_PARTS, ManifestFile};
 use crate::plan::{Part, plan};
 use crate::read::Trees;
 use crate::survey::{State, Survey};
-use crate::{Backup, Disk, Manifest, NewBackup, Repository, Statistics};
+use crate::{Backup, Disk, Manifest, NewBackup, NewDisk, Repository, Statistics};
 
 /// Age at which the index is loaded again. It must stay far below `Settings::keep_unused`.
 const INDEX_AGE_MAX: Duration = Duration::from_secs(3600);
@@ -165,6 +166,10 @@ impl Repository {
             ("data", &data),
         ];
         snapshot.tags = layout::tags(layout::COMPLETE, &values);
+        if let bytes @ 1.. = request.disks.iter().map(|disk| ranges::total_bytes(&disk.missing)).sum::<u64>()
+        {
+            snapshot.tags.add(format!("missing={bytes}"));
+        }
         snapshot.hostname = layout::COMPLETE.to_owned();
         snapshot.original = None;
         let tree = snapshot.tree;
@@ -324,7 +329,11 @@ impl ReadSourceOpen for Content {
         if job.failure.get().is_none() {
             let (disk, offset) = (&job.request.disks[disk], part * PART_BYTES);
             let mut data = vec![0; job.length(place) as usize];
-            match disk.reader.read_at(offset, &mut data) {
+            let present = ranges::gaps(&disk.missing, offset..offset + job.length(place));
+            let read = present.into_iter().try_for_each(|Range { start, end }| {
+                disk.reader.read_at(start, &mut data[(start - offset) as usize..(end - offset) as usize])
+            });
+            match read {
                 Ok(()) => {
                     // The receiver is gone only if the caller's progress function panicked.
                     _ = reads.send(data.len() as u64);
@@ -375,7 +384,12 @@ fn new_stamp() -> Timestamp {
 }
 
 fn disks_of(request: &NewBackup) -> Vec<Disk> {
-    request.disks.iter().map(|disk| Disk { name: disk.name.clone(), size: disk.size }).collect()
+    let describe = |disk: &NewDisk| Disk {
+        name: disk.name.clone(),
+        size: disk.size,
+        missing: ranges::coarsened(&disk.missing, layout::MISSING_RANGES_MAX),
+    };
+    request.disks.iter().map(describe).collect()
 }
 
 /// Returns the tags that a checkpoint must have to continue this request.
@@ -409,8 +423,10 @@ fn check(request: &NewBackup) -> Result<(Timestamp, Vec<u8>)> {
     let created = i64::try_from(request.created).ok().and_then(|second| Timestamp::from_second(second).ok());
     let created = created.ok_or_else(|| invalid("its time is not in seconds since 1970"))?;
     let manifest = Manifest { description: request.description.clone(), disks: disks_of(request) };
-    let manifest = serde_json::to_vec_pretty(&ManifestFile { version: layout::VERSION, manifest })
-        .expect("strings and numbers are JSON");
+    let is_whole = manifest.disks.iter().all(|disk| disk.missing.is_empty());
+    let version = if is_whole { layout::VERSION } else { layout::VERSION_WITH_MISSING };
+    let manifest =
+        serde_json::to_vec_pretty(&ManifestFile { version, manifest }).expect("strings and numbers are JSON");
     if manifest.len() as u64 > layout::MANIFEST_BYTES_MAX {
         return Err(invalid("its description is too long"));
     }

@@ -137,6 +137,7 @@ fn new_repository() -> (TempDir, Repository) {
 
 fn request(created: u64, images: &[&Image]) -> NewBackup {
     let disk = |(index, image): (usize, &&Image)| NewDisk {
+        missing: Vec::new(),
         name: format!("vd{index}"),
         size: image.size,
         reader: Arc::new(Image::clone(image)),

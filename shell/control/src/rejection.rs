@@ -35,7 +35,7 @@ fn field(error: &CommandError) -> Option<&'static str> {
     Some(match error {
         E::BadName { .. } | E::NameTaken { .. } => "name",
         E::BadSize { .. } | E::PoolTooSmall { .. } | E::CannotShrink { .. } => "size",
-        E::BadCopies { .. } | E::NotEnoughDisks { .. } => "copies",
+        E::BadCopies { .. } | E::NotEnoughDisks { .. } | E::OriginHasFewerCopies { .. } => "copies",
         E::WouldLower { .. } => "lower",
         E::WouldLose { .. } => "accept_loss",
         E::VmRuns { .. } => "force",
@@ -168,6 +168,13 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
             Refused,
             "if possible, bring back its host, or move its disks and data directory to another host; \
              otherwise use `accept_loss`",
+        ),
+        E::NoDiskForLostSegments { .. } => {
+            (Refused, "add a disk with `holdfast disk add`, then salvage again")
+        }
+        E::OriginHasFewerCopies { .. } => (
+            Refused,
+            "create the clone, then raise its copies with `holdfast volume set`; that raises the origin's too",
         ),
         E::NothingToSalvage { name, .. } | E::TooFewInSync { name, .. } => {
             return (Refused, format!("`holdfast volume show {name}` lists its copies"));

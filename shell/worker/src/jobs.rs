@@ -84,6 +84,10 @@ pub struct VolumeRollback {
     pub wanted: String,
     /// The byte ranges in which the two may differ.
     pub changed: Vec<Range<u64>>,
+    /// The ascending byte ranges that are lost in the current content.
+    pub lost_in_current: Vec<Range<u64>>,
+    /// The same for the wanted content. The worker leaves them to the daemon, which makes them unreadable.
+    pub lost_in_wanted: Vec<Range<u64>>,
 }
 
 /// An operation on a backup repository. The docs name the result.
@@ -142,6 +146,7 @@ pub struct SourceDisk {
     pub name: String,
     pub export: String,
     pub changed: Option<Vec<Range<u64>>>,
+    pub missing: Vec<Range<u64>>,
 }
 
 /// A line of the worker's output.

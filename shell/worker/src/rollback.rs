@@ -1,10 +1,12 @@
 //! Overwrites the blocks of a volume that differ from a snapshot, or measures the space that this takes.
 
 use crate::{Nbd, VolumeRollback, report_progress};
+use holdfast_backup_core::ranges;
 use holdfast_types::{BLOCK_BYTES, EXTENT_BYTES, SEGMENT_BYTES};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Number of extents that are compared and written at once.
@@ -16,6 +18,8 @@ enum Change {
     None,
     Zero,
     Write,
+    /// The block becomes unreadable, which only the daemon can do.
+    Lose,
 }
 
 pub(super) fn run(volumes: &[VolumeRollback]) -> io::Result<()> {
@@ -37,8 +41,13 @@ pub(super) fn measure(volumes: &[VolumeRollback]) -> io::Result<Vec<BTreeMap<u32
 
 /// Writes those blocks of `wanted` that differ from the volume.
 pub fn overwrite(volume: &mut Nbd, offset: u64, wanted: Vec<u8>) -> io::Result<()> {
-    let mut current = vec![0; wanted.len()];
-    volume.read(offset, &mut current)?;
+    let mut current = Content::zeros(wanted.len());
+    if volume.read(offset, &mut current.data).is_err() {
+        // A restore must replace unreadable blocks too. Any other fault also fails the writes.
+        current.is_lost.fill(true);
+    }
+
+    let wanted = Content { is_lost: vec![false; wanted.len().div_ceil(BLOCK_BYTES)], data: wanted };
     Extent { offset, current, wanted }.write(volume)
 }
 
@@ -55,8 +64,8 @@ fn for_each_extent(
         let work = || {
             let mut copier = Copier::connect(volume)?;
             while let Some(offset) = next() {
-                let visited = copier.read(offset).and_then(|extent| {
-                    visit(position, &mut copier, &extent).map(|()| extent.current.len() as u64)
+                let visited = copier.read(volume, offset).and_then(|extent| {
+                    visit(position, &mut copier, &extent).map(|()| extent.current.data.len() as u64)
                 });
                 let len = visited.inspect_err(|_| while next().is_some() {})?;
                 report_progress(done.fetch_add(len, Ordering::Relaxed) + len, total);
@@ -73,11 +82,43 @@ fn for_each_extent(
     Ok(())
 }
 
+/// Consecutive blocks of an export.
+struct Content {
+    data: Vec<u8>,
+    /// For each block, true if it cannot be read.
+    is_lost: Vec<bool>,
+}
+
+impl Content {
+    fn zeros(len: usize) -> Self {
+        Self { data: vec![0; len], is_lost: vec![false; len.div_ceil(BLOCK_BYTES)] }
+    }
+
+    fn read(export: &mut Nbd, window: Range<u64>, lost: &[Range<u64>]) -> io::Result<Self> {
+        let position = |offset: u64| (offset - window.start) as usize;
+        let mut content = Self::zeros(position(window.end));
+
+        for range in ranges::gaps(lost, window.clone()) {
+            export.read(range.start, &mut content.data[position(range.start)..position(range.end)])?;
+        }
+        for range in ranges::within(lost, window.clone()) {
+            content.is_lost[position(range.start) / BLOCK_BYTES..position(range.end) / BLOCK_BYTES]
+                .fill(true);
+        }
+        Ok(content)
+    }
+
+    /// Returns each block, or `None` for a lost one.
+    fn blocks(&self) -> impl Iterator<Item = Option<&[u8]>> {
+        self.data.chunks(BLOCK_BYTES).zip(&self.is_lost).map(|(block, is_lost)| (!is_lost).then_some(block))
+    }
+}
+
 /// The current and the wanted content of one extent.
 struct Extent {
     offset: u64,
-    current: Vec<u8>,
-    wanted: Vec<u8>,
+    current: Content,
+    wanted: Content,
 }
 
 impl Extent {
@@ -86,9 +127,9 @@ impl Extent {
         for run in self.changes().chunk_by(|a, b| a == b) {
             let (at, bytes) = (self.offset + start as u64, run.len() * BLOCK_BYTES);
             match run[0] {
-                Change::None => {}
+                Change::None | Change::Lose => {}
                 Change::Zero => volume.write_zeros(at, bytes as u32)?,
-                Change::Write => volume.write(at, &self.wanted[start..start + bytes])?,
+                Change::Write => volume.write(at, &self.wanted.data[start..start + bytes])?,
             }
             start += bytes;
         }
@@ -96,18 +137,19 @@ impl Extent {
     }
 
     fn changes(&self) -> Vec<Change> {
-        let change = |(current, wanted): (&[u8], &[u8])| match wanted {
+        let change = |(current, wanted): (Option<&[u8]>, Option<&[u8]>)| match wanted {
             _ if current == wanted => Change::None,
-            _ if wanted == [0; BLOCK_BYTES] => Change::Zero,
-            _ => Change::Write,
+            None => Change::Lose,
+            Some(block) if block == [0; BLOCK_BYTES] => Change::Zero,
+            Some(_) => Change::Write,
         };
-        self.current.chunks(BLOCK_BYTES).zip(self.wanted.chunks(BLOCK_BYTES)).map(change).collect()
+        self.current.blocks().zip(self.wanted.blocks()).map(change).collect()
     }
 
     /// Returns an upper bound of the space that the changes take. Each replaced block is kept as a version. A block
     /// of zeros may belong to an extent that has no space yet.
     fn needed_bytes(&self) -> u64 {
-        let blocks = self.current.chunks(BLOCK_BYTES).zip(self.changes());
+        let blocks = self.current.data.chunks(BLOCK_BYTES).zip(self.changes());
         let replaced: Vec<&[u8]> =
             blocks.filter(|(_, change)| *change != Change::None).map(|(block, _)| block).collect();
         let may_be_new = replaced.iter().any(|block| **block == [0; BLOCK_BYTES]);
@@ -130,11 +172,10 @@ impl Copier {
         })
     }
 
-    fn read(&mut self, offset: u64) -> io::Result<Extent> {
-        let len = self.current.size.saturating_sub(offset).min(EXTENT_BYTES as u64) as usize;
-        let (mut current, mut wanted) = (vec![0; len], vec![0; len]);
-        self.current.read(offset, &mut current)?;
-        self.wanted.read(offset, &mut wanted)?;
+    fn read(&mut self, of: &VolumeRollback, offset: u64) -> io::Result<Extent> {
+        let len = self.current.size.saturating_sub(offset).min(EXTENT_BYTES as u64);
+        let current = Content::read(&mut self.current, offset..offset + len, &of.lost_in_current)?;
+        let wanted = Content::read(&mut self.wanted, offset..offset + len, &of.lost_in_wanted)?;
         Ok(Extent { offset, current, wanted })
     }
 }

@@ -1,18 +1,19 @@
-//! Tests damage that no copy can repair. It must raise an alarm whose advice works.
+//! Tests damage that no copy can repair. It must raise an alarm whose advice works, and loses only what it says.
 
 use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::disk_image::DiskImage;
 use holdfast_tests::nbd::{Client, refused_with};
 use holdfast_tests::pattern::{BLOCK, assert_version, content};
 use holdfast_tests::wait::LIMIT;
-use holdfast_tests::{until, wait_for};
-use serde_json::Value;
+use holdfast_tests::{succeed, until, wait_for};
+use serde_json::{Value, json};
 
 /// NBD error code for "Input/output error".
 const EIO: u32 = 5;
 /// A block in the first extent, and a block in the fourth.
 const DAMAGED: u64 = 7;
 const INTACT: u64 = 1000;
+const SEGMENT_BLOCKS: u64 = 1 << 18;
 
 /// Writes both blocks, and damages every copy while all daemons are stopped.
 fn cluster_with_damage(hosts: usize, damage: impl Fn(&DiskImage)) -> Cluster {
@@ -87,4 +88,124 @@ fn a_block_that_no_copy_can_read_is_an_alarm_until_it_is_overwritten() {
     until("a check ends the problem", LIMIT, || {
         cluster.try_cli(1, &["volume", "check", VOLUME]).is_ok() && cluster.is_healthy()
     });
+}
+
+#[test]
+fn a_clone_that_was_flattened_while_a_host_was_away_keeps_its_data_in_a_salvage() {
+    let mut cluster = Cluster::with(Options { volume: "2G".into(), copies: Some(2), ..Options::new(2) });
+    cluster.add_tie_breaker();
+    let written = [(0..64, 1), (SEGMENT_BLOCKS..SEGMENT_BLOCKS + 4, 1)];
+    written.iter().for_each(|(blocks, version)| cluster.fill(VOLUME, blocks.clone(), *version));
+    cluster.run(1, "volume clone demo child");
+    cluster.wait_healthy();
+
+    cluster.stop_host(2);
+    until("all volumes continue on one copy", LIMIT, || {
+        [VOLUME, "child"]
+            .iter()
+            .all(|name| cluster.json(1, &["volume", "show", name])["health"] == "degraded")
+    });
+    cluster.run(1, "volume snapshot create demo meanwhile");
+    let flattened = cluster.try_cli(1, &["volume", "flatten", "child"]);
+
+    cluster.kill(1);
+    cluster.start_host(2);
+    cluster.wait_down(2, 1);
+    cluster.run(2, "host lost host-1 --accept-loss --yes");
+    let plan = wait_for("host 2 has reported its copies", LIMIT, || {
+        let plan = cluster.try_json(2, &["volume", "salvage", "--all", "--dry-run"])?;
+        (plan["volumes"] == json!([VOLUME, "child"])
+            && !cluster.run(2, "--json status").contains("data-lost"))
+        .then_some(plan)
+    });
+    cluster.run(2, "volume salvage --all --yes");
+
+    for export in ["child", VOLUME, "demo@meanwhile"] {
+        cluster.assert_content(2, export, &written);
+    }
+    assert!(flattened.is_err_and(|error| error.contains("keeps its origin until its copy on host-2")));
+    assert_eq!(plan["mixed"], json!([]), "nothing was written after the clean stop");
+    assert!(plan["losses"].to_string().contains("snapshot demo@meanwhile may change"), "{plan}");
+}
+
+fn assert_unreadable(cluster: &Cluster, export: &str, block: u64) {
+    let result = cluster.open(1, export).read(block * BLOCK as u64, BLOCK);
+    assert_eq!(result.err().as_ref().and_then(refused_with), Some(EIO), "block {block} of {export}");
+}
+
+#[test]
+fn a_segment_without_a_copy_costs_only_its_own_blocks() {
+    let mut cluster = Cluster::with(Options { volume: "3G".into(), copies: Some(1), ..Options::new(3) });
+    let index = (0..3).find(|index| cluster.owner(*index) == 3).expect("host 3 has a segment") as u64;
+    let lost = index * SEGMENT_BLOCKS;
+    let kept = (index + 1) % 3 * SEGMENT_BLOCKS;
+    let lost_from = |block: u64| {
+        let length = (lost + SEGMENT_BLOCKS - block) * BLOCK as u64;
+        json!([{ "volume": VOLUME, "offset": block * BLOCK as u64, "length": length }])
+    };
+    [lost, kept].into_iter().for_each(|first| cluster.fill(VOLUME, first..first + 8, 1));
+    cluster.run(1, &format!("backup target add {}/repo", cluster.folder().display()));
+    let whole = cluster.json(1, &["backup", "create", VOLUME])["backup"]["id"].take();
+    cluster.run(1, "volume snapshot create demo before");
+
+    cluster.kill(3);
+    cluster.wait_down(1, 3);
+    cluster.run(1, "host lost host-3 --accept-loss --yes");
+    assert!(advice_of_alarm(&cluster, "data-lost").contains("holdfast volume salvage demo"));
+    assert_eq!(cluster.json(1, &["volume", "salvage", VOLUME, "--yes"])["lost"], lost_from(lost));
+
+    // Only whole blocks become readable, and none counts as a hole.
+    let mut client = cluster.open(1, VOLUME);
+    let partial =
+        client.write((lost + 3) * BLOCK as u64, &[1; 512]).expect_err("the rest of the block is lost");
+    assert_eq!(refused_with(&partial), Some(EIO));
+    cluster.fill(VOLUME, lost..lost + 2, 2);
+    client.trim((lost + 2) * BLOCK as u64, BLOCK as u32).expect("a discard");
+    let start = ((lost + 3) * BLOCK as u64).to_string();
+    let map = succeed(
+        "qemu-img",
+        &["map", "--output=json", "--start-offset", &start, "--max-length", "4096", &cluster.nbd(1)],
+    );
+    assert!(map.contains(r#""zero": false"#), "{map}");
+
+    // The loss survives a rebuild and a restart, and clones inherit it.
+    cluster.run(1, "volume snapshot create demo after");
+    cluster.run(1, "volume set demo --copies 2");
+    until("the copies are built", LIMIT, || {
+        cluster.json(1, &["volume", "show", VOLUME])["health"] == "healthy"
+    });
+    cluster.run(1, "volume clone demo@after child --copies 1");
+    cluster.kill(1);
+    cluster.start_host(1);
+    let mended = [(kept..kept + 8, 1), (lost..lost + 2, 2), (lost + 2..lost + 3, 0)];
+    for export in [VOLUME, "demo@after", "child"] {
+        cluster.assert_content(1, export, &mended);
+        assert_unreadable(&cluster, export, lost + 3);
+    }
+    assert_unreadable(&cluster, "demo@before", lost);
+    assert_eq!(cluster.json(1, &["volume", "losses", VOLUME])["lost"], lost_from(lost + 3));
+    assert!(cluster.refused(1, &["volume", "flatten", "child"]).contains("inherits lost blocks"));
+    assert!(cluster.allocated(1) < 32);
+
+    // A backup says what it lacks, and so does its restore.
+    let report = cluster.json(1, &["backup", "create", VOLUME]);
+    assert_eq!(report["missing"], lost_from(lost + 3));
+    let lacking = report["backup"]["id"].as_str().expect("an ID");
+    cluster.run(1, &format!("backup verify {lacking}"));
+    assert!(cluster.refused(1, &["backup", "restore", lacking, "--as", "copy"]).contains("were lost before"));
+    let restored = cluster.run(1, &format!("backup restore {lacking} --as rest --accept-loss"));
+    assert!(restored.contains(&format!("at offset {start}")), "{restored}");
+    cluster.assert_content(1, "rest", &mended);
+
+    // A rollback loses the blocks again, or brings them back.
+    cluster.run(1, "volume rollback demo before --yes");
+    assert_eq!(cluster.json(1, &["volume", "losses", "demo@before"])["lost"], lost_from(lost));
+    (lost..lost + 4).for_each(|block| assert_unreadable(&cluster, VOLUME, block));
+    cluster.run(1, "volume rollback demo after --yes");
+    cluster.assert_content(1, VOLUME, &mended);
+
+    cluster.run(1, &format!("backup restore {} --in-place --force --yes", whole.as_str().expect("an ID")));
+    cluster.assert_content(1, VOLUME, &[(kept..kept + 8, 1), (lost..lost + 8, 1), (lost + 8..lost + 300, 0)]);
+    until("nothing is lost", LIMIT, || cluster.json(1, &["volume", "losses", VOLUME])["lost"] == json!([]));
+    cluster.run(1, "volume check demo");
 }

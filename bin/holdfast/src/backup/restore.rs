@@ -5,7 +5,7 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::{output, task, value};
 use clap::Args;
-use holdfast_api::backups::{LostRange, RESTORE_BACKUP, RestoreBackup, RestoreReport};
+use holdfast_api::backups::{RESTORE_BACKUP, RestoreBackup, RestoreReport};
 use holdfast_api::site_restore::RestoreSite;
 use holdfast_api::size::show;
 use holdfast_api::snapshots::SubjectType;
@@ -157,9 +157,7 @@ impl Restore {
         if report.lost_bytes > 0 {
             text += &format!("\n{} could not be read, and became zeros:", show(report.lost_bytes));
         }
-        for LostRange { volume, offset, length } in report.lost {
-            text += &format!("\n  volume {volume}: {length} bytes at offset {offset}");
-        }
+        text += &crate::volume::lost_text(&report.lost);
         output::done(json, &done, &text)
     }
 }

@@ -5,7 +5,7 @@ use crate::format::{Format, Handling};
 use crate::segments::apply::{damage, differences, members};
 use crate::{ClusterMap, CopyReport, Difference, volumes};
 use alloc::vec::Vec;
-use holdfast_types::{DiskId, Epoch, Growing, ReplicaRef, SegmentId, SegmentKey};
+use holdfast_types::{DiskId, Epoch, Growing, Lsn, ReplicaRef, SegmentId, SegmentKey};
 use serde::{Deserialize, Serialize};
 
 /// A change to the copies of segments. The order of variants is part of the log format.
@@ -40,6 +40,7 @@ pub enum CopyCommand {
 impl CopyCommand {
     pub(crate) fn handling(&self) -> Handling {
         match self {
+            Self::Report { report, .. } if report.last_write != Lsn(0) => Handling::idempotent(Format::V0_2),
             Self::Replace { .. }
             | Self::Move { .. }
             | Self::Balance { .. }

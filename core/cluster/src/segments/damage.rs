@@ -9,7 +9,7 @@
 use crate::ClusterMap;
 use crate::segments::loss::{NO_DISKS, remaining, too_few_survivors};
 use alloc::collections::{BTreeMap, BTreeSet};
-use holdfast_types::{DiskId, LogPosition, ReplicaRef, SegmentId, SegmentInfo, VolumeId};
+use holdfast_types::{DiskId, LogPosition, Lsn, ReplicaRef, SegmentId, SegmentInfo, VolumeId};
 use serde::{Deserialize, Serialize};
 
 /// The state of a copy, as reported by its host.
@@ -20,6 +20,8 @@ pub struct CopyReport {
     pub trimmed: LogPosition,
     /// The position of the last record in the copy's log.
     pub last: LogPosition,
+    /// For a stale copy, an upper bound of the LSNs of its writes and discards. Zero before [`crate::Format::V0_2`].
+    pub last_write: Lsn,
 }
 
 /// The condition of a copy's extents.
@@ -80,6 +82,7 @@ impl ClusterMap {
             self.needs_salvage(info)
                 || too_few_survivors(self, info).is_some()
                 || self.stale_source(info).is_some()
+                || self.may_recreate(info)
         });
         waiting.map(|info| info.key.segment.volume).collect()
     }

@@ -4,10 +4,14 @@
 //! serve. It reports its state while no copy of S is reachable. An operator who has given up all of S may then
 //! continue with it.
 
+use crate::segments::departures::Departure;
 use crate::segments::loss::{NO_DISKS, remaining};
-use crate::{ClusterMap, CopyCondition};
+use crate::{ClusterMap, CopyCondition, CopyReport};
 use alloc::collections::{BTreeMap, BTreeSet};
-use holdfast_types::{HostId, LogPosition, ReplicaRef, SegmentInfo, VolumeId};
+use alloc::vec::Vec;
+use holdfast_types::{
+    HostId, LogPosition, Lsn, ProcessId, ReplicaRef, SegmentInfo, SnapshotNumber, VolumeId,
+};
 
 /// The segments of a volume that could continue with stale copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,12 +19,37 @@ pub struct StaleVolume {
     pub segments: usize,
     /// Number of those segments whose in-sync copies are all given up, so that a salvage takes them.
     pub given_up: usize,
-    /// True if the result would be no state that the volume ever had, because a part of it has caught up.
-    pub is_mixed: bool,
+    /// The reason why the result may be no state that the volume ever had.
+    pub mixing: Option<Mixing>,
+    /// True if a task has finished writing the volume since a stale copy left, so that the salvage undoes its work.
+    pub lacks_task: bool,
+    /// The first snapshot that would not keep its content. All later ones would not either.
+    pub first_changed_snapshot: Option<SnapshotNumber>,
     /// The hosts with the in-sync copies.
     pub current_hosts: BTreeSet<HostId>,
     /// The hosts with the stale copies.
     pub stale_hosts: BTreeSet<HostId>,
+}
+
+/// A reason why the segments of a salvaged volume may be from different times. Later variants do more harm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Mixing {
+    /// A copy left before the cluster recorded such facts.
+    Unknown,
+    /// The stale copies left S at different times.
+    LeftApart,
+    /// Other segments keep their latest writes.
+    PartlyCurrent,
+    /// A stale copy has taken writes since it left.
+    CaughtUp,
+    /// A stale copy is in the middle of a resync from images, and may lack blocks of any age.
+    Incomplete,
+}
+
+/// The facts about the copy with which a segment would continue.
+struct StaleCopy {
+    report: CopyReport,
+    departure: Option<Departure>,
 }
 
 impl ClusterMap {
@@ -56,22 +85,76 @@ impl ClusterMap {
 
     /// Returns the volumes whose I/O waits although stale copies are reachable.
     pub fn stale_volumes(&self) -> BTreeMap<VolumeId, StaleVolume> {
-        let mut volumes: BTreeMap<VolumeId, StaleVolume> = BTreeMap::new();
+        let mut volumes: BTreeMap<VolumeId, (StaleVolume, Vec<StaleCopy>)> = BTreeMap::new();
         for info in self.copy_reports.keys().filter_map(|segment| self.segments.get(segment)) {
+            let segment = info.key.segment;
             let Some(copy) = self.best_stale_copy(info) else { continue };
-            let volume = volumes.entry(info.key.segment.volume).or_default();
-            let report = self.copy_report(info.key.segment, copy.disk);
+            let Some(&report) = self.copy_report(segment, copy.disk) else { continue };
+
+            let (volume, copies) = volumes.entry(segment.volume).or_default();
             volume.segments += 1;
             volume.given_up += usize::from(self.stale_source(info).is_some());
-            // Only a resync gives a copy records of an epoch in whose set it is not.
-            volume.is_mixed |= report
-                .is_some_and(|it| it.condition != CopyCondition::Stale || it.last.epoch >= info.active.epoch);
             volume.current_hosts.extend(info.active.set.iter().map(|copy| copy.host));
             volume.stale_hosts.insert(copy.host);
+            copies.push(StaleCopy { report, departure: self.departure(segment, copy.disk) });
         }
-        for (id, volume) in &mut volumes {
-            volume.is_mixed |= volume.segments < self.segments.of_volume(*id).len();
+
+        volumes.into_iter().map(|(id, (volume, copies))| (id, self.judge(id, volume, &copies))).collect()
+    }
+
+    /// Adds what follows from the volume's stale copies.
+    fn judge(&self, id: VolumeId, volume: StaleVolume, copies: &[StaleCopy]) -> StaleVolume {
+        // A departure without a record came before all recorded events.
+        let versions = copies.iter().map(|copy| copy.departure.map_or(0, |departure| departure.version));
+        let left = versions.min().unwrap_or_default();
+        let is_incomplete = copies.iter().any(|copy| copy.report.condition != CopyCondition::Stale);
+        let is_read_only_since = self
+            .writers
+            .get(&id)
+            .is_some_and(|writer| writer.process == Some(ProcessId::NOBODY) && writer.since.version() < left);
+
+        if is_read_only_since && !is_incomplete {
+            // The task that filled the volume may have ended while a copy lagged, and had not left yet.
+            let has_lagged = |copy: &StaleCopy| {
+                copy.departure.is_some_and(|left| left.could_lag && copy.report.last.lsn.next() < left.start)
+            };
+            return StaleVolume { lacks_task: copies.iter().any(has_lagged), ..volume };
         }
-        volumes
+
+        let mixing = match is_incomplete {
+            true => Some(Mixing::Incomplete),
+            false => self.mixing_of_complete(id, copies),
+        };
+        let mut snapshots = self.lineages.get(&id).into_iter().flat_map(|lineage| &lineage.snapshots);
+        let changed = snapshots.find(|snapshot| is_incomplete || snapshot.generation.version() > left);
+        StaleVolume {
+            mixing,
+            lacks_task: self.volumes.get(&id).is_some_and(|volume| volume.departures.filled > left),
+            first_changed_snapshot: changed.map(|snapshot| snapshot.number),
+            ..volume
+        }
+    }
+
+    /// Judges complete copies. Each holds a state that its segment once had, so only several segments can be mixed.
+    fn mixing_of_complete(&self, volume: VolumeId, copies: &[StaleCopy]) -> Option<Mixing> {
+        let segments = self.segments.of_volume(volume);
+        if segments.len() == 1 {
+            return None;
+        }
+
+        let first_round = copies.iter().filter_map(|copy| Some(copy.departure?.round)).min();
+        let of_copy = |copy: &StaleCopy| match copy.departure {
+            None => Some(Mixing::Unknown),
+            Some(left) if copy.report.last_write > left.start => Some(Mixing::CaughtUp),
+            Some(left) if Some(left.round) > first_round && copy.report.last_write > Lsn(0) => {
+                Some(Mixing::LeftApart)
+            }
+            Some(_) => None,
+        };
+
+        // A segment without any copy becomes unreadable, and so contributes no blocks.
+        let with_data = segments.iter().filter(|info| !self.is_gone(info)).count();
+        let partly_current = (copies.len() < with_data).then_some(Mixing::PartlyCurrent);
+        copies.iter().filter_map(of_copy).chain(partly_current).max()
     }
 }

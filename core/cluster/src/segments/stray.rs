@@ -46,7 +46,7 @@ impl ClusterMap {
     pub(crate) fn check_strays_known(&self, info: &SegmentInfo) -> Result<(), CommandError> {
         let source =
             || self.best_stray_copy(info).or(self.best_outdated_copy(info)).or(self.stale_source(info));
-        if !is_recovering(info) || source().is_none() {
+        if !is_recovering(info) || source().is_none() && !self.may_recreate(info) {
             return Ok(());
         }
         let segment = info.key.segment;

@@ -1,7 +1,7 @@
 //! The commands for snapshots, clones and rollbacks.
 
 use crate::format::{Format, Handling};
-use crate::{NewSnapshot, NewTask, Schedule, Subject};
+use crate::{NewClone, NewSnapshot, NewTask, Schedule, Subject};
 use alloc::{string::String, vec::Vec};
 use holdfast_types::{Growing, SnapshotId, UnixSeconds, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -24,11 +24,13 @@ pub enum SnapshotCommand {
     Rollback { subject: Subject, snapshots: Vec<SnapshotId>, task: Growing<NewTask>, now: UnixSeconds },
     /// Sets or removes the schedule of a subject.
     SetSchedule { subject: Subject, schedule: Option<Growing<Schedule>> },
-    /// Reports that a clone has copied all blocks that it inherited. `salvages` is the lineage's count from before
+    /// Reports that all copies of a clone have the blocks that it inherited. `salvages` is the lineage's count from before
     /// the first block was looked at.
     Flattened { volume: VolumeId, salvages: u32 },
     /// Reports that `fenced` segments of pending snapshots have logged their boundaries, so that the leader keeps waiting.
     Progress { snapshots: Vec<SnapshotId>, fenced: u32 },
+    /// Works like `Clone`, with options. Returns `Volume`.
+    CreateClone(Growing<NewClone>),
 }
 
 impl SnapshotCommand {
@@ -41,6 +43,7 @@ impl SnapshotCommand {
             | Self::Flattened { .. } => Handling::idempotent(Format::FIRST),
             Self::Begin(..) | Self::Clone { .. } | Self::Rollback { .. } => Handling::once(Format::FIRST),
             Self::Progress { .. } => Handling::idempotent(Format::V0_2),
+            Self::CreateClone(..) => Handling::once(Format::V0_2),
         }
     }
 }

@@ -1,9 +1,12 @@
 //! Plans the flattening of a clone, which copies the blocks that it inherits (docs/decisions/0067).
 
+use crate::segments::loss::{NO_DISKS, remaining};
 use crate::{ClusterMap, CommandError};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use holdfast_types::{BlockIndex, BlockRange, ExtentIndex, SegmentId, SnapshotId, VolumeId};
+use holdfast_types::{
+    BlockIndex, BlockRange, ExtentIndex, ReplicaRef, SegmentId, SegmentInfo, SnapshotId, VolumeId,
+};
 
 /// The work in one segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,6 +48,14 @@ impl FlattenPlan {
 }
 
 impl ClusterMap {
+    /// Returns the copies with which a salvage could continue. All must have a flatten's writes before the clone gives
+    /// up its origin (docs/decisions/0145).
+    pub fn salvageable_copies(&self, info: &SegmentInfo) -> Vec<ReplicaRef> {
+        let outside =
+            remaining(&self.disks, &info.members, &NO_DISKS).filter(|copy| !info.active.set.contains(copy));
+        outside.chain(info.active.set.iter().copied()).collect()
+    }
+
     /// Returns the segments that may inherit blocks. Fails unless the volume reads from an origin.
     pub fn segments_to_flatten(&self, volume: VolumeId) -> Result<Vec<SegmentId>, CommandError> {
         let name = &self.volumes.get(&volume).ok_or(CommandError::NoSuchVolume(volume))?.name;

@@ -1,7 +1,7 @@
 //! Records and queries for snapshots, clones and rollbacks (docs/replication.md §5).
 
-use crate::{ClusterMap, TaskId, Vm};
-use alloc::collections::BTreeMap;
+use crate::{ClusterMap, CommandError, TaskId, Vm};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec, vec::Vec};
 use holdfast_types::{
     SEGMENT_BYTES, Snapshot, SnapshotId, SnapshotKind, SnapshotNumber, UnixSeconds, VmId, VolumeId,
@@ -23,6 +23,16 @@ pub struct NewSnapshot {
     pub description: Option<String>,
     pub kind: SnapshotKind,
     pub now: UnixSeconds,
+}
+
+/// A clone to be created.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewClone {
+    pub origin: SnapshotId,
+    pub name: String,
+    pub now: UnixSeconds,
+    /// `None` stands for the origin's number of copies.
+    pub copies: Option<u8>,
 }
 
 /// The return of a volume to a snapshot. A task copies the blocks that differ.
@@ -56,15 +66,49 @@ impl ClusterMap {
     }
 
     /// Returns the snapshot from which a state of a clone inherits the blocks of segment `index`. Segments that
-    /// were added to the clone later have none.
+    /// were added to the clone later have none. Nor has a lost segment, because nobody knows which blocks it inherited.
     pub fn origin_of(&self, state: SnapshotId, index: u32) -> Option<SnapshotId> {
-        let origin = self.origin_at(state)?;
+        let origin = self.origin_at(state).filter(|_| self.lost_blocks(state, index).is_none())?;
         (u64::from(index) * SEGMENT_BYTES < self.snapshot(origin)?.size).then_some(origin)
+    }
+
+    /// Returns true if the absent blocks of a state's segment are inherited or lost, unless they were discarded.
+    pub fn has_base(&self, state: SnapshotId, index: u32) -> bool {
+        self.origin_of(state, index).is_some() || self.lost_blocks(state, index).is_some()
     }
 
     /// Returns the origin of a snapshot, or of a volume's current content for [`SnapshotId::live`].
     pub fn origin_at(&self, state: SnapshotId) -> Option<SnapshotId> {
         self.lineages.get(&state.volume)?.origin_at(state.number)
+    }
+
+    /// Returns the size of a snapshot, or of the volume for [`SnapshotId::live`].
+    pub fn size_of(&self, state: SnapshotId) -> Option<u64> {
+        match state.number {
+            SnapshotNumber::LIVE => Some(self.volumes.get(&state.volume)?.size),
+            _ => Some(self.snapshot(state)?.size),
+        }
+    }
+
+    /// Returns the clones that inherit from the volume's snapshots from `first` on, directly or through other clones.
+    pub fn descendants(&self, volume: VolumeId, first: SnapshotNumber) -> BTreeSet<VolumeId> {
+        let mut found = BTreeSet::new();
+        // A clone has a higher ID than its origin, so one pass finds all.
+        for (clone, origin) in self.clones() {
+            if origin.volume == volume && origin.number >= first || found.contains(&origin.volume) {
+                found.insert(clone);
+            }
+        }
+        found
+    }
+
+    /// Returns the number of copies for a clone of `origin`. A clone is never safer than the blocks that it inherits.
+    pub fn copies_of_clone(&self, origin: VolumeId, wanted: Option<u8>) -> Result<u8, CommandError> {
+        let origin = self.volumes.get(&origin).ok_or(CommandError::NoSuchVolume(origin))?;
+        match wanted.unwrap_or(origin.copies) {
+            copies if copies <= origin.copies => Ok(copies),
+            _ => Err(CommandError::OriginHasFewerCopies { name: origin.name.clone(), copies: origin.copies }),
+        }
     }
 
     /// Returns each clone with its origin, including flattened clones whose older snapshots still read it.

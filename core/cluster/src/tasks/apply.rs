@@ -2,6 +2,7 @@
 //! deletes the VM or image that it was creating.
 
 use crate::apply::{Changed, Outcome, check_limit, check_text};
+use crate::segments::departures;
 use crate::snapshots::apply::rollback;
 use crate::vms::apply::migration;
 use crate::{
@@ -77,7 +78,13 @@ pub(crate) fn end(map: &mut ClusterMap, id: TaskId, error: Option<String>, now: 
     let error = error.map(|text| text.chars().take(crate::MAX_TEXT_BYTES).collect());
     let task = task.make_mut();
     (task.ended, task.error, task.claim) = (Some(now), error, None);
-    core::mem::take(&mut task.temporary).into_iter().for_each(|subject| delete_temporary(map, subject, now));
+    let temporary = core::mem::take(&mut task.temporary);
+    if !has_failed {
+        for volume in map.volumes_written_by(&map.tasks[&id]) {
+            departures::filled(map, volume);
+        }
+    }
+    temporary.into_iter().for_each(|subject| delete_temporary(map, subject, now));
     let imported =
         map.vms.values().filter(|vm| vm.imported_from.is_some_and(|origin| origin.task == Some(id)));
     for copy in Vec::from_iter(imported.filter_map(|vm| vm.creation_task)) {

@@ -125,6 +125,31 @@ impl crate::ClusterMap {
         self.tasks.values().find(|task| task.ended.is_none() && task.work.test_guest().is_some())
     }
 
+    /// Returns the volumes that a running task fills or overwrites.
+    pub(crate) fn volumes_written_by(&self, task: &Task) -> Vec<VolumeId> {
+        match &task.work {
+            TaskWork::CreateVm(vm) => self.volumes_of(Subject::Vm(*vm)),
+            TaskWork::CreateImage => {
+                let images = self.images.values().filter(|image| image.creation_task == Some(task.id));
+                images.map(|image| image.volume).collect()
+            }
+            TaskWork::Rollback(_) => {
+                let rollbacks = self.rollbacks.iter().filter(|(_, rollback)| rollback.task == Some(task.id));
+                rollbacks.map(|(volume, _)| *volume).collect()
+            }
+            TaskWork::Backup(BackupJob { work: BackupWork::Restore { volumes, .. }, .. }) => {
+                volumes.iter().map(|(volume, _)| *volume).collect()
+            }
+            TaskWork::Backup(_)
+            | TaskWork::Migrate(_)
+            | TaskWork::Check(_)
+            | TaskWork::CheckSegments(..)
+            | TaskWork::Flatten(_)
+            | TaskWork::TestCluster(_)
+            | TaskWork::Import { .. } => Vec::new(),
+        }
+    }
+
     /// Returns the result of the volume's last check, if that is recent. With `needed`, a check of only these segments
     /// counts too.
     pub fn recent_check(&self, volume: VolumeId, needed: Option<&[u32]>, now: UnixSeconds) -> Option<&str> {

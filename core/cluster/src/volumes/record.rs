@@ -25,6 +25,7 @@ pub struct Volume {
     pub former_name: Option<String>,
     /// The sizes of the volume's copies. Use [`ClusterMap::copy_bytes`].
     pub space: Growing<crate::VolumeSpace>,
+    pub departures: Growing<crate::Departures>,
 }
 
 impl Volume {

@@ -16,7 +16,7 @@ fn current_cluster(hosts: u16, copies: u8) -> (ClusterMap, Vec<ReplicaRef>) {
 fn report(map: &mut ClusterMap, copy: ReplicaRef, condition: CopyCondition, trimmed: u64, last: u64) {
     let (segment, epoch) = (info(map, 0).key, info(map, 0).active.epoch);
     let at = |lsn| LogPosition::new(epoch, Lsn(lsn));
-    let report = CopyReport { condition, trimmed: at(trimmed), last: at(last) };
+    let report = CopyReport { condition, trimmed: at(trimmed), last: at(last), last_write: Lsn(0) };
     apply(map, Command::Copy(CopyCommand::Report { segment, epoch, copy, report: report.into() }))
         .expect("a report");
 }
@@ -197,7 +197,7 @@ fn a_salvage_after_a_recovery_adopts_the_newest_complete_stray_copy() {
         for ((&copy, condition), lsn) in strays.iter().zip(conditions).zip(10..) {
             map.hosts.get_mut(&copy.host).expect("it has joined").state = HostState::Up;
             let last = LogPosition::new(Epoch(epoch.0 + 1), Lsn(lsn));
-            let report = CopyReport { condition, trimmed: last, last }.into();
+            let report = CopyReport { condition, trimmed: last, last, last_write: Lsn(0) }.into();
             apply(map, Command::Copy(CopyCommand::Report { segment, epoch, copy, report }))
                 .expect("a report");
         }

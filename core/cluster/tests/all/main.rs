@@ -14,6 +14,7 @@ mod pair;
 mod random;
 mod recover;
 mod replace;
+mod salvage;
 mod scrub;
 mod space;
 mod trust;

@@ -39,7 +39,8 @@ fn lose_the_survivor(condition: CopyCondition, last: LogPosition) -> ClusterMap 
     down(&mut map, 1);
     start(&mut map, 2);
     let info = info(&map, 0);
-    let (copy, report) = (learner(&info).unwrap(), CopyReport { condition, trimmed: last, last }.into());
+    let (copy, report) =
+        (learner(&info).unwrap(), CopyReport { condition, trimmed: last, last, last_write: Lsn(0) }.into());
     apply(
         &mut map,
         Command::Copy(CopyCommand::Report { segment: info.key, epoch: info.active.epoch, copy, report }),
@@ -110,11 +111,4 @@ fn an_empty_or_absent_copy_is_not_salvaged() {
         give_up(&mut map);
         assert!(!salvage(&mut map));
     }
-}
-
-#[test]
-fn a_copy_that_had_begun_to_catch_up_counts_as_mixed() {
-    let is_mixed = |condition, last| lose_the_survivor(condition, last).stale_volumes()[&DEMO].is_mixed;
-    assert!(!is_mixed(CopyCondition::Stale, at(1)));
-    assert!(is_mixed(CopyCondition::Stale, at(2)) && is_mixed(CopyCondition::StaleIncomplete, at(1)));
 }

@@ -27,9 +27,9 @@ use flush::Flushes;
 use holdfast_replication::{SegmentOp, SegmentReply, SegmentRequest, SegmentResult};
 use holdfast_store::HintedMap;
 use holdfast_types::{
-    BlockError, BlockRange, BlockReply, BlockRequest, BlockResult, DequeMap, DequeSet, Duration, Epoch,
-    GatewayId, Generation, HostId, ProcessIncarnation, RequestId, SECTOR_BYTES, SegmentId, SegmentKey,
-    SessionId, Time, VolumeId,
+    BlockError, BlockReply, BlockRequest, BlockResult, DequeMap, DequeSet, Duration, Epoch, GatewayId,
+    Generation, HostId, ProcessIncarnation, RequestId, SECTOR_BYTES, SegmentId, SegmentKey, SessionId, Time,
+    VolumeId,
 };
 use traffic::{Io, VolumeTraffic};
 
@@ -329,18 +329,18 @@ impl Gateway {
         }
     }
 
-    /// Sends a [`SegmentOp::Rewrite`] for the host itself. It completes as `tag` of [`OWN_SESSION`].
-    pub fn rewrite(
+    /// Sends a request for the host itself. It completes as `tag` of [`OWN_SESSION`].
+    pub fn send_own(
         &mut self,
         now: Time,
         tag: u64,
         key: SegmentKey,
-        range: BlockRange,
+        op: SegmentOp,
+        generation: Generation,
         out: &mut Vec<GatewayOutput>,
     ) {
         let number = self.begin_single(now, OWN_SESSION, tag, key.segment.volume);
-        let op = SegmentOp::Rewrite { offset: range.start.byte_offset(), len: range.bytes() as u32 };
-        self.enqueue(now, key, Part::new((number, 0), OWN_SESSION, Generation::NONE, op), out);
+        self.enqueue(now, key, Part::new((number, 0), OWN_SESSION, generation, op), out);
     }
 
     /// Records a request of one part that is no client's I/O, and returns its number.
@@ -464,14 +464,20 @@ impl Gateway {
     }
 
     /// Fails all requests to a segment that no longer exists in this incarnation.
-    pub fn segment_removed(&mut self, now: Time, segment: SegmentKey, out: &mut Vec<GatewayOutput>) {
+    pub fn segment_removed(
+        &mut self,
+        now: Time,
+        segment: SegmentKey,
+        error: BlockError,
+        out: &mut Vec<GatewayOutput>,
+    ) {
         // Drop the traffic counters of the segment's volume. If the volume still has other segments, its
         // counters restart from zero.
         self.traffic.remove(&segment.segment.volume);
         self.busy.remove(&segment);
         let Some(queue) = self.queues.remove(&segment) else { return };
         for part in queue.parts.into_values().chain(queue.waiting) {
-            self.part_done(now, part.request, part.index, Err(BlockError::Gone), out);
+            self.part_done(now, part.request, part.index, Err(error), out);
         }
     }
 

@@ -250,7 +250,7 @@ fn a_deleted_volume_answers_gone() {
     let mut gateway = started();
     write(&mut gateway, 1);
     let mut out = Vec::new();
-    gateway.segment_removed(Time(0), key(0), &mut out);
+    gateway.segment_removed(Time(0), key(0), BlockError::Gone, &mut out);
     assert!(matches!(out[..], [GatewayOutput::Complete { tag: 1, result: Err(BlockError::Gone), .. }]));
 }
 

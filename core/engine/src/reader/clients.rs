@@ -65,7 +65,7 @@ impl Reader {
 }
 
 impl Engine {
-    /// Executes an owner's read or status query if the segment has an origin. Returns false for any other order.
+    /// Executes an owner's read or status query if the segment has an origin or was lost. Returns false for any other order.
     pub(crate) fn read_for_clone(
         &mut self,
         now: Time,
@@ -77,7 +77,7 @@ impl Engine {
         let (StoreOrder::Read { range } | StoreOrder::Status { range }) = order else { return false };
         let segment = copy.0.segment;
         let live = SnapshotId::live(segment.volume);
-        if self.map.origin_of(live, segment.index).is_none() || range.start.extent() == DISCARD_EXTENT {
+        if !self.map.has_base(live, segment.index) || range.start.extent() == DISCARD_EXTENT {
             return false;
         }
         let wanted = if matches!(order, StoreOrder::Read { .. }) { Wanted::Data } else { Wanted::Status };
@@ -136,6 +136,11 @@ impl Engine {
         let range = BlockRange::new(BlockIndex(0), SEGMENT_BLOCKS);
         let task = match query {
             SnapshotQuery::Changed { since, until } => Task::changes(segment, since, until),
+            SnapshotQuery::OnAllCopies(snapshot) => Task::poll(segment, snapshot),
+            SnapshotQuery::Lost(number) => {
+                let state = SnapshotId { volume: segment.volume, number };
+                Task::Read(LayeredRead::new(state, segment.index, range, Wanted::Lost, &self.map))
+            }
             SnapshotQuery::Usage => Task::Single(segment, SnapshotOp::Usage),
             SnapshotQuery::Own => {
                 Task::Single(segment, SnapshotOp::Status { snapshot: SnapshotNumber::LIVE, range })
@@ -162,7 +167,7 @@ impl Engine {
                     Ok(Done::Read(Assembled::Status(runs))) => {
                         Some(SnapshotAnswer::Blocks { runs, data: Vec::new() })
                     }
-                    Ok(Done::Read(Assembled::Data(_))) | Err(_) => None,
+                    Ok(Done::Read(Assembled::Data(_) | Assembled::Unreadable)) | Err(_) => None,
                 };
                 out.push(Output::SnapshotsQueried { number, answer });
             }
@@ -180,6 +185,7 @@ impl Engine {
                 let reply = |done| match done {
                     Done::Read(Assembled::Data(data)) => Ok(data_reply(data, offset, len)),
                     Done::Read(Assembled::Status(runs)) => Ok(status_reply(&runs, offset, len)),
+                    Done::Read(Assembled::Unreadable) => Err(BlockError::Unreadable),
                     Done::Query(_) => Err(BlockError::Invalid),
                 };
                 self.finish_part(request, part, result.and_then(reply));

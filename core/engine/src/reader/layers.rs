@@ -3,10 +3,12 @@
 //! Each layer takes up to two requests. The first returns the layer's blocks. If some are absent and the layer has
 //! an origin, the second returns its discard bits. They must be read in this order, because a discard sets its
 //! bits before it removes the blocks.
+//!
+//! A lost segment is the last layer. Its blocks are lost unless they are present or discarded (docs/decisions/0146).
 
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
-use holdfast_cluster::ClusterMap;
+use holdfast_cluster::{ClusterMap, LostBlocks};
 use holdfast_types::{BLOCK_BYTES, BlockRange, DISCARD_BITS_PER_BLOCK, SnapshotId, SnapshotOp};
 
 static ZEROS: [u8; BLOCK_BYTES] = [0; BLOCK_BYTES];
@@ -16,8 +18,9 @@ enum Block {
     /// No layer has decided about the block yet.
     Open,
     Present,
-    /// The block is discarded, or does not count for [`Wanted::Inherited`].
+    /// The block is discarded, or does not count for what is [`Wanted`].
     Absent,
+    Lost,
 }
 
 /// The result that a [`LayeredRead`] assembles.
@@ -27,6 +30,8 @@ pub(super) enum Wanted {
     Status,
     /// The status in which only the blocks of origins are present.
     Inherited,
+    /// The status in which only lost blocks are present.
+    Lost,
 }
 
 /// A read of blocks, or of their allocation status, through all layers.
@@ -52,8 +57,10 @@ pub(super) struct LayeredRead {
 pub(super) enum Assembled {
     /// Consecutive buffers that cover the range.
     Data(Vec<Bytes>),
-    /// Runs of `(block count, present)`.
+    /// Runs of `(block count, present)`. A lost block counts as present, because it does not read as zeros.
     Status(Vec<(u32, bool)>),
+    /// A wanted block is lost.
+    Unreadable,
 }
 
 impl LayeredRead {
@@ -72,6 +79,18 @@ impl LayeredRead {
             *self = Self::new(self.top, self.index, self.range, self.wanted, map);
         }
         is_outdated
+    }
+
+    /// Returns the result if the current layer is a snapshot from before the loss of its segment.
+    pub fn finish_if_lost(&mut self, map: &ClusterMap) -> Option<Assembled> {
+        let lost = map.lost_blocks(self.layer, self.index).filter(|lost| lost.is_final)?;
+        self.lose_open_blocks(lost);
+        Some(self.finish())
+    }
+
+    fn lose_open_blocks(&mut self, lost: LostBlocks) {
+        let blocks = self.blocks.iter_mut().take(lost.count.saturating_sub(self.range.start.0) as usize);
+        blocks.filter(|block| **block == Block::Open).for_each(|block| *block = Block::Lost);
     }
 
     /// Returns the smallest range with all open blocks.
@@ -100,12 +119,14 @@ impl LayeredRead {
         let asked = self.open_range().unwrap_or(self.range);
         let skipped = (asked.start.0 - self.range.start.0) as usize;
         let origin = map.origin_of(self.layer, self.index);
+        let lost = map.lost_blocks(self.layer, self.index);
         if core::mem::take(&mut self.wants_bits) {
             let (bits, first) = (expand(runs, data), asked.start.0 % DISCARD_BITS_PER_BLOCK);
             let blocks = self.blocks[skipped..].iter_mut().zip(first..first + asked.count);
             for (block, _) in blocks.filter(|(block, bit)| **block == Block::Open && is_set(&bits, *bit)) {
                 *block = Block::Absent;
             }
+            lost.into_iter().for_each(|lost| self.lose_open_blocks(lost));
             self.layer = origin.unwrap_or(self.layer);
         } else if self.data.is_some()
             && runs == [(self.range.count, true)]
@@ -114,7 +135,11 @@ impl LayeredRead {
             return Some(Assembled::Data(data));
         } else {
             let mut content = split_blocks(data);
-            let counts = self.wanted != Wanted::Inherited || self.layer != self.top;
+            let counts = match self.wanted {
+                Wanted::Data | Wanted::Status => true,
+                Wanted::Inherited => self.layer != self.top,
+                Wanted::Lost => false,
+            };
             for (i, _) in
                 (skipped..self.blocks.len()).zip(presence(runs)).filter(|(_, is_present)| *is_present)
             {
@@ -126,14 +151,23 @@ impl LayeredRead {
             }
             self.wants_bits = true;
         }
-        (origin.is_none() || self.open_range().is_none()).then(|| self.finish())
+
+        let has_more = origin.is_some() || lost.is_some() && self.wants_bits;
+        (!has_more || self.open_range().is_none()).then(|| self.finish())
     }
 
     fn finish(&mut self) -> Assembled {
-        let runs = self.blocks.chunk_by(|a, b| (*a == Block::Present) == (*b == Block::Present));
-        let status =
-            || Assembled::Status(runs.map(|run| (run.len() as u32, run[0] == Block::Present)).collect());
-        self.data.take().map_or_else(status, Assembled::Data)
+        if let Some(data) = self.data.take() {
+            return if self.blocks.contains(&Block::Lost) {
+                Assembled::Unreadable
+            } else {
+                Assembled::Data(data)
+            };
+        }
+
+        let counts = |block: &Block| matches!(block, Block::Present | Block::Lost);
+        let runs = self.blocks.chunk_by(|a, b| counts(a) == counts(b));
+        Assembled::Status(runs.map(|run| (run.len() as u32, counts(&run[0]))).collect())
     }
 }
 
@@ -187,6 +221,37 @@ mod tests {
         assert!(read.answered(&[(1, true)], vec![bits.into()], &map).is_none());
         let done = read.answered(&[(1, true), (1, false)], Vec::new(), &map);
         assert!(matches!(done, Some(Assembled::Status(runs)) if runs == [(2, false), (1, true), (1, false)]));
+    }
+
+    #[test]
+    fn a_lost_block_is_neither_zeros_nor_a_hole_until_it_is_written_or_discarded() {
+        let range = BlockRange::new(BlockIndex(0), 4);
+        let lost = holdfast_types::LostSegment { last_snapshot: SnapshotNumber(1), blocks: 3 };
+
+        // Block 0 is written, block 1 is discarded, and block 3 lies beyond the loss.
+        let read = |volume, wanted| {
+            let mut map = map(None);
+            map.lineages.get_mut(&volume).expect("a lineage").make_mut().lost.insert(0, lost.into());
+            let mut read = LayeredRead::new(CLONE, 0, range, wanted, &map);
+            let mut bits = vec![0; BLOCK_BYTES];
+            bits[0] = 0b10;
+
+            assert!(read.finish_if_lost(&map).is_none());
+            assert!(
+                read.answered(&[(1, true), (3, false)], vec![Bytes::from_static(&ZEROS)], &map).is_none()
+            );
+            read.answered(&[(1, true)], vec![bits.into()], &map).or_else(|| read.finish_if_lost(&map))
+        };
+
+        for volume in [CLONE.volume, ORIGIN.volume] {
+            let runs = |wanted| match read(volume, wanted) {
+                Some(Assembled::Status(runs)) => runs,
+                _ => panic!("no status"),
+            };
+            assert!(matches!(read(volume, Wanted::Data), Some(Assembled::Unreadable)));
+            assert_eq!(runs(Wanted::Status), [(1, true), (1, false), (1, true), (1, false)]);
+            assert_eq!(runs(Wanted::Lost), [(2, false), (1, true), (1, false)]);
+        }
     }
 
     #[test]

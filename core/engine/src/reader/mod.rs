@@ -89,6 +89,9 @@ impl Engine {
         let info =
             map.segments.get(&segment).filter(|_| !job.task.is_gone(&map) && !job.client.has_expired(now));
         let Some(info) = info else { return self.finish_task(now, job.client, Err(BlockError::Gone), out) };
+        if let Some(done) = job.task.finish_from_map(&map) {
+            return self.finish_task(now, job.client, Ok(done), out);
+        }
         if let (Client::Owner { copy, .. }, true) = (job.client, is_live(&op)) {
             self.reader.jobs.insert(number, job);
             return self.serve_from(now, (self.config.host, id), copy, op, out);
@@ -112,7 +115,8 @@ impl Engine {
     fn choose_copy(&mut self, info: &SegmentInfo, job: &Job) -> Option<HostId> {
         let reachable = info.active.set.iter().filter(|copy| self.map.reachable(copy)).map(|copy| copy.host);
         let is_left = |host: &HostId| {
-            self.links.contains(host) && !job.asked.contains(host) && !job.damaged.contains(host)
+            let was_tried = job.asked.contains(host) || job.damaged.contains(host);
+            self.links.contains(host) && !was_tried && job.task.needs_answer_of(*host)
         };
         let hosts: Vec<HostId> = reachable.filter(is_left).collect();
         if hosts.contains(&self.config.host) && !self.has_slow_disk(info, self.config.host) {
@@ -139,7 +143,7 @@ impl Engine {
         } else if job.task.is_gone(&self.map) {
             self.finish_task(now, job.client, Err(BlockError::Gone), out);
         } else if job.task.accepts(&answer) {
-            match job.task.answered(answer, &self.map) {
+            match job.task.answered(from, answer, &self.map) {
                 Some(done) => self.finish_task(now, job.client, Ok(done), out),
                 None => self.start_task(now, job.client, job.task, out),
             }

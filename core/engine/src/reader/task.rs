@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use holdfast_cluster::ClusterMap;
 use holdfast_types::{
-    BLOCK_BYTES, BlockIndex, BlockRange, DISCARD_EXTENT, EXTENT_BLOCKS, ExtentIndex, SEGMENT_BLOCKS,
-    SegmentId, SnapshotAnswer, SnapshotId, SnapshotNumber, SnapshotOp,
+    BLOCK_BYTES, BlockIndex, BlockRange, DISCARD_EXTENT, EXTENT_BLOCKS, ExtentIndex, HostId, ReplicaRef,
+    SEGMENT_BLOCKS, SEGMENT_EXTENTS, SegmentId, SnapshotAnswer, SnapshotId, SnapshotNumber, SnapshotOp,
 };
 
 #[derive(Debug)]
@@ -16,6 +16,16 @@ pub(super) enum Task {
     Changes(Changes),
     /// A request whose answer is the result.
     Single(SegmentId, SnapshotOp),
+    Poll(Poll),
+}
+
+/// The wait until all copies of a segment have committed a snapshot's boundary.
+#[derive(Debug)]
+pub(super) struct Poll {
+    segment: SegmentId,
+    snapshot: SnapshotNumber,
+    /// The hosts that have answered with the boundary.
+    reached: BTreeSet<HostId>,
 }
 
 /// The search for the extents in which two snapshots differ.
@@ -41,12 +51,42 @@ impl Task {
         Task::Changes(Changes { segment, since, until, extents: None, bits: None })
     }
 
+    pub fn poll(segment: SegmentId, snapshot: SnapshotNumber) -> Task {
+        Task::Poll(Poll { segment, snapshot, reached: BTreeSet::new() })
+    }
+
+    /// Returns the result if no copy must be asked for it.
+    pub fn finish_from_map(&mut self, map: &ClusterMap) -> Option<Done> {
+        match self {
+            Task::Read(read) => read.finish_if_lost(map).map(Done::Read),
+            Task::Changes(Changes { segment, since, .. }) => {
+                let since = SnapshotId { volume: segment.volume, number: *since };
+                map.lost_blocks(since, segment.index).filter(|lost| lost.is_final)?;
+                Some(Done::Query(SnapshotAnswer::Changed((0..SEGMENT_EXTENTS).map(ExtentIndex).collect())))
+            }
+            Task::Poll(poll) => {
+                let info = map.segments.get(&poll.segment)?;
+                let has_it =
+                    |copy: &ReplicaRef| info.active.set.contains(copy) && poll.reached.contains(&copy.host);
+                let is_done = map.salvageable_copies(info).iter().all(has_it);
+                is_done.then(|| Done::Query(SnapshotAnswer::Boundaries(Vec::new())))
+            }
+            Task::Single(..) => None,
+        }
+    }
+
+    /// Returns true if an answer of this host can advance the task.
+    pub fn needs_answer_of(&self, host: HostId) -> bool {
+        !matches!(self, Task::Poll(poll) if poll.reached.contains(&host))
+    }
+
     /// Returns the segment to ask next, and the request.
     pub fn request(&self) -> (SegmentId, SnapshotOp) {
         match self {
             Task::Read(read) => (SegmentId { volume: read.layer.volume, index: read.index }, read.request()),
             Task::Single(segment, op) => (*segment, op.clone()),
             Task::Changes(changes) => (changes.segment, changes.request()),
+            Task::Poll(poll) => (poll.segment, SnapshotOp::Boundaries),
         }
     }
 
@@ -58,7 +98,7 @@ impl Task {
         match self {
             Task::Read(read) => lacks(read.layer.volume, read.layer.number),
             Task::Changes(c) => lacks(c.segment.volume, c.since) || lacks(c.segment.volume, c.until),
-            Task::Single(..) => false,
+            Task::Single(..) | Task::Poll(_) => false,
         }
     }
 
@@ -69,6 +109,10 @@ impl Task {
 
     /// Returns true if `answer` has the kind and the size that the request demands.
     pub fn accepts(&self, answer: &SnapshotAnswer) -> bool {
+        if let (Task::Poll(poll), SnapshotAnswer::Boundaries(boundaries)) = (self, answer) {
+            return boundaries.iter().any(|boundary| boundary.snapshot >= poll.snapshot);
+        }
+
         let (_, op) = self.request();
         match (&op, answer) {
             (
@@ -87,13 +131,17 @@ impl Task {
     }
 
     /// Takes an answer that the task accepts. Returns `None` if another request is needed.
-    pub fn answered(&mut self, answer: SnapshotAnswer, map: &ClusterMap) -> Option<Done> {
+    pub fn answered(&mut self, from: HostId, answer: SnapshotAnswer, map: &ClusterMap) -> Option<Done> {
         match (self, answer) {
             (Task::Read(read), SnapshotAnswer::Blocks { runs, data }) => {
                 read.answered(&runs, data, map).map(Done::Read)
             }
             (Task::Changes(changes), answer) => {
                 changes.answered(answer).map(SnapshotAnswer::Changed).map(Done::Query)
+            }
+            (Task::Poll(poll), _) => {
+                poll.reached.insert(from);
+                None
             }
             (_, answer) => Some(Done::Query(answer)),
         }

@@ -11,11 +11,11 @@ use alloc::vec::Vec;
 use core::ops::RangeBounds;
 use holdfast_cluster::{FenceTarget, Format, HostState};
 use holdfast_replication::{
-    CheckScope, Message, Owner, OwnerOutput, RecordTimes, Replica, ReplicaOutput, WriteTimes,
+    CheckScope, Message, Owner, OwnerOutput, RecordTimes, Replica, ReplicaOutput, SegmentOp, WriteTimes,
 };
 use holdfast_store::HintedMap;
 use holdfast_types::{
-    BlockError, BlockRange, DequeSet, DiskId, Duration, Epoch, GatewayId, GrantReason, HostId, OrderSource,
+    BlockError, DequeSet, DiskId, Duration, Epoch, GatewayId, Generation, GrantReason, HostId, OrderSource,
     OrderToken, SegmentCommandResult, SegmentId, SegmentKey, StoreOrder, StoreOutcome, Time, VolumeId,
 };
 
@@ -286,17 +286,20 @@ impl Engine {
         self.layout.of_volume(volume) == Some(self.shard)
     }
 
-    pub(crate) fn rewrite(
+    pub(crate) fn send_own(
         &mut self,
         now: Time,
         number: u64,
         segment: SegmentId,
-        range: BlockRange,
+        op: SegmentOp,
+        generation: Generation,
         out: &mut Outputs,
     ) {
         let info = self.map.segments.get(&segment).filter(|_| self.is_gateway_of(segment.volume));
         match info.map(|info| info.key) {
-            Some(key) => self.with_gateway(out, |gateway, o| gateway.rewrite(now, number, key, range, o)),
+            Some(key) => {
+                self.with_gateway(out, |gateway, o| gateway.send_own(now, number, key, op, generation, o))
+            }
             None => out.push(Output::Rewritten { number, result: Err(BlockError::Gone) }),
         }
     }

@@ -3,8 +3,8 @@
 use crate::Engine;
 use crate::io::Outputs;
 use alloc::vec::Vec;
-use holdfast_cluster::{CopyCommand, CopyCondition, CopyReport, SingleCommand};
-use holdfast_types::{DiskId, LogPosition, ReplicaRef, SegmentInfo, SegmentKey, Time};
+use holdfast_cluster::{CopyCommand, CopyCondition, CopyReport, Format, SingleCommand};
+use holdfast_types::{DiskId, Generation, LogPosition, Lsn, ReplicaRef, SegmentInfo, SegmentKey, Time};
 
 impl Engine {
     /// Returns the reports about local copies and failed disks that the cluster map lacks. The caller proposes them.
@@ -41,18 +41,33 @@ impl Engine {
         if !self.map.wants_report(info, &copy, is_damaged, last) {
             return None;
         }
-        let state = self.disks.slots.get(&copy.disk)?.store.replica_state(segment)?;
+        let store = &self.disks.slots.get(&copy.disk)?.store;
+        let state = store.replica_state(segment)?;
         let condition = match (info.active.set.contains(&copy), is_damaged) {
             (true, true) => CopyCondition::Damaged,
             (true, false) => CopyCondition::Complete,
             (false, true) => CopyCondition::StaleIncomplete,
             (false, false) => CopyCondition::Stale,
         };
-        let report = CopyReport { condition, trimmed: state.trim, last: state.last };
+        let tells_writes = condition == CopyCondition::Stale && self.map.format >= Format::V0_2;
+        let last_write = if tells_writes { store.last_write(segment)? } else { Lsn(0) };
+        let report = CopyReport { condition, trimmed: state.trim, last: state.last, last_write };
         let is_known = self.map.copy_report(segment.segment, copy.disk) == Some(&report);
         let epoch = info.active.epoch;
         (!is_known)
             .then(|| SingleCommand::Copy(CopyCommand::Report { segment, epoch, copy, report: report.into() }))
+    }
+
+    /// Lets a new owner log the fence of the volume's generation before it serves, if a salvage may have taken that
+    /// fence back. It is also the boundary without which the segment serves no snapshot.
+    pub(super) fn restore_fence(&mut self, now: Time, segment: SegmentKey, out: &mut Outputs) {
+        let volume = segment.segment.volume;
+        let was_salvaged = self.map.lineages.get(&volume).is_some_and(|lineage| lineage.salvages > 0);
+        let writer = self.map.writers.get(&volume).filter(|writer| writer.generation != Generation::NONE);
+
+        if let Some(generation) = writer.filter(|_| was_salvaged).map(|writer| writer.generation) {
+            self.fence_gateway(now, segment, generation.fence(), out);
+        }
     }
 
     /// Marks the local copy as complete if an operator has salvaged the segment from it.

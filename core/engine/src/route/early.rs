@@ -136,6 +136,7 @@ pub(crate) mod tests {
                 created: UnixSeconds(0),
                 former_name: None,
                 space: Default::default(),
+                departures: Default::default(),
             };
             map.volumes.insert(id, volume);
         }

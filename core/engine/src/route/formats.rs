@@ -101,6 +101,7 @@ fn op_format(op: &SegmentOp) -> Format {
         | SegmentOp::CompareAndWrite { .. }
         | SegmentOp::Status { .. }
         | SegmentOp::Rewrite { .. } => Format::FIRST,
+        SegmentOp::Unwrite { .. } => Format::V0_2,
     }
 }
 

@@ -13,8 +13,8 @@ use alloc::vec::Vec;
 use holdfast_cluster::{ClusterMap, HostState};
 use holdfast_replication::{Owner, Replica};
 use holdfast_types::{
-    DiskId, GatewayId, HostId, ProcessIncarnation, ReplicaRef, SegmentId, SegmentIncarnation, SegmentInfo,
-    SegmentKey, SnapshotId, SnapshotNumber, Time, VolumeId,
+    BlockError, DiskId, GatewayId, HostId, ProcessIncarnation, ReplicaRef, SegmentId, SegmentIncarnation,
+    SegmentInfo, SegmentKey, SnapshotId, SnapshotNumber, Time, VolumeId,
 };
 
 impl Engine {
@@ -58,6 +58,7 @@ impl Engine {
         if before.iscsi_disconnects != self.map.iscsi_disconnects {
             self.end_iscsi_sessions(now, out);
         }
+        self.end_replaced_sessions(now, &before, out);
         if before.writers != self.map.writers {
             self.writers_changed(now, out);
         }
@@ -79,7 +80,13 @@ impl Engine {
 
         let map = self.map.clone();
         for key in &changed.gone {
-            self.with_gateway(out, |gateway, o| gateway.segment_removed(now, *key, o));
+            // A segment that is still listed was lost, and has a new incarnation.
+            let error = if map.segments.contains_key(&key.segment) {
+                BlockError::Unreadable
+            } else {
+                BlockError::Gone
+            };
+            self.with_gateway(out, |gateway, o| gateway.segment_removed(now, *key, error, o));
             self.lose_owner(*key, out);
         }
         self.refresh_copies(now, changed, out);
@@ -204,13 +211,14 @@ impl Engine {
         owner.disk_silent(self.disks.slots.get(&own.disk).is_some_and(|slot| slot.store.is_silent()));
         // A flattened clone marks its discards while older snapshots exist, because `Changed` compares the marks.
         let oldest = SnapshotId { volume: info.key.segment.volume, number: SnapshotNumber::NONE };
-        if self.map.origin_of(oldest, info.key.segment.index).is_some() {
+        if self.map.has_base(oldest, info.key.segment.index) {
             owner.note_origin();
         }
         let (disk, epoch) = (own.disk, grant.epoch);
         let owned = OwnedSegment { owner, epoch, disk, checks: Vec::new(), fenced: BTreeSet::new() };
         self.copies.owners.insert(info.key, owned);
         self.activations.push(info.key);
+        self.restore_fence(now, info.key, out);
     }
 
     pub(super) fn lose_owner(&mut self, segment: SegmentKey, out: &mut Outputs) {

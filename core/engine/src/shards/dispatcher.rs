@@ -81,9 +81,9 @@ impl Dispatcher {
             Input::Proposed { number, .. } => Some(ShardId::of_number(*number)),
             Input::Fence { number, target, segments } => return self.split_fence(*number, *target, segments),
             Input::Check { segment, .. } => self.layout.of_owner(&self.map, segment.segment),
-            Input::QuerySnapshots { segment, .. } | Input::Rewrite { segment, .. } => {
-                self.layout.of_volume(segment.volume)
-            }
+            Input::QuerySnapshots { segment, .. }
+            | Input::Rewrite { segment, .. }
+            | Input::Unwrite { segment, .. } => self.layout.of_volume(segment.volume),
             Input::DiskAttached { .. }
             | Input::DiskDone { .. }
             | Input::LinkUp(_)

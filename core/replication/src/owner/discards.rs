@@ -11,9 +11,13 @@ use alloc::collections::BTreeMap;
 use bytes::{Bytes, BytesMut};
 use holdfast_types::{BlockIndex, BlockRange, DISCARD_BITS_PER_BLOCK, RecordBody};
 
-/// Returns the record that sets the bits of `range`, or `None` if they are all set. `blocks` holds the current
+/// Returns the record that gives the bits of `range` a value, or `None` if they all have it. `blocks` holds the current
 /// content of the range's bits.
-pub(super) fn set_bits(range: BlockRange, blocks: &BTreeMap<BlockIndex, Bytes>) -> Option<RecordBody> {
+pub(super) fn set_bits(
+    range: BlockRange,
+    value: bool,
+    blocks: &BTreeMap<BlockIndex, Bytes>,
+) -> Option<RecordBody> {
     let bits = range.discard_bits();
     let mut data = BytesMut::with_capacity(bits.bytes());
     blocks.range(bits.start..bits.end()).for_each(|(_, content)| data.extend_from_slice(content));
@@ -21,8 +25,10 @@ pub(super) fn set_bits(range: BlockRange, blocks: &BTreeMap<BlockIndex, Bytes>) 
     let mut has_changed = false;
     for bit in first..first + range.count {
         let (byte, mask) = (&mut data[bit as usize / 8], 1 << (bit % 8));
-        has_changed |= *byte & mask == 0;
-        *byte |= mask;
+        if (*byte & mask != 0) != value {
+            *byte ^= mask;
+            has_changed = true;
+        }
     }
     has_changed.then(|| write_data(bits, data.freeze()))
 }

@@ -214,7 +214,8 @@ impl Owner {
     pub(super) fn read_failed(&mut self, now: Time, read: BlockRead, out: &mut Vec<OwnerOutput>) {
         match read.purpose {
             Purpose::Data { to, id, .. } | Purpose::Status { to, id, .. } => {
-                self.reply(to, id, SegmentResult::Failed(BlockError::Unreadable), out);
+                // A newer owner may have written the block again.
+                self.prove(now, to, id, SegmentResult::Failed(BlockError::Unreadable), read.probe, out);
             }
             Purpose::Merge { merge, block } => self.merge_read(now, (merge, block), None, out),
         }

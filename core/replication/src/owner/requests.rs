@@ -7,7 +7,7 @@
 use super::writers::Admission;
 use super::{Owner, OwnerOutput};
 use crate::dedup::WINDOW;
-use crate::message::{SegmentOp, SegmentReply, SegmentRequest, SegmentResult};
+use crate::message::{SegmentReply, SegmentRequest, SegmentResult};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use holdfast_types::{
@@ -304,7 +304,7 @@ impl Owner {
             }
             let needed = super::space::needed_extents(&front.request.op, self.has_origin);
             let changed = super::space::changed_blocks(&front.request.op);
-            let is_discard = matches!(front.request.op, SegmentOp::Zero { .. });
+            let is_discard = front.request.op.is_discard();
             let Some(is_admitted) = self.admit_front(now, out) else { break };
             if !is_admitted {
                 continue;

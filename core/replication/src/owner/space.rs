@@ -158,11 +158,14 @@ pub(super) fn needed_extents(op: &SegmentOp, has_origin: bool) -> impl Iterator<
         SegmentOp::Write { .. } | SegmentOp::CompareAndWrite { .. } | SegmentOp::Rewrite { .. } => {
             written = BlockRange::covering(offset, len)
         }
-        SegmentOp::Zero { .. } if has_origin => {
+        SegmentOp::Zero { .. } | SegmentOp::Unwrite { .. } if has_origin => {
             others.extend(super::write::partial_blocks(offset, len).into_iter().map(|block| block.extent()));
             others.push(DISCARD_EXTENT);
         }
-        SegmentOp::Zero { .. } | SegmentOp::Read { .. } | SegmentOp::Status { .. } => {}
+        SegmentOp::Zero { .. }
+        | SegmentOp::Unwrite { .. }
+        | SegmentOp::Read { .. }
+        | SegmentOp::Status { .. } => {}
     }
     written.extents().chain(others)
 }

@@ -64,7 +64,7 @@ impl Owner {
             return self.append_unmerged(now);
         }
         let mut blocks = if compare { range.blocks().collect() } else { partial_blocks(offset, len) };
-        let is_discard = self.has_origin && matches!(front.request.op, SegmentOp::Zero { .. });
+        let is_discard = self.has_origin && front.request.op.is_discard();
         let bits = whole_blocks(offset, len).filter(|_| is_discard).map(BlockRange::discard_bits);
         blocks.extend(bits.into_iter().flat_map(BlockRange::blocks));
         let reads: Vec<BlockRange> = match front.request.op.is_rewrite() {
@@ -161,6 +161,11 @@ impl Owner {
                 alloc::vec![write_body(*offset, core::slice::from_ref(data), blocks)]
             }
             SegmentOp::Zero { offset, len } => zero_bodies(*offset, *len, blocks, self.has_origin),
+            SegmentOp::Unwrite { offset, len } => {
+                let range = BlockRange::covering(*offset, *len);
+                let bits = self.has_origin.then(|| super::discards::set_bits(range, false, blocks)).flatten();
+                bits.into_iter().chain([RecordBody::Zero(range)]).collect()
+            }
             SegmentOp::Rewrite { .. } => {
                 blocks.iter().flat_map(|(first, data)| rewrite_bodies(*first, data)).collect()
             }
@@ -264,7 +269,7 @@ fn zero_bodies(
         bodies.push(body);
     }
     if let Some(whole) = whole_blocks(offset, len) {
-        bodies.extend(has_origin.then(|| super::discards::set_bits(whole, blocks)).flatten());
+        bodies.extend(has_origin.then(|| super::discards::set_bits(whole, true, blocks)).flatten());
         bodies.push(RecordBody::Zero(whole));
     }
     bodies

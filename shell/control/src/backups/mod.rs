@@ -224,8 +224,10 @@ impl<'a> Repository<'a> {
         let rejection = site::stored(&map, self.name)
             .has_rejected(&backup)
             .then_some("was left out of the adoption, so its content may be unwanted");
+        let missing = (backup.missing_bytes > 0).then_some("lacks blocks that the cluster had lost before");
         Backup {
-            warning: map.backup_warning(self.name, &backup.id).or(rejection).map(String::from),
+            missing_bytes: backup.missing_bytes,
+            warning: map.backup_warning(self.name, &backup.id).or(rejection).or(missing).map(String::from),
             withheld: false,
             name_reused: false,
             id: backup.id,

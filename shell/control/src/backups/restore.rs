@@ -8,7 +8,7 @@ use crate::vms::images;
 use crate::vms::sources::Offers;
 use holdfast_api::backups::{LostRange, RestoreReport};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_backup_core::ErrorKind as Kind;
+use holdfast_backup_core::{ErrorKind as Kind, Manifest};
 use holdfast_cluster::{
     ClusterMap, Command, RestorePoint, RestoreState, SnapshotCommand, SpaceNeed, Subject, TaskId, Vm,
 };
@@ -40,6 +40,17 @@ fn unfinished_snapshots(map: &ClusterMap, subject: Subject) -> Vec<SnapshotId> {
         (pending.kind == SnapshotKind::Rollback).then_some(SnapshotId { volume, number: pending.number })
     };
     map.volumes_of(subject).iter().filter_map(unfinished).collect()
+}
+
+/// Fails if the backup lacks blocks of the chosen disks. A restore would turn them into zeros.
+fn check_nothing_missing(manifest: &Manifest, volumes: &[(VolumeId, u16)]) -> Result<(), ApiError> {
+    let mut disks = volumes.iter().filter_map(|(_, position)| manifest.disks.get(usize::from(*position)));
+
+    disks.try_for_each(|disk| disk.check_present(0..disk.size)).map_err(|error| {
+        let what =
+            format!("{error}; restore an earlier backup, or use --accept-loss to get zeros in their place");
+        ApiError::new(ErrorKind::Refused, what)
+    })
 }
 
 fn plans_in_words(map: &ClusterMap, subject: Subject) -> Vec<String> {
@@ -75,8 +86,11 @@ impl Repository<'_> {
         volumes: &[(VolumeId, u16)],
     ) -> Result<RestoreReport, ApiError> {
         let (map, state) = self.own_restore(task).await?;
-        let manifest: holdfast_backup_core::Manifest =
+        let manifest: Manifest =
             self.persist(task, |_, _| Ok(Operation::Manifest { backup: backup.into() })).await?;
+        if !state.accept_loss {
+            check_nothing_missing(&manifest, volumes)?;
+        }
         // A single disk can be restored even if the description is unreadable.
         let description: Description = serde_json::from_str(&manifest.description).unwrap_or_default();
         // The claim is the last step before the first write.

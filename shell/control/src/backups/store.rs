@@ -6,7 +6,7 @@ use super::{Description, Repository, SCHEDULED_SOURCE, VM_OWNER};
 use crate::snapshots::{self, queries, timed_name};
 use crate::tasks::worker::{self, deleted, snapshot_export};
 use crate::vms::blueprint::Blueprint;
-use holdfast_api::backups::BackupReport;
+use holdfast_api::backups::{BackupReport, LostRange};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::{Backup, Statistics};
 use holdfast_cluster::{
@@ -17,10 +17,14 @@ use holdfast_types::{SnapshotId, SnapshotKind};
 use holdfast_worker::{Operation, Source, SourceDisk};
 use serde_json::json;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// The starts of the names of snapshots for manual and for scheduled backups.
 const MANUAL_SNAPSHOT: &str = "backup-";
 const SCHEDULED_SNAPSHOT: &str = "auto-backup-";
+
+/// Maximum number of missing ranges in a report, so that they fit into the result of a task.
+const MAX_REPORTED_RANGES: usize = 100;
 
 /// Returns the identity of a subject across all clusters that share a repository.
 pub(super) fn owner(map: &ClusterMap, subject: Subject) -> String {
@@ -72,7 +76,25 @@ fn expired_ids(map: &ClusterMap, target: &str, subjects: &[Subject], listed: &[B
     let expired = |&subject: &Subject| {
         map.expired_backups(subject, target, all.remove(&owner(map, subject)).unwrap_or_default())
     };
-    subjects.iter().flat_map(expired).map(|backup| backup.id.clone()).collect()
+    let expired = subjects.iter().flat_map(expired).filter(|backup| !is_last_whole(backup, listed));
+    expired.map(|backup| backup.id.clone()).collect()
+}
+
+/// Returns true if all later backups of the same owner lack lost blocks. Only this one can bring those back.
+fn is_last_whole(backup: &Backup, listed: &[Backup]) -> bool {
+    let later = listed.iter().filter(|other| other.owner == backup.owner && other.sequence > backup.sequence);
+    backup.missing_bytes == 0 && later.map(|other| other.missing_bytes).min().is_some_and(|least| least > 0)
+}
+
+/// Returns the first of the ranges that a backup lacks.
+fn missing_ranges(disks: &[SourceDisk]) -> Vec<LostRange> {
+    let all = disks.iter().flat_map(|disk| disk.missing.iter().map(move |range| (disk, range)));
+    let show = |(disk, range): (&SourceDisk, &Range<u64>)| LostRange {
+        volume: disk.name.clone(),
+        offset: range.start,
+        length: range.end - range.start,
+    };
+    all.take(MAX_REPORTED_RANGES).map(show).collect()
 }
 
 /// Returns the snapshots of a backup that was begun and never recorded, if they can still be stored.
@@ -186,6 +208,7 @@ impl Repository<'_> {
         existing: &[Backup],
     ) -> Result<Result<BackupReport, holdfast_backup_core::Error>, ApiError> {
         let source = self.source(&*self.shared.wait_for_newest_map().await, subject, &ids, existing).await?;
+        let missing = missing_ranges(&source.disks);
         let (backup, Statistics { read_bytes, added_bytes }) =
             match existing.iter().find(|b| b.source == source.source) {
                 // The interruption came after the repository had the backup.
@@ -209,7 +232,7 @@ impl Repository<'_> {
         let command = Command::Backup(BackupCommand::Stored { subject, backup: stored, plans });
         let recorded = self.shared.propose_until_done(command).await;
         recorded.map_err(|e| ApiError::new(ErrorKind::Refused, format!("the backup is stored, but {e}")))?;
-        Ok(Ok(BackupReport { backup, read_bytes, added_bytes }))
+        Ok(Ok(BackupReport { backup, read_bytes, added_bytes, missing }))
     }
 
     async fn source(
@@ -234,7 +257,8 @@ impl Repository<'_> {
                 None => None,
             };
             let name = map.export_name(id.volume).ok_or_else(deleted)?;
-            disks.push(SourceDisk { name, export: snapshot_export(map, id)?, changed });
+            let missing = queries::lost(self.shared, map, id).await?;
+            disks.push(SourceDisk { name, export: snapshot_export(map, id)?, changed, missing });
         }
         let snapshot = ids.first().and_then(|id| map.snapshot(*id)).ok_or_else(deleted)?;
         let kind = if snapshot.name.starts_with(SCHEDULED_SNAPSHOT) {

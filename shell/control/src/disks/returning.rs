@@ -5,7 +5,7 @@
 
 use super::DiskService;
 use crate::Shared;
-use crate::volumes::check::check_segment;
+use crate::volumes::check::Owners;
 use holdfast_cluster::{Command, Disk, DiskCommand};
 use holdfast_events::DiskEvent;
 use holdfast_types::{DiskId, SegmentId};
@@ -61,6 +61,7 @@ impl Check {
     /// Tries once to check each copy that is left. A copy that is catching up is checked when it is in sync.
     async fn pass(&mut self, shared: &Shared, disk: &Disk) {
         let copy = disk.copy();
+        let mut owners = Owners::new(shared);
         for segment in self.left.clone() {
             let map = shared.map();
             let Some(info) = map.segments.get(&segment).filter(|info| info.members.contains(&copy)) else {
@@ -72,7 +73,7 @@ impl Check {
                 continue;
             }
 
-            let Ok(checked) = check_segment(shared, info).await else { continue };
+            let Ok(Some(checked)) = owners.check(info.key).await else { continue };
             let volume = map.volumes.get(&segment.volume).map_or("", |volume| &volume.name);
             shared.events.scrubbed(volume, &checked.findings, checked.unlisted);
             self.bad_blocks += checked.findings.len() as u64 + checked.unlisted;

@@ -2,9 +2,10 @@
 //!
 //! The task keeps no state. It asks which blocks are still inherited, so another run continues where one has ended.
 
-use super::queries::blocks;
+use super::queries::{self, blocks};
+use super::take;
 use crate::Shared;
-use crate::rejection::{rejected, unexpected_result};
+use crate::rejection::{api_error, rejected, unexpected_result};
 use crate::tasks::space;
 use crate::tasks::worker::{self, deleted, volume_export};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -12,9 +13,12 @@ use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{Command, FlattenPlan, SnapshotCommand, SpaceNeed, Subject, TaskId};
 use holdfast_engine::{Input, SnapshotQuery};
-use holdfast_types::{BlockRange, EXTENT_BYTES, ExtentIndex, SEGMENT_BYTES, SegmentId, VolumeId};
+use holdfast_types::{
+    BlockRange, EXTENT_BYTES, ExtentIndex, SEGMENT_BYTES, SegmentId, SnapshotId, SnapshotKind, VolumeId,
+};
 use holdfast_worker::{Priority, VolumeJob};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -38,6 +42,9 @@ async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result
     shared.data.input(Input::Map(map.clone()));
     let segments = map.segments_to_flatten(volume).map_err(rejected)?;
     let salvages = map.lineages.get(&volume).ok_or_else(deleted)?.salvages;
+    let inherited_bytes = segments.last().map_or(0, |last| u64::from(last.index + 1) * SEGMENT_BYTES);
+    check_nothing_lost(shared, SnapshotId::live(volume)).await?;
+
     let measure = |segment| async move {
         let plan = plan(shared, segment).await?;
         let own = blocks(shared, segment, SnapshotQuery::Own).await?;
@@ -77,9 +84,69 @@ async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result
         Ok::<_, ApiError>(())
     };
     stream::iter(segments).map(copy).buffer_unordered(CONCURRENT_SEGMENTS).try_collect::<()>().await?;
+    wait_for_all_copies(shared, volume, inherited_bytes).await?;
+
     let command = Command::Snapshot(SnapshotCommand::Flattened { volume, salvages });
     let recorded = shared.propose_until_done(command).await;
     recorded.map(drop).map_err(|error| ApiError::new(ErrorKind::Refused, error.to_string()))
+}
+
+/// Fails if the state inherits lost blocks. Without the origin, they would read as zeros.
+async fn check_nothing_lost(shared: &Shared, state: SnapshotId) -> Result<(), ApiError> {
+    let map = shared.map();
+    let inheriting =
+        map.segments_with_losses(state).into_iter().filter(|index| map.origin_of(state, *index).is_some());
+
+    for index in inheriting {
+        if let Some(Range { start, .. }) = queries::lost_in_segment(shared, state, index).await?.first() {
+            let what = format!(
+                "the clone inherits lost blocks from byte {start} on, which cannot be copied; `holdfast volume losses` \
+                 lists them, so overwrite or discard them first"
+            );
+            return Err(ApiError::new(ErrorKind::Refused, what));
+        }
+    }
+    Ok(())
+}
+
+/// Waits until no salvage can take the copied blocks back (docs/decisions/0145).
+///
+/// The boundary of a snapshot follows these blocks in each log, so a copy that has it has them too.
+async fn wait_for_all_copies(
+    shared: &Shared,
+    volume: VolumeId,
+    inherited_bytes: u64,
+) -> Result<(), ApiError> {
+    let lagging = |who: &str| {
+        let what = format!(
+            "all blocks are copied, but the clone keeps its origin until {who} has them too; flatten it again when \
+             it is healthy"
+        );
+        ApiError::new(ErrorKind::Unavailable, what)
+    };
+
+    let map = shared.map();
+    let mut copies = map.segments_of(volume).flat_map(|info| map.salvageable_copies(info));
+    if let Some(away) = copies.find(|copy| !map.reachable(copy)) {
+        return Err(lagging(&format!("its copy on {}", map.host_name(away.host))));
+    }
+
+    // The leader deletes a nameless snapshot if this host fails.
+    let snapshots = take(shared, Subject::Volume(volume), String::new(), SnapshotKind::Origin).await?;
+    let marker = *snapshots.first().ok_or_else(deleted)?;
+    // A rollback may have brought lost blocks back meanwhile.
+    let checked = check_nothing_lost(shared, marker).await;
+    shared
+        .control
+        .propose(Command::Snapshot(SnapshotCommand::Delete { snapshots }))
+        .await
+        .map_err(api_error)?;
+    checked?;
+
+    match queries::is_on_all_copies(shared, marker, inherited_bytes).await {
+        true => Ok(()),
+        false => Err(lagging("each of its copies")),
+    }
 }
 
 async fn plan(shared: &Shared, segment: SegmentId) -> Result<FlattenPlan, ApiError> {

@@ -118,7 +118,7 @@ fn explain(map: &ClusterMap, subject: Subject, error: SnapshotError) -> ApiError
     ApiError::new(ErrorKind::Unavailable, format!("no snapshot was taken, because {reason}")).hint(hint)
 }
 
-/// Logs the last boundary of a salvaged volume again.
+/// Logs the last boundary of a salvaged volume again. The owners of version 0.1 do not restore it themselves.
 pub async fn restore_boundary(shared: Arc<Shared>, volume: VolumeId) {
     drive(&shared, RestoreBoundary::new(volume), |never| match never {}).await;
 }

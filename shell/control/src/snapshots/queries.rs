@@ -5,6 +5,7 @@ use crate::tasks::worker::deleted;
 use futures::{StreamExt, stream};
 use holdfast_api::snapshots::SpaceUsage;
 use holdfast_api::{ApiError, ErrorKind};
+use holdfast_backup_core::ranges;
 use holdfast_cluster::ClusterMap;
 use holdfast_engine::{Input, SnapshotQuery};
 use holdfast_types::{
@@ -41,6 +42,43 @@ pub(super) async fn blocks(
             Err(ApiError::new(ErrorKind::Unavailable, what))
         }
     }
+}
+
+/// Returns the ascending byte ranges that a state cannot read, because their segment was lost.
+pub async fn lost(shared: &Shared, map: &ClusterMap, state: SnapshotId) -> Result<Vec<Range<u64>>, ApiError> {
+    let mut found = Vec::new();
+    for index in map.segments_with_losses(state) {
+        lost_in_segment(shared, state, index)
+            .await?
+            .into_iter()
+            .for_each(|range| ranges::append(&mut found, range));
+    }
+    Ok(found)
+}
+
+/// Works like [`lost`], for one segment.
+pub async fn lost_in_segment(
+    shared: &Shared,
+    state: SnapshotId,
+    index: u32,
+) -> Result<Vec<Range<u64>>, ApiError> {
+    shared.data.input(Input::Map(shared.map()));
+    let runs =
+        blocks(shared, SegmentId { volume: state.volume, index }, SnapshotQuery::Lost(state.number)).await?;
+
+    let mut found = Vec::new();
+    let mut start = u64::from(index) * SEGMENT_BYTES;
+    for (count, is_lost) in runs {
+        let end = start + u64::from(count) * BLOCK_BYTES as u64;
+        found.extend(is_lost.then_some(start..end));
+        start = end;
+    }
+    Ok(found)
+}
+
+/// Returns true once every copy with which a salvage could continue has the snapshot, and false after a timeout.
+pub(super) async fn is_on_all_copies(shared: &Shared, id: SnapshotId, size: u64) -> bool {
+    ask(shared, id.volume, size, SnapshotQuery::OnAllCopies(id.number)).await.is_some()
 }
 
 /// Asks each segment in the first `bytes` of a volume. Returns the answers in order, or `None` if one is missing.

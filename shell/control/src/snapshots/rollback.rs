@@ -3,16 +3,20 @@
 use super::{queries, take, timed_name};
 use crate::Shared;
 use crate::procedures::drive;
-use crate::rejection::{api_error, rejected};
+use crate::rejection::{api_error, rejected, unexpected_result};
 use crate::tasks::worker::{self, deleted, snapshot_export, task_export};
-use holdfast_api::ApiError;
+use holdfast_api::{ApiError, ErrorKind};
+use holdfast_backup_core::ranges;
 use holdfast_cluster::{ClusterMap, Command, CommandError, SnapshotCommand, SpaceNeed, Subject, TaskId};
-use holdfast_engine::SnapshotQuery;
+use holdfast_engine::{Input, SnapshotQuery};
 use holdfast_procedures::Answer;
 use holdfast_procedures::rollback::{Difference, RollBack, RollbackAction, RollbackError};
-use holdfast_types::{BLOCK_BYTES, SEGMENT_BYTES, SegmentId, SnapshotId, SnapshotKind};
+use holdfast_types::{
+    BLOCK_BYTES, BlockRange, EXTENT_BYTES, SEGMENT_BYTES, SegmentId, SnapshotId, SnapshotKind, VolumeId,
+};
 use holdfast_worker::{Priority, VolumeJob, VolumeRollback};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// Fails if the rollback of a running VM may lack space, so that the VM is not stopped in vain.
@@ -92,20 +96,79 @@ async fn act(shared: &Shared, subject: Subject, task: TaskId, action: RollbackAc
             reply.with(take(shared, subject, name, SnapshotKind::Rollback).await)
         }
         RollbackAction::ListChanges { wanted, current, reply } => {
-            reply.with(queries::changed(shared, &map, wanted, current).await)
+            reply.with(list_changes(shared, &map, wanted, current).await)
         }
         RollbackAction::Measure(volumes, reply) => reply.with(measure(shared, task, &volumes).await),
-        RollbackAction::Overwrite(volumes, reply) => reply.with(match exports(&map, task, &volumes) {
-            Ok(exports) => {
-                worker::run(shared, &VolumeJob::Rollback(exports), Priority::Low, Some(task)).await
-            }
-            Err(error) => Err(error),
-        }),
+        RollbackAction::Overwrite(volumes, reply) => reply.with(overwrite(shared, task, &volumes).await),
     }
 }
 
+/// Lists the ranges that may differ. Fails if blocks are lost in `wanted` that the volume would have to show as zeros.
+async fn list_changes(
+    shared: &Shared,
+    map: &ClusterMap,
+    wanted: SnapshotId,
+    current: SnapshotId,
+) -> Result<Vec<Range<u64>>, ApiError> {
+    let live = SnapshotId::live(wanted.volume);
+
+    for index in map.segments_with_losses(wanted).into_iter().filter(|index| !map.has_base(live, *index)) {
+        if !queries::lost_in_segment(shared, wanted, index).await?.is_empty() {
+            let what = "the snapshot inherits lost blocks from an origin that the flattened volume has given up; \
+                        clone the snapshot instead";
+            return Err(ApiError::new(ErrorKind::Refused, what));
+        }
+    }
+    queries::changed(shared, map, wanted, current).await
+}
+
+async fn overwrite(shared: &Shared, task: TaskId, volumes: &[Difference]) -> Result<(), ApiError> {
+    let jobs = exports(shared, task, volumes).await?;
+    let () = worker::run(shared, &VolumeJob::Rollback(jobs.clone()), Priority::Low, Some(task)).await?;
+
+    for (difference, job) in volumes.iter().zip(jobs) {
+        for range in
+            job.lost_in_wanted.into_iter().flat_map(|range| ranges::gaps(&job.lost_in_current, range))
+        {
+            lose_again(shared, task, difference.wanted.volume, range).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Makes blocks unreadable that the wanted snapshot has lost, and that were written or discarded since.
+async fn lose_again(
+    shared: &Shared,
+    task: TaskId,
+    volume: VolumeId,
+    bytes: Range<u64>,
+) -> Result<(), ApiError> {
+    let mut offset = bytes.start;
+    while offset < bytes.end {
+        let map = shared.map();
+        check_holds(&map, task, volume)?;
+        let generation = map.writers.get(&volume).ok_or_else(deleted)?.generation;
+
+        // The disks copy these blocks for the snapshots, so each request covers one extent at most.
+        let end = bytes.end.min((offset + 1).next_multiple_of(EXTENT_BYTES as u64));
+        let segment = SegmentId { volume, index: (offset / SEGMENT_BYTES) as u32 };
+        let range = BlockRange::covering(offset % SEGMENT_BYTES, end - offset);
+
+        let (number, reply) = shared.replies.rewrites.expect();
+        shared.data.input(Input::Unwrite { number, segment, range, generation });
+        reply.await.map_err(|_| unexpected_result())?.map_err(|error| {
+            ApiError::new(
+                ErrorKind::Refused,
+                format!("cannot roll back the blocks at byte {offset}: {error}"),
+            )
+        })?;
+        offset = end;
+    }
+    Ok(())
+}
+
 async fn measure(shared: &Shared, task: TaskId, volumes: &[Difference]) -> Result<SpaceNeed, ApiError> {
-    let job = VolumeJob::MeasureRollback(exports(&shared.map(), task, volumes)?);
+    let job = VolumeJob::MeasureRollback(exports(shared, task, volumes).await?);
     let measured: Vec<BTreeMap<u32, u64>> = worker::run(shared, &job, Priority::Low, Some(task)).await?;
     let mut need = SpaceNeed::default();
     for (volume, segments) in volumes.iter().map(|it| it.wanted.volume).zip(measured) {
@@ -114,19 +177,29 @@ async fn measure(shared: &Shared, task: TaskId, volumes: &[Difference]) -> Resul
     Ok(need)
 }
 
-fn exports(map: &ClusterMap, task: TaskId, volumes: &[Difference]) -> Result<Vec<VolumeRollback>, ApiError> {
-    let export = |Difference { wanted, current, changed }: &Difference| {
-        // The export names the volume's writer, which must still be this task.
-        map.rollbacks
-            .get(&wanted.volume)
-            .filter(|rollback| rollback.task == Some(task))
-            .ok_or_else(deleted)?;
-        Ok(VolumeRollback {
-            volume: task_export(map, wanted.volume)?,
-            current: snapshot_export(map, *current)?,
-            wanted: snapshot_export(map, *wanted)?,
+/// Fails unless the task is still the volume's writer.
+fn check_holds(map: &ClusterMap, task: TaskId, volume: VolumeId) -> Result<(), ApiError> {
+    map.rollbacks.get(&volume).filter(|rollback| rollback.task == Some(task)).map(drop).ok_or_else(deleted)
+}
+
+async fn exports(
+    shared: &Shared,
+    task: TaskId,
+    volumes: &[Difference],
+) -> Result<Vec<VolumeRollback>, ApiError> {
+    let map = shared.map();
+    let mut jobs = Vec::new();
+
+    for Difference { wanted, current, changed } in volumes {
+        check_holds(&map, task, wanted.volume)?;
+        jobs.push(VolumeRollback {
+            volume: task_export(&map, wanted.volume)?,
+            current: snapshot_export(&map, *current)?,
+            wanted: snapshot_export(&map, *wanted)?,
             changed: changed.clone(),
-        })
-    };
-    volumes.iter().map(export).collect()
+            lost_in_current: queries::lost(shared, &map, *current).await?,
+            lost_in_wanted: queries::lost(shared, &map, *wanted).await?,
+        });
+    }
+    Ok(jobs)
 }

@@ -286,6 +286,7 @@ fn volume_with_health(
         revision: volume_revision(volume),
         snapshots: lineage.map_or(0, |lineage| lineage.listed().count() as u32),
         origin: origin.map(|name| name.trim_end_matches('@').into()),
+        lost_segments: map.segments_with_losses(holdfast_types::SnapshotId::live(volume.id)).len() as u32,
         reservations_version: map.shown_reservations(volume.id).map(|it| it.version()),
     }
 }

@@ -7,7 +7,7 @@ use holdfast_api::snapshots::{CreateClone, SubjectType};
 use holdfast_api::tasks::Task;
 use holdfast_api::volumes::Volume;
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, DiskContent, NewDisk, NewVm, ObjectType,
+    ClusterMap, Command, CommandError, CommandResult, DiskContent, NewClone, NewDisk, NewVm, ObjectType,
     SnapshotCommand, Subject, TaskCommand, TaskWork, Vm, VmCommand,
 };
 use holdfast_control::rejection::{rejected, unexpected_result};
@@ -54,8 +54,14 @@ impl Context {
         let map = self.newest_map().await;
         let origin = self.origin(&map, find_subject(&map, SubjectType::Volume, &name)?, &request).await?;
         let (origin, now) = (*origin.first().ok_or_else(deleted)?, unix_seconds());
-        let command = Command::Snapshot(SnapshotCommand::Clone { origin, name: request.name.clone(), now });
-        let created = self.propose(command).await;
+        let command = match request.copies {
+            // This command needs no new format.
+            None => SnapshotCommand::Clone { origin, name: request.name.clone(), now },
+            copies => SnapshotCommand::CreateClone(
+                NewClone { origin, name: request.name.clone(), now, copies }.into(),
+            ),
+        };
+        let created = self.propose(Command::Snapshot(command)).await;
         if created.is_err() {
             self.release_origin(&request, vec![origin]).await;
         }
@@ -84,11 +90,18 @@ impl Context {
     ) -> Result<Task, ApiError> {
         let (map, name) = (self.newest_map().await, &vm.name);
         let source = |origin: &SnapshotId| {
-            let (volume, size) = (map.volumes.get(&origin.volume)?, map.snapshot(*origin)?.size);
-            let (pool, content) = (volume.pool.clone(), Some(DiskContent::Clone(*origin)));
-            Some(NewDisk { size, pool, copies: volume.copies, content, ..NewDisk::default() })
+            let size = map.snapshot(*origin).ok_or_else(deleted)?.size;
+            let copies = map.copies_of_clone(origin.volume, request.copies).map_err(rejected)?;
+            let pool = map.volumes[&origin.volume].pool.clone();
+            Ok(NewDisk {
+                size,
+                pool,
+                copies,
+                content: Some(DiskContent::Clone(*origin)),
+                ..NewDisk::default()
+            })
         };
-        let sources: Vec<NewDisk> = origins.iter().map(source).collect::<Option<_>>().ok_or_else(deleted)?;
+        let sources: Vec<NewDisk> = origins.iter().map(source).collect::<Result<_, ApiError>>()?;
         let (new, _) = Blueprint::of(&map, vm, origins).ok_or_else(deleted)?.new_vm(
             &map,
             &request.name,

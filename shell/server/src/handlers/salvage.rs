@@ -1,20 +1,60 @@
-//! API handlers that resume volumes with their remaining copies. Acknowledged writes may be lost.
+//! API handlers that resume volumes with their remaining copies, and list the blocks that are lost.
 
+use super::snapshots::find_snapshot;
 use crate::context::Context;
 use crate::routes::Routes;
-use holdfast_api::volumes::{SALVAGE_ALL, SALVAGE_VOLUME, Salvaged};
+use holdfast_api::backups::LostRange;
+use holdfast_api::volumes::{LossQuery, Losses, SALVAGE_ALL, SALVAGE_VOLUME, Salvaged, VOLUME_LOSSES};
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{ClusterMap, Command, VolumeCommand, apply};
+use holdfast_cluster::{ClusterMap, Command, CommandError, Format, Subject, VolumeCommand, apply};
 use holdfast_control::rejection::rejected;
 use holdfast_control::{snapshots, unix_seconds};
 use holdfast_events::VolumeAction;
-use holdfast_types::VolumeId;
+use holdfast_types::{SnapshotId, VolumeId};
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 pub(super) fn routes(routes: Routes) -> Routes {
     routes
         .on(&SALVAGE_VOLUME, |ask| ask.host.salvage_volume(ask.path))
         .on(&SALVAGE_ALL, |ask| ask.host.salvage_all())
+        .on(&VOLUME_LOSSES, |ask| ask.host.losses(ask.path, ask.query))
+}
+
+/// Number of ranges after which a list of losses ends with the current segment.
+const PAGE_RANGES: usize = 1000;
+
+fn show(volume: &str, range: Range<u64>) -> LostRange {
+    LostRange { volume: volume.into(), offset: range.start, length: range.end - range.start }
+}
+
+/// Returns the volumes that a salvage of all of them changes, or the first refusal.
+///
+/// A salvage fails the task that was creating its volume. The task's other volumes are then gone too.
+fn try_out(map: &ClusterMap, volumes: BTreeSet<VolumeId>) -> Result<BTreeSet<VolumeId>, ApiError> {
+    let mut trial = map.clone();
+    let mut salvaged = BTreeSet::new();
+
+    for volume in volumes {
+        if trial.volumes.contains_key(&volume) {
+            apply(&mut trial, command(volume)).map_err(|error| refusal(map, volume, error))?;
+            salvaged.insert(volume);
+        }
+    }
+    Ok(salvaged)
+}
+
+fn refusal(map: &ClusterMap, volume: VolumeId, error: CommandError) -> ApiError {
+    match error {
+        CommandError::NothingToSalvage { .. } if !map.ranges_without_copy(volume).is_empty() => {
+            rejected(CommandError::FormatNotAgreed)
+        }
+        error => rejected(error),
+    }
+}
+
+fn command(volume: VolumeId) -> Command {
+    Command::Volume(VolumeCommand::Salvage { volume, now: unix_seconds() })
 }
 
 impl Context {
@@ -35,19 +75,27 @@ impl Context {
     }
 
     async fn salvage(&self, map: &ClusterMap, volumes: BTreeSet<VolumeId>) -> Result<Salvaged, ApiError> {
-        let command = |volume| Command::Volume(VolumeCommand::Salvage { volume, now: unix_seconds() });
         // A refusal for one volume must come before the others are changed.
-        let mut trial = map.clone();
-        volumes.iter().try_for_each(|id| apply(&mut trial, command(*id)).map(drop)).map_err(rejected)?;
+        let volumes = try_out(map, volumes)?;
         let mut stale = map.stale_volumes();
         stale.retain(|id, it| it.given_up > 0 && volumes.contains(id));
         let mut done = Salvaged { losses: holdfast_health::stale_losses(map, &stale), ..Salvaged::default() };
         for volume in volumes.iter().filter_map(|id| map.volumes.get(id)) {
             if !self.caller().dry_run {
                 self.propose(command(volume.id)).await?;
-                tokio::spawn(snapshots::restore_boundary(self.shared.clone(), volume.id));
+                if map.format < Format::V0_2 {
+                    tokio::spawn(snapshots::restore_boundary(self.shared.clone(), volume.id));
+                }
                 self.audit(VolumeAction::Salvaged { name: volume.name.clone() });
             }
+
+            done.losses.extend(holdfast_health::gone_losses(map, volume));
+            if map.format >= Format::V0_2 {
+                done.lost.extend(
+                    map.ranges_without_copy(volume.id).into_iter().map(|range| show(&volume.name, range)),
+                );
+            }
+
             let has_stray = map.segments_of(volume.id).any(|info| map.best_stray_copy(info).is_some());
             if has_stray {
                 done.losses.push(format!(
@@ -58,10 +106,29 @@ impl Context {
             }
             done.volumes.push(volume.name.clone());
             // A forgotten copy may be older than the volume's other segments, or may have been catching up.
-            if has_stray || stale.get(&volume.id).is_some_and(|it| it.is_mixed) {
+            if has_stray || stale.get(&volume.id).is_some_and(|it| it.mixing.is_some()) {
                 done.mixed.push(volume.name.clone());
             }
         }
         Ok(done)
+    }
+
+    async fn losses(self, name: String, query: LossQuery) -> Result<Losses, ApiError> {
+        let map = self.newest_map().await;
+        let volume = self.find_stored_volume(&name)?.id;
+        let state = match &query.snapshot {
+            Some(snapshot) => find_snapshot(&map, Subject::Volume(volume), snapshot)?[0],
+            None => SnapshotId::live(volume),
+        };
+
+        let mut lost = Vec::new();
+        for index in map.segments_with_losses(state).into_iter().filter(|index| *index >= query.from) {
+            if lost.len() >= PAGE_RANGES {
+                return Ok(Losses { lost, next: Some(index) });
+            }
+            let ranges = snapshots::queries::lost_in_segment(&self.shared, state, index).await?;
+            lost.extend(ranges.into_iter().map(|range| show(&name, range)));
+        }
+        Ok(Losses { lost, next: None })
     }
 }

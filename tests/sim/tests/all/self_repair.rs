@@ -281,7 +281,7 @@ fn a_copy_that_is_salvaged_during_its_resync_keeps_all_later_writes() {
         world.crash(survivor, Cut::KeepAll);
         world.run_until(LIMIT, "the stale copy reports", |w| !w.map().stale_volumes().is_empty())?;
         world.run_for(IDLE)?;
-        assert!(world.map().stale_volumes()[&volume].is_mixed);
+        assert!(world.map().stale_volumes()[&volume].mixing.is_some());
         world.faults.declared_lost.insert(disk_id(survivor, 0));
         let lost = Command::Host(HostCommand::Lost { host: survivor, accept_loss: true });
         for command in [lost, Command::Volume(VolumeCommand::Salvage { volume, now: UnixSeconds(0) })] {

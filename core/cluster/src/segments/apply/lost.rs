@@ -3,10 +3,13 @@
 
 use crate::apply::{Changed, Outcome};
 use crate::hosts::leases;
+use crate::segments::apply::aftermath;
 use crate::segments::damage::copy_to_salvage;
 use crate::segments::loss::{NO_DISKS, Survivors, continue_with, disown, survivors, too_few_survivors};
-use crate::segments::stray;
-use crate::{ClusterMap, CommandError, CopyCondition, SingleResult, UnixSeconds, VmExit, VmExitKind, vms};
+use crate::segments::{gone, stray};
+use crate::{
+    ClusterMap, CommandError, CopyCondition, Format, SingleResult, UnixSeconds, VmExit, VmExitKind, vms,
+};
 use alloc::{collections::BTreeSet, sync::Arc, vec, vec::Vec};
 use holdfast_types::{DiskId, HostId, SegmentId, SegmentInfo, VolumeId};
 
@@ -51,9 +54,13 @@ pub(crate) fn declare_lost(map: &mut ClusterMap, lost: &BTreeSet<DiskId>, accept
 pub(crate) fn salvage(map: &mut ClusterMap, volume: VolumeId, now: UnixSeconds) -> Outcome {
     let name = map.volumes.get(&volume).ok_or(CommandError::NoSuchVolume(volume))?.name.clone();
     map.segments_of(volume).try_for_each(|info| map.check_strays_known(info))?;
-    if map.segments_of(volume).any(|info| map.stale_source(info).or(map.best_stray_copy(info)).is_some()) {
+    let recreated = gone::plan(map, volume)?;
+    let goes_back =
+        map.segments_of(volume).any(|info| map.stale_source(info).or(map.best_stray_copy(info)).is_some());
+    if goes_back {
         end_guests(map, volume, now)?;
     }
+
     let (mut changed, mut gone) = (Changed::No, 0);
     for info in map.segments_of(volume).cloned().collect::<Vec<_>>() {
         let segment = info.key.segment;
@@ -76,15 +83,25 @@ pub(crate) fn salvage(map: &mut ClusterMap, volume: VolumeId, now: UnixSeconds) 
         };
         continue_with(map, segment, set);
         disown(map, segment, 1);
+        if map.format >= Format::V0_2 && map.segments[&segment].active.set.len() == 1 {
+            // The other copies start empty, so no choice between them is left.
+            map.differences.remove(&segment);
+        }
         changed = Changed::Yes;
     }
-    match changed {
-        Changed::No => Err(CommandError::NothingToSalvage { name, gone }),
-        Changed::Yes => {
-            crate::snapshots::mark_doubtful(map, volume);
-            Ok((SingleResult::Done, changed))
-        }
+    for (info, first) in recreated {
+        gone::recreate(map, &info, first);
+        changed = Changed::Yes;
     }
+    if changed == Changed::No {
+        return Err(CommandError::NothingToSalvage { name, gone });
+    }
+
+    match map.format >= Format::V0_2 {
+        true => aftermath::follow_salvage(map, volume, goes_back, now),
+        false => crate::snapshots::mark_doubtful(map, volume),
+    }
+    Ok((SingleResult::Done, changed))
 }
 
 /// Ends the processes that use the volume. A guest that remembers lost writes would damage its file systems.

@@ -8,6 +8,7 @@
 
 use crate::apply::Changed;
 use crate::pools::balance::may_balance;
+use crate::segments::departures;
 use crate::segments::evacuate::{has_extra_member, is_dispensable};
 use crate::volumes::apply::space;
 use crate::{ClusterMap, DiskState, HostState, SingleResult};
@@ -115,6 +116,7 @@ pub(crate) fn release(map: &mut ClusterMap, segment: SegmentKey, copy: ReplicaRe
     map.segments.update(segment.segment, |info| info.members.retain(|m| *m != copy));
     let id = segment.segment;
     space::members_changed(map, id);
+    departures::members_changed(map, id);
     if map.balancing.get(&id) == Some(&copy.disk) || !has_extra_member(map, &map.segments[&id]) {
         map.balancing.remove(&id);
     }

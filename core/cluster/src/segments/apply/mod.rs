@@ -2,12 +2,14 @@
 //! against the rules of replication.md §1 without trusting the proposer. A lost race yields `Stale`;
 //! `Refused` always means a rule violation.
 
+mod aftermath;
 pub(crate) mod damage;
 pub(crate) mod differences;
 pub(crate) mod lost;
 pub(crate) mod members;
 
 use crate::apply::Changed;
+use crate::segments::departures;
 use crate::segments::evacuate::{is_dispensable, may_join, wanted_copies};
 use crate::volumes::apply::copies::update_min_copies;
 use crate::{ClusterMap, SingleResult};
@@ -146,6 +148,8 @@ fn execute(map: &mut ClusterMap, command: SegmentCommand) {
                 members::release(map, segment, copy);
             }
             damage::activated(map, segment.segment);
+            departures::activated(map, segment.segment, &before.set);
+            departures::members_changed(map, segment.segment);
             crate::volumes::apply::space::members_changed(map, segment.segment);
             differences::settle(map, segment.segment);
         }

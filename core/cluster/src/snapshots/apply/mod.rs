@@ -8,8 +8,8 @@ pub(crate) mod rollback;
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
 use crate::volumes::{self, NewVolume};
 use crate::{
-    ClusterMap, CommandError, MAX_CLONE_DEPTH, MAX_SNAPSHOTS, MIN_SCHEDULE_SECONDS, Moment, NewSnapshot,
-    ObjectType, Schedule, SingleResult, SnapshotCommand, Subject, UnixSeconds, Volume, vms,
+    ClusterMap, CommandError, MAX_CLONE_DEPTH, MAX_SNAPSHOTS, MIN_SCHEDULE_SECONDS, Moment, NewClone,
+    NewSnapshot, ObjectType, Schedule, SingleResult, SnapshotCommand, Subject, Volume, vms,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
@@ -34,7 +34,10 @@ pub(crate) fn apply(map: &mut ClusterMap, command: SnapshotCommand) -> Outcome {
             snapshots.retain(|id| map.snapshot(*id).is_some_and(|snapshot| snapshot.is_pending));
             Ok(delete(map, &snapshots))
         }
-        SnapshotCommand::Clone { origin, name, now } => clone(map, origin, name, now),
+        SnapshotCommand::Clone { origin, name, now } => {
+            clone(map, &NewClone { origin, name, now, copies: None })
+        }
+        SnapshotCommand::CreateClone(new) => clone(map, &new),
         SnapshotCommand::Rollback { subject, snapshots, task, now } => {
             rollback::begin(map, subject, &snapshots, &task, now)
         }
@@ -301,9 +304,12 @@ pub(crate) fn mark_doubtful(map: &mut ClusterMap, volume: VolumeId) {
     lineage.snapshots.iter_mut().for_each(|snapshot| snapshot.make_mut().is_doubtful = true);
 }
 
-fn clone(map: &mut ClusterMap, origin: SnapshotId, name: String, created: UnixSeconds) -> Outcome {
+fn clone(map: &mut ClusterMap, new: &NewClone) -> Outcome {
+    let NewClone { origin, name, now: created, copies } = new.clone();
     let size = check_origin(map, origin)?;
-    let Volume { pool, copies, .. } = map.volumes[&origin.volume].clone();
+    let copies = map.copies_of_clone(origin.volume, copies)?;
+    let pool = map.volumes[&origin.volume].pool.clone();
+
     volumes::create(map, NewVolume { name, size, copies, pool, created, origin: Some(origin), near: None })
 }
 

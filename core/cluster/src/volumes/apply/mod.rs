@@ -66,6 +66,7 @@ pub(crate) fn create(map: &mut ClusterMap, new: NewVolume) -> Outcome {
             created,
             former_name: None,
             space: Default::default(),
+            departures: Default::default(),
         },
     );
     Ok((SingleResult::Volume(id), Changed::Yes))
@@ -261,7 +262,7 @@ fn check_capacity(
 }
 
 /// Places the segments of a volume of `size` bytes, from the index `first` on.
-fn plan_segments(
+pub(crate) fn plan_segments(
     map: &ClusterMap,
     pool: &str,
     copies: u8,

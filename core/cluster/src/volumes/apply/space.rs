@@ -72,3 +72,10 @@ pub(crate) fn members_changed(map: &mut ClusterMap, segment: SegmentId) {
         space.make_mut().new_copies.remove(&ended);
     }
 }
+
+/// Records that all copies of the segment are empty.
+pub(crate) fn forget_size(map: &mut ClusterMap, segment: SegmentId) {
+    if let Some(volume) = map.volumes.get_mut(&segment.volume) {
+        volume.space.make_mut().extents.remove(&segment.index);
+    }
+}

@@ -49,7 +49,7 @@ fn salvage(map: &mut ClusterMap, volume: VolumeId) {
     let info = (*map.segments[&SegmentId { volume, index: 0 }]).clone();
     let epoch = info.active.epoch;
     let trimmed = LogPosition::new(epoch, Lsn(50));
-    let report = CopyReport { condition: CopyCondition::Damaged, trimmed, last: trimmed };
+    let report = CopyReport { condition: CopyCondition::Damaged, trimmed, last: trimmed, last_write: Lsn(0) };
     for copy in info.members {
         ok(map, Command::Copy(CopyCommand::Report { segment: info.key, epoch, copy, report: report.into() }));
     }

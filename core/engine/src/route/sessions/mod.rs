@@ -15,7 +15,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use bytes::Bytes;
-use holdfast_cluster::SessionKey;
+use holdfast_cluster::{ClusterMap, SessionKey};
 use holdfast_scsi::Access;
 use holdfast_types::{
     BlockError, BlockRequest, BlockResult, CloseReason, ConnectionId, Exports, GatewayId, Generation,
@@ -574,6 +574,29 @@ impl Engine {
             session.registration = None;
             self.session_closed(now, connection, out);
             out.push(Output::SessionClose { connection, reason: CloseReason::Logout });
+        }
+    }
+
+    /// Closes the sessions of a newly salvaged volume that the map has replaced or ended. Only their fences have kept
+    /// them from writing, and the salvage may have taken those back.
+    pub(crate) fn end_replaced_sessions(&mut self, now: Time, before: &ClusterMap, out: &mut Outputs) {
+        let salvages =
+            |map: &ClusterMap, volume| map.lineages.get(&volume).map_or(0, |lineage| lineage.salvages);
+        let is_replaced = |of: &Registration| {
+            let current = self.map.sessions.get(&SessionKey { nexus: of.nexus.clone(), volume: of.volume });
+            current
+                .is_none_or(|it| it.ended || it.gateway.host != of.gateway.host || it.session != of.session)
+        };
+        let must_end = |session: &Session| {
+            let registration = session.registration.as_ref().filter(|_| session.registered.is_some());
+            registration.is_some_and(|of| {
+                salvages(before, of.volume) != salvages(&self.map, of.volume) && is_replaced(of)
+            })
+        };
+
+        let ending = self.sessions.open.iter().filter(|(_, session)| must_end(session));
+        for connection in Vec::from_iter(ending.map(|(connection, _)| *connection)) {
+            self.session_moved(now, connection, out);
         }
     }
 

@@ -28,6 +28,7 @@ fn engine() -> Engine {
         created: UnixSeconds(0),
         former_name: None,
         space: Default::default(),
+        departures: Default::default(),
     };
     // List this host in the map; otherwise it serves no client.
     let host = Host {

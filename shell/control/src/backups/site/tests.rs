@@ -40,6 +40,7 @@ fn site(cluster: &str) -> StoredSite {
 
 fn backup(name: &str, owner: &str, version: u64) -> LatestBackup {
     let backup = Backup {
+        missing_bytes: 0,
         id: owner.into(),
         original: None,
         name: name.into(),

@@ -18,7 +18,7 @@ use holdfast_types::{
     BLOCK_BYTES, BlockContent, Duration as Pace, HostId, ReplicaRef, SEGMENT_BYTES, SegmentCommandResult,
     SegmentInfo, SegmentKey, SnapshotNumber, VolumeId,
 };
-use owners::Owners;
+pub(crate) use owners::Owners;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::{BTreeSet, VecDeque};

@@ -1,0 +1,265 @@
+//! Tests what a salvage says, what it withdraws from the map, and how it replaces segments that have no copy.
+
+use crate::common::*;
+use holdfast_cluster::*;
+use holdfast_types::*;
+
+const DEMO: VolumeId = VolumeId(1);
+const NOW: UnixSeconds = UnixSeconds(1);
+
+fn ok(map: &mut ClusterMap, command: Command) -> CommandResult {
+    apply(map, command).expect("the command is accepted")
+}
+
+fn confirmed(hosts: u16, copies: u8, segments: u64) -> ClusterMap {
+    let mut map = cluster(hosts, copies, segments);
+    ok(&mut map, Command::RaiseFormat { to: Format::V0_2 });
+    map
+}
+
+/// Lets host 1 continue a segment without the copy of host 2.
+fn drop_copy(map: &mut ClusterMap, index: u32) {
+    let info = info(map, index);
+    let grant = SegmentCommand::Grant {
+        segment: info.key,
+        expect: info.granted.epoch,
+        owner: HostId(1),
+        owner_incarnation: ProcessIncarnation(1),
+        set: info.members.iter().filter(|copy| copy.host == HostId(1)).copied().collect(),
+        reason: GrantReason::Takeover,
+    };
+    assert_eq!(segment(map, grant), DONE);
+    activate(map);
+}
+
+/// Lets the uptime count for as long as the leader would.
+fn pause(map: &mut ClusterMap) {
+    while let Some(step) = map.uptime_step() {
+        ok(map, Command::CountUptime { to: Uptime(map.uptime.0 + step) });
+    }
+}
+
+fn set_silent(map: &mut ClusterMap, silent: bool) {
+    ok(
+        map,
+        Command::Disk(DiskCommand::Silent { disk: disk_of(2, 0), incarnation: DiskIncarnation(1), silent }),
+    );
+}
+
+fn give_up(map: &mut ClusterMap, host: u16) {
+    down(map, host);
+    ok(map, Command::Host(HostCommand::Lost { host: HostId(host), accept_loss: true }));
+}
+
+/// Gives up host 1, and lets host 2 report. Its logs have the START record of the epoch that dropped them, as after a
+/// clean stop. That record has LSN 2.
+fn lose_the_survivor(map: &mut ClusterMap, condition: CopyCondition, last_write: u64) {
+    give_up(map, 1);
+
+    for info in map.clone().segments_of(DEMO) {
+        let Some(copy) = learner(info) else { continue };
+        let last = info.active.tail;
+        let report = CopyReport { condition, trimmed: last, last, last_write: Lsn(last_write) }.into();
+        ok(
+            map,
+            Command::Copy(CopyCommand::Report { segment: info.key, epoch: info.active.epoch, copy, report }),
+        );
+    }
+}
+
+fn salvage(map: &mut ClusterMap) -> Result<CommandResult, CommandError> {
+    apply(map, Command::Volume(VolumeCommand::Salvage { volume: DEMO, now: NOW }))
+}
+
+fn begin_snapshot(map: &mut ClusterMap, volume: VolumeId, name: &str) -> SnapshotId {
+    let subject = Subject::Volume(volume);
+    let new =
+        NewSnapshot { subject, name: name.into(), description: None, kind: SnapshotKind::Manual, now: NOW };
+    ok(map, Command::Snapshot(SnapshotCommand::Begin(new.into())));
+    SnapshotId { volume, number: map.lineages[&volume].last }
+}
+
+fn snapshot(map: &mut ClusterMap, volume: VolumeId, name: &str) -> SnapshotId {
+    let id = begin_snapshot(map, volume, name);
+    let finish =
+        SnapshotCommand::Finish { subject: Subject::Volume(volume), snapshots: vec![id], was_frozen: false };
+    ok(map, Command::Snapshot(finish));
+    id
+}
+
+fn clone(map: &mut ClusterMap, origin: SnapshotId, copies: u8) -> Result<CommandResult, CommandError> {
+    let new = NewClone { origin, name: "child".into(), now: NOW, copies: Some(copies) };
+    apply(map, Command::Snapshot(SnapshotCommand::CreateClone(new.into())))
+}
+
+fn begin_rollback(map: &mut ClusterMap, to: SnapshotId) -> TaskId {
+    let task = NewTask { host: HostId(2), ..NewTask::default() }.into();
+    let subject = Subject::Volume(DEMO);
+    ok(map, Command::Snapshot(SnapshotCommand::Rollback { subject, snapshots: vec![to], task, now: NOW }));
+    TaskId(map.last_task)
+}
+
+#[test]
+fn a_volume_counts_as_mixed_exactly_if_its_segments_may_be_from_different_times() {
+    use CopyCondition::{Stale, StaleIncomplete};
+    type History = fn(&mut ClusterMap);
+
+    let together: History = |map| (0..2).for_each(|index| drop_copy(map, index));
+    let only_one: History = |map| drop_copy(map, 0);
+    let with_a_pause: History = |map| {
+        drop_copy(map, 0);
+        pause(map);
+        drop_copy(map, 1);
+    };
+    let for_two_reasons: History = |map| {
+        set_silent(map, true);
+        drop_copy(map, 0);
+        set_silent(map, false);
+        drop_copy(map, 1);
+    };
+    let one_returned: History = |map| {
+        (0..2).for_each(|index| drop_copy(map, index));
+        let second = info(map, 1);
+        assert_eq!(add(map, &second, learner(&second).expect("a stale copy")), DONE);
+        activate(map);
+        drop_copy(map, 1);
+    };
+
+    let cases = [
+        ("a clean stop", 2, together, Stale, 1, None),
+        ("writes after the departure", 2, together, Stale, 3, Some(Mixing::CaughtUp)),
+        ("the same in a single segment", 1, only_one, Stale, 3, None),
+        ("a resync from images", 1, only_one, StaleIncomplete, 0, Some(Mixing::Incomplete)),
+        ("a current segment", 2, only_one, Stale, 1, Some(Mixing::PartlyCurrent)),
+        ("two faults at different times", 2, with_a_pause, Stale, 1, Some(Mixing::LeftApart)),
+        ("the same without any write", 2, with_a_pause, Stale, 0, None),
+        ("a silent disk, then another fault", 2, for_two_reasons, Stale, 1, Some(Mixing::LeftApart)),
+        ("a copy that returned and left again", 2, one_returned, Stale, 1, Some(Mixing::LeftApart)),
+    ];
+    for (name, segments, history, condition, last_write, expected) in cases {
+        let mut map = confirmed(2, 2, segments);
+        history(&mut map);
+        lose_the_survivor(&mut map, condition, last_write);
+        assert_eq!(map.stale_volumes()[&DEMO].mixing, expected, "{name}");
+    }
+}
+
+#[test]
+fn departures_are_not_recorded_before_the_format_is_confirmed() {
+    let mut map = cluster(2, 2, 2);
+    (0..2).for_each(|index| drop_copy(&mut map, index));
+    assert_eq!((&*map.volumes[&DEMO].departures, map.last_departure), (&Departures::default(), None));
+
+    lose_the_survivor(&mut map, CopyCondition::Stale, 0);
+    assert_eq!(map.stale_volumes()[&DEMO].mixing, Some(Mixing::Unknown));
+}
+
+#[test]
+fn the_snapshots_and_tasks_that_a_stale_copy_has_missed_are_named() {
+    let mut map = confirmed(2, 2, 1);
+    let early = snapshot(&mut map, DEMO, "early");
+    drop_copy(&mut map, 0);
+    let mut untouched = map.clone();
+
+    let late = snapshot(&mut map, DEMO, "late");
+    let task = begin_rollback(&mut map, early);
+    ok(&mut map, Command::Task(TaskCommand::End { task, error: None, now: NOW }));
+
+    for (map, expected) in [(&mut untouched, (None, false)), (&mut map, (Some(late.number), true))] {
+        lose_the_survivor(map, CopyCondition::Stale, 1);
+        let stale = &map.stale_volumes()[&DEMO];
+        assert_eq!((stale.first_changed_snapshot, stale.lacks_task), expected);
+    }
+}
+
+#[test]
+fn a_salvage_fails_a_running_rollback_and_doubts_the_snapshots_of_clones() {
+    let mut map = confirmed(2, 2, 1);
+    let origin = snapshot(&mut map, DEMO, "gold");
+    clone(&mut map, origin, 2).expect("a clone");
+    let base_of_backup = snapshot(&mut map, VolumeId(2), "base");
+    drop_copy(&mut map, 0);
+    let task = begin_rollback(&mut map, origin);
+
+    lose_the_survivor(&mut map, CopyCondition::Stale, 1);
+    salvage(&mut map).expect("a stale copy is left");
+    assert!(map.tasks[&task].error.as_ref().is_some_and(|error| error.contains("was salvaged")));
+    assert!(map.snapshot(base_of_backup).is_some_and(|snapshot| snapshot.is_doubtful));
+}
+
+#[test]
+fn a_salvage_aborts_a_pending_snapshot_and_supersedes_all_earlier_requests() {
+    let mut map = confirmed(2, 2, 1);
+    drop_copy(&mut map, 0);
+    let pending = begin_snapshot(&mut map, DEMO, "pending");
+    lose_the_survivor(&mut map, CopyCondition::Stale, 1);
+
+    salvage(&mut map).expect("a stale copy is left");
+    assert_eq!(map.snapshot(pending), None);
+    assert_eq!(map.writers[&DEMO].generation.version(), map.version);
+}
+
+#[test]
+fn a_segment_without_a_copy_begins_again_as_lost_blocks() {
+    let mut map = confirmed(3, 1, 3);
+    ok(&mut map, Command::Volume(VolumeCommand::Resize { volume: DEMO, size: (3 << 30) + 8192 }));
+    activate(&mut map);
+    let before = snapshot(&mut map, DEMO, "before");
+    let old = info(&map, 3);
+    give_up(&mut map, old.members[0].host.0);
+    assert_eq!(map.ranges_without_copy(DEMO).last().map(|range| range.end), Some((3 << 30) + 8192));
+    assert_eq!(map.volumes_to_salvage(), [DEMO].into());
+
+    salvage(&mut map).expect("other disks work");
+    activate(&mut map);
+    assert!(losses(&map).is_empty() && map.unsettled_segments().count() == 0);
+    assert!(info(&map, 3).key != old.key && map.has_tombstone(old.key, &old.members[0]));
+
+    ok(&mut map, Command::Volume(VolumeCommand::Resize { volume: DEMO, size: 4 << 30 }));
+    let after = snapshot(&mut map, DEMO, "after");
+    let lost = |is_final| Some(LostBlocks { count: 2, is_final });
+    let states = [before, after, SnapshotId::live(DEMO)];
+    assert_eq!(states.map(|state| map.lost_blocks(state, 3)), [lost(true), lost(false), lost(false)]);
+}
+
+#[test]
+fn a_segment_is_given_up_only_if_no_copy_may_be_left_and_the_format_is_confirmed() {
+    let mut unconfirmed = cluster(2, 1, 2);
+    give_up(&mut unconfirmed, 1);
+
+    let mut unreported = confirmed(3, 2, 3);
+    let shared = (0..3).find(|index| info(&unreported, *index).members.iter().all(|copy| copy.host.0 < 3));
+    drop_copy(&mut unreported, shared.expect("hosts 1 and 2 share a segment"));
+    down(&mut unreported, 2);
+    give_up(&mut unreported, 1);
+
+    for mut map in [unconfirmed, unreported] {
+        assert!(matches!(salvage(&mut map), Err(CommandError::NothingToSalvage { gone: 1, .. })));
+    }
+
+    let mut without_disks = confirmed(1, 1, 1);
+    give_up(&mut without_disks, 1);
+    assert!(matches!(salvage(&mut without_disks), Err(CommandError::NoDiskForLostSegments { .. })));
+}
+
+#[test]
+fn a_lost_segment_gets_all_its_copies_back() {
+    let mut map = confirmed(4, 2, 1);
+    info(&map, 0).members.iter().for_each(|copy| give_up(&mut map, copy.host.0));
+
+    salvage(&mut map).expect("two disks work");
+    settle(&mut map, 1);
+    assert_eq!(info(&map, 0).active.set.iter().filter(|copy| map.reachable(copy)).count(), 2);
+}
+
+#[test]
+fn a_clone_may_have_fewer_copies_than_its_origin_but_not_more() {
+    let mut map = confirmed(3, 2, 1);
+    let origin = snapshot(&mut map, DEMO, "gold");
+    assert!(matches!(clone(&mut map, origin, 3), Err(CommandError::OriginHasFewerCopies { copies: 2, .. })));
+
+    (2..=3).for_each(|host| give_up(&mut map, host));
+    assert!(matches!(clone(&mut map, origin, 2), Err(CommandError::NotEnoughDisks { .. })));
+    clone(&mut map, origin, 1).expect("one disk works");
+    assert_eq!(map.volumes[&VolumeId(2)].copies, 1);
+}
