@@ -56,8 +56,9 @@ is dropped, so no volume has fewer copies meanwhile. The command returns at once
   holdfast disk lost 3fa2
   holdfast disk lost /dev/sdb --accept-loss
 
-Use this for a disk that is missing, silent or slow, that has a damaged copy, or whose host does not
-answer. A failed disk already counts as lost. If the disk comes back, it starts empty.
+Use this for a disk that is failed, missing, silent or slow, that has a damaged copy, or whose host
+does not answer. If the disk comes back, it starts empty. While a volume still needs its data, it is
+left unchanged instead, and `holdfast disk add PATH` takes it back.
 
 The command refuses if a segment would have too few in-sync copies left, because its last writes
 may exist nowhere else. With --accept-loss, that segment waits for `holdfast volume salvage`.")]

@@ -5,6 +5,7 @@ mod bitrot;
 mod conformance;
 mod copies;
 mod differences;
+mod disk_errors;
 mod disk_files;
 mod disk_names;
 mod evacuate;

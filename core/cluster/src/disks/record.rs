@@ -40,6 +40,7 @@ impl Disk {
     pub fn copy(&self) -> ReplicaRef {
         ReplicaRef { host: self.host, disk: self.id, incarnation: self.incarnation }
     }
+
     /// Returns true if the disk serves reads and writes.
     pub fn serves(&self) -> bool {
         matches!(self.state, DiskState::Ok | DiskState::Full)

@@ -6,6 +6,7 @@ mod common;
 mod copies;
 mod damage;
 mod differences;
+mod disk_errors;
 mod evacuate;
 mod headroom;
 mod locality;

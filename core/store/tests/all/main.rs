@@ -5,6 +5,7 @@ mod common;
 mod damage;
 mod discards;
 mod dropped_copies;
+mod errors;
 mod exhaustion;
 mod journal;
 mod one_checksum;

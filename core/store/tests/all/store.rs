@@ -127,7 +127,7 @@ fn a_write_with_a_wrong_checksum_never_reaches_the_journal() {
 }
 
 #[test]
-fn a_failed_flush_fails_the_whole_disk_permanently() {
+fn a_failed_flush_fails_the_whole_disk_until_it_is_opened_again() {
     let mut rig = rig();
     rig.call(|s, _, out| s.create_replica(key(1), out));
     rig.run(key(1), StoreOrder::Seal { epoch: Epoch(1) });

@@ -161,7 +161,7 @@ impl LocalDisks {
     }
 
     /// Lists one of this host's disks at the path that an operator has named, and tries to open it there. A lost disk is
-    /// taken back with its data.
+    /// taken back if its data is still needed.
     pub async fn adopt(
         &mut self,
         shared: &Arc<Shared>,
@@ -178,7 +178,7 @@ impl LocalDisks {
             disk.id
         );
 
-        if map.disks.get(&disk.id).is_some_and(Disk::is_lost) {
+        if map.check_may_open(disk.id).is_err() {
             shared.control.propose(Command::Disk(DiskCommand::TakeBack { disk: disk.id })).await?;
             map = shared.newest_map().await;
         }

@@ -40,6 +40,17 @@ fn two_hosts_and_a_tie_breaker_keep_all_invariants_under_random_faults() {
 }
 
 #[test]
+fn every_acknowledged_write_is_read_again_after_errors_that_pass() {
+    use FaultKind::{Away, Crash, Errors, Partition, Snapshots};
+    for seed in seeds(0..60) {
+        let faults =
+            [&[Errors][..], &[Errors, Crash, Partition], &[Errors, Away, Snapshots]][seed as usize % 3];
+        let faults = faults.iter().copied().collect();
+        run(&Options { seed, tie_breaker: seed % 2 == 0, faults, ..Options::default() });
+    }
+}
+
+#[test]
 fn the_disks_get_the_new_version_only_when_the_format_is_confirmed() {
     use holdfast_store::format::{FIRST_VERSION, VERSION};
     let all_have = |world: &World, version| {
