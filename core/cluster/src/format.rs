@@ -53,7 +53,7 @@ pub struct FormatSupport {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Upgrade {
     Confirmed,
-    /// Every host supports the format, and an operator may confirm it.
+    /// Every host that is not lost supports the format, and an operator may confirm it.
     Ready,
     Waiting {
         /// The hosts that run an earlier version.
@@ -72,7 +72,8 @@ impl ClusterMap {
 
         let mut earlier = Vec::new();
         let mut silent = Vec::new();
-        for host in self.members() {
+        // A lost host cannot be removed while it has last copies, and their salvage may wait for this format.
+        for host in self.members().filter(|host| !self.is_lost(host.id)) {
             let is_current =
                 |it: &&FormatSupport| it.daemon == host.incarnation && host.state.is_responsive();
             match heard.get(&host.id).filter(is_current) {
@@ -127,9 +128,10 @@ impl fmt::Display for Format {
 mod tests {
     use super::*;
     use crate::{Command, SingleCommand, UnixSeconds};
-    use crate::{Host, HostCommand, HostState, NewHost};
+    use crate::{Disk, DiskState, Host, HostCommand, HostState, NewHost};
     use alloc::vec;
     use holdfast_alarm::{AlarmChange, AlarmRegistry, Code, Problem, Subject};
+    use holdfast_types::{DiskId, DiskIncarnation};
 
     #[test]
     fn an_alarm_with_an_unknown_code_is_applied_and_stored_under_its_name() {
@@ -181,6 +183,27 @@ mod tests {
         map.hosts.get_mut(&expelled).expect("it is a member").is_expelled = true;
         let silent = vec![unheard, restarted, stopped];
         assert_eq!(map.upgrade(&heard), Upgrade::Waiting { earlier: vec![downgraded], silent });
+
+        let disk = Disk {
+            id: DiskId(1),
+            host: stopped,
+            incarnation: DiskIncarnation(1),
+            state: DiskState::Failed,
+            size: 1 << 40,
+            free: 1 << 40,
+            path: "/dev/sdb".into(),
+            boot_nonce: 0,
+            pool: "default".into(),
+            slow: false,
+            is_evacuating: false,
+            wear: Default::default(),
+            reclaimable: Default::default(),
+            journal: None,
+            errors: Default::default(),
+        };
+        map.disks.insert(disk.id, disk);
+        let waiting = Upgrade::Waiting { earlier: vec![downgraded], silent: vec![unheard, restarted] };
+        assert_eq!(map.upgrade(&heard), waiting, "nobody waits for a lost host");
 
         map.format = Format::KNOWN;
         assert_eq!(map.upgrade(&heard), Upgrade::Confirmed);

@@ -177,7 +177,7 @@ fn not_upgraded(status: &UpgradeStatus) -> ApiError {
     if status.earlier_hosts.is_empty() {
         let hosts = name_some(&status.silent_hosts, NAMED_HOSTS);
         return refusal(format!("no heartbeat shows the version of {hosts}"))
-            .hint("start the daemon there, or remove a host that will not return; then confirm again");
+            .hint("start the daemon there, or remove a host that will not return, or declare it lost; then confirm again");
     }
 
     let hosts = name_some(&status.earlier_hosts, NAMED_HOSTS);
