@@ -37,9 +37,11 @@ impl Format {
 const ABILITIES: &[(Format, &str)] = &[
     (Format::V0_2, "the return of a failed disk with its data"),
     (Format::V0_2, "the salvage of segments that have no copy left"),
-    (Format::V0_2, "clones with fewer copies than their origin"),
+    (Format::V0_2, "exact warnings before a salvage"),
+    (Format::V0_2, "volume clones with fewer copies than their origin"),
+    (Format::V0_2, "snapshots that wait for slow disks"),
     (Format::V0_2, "fast checks of empty space"),
-    (Format::V0_2, "alarms about full journals"),
+    (Format::V0_2, "alarms and refusals before copies fill a journal"),
 ];
 
 /// A daemon's statement in its heartbeats about the formats that it supports.

@@ -127,7 +127,8 @@ fn way_back(map: &ClusterMap, disk: &Disk) -> Option<String> {
 
 /// Returns the advice that precedes any other for data on lost disks.
 pub(crate) fn take_back(map: &ClusterMap) -> String {
-    let first = if map.format < Format::V0_2 { "confirm the upgrade, and then " } else { "" };
+    let confirm = "run `holdfast cluster confirm-upgrade`, and then ";
+    let first = if map.format < Format::V0_2 { confirm } else { "" };
     format!("if a failed disk works again, {first}take it back with `holdfast disk add PATH` on its host")
 }
 

@@ -118,8 +118,8 @@ pub fn gone_losses(map: &ClusterMap, volume: &Volume) -> Vec<String> {
     let bytes = Size(ranges.iter().map(|range| range.end - range.start).sum());
     if map.format < Format::V0_2 {
         return Vec::from([format!(
-            "Volume {name} has no copy of {bytes}. Requests to that part keep waiting until the cluster's new format \
-             is confirmed, and the volume is salvaged again."
+            "Volume {name} has no copy of {bytes}. Requests to that part keep waiting until you run \
+             `holdfast cluster confirm-upgrade`, and salvage the volume again."
         )]);
     }
 

@@ -109,7 +109,7 @@ fn explain(map: &ClusterMap, subject: Subject, error: SnapshotError) -> ApiError
             waited.as_millis() / 1000
         ),
         SnapshotError::Removed if map.format < Format::V0_2 => {
-            hint = "see `holdfast status`; until an upgrade to version 0.2 is confirmed, a slow snapshot is given up too";
+            hint = "see `holdfast status`; until you run `holdfast cluster confirm-upgrade`, a slow snapshot is given up too";
             format!("the segments of {subject} did not confirm it in time, or it was deleted")
         }
         SnapshotError::Removed => format!("the leader heard of no progress on {subject}, or it was deleted"),
