@@ -12,9 +12,9 @@ use holdfast_api::reservations::{Reservations, UNRESERVE_VOLUME};
 use holdfast_api::size::show;
 use holdfast_api::snapshots::{CLONE_VOLUME, SubjectType};
 use holdfast_api::volumes::{
-    self, CHECK_DIFFERENCES, CREATE_VOLUME, ChangedCopies, CreateVolume, DELETE_VOLUME, DeleteVolume,
-    LossQuery, Losses, RESIZE_VOLUME, RESOLVE_VOLUME, ResizeVolume, ResolveVolume, SALVAGE_VOLUME,
-    SET_VM_COPIES, SET_VOLUME_COPIES, SetCopies, VOLUME, VOLUME_LOSSES, VOLUMES,
+    self, CREATE_VOLUME, ChangedCopies, CreateVolume, DELETE_VOLUME, DeleteVolume, LossQuery, Losses,
+    RESIZE_VOLUME, RESOLVE_VOLUME, ResizeVolume, ResolveVolume, SALVAGE_VOLUME, SET_VM_COPIES,
+    SET_VOLUME_COPIES, SetCopies, VOLUME, VOLUME_LOSSES, VOLUMES,
 };
 use holdfast_control::copies_text;
 
@@ -256,7 +256,7 @@ impl Volume {
                     format!("The other copies of volume {name} are being rebuilt from those on {keep}.");
                 let request = ResolveVolume { keep };
                 context.dry_run(true).send(&RESOLVE_VOLUME, &name, &request)?;
-                check::report(context, &CHECK_DIFFERENCES, &name)?;
+                check::differences(context, &name)?;
                 let done = context.send(&RESOLVE_VOLUME, &name, &request)?;
                 output::done(context.json(), &done, &text)
             }

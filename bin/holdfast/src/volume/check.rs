@@ -4,17 +4,18 @@ use crate::failure::Failure;
 use crate::global::Context;
 use crate::host_names::HostNames;
 use crate::{output, task};
+use holdfast_api::ErrorKind;
 use holdfast_api::checks::{CheckFinding, CheckReport};
 use holdfast_api::endpoint::{Empty, Endpoint};
 use holdfast_api::size::show;
 use holdfast_api::tasks::Task;
-use holdfast_api::volumes::CHECK_VOLUME;
+use holdfast_api::volumes::{CHECK_DIFFERENCES, CHECK_VOLUME};
 
 /// Message for blocks that changed during every attempt to compare their copies.
 const TOO_BUSY: &str = "written too often to be compared: run it again when the volume is quieter.";
 
 /// Runs a check, and returns its report.
-pub fn report(
+fn report(
     context: &Context,
     check: &Endpoint<String, Empty, Empty, Task>,
     name: &str,
@@ -26,6 +27,14 @@ pub fn report(
     })?;
     let report = task.result.and_then(|result| serde_json::from_value::<CheckReport>(result).ok());
     report.ok_or(Failure::NoReport)
+}
+
+/// Checks the segments whose copies differ. A daemon of version 0.1 lacks that request, and checks the whole volume.
+pub fn differences(context: &Context, name: &str) -> Result<CheckReport, Failure> {
+    match report(context, &CHECK_DIFFERENCES, name) {
+        Err(Failure::Api(error)) if error.kind == ErrorKind::NotFound => report(context, &CHECK_VOLUME, name),
+        checked => checked,
+    }
 }
 
 /// Runs a check, and shows its findings. Fails if one was not repaired.
