@@ -184,6 +184,17 @@ check)
     says '192 MiB' holdfast vm show restored
     holdfast backup restore clone --as copy
     check_clone copy
+
+    # The sample of the latest format has nothing to confirm.
+    says 'No upgrade waits' holdfast cluster confirm-upgrade --dry-run 2>/dev/null ||
+        wait_until says 'holdfast cluster confirm-upgrade' holdfast status
+    holdfast cluster confirm-upgrade
+    says 'No upgrade waits' holdfast cluster confirm-upgrade
+    io copy 'write -P 4 0 4k'
+    end_process KILL
+    mv host confirmed
+    check_host confirmed
+    check_clone copy
     end_process KILL
     check_guard
     ;;

@@ -4,12 +4,13 @@
 
 use holdfast_cluster::{ClusterMap, Format};
 use holdfast_consensus::StoppedControl;
-use holdfast_tests::cluster::{Cluster, Options};
+use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::process::binary;
 use holdfast_tests::until;
 use holdfast_tests::wait::LIMIT;
 use holdfast_tests::writer::{WritePlan, Writer};
 use holdfast_types::HostId;
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 fn stored_map(cluster: &Cluster, n: usize) -> ClusterMap {
@@ -17,9 +18,25 @@ fn stored_map(cluster: &Cluster, n: usize) -> ClusterMap {
     stopped.expect("this build reads the database").map().clone()
 }
 
+/// Uses the requests whose messages differ between the formats, through each host.
+fn use_through_every_host(cluster: &Cluster, round: usize) {
+    for via in 1..=3 {
+        let name = format!("made-{round}-{via}");
+        cluster.cli(via, &["volume", "create", &name, "--size", "4M"]);
+        cluster.wait_healthy();
+        cluster.cli(via, &["volume", "check", &name]);
+
+        cluster.cli(via, &["volume", "snapshot", "create", VOLUME, &name]);
+        cluster.cli(via, &["volume", "snapshot", "rm", VOLUME, &name, "--yes"]);
+    }
+}
+
 #[test]
 #[ignore = "needs the program of an earlier version: ./x test upgrade --from PROGRAM"]
-fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_a_raised_format_prevents_a_downgrade() {
+fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_the_confirmation_prevents_a_downgrade() {
+    const CONFIRM: &[&str] = &["cluster", "confirm-upgrade", "--yes"];
+    const CLONE: &[&str] = &["volume", "clone", "made-0-1", "last", "--copies", "1"];
+
     let earlier = std::env::var_os("HOLDFAST_EARLIER").map(PathBuf::from);
     let earlier = earlier.expect("HOLDFAST_EARLIER names the program of an earlier version");
     let mut cluster = Cluster::with(Options { program: earlier.clone(), ..Options::new(3) });
@@ -27,53 +44,84 @@ fn hosts_are_upgraded_one_by_one_under_a_writer_and_only_a_raised_format_prevent
     cluster.run_vm("guest", &[]);
     let writer = Writer::start(WritePlan::through_any(&cluster, &[1, 2, 3]));
     writer.wait_more(300, LIMIT);
-    // The earlier version may have raised the format too, when it created the cluster.
-    let (owner, raised) = (cluster.owner(0), cluster.events("format-raised").len());
-    // The owner comes last, so that upgraded replicas serve an earlier owner. The first host goes back once.
+
+    // The owner comes last, so that upgraded replicas serve an earlier owner. The first host goes back once, when
+    // all hosts have run the new version together.
+    let owner = cluster.owner(0);
     let (first, second) = (owner % 3 + 1, (owner + 1) % 3 + 1);
     let (old, new) = (earlier.as_path(), binary());
-    let steps = [(first, new), (first, old), (first, new), (second, new), (owner, new)];
+    let steps = [(first, new), (second, new), (owner, new), (first, old), (first, new)];
+
     let mut earlier_format = None;
+    let mut not_upgraded = BTreeSet::from([1, 2, 3]);
     for (step, (n, program)) in steps.into_iter().enumerate() {
         cluster.cli(n, &["host", "stop"]);
         assert!(cluster.wait_exit(n).success());
         let format = stored_map(&cluster, n).format;
-        assert_eq!(*earlier_format.get_or_insert(format), format, "a host still has the earlier version");
+        assert_eq!(*earlier_format.get_or_insert(format), format, "nobody has confirmed the upgrade");
+
         cluster.install(n, program);
         cluster.start_host(n);
         cluster.wait_healthy();
+        if program == new {
+            not_upgraded.remove(&n);
+        } else {
+            not_upgraded.insert(n);
+        }
+
         // The guest migrates between the versions in both directions.
         for to in [n, owner] {
             if cluster.wait_vm_runs("guest", None) != to {
                 cluster.cli(n, &["vm", "migrate", "guest", "--to", &to.to_string()]);
             }
         }
-        for via in 1..=3 {
-            cluster.cli(via, &["volume", "create", &format!("made-{step}-{via}"), "--size", "4M"]);
-        }
-        cluster.wait_healthy();
+        use_through_every_host(&cluster, step);
         writer.wait_more(300, LIMIT);
+
+        if format == Format::KNOWN {
+            continue;
+        }
+        if not_upgraded.is_empty() {
+            until("every host asks for the confirmation", LIMIT, || {
+                cluster.all_report_problem("upgrade-unconfirmed")
+            });
+        } else {
+            let upgraded = (1..=3).find(|n| !not_upgraded.contains(n)).expect("a host is upgraded");
+            let said = cluster.refused(upgraded, CONFIRM);
+            assert!(said.contains("an earlier version of Holdfast still runs on"), "{said}");
+        }
     }
+
     let earlier_format = earlier_format.expect("a host was stopped");
     let is_raised = earlier_format != Format::KNOWN;
-    until("the cluster goes on to the later format", LIMIT, || {
-        !is_raised || cluster.events("format-raised").len() > raised
-    });
-    cluster.cli(1, &["volume", "create", "last", "--size", "4M"]);
+    if earlier_format < Format::V0_2 {
+        let said = cluster.refused(1, CLONE);
+        assert!(said.contains("holdfast cluster confirm-upgrade"), "{said}");
+    }
+
+    assert_eq!(cluster.json(1, CONFIRM)["state"], "confirmed");
+    cluster.cli(1, CLONE);
     until("every host has the whole log", LIMIT, || {
         (1..=3).all(|n| cluster.try_json(n, &["volume", "show", "last"]).is_some())
     });
+    if is_raised {
+        cluster.wait_event("format-raised", "was confirmed", "");
+    }
+
+    use_through_every_host(&cluster, steps.len());
     writer.wait_more(300, LIMIT);
     cluster.wait_healthy();
     cluster.cli(1, &["vm", "stop", "guest"]);
     let report = writer.stop();
     report.assert_intact(&cluster, &[1, 2, 3]);
     cluster.assert_copies_equal();
+
     cluster.kill_all();
     for map in (1..=3).map(|n| stored_map(&cluster, n)) {
         let made = map.volumes.values().filter(|volume| volume.name.starts_with("made-")).count();
-        assert_eq!((map.format, made), (Format::KNOWN, 3 * steps.len()));
+        assert_eq!((map.format, made), (Format::KNOWN, 3 * (steps.len() + 1)));
     }
+
     cluster.install(1, old);
     if is_raised {
         cluster.spawn(1);
