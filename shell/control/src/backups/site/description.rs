@@ -116,6 +116,7 @@ impl Site {
             shutdown: _,
             update: _,
             uptime: _,
+            last_departure: _,
             restored_settings: _,
             last_site_request: _,
             last_backup_sequence: _,
@@ -167,6 +168,7 @@ impl Site {
                     created: _,
                     former_name: _,
                     space: _,
+                    departures: _,
                 } = volume;
                 Object {
                     disk_of: users.get(id).copied().cloned(),
