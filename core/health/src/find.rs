@@ -7,7 +7,7 @@ use crate::guard_problems::{MAX_NAMED_HOSTS, guard_findings};
 use crate::host_problems::{HostFacts, SpaceHistory, console_certificate, hosts};
 use crate::path_problems::{is_of_storage, paths};
 use crate::segments::SegmentHealth;
-use crate::stale::stale_problem;
+use crate::stale::{awaited_copies_advice, stale_problem};
 use crate::vm_problems::check_vms;
 use alloc::borrow::Cow;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -328,10 +328,14 @@ fn lost(map: &ClusterMap, Loss { volume, segments, in_doubt, gone }: &Loss) -> V
     }
     if *gone > 0 {
         let what = format!("volume {volume}: {gone} of its {segments} segments have no in-sync copy left");
-        let next = format!(
-            "{take_back}; if the disks cannot be brought back, `holdfast volume salvage {volume}` gives up these segments \
-             and keeps the others; then restore what was lost from a backup"
-        );
+        let id = map.volumes.values().find(|it| it.name == *volume).map(|it| it.id);
+        let next = match id.and_then(|id| awaited_copies_advice(map, id)) {
+            Some(advice) => format!("{take_back}; {advice}"),
+            None => format!(
+                "{take_back}; if the disks cannot be brought back, `holdfast volume salvage {volume}` gives up these \
+                 segments and keeps the others; then restore what was lost from a backup"
+            ),
+        };
         found.push(Problem::new(Code::DataLost, subject(), what).advice(next));
     }
     found

@@ -39,6 +39,22 @@ pub(crate) fn stale_problem(map: &ClusterMap, stale: &StaleVolumes) -> Option<Pr
     Some(Problem::new(Code::CopiesStale, Subject::cluster(), what).advice(advice).affecting(stale.len()))
 }
 
+/// Returns the next step for a volume that has lost in-sync copies, if a stale copy may still turn up.
+pub fn awaited_copies_advice(map: &ClusterMap, volume: VolumeId) -> Option<String> {
+    let awaited = map.awaited_stale_copies(volume);
+    let first = awaited.first()?;
+    let hosts = map.host_names(BTreeSet::from_iter(awaited.iter().map(|copy| copy.host)));
+
+    let give_up = match map.is_responsive(first.host) {
+        true => format!("holdfast disk lost {}", first.disk),
+        false => format!("holdfast host lost {}", map.host_name(first.host)),
+    };
+    Some(format!(
+        "older copies may be left on {hosts}, so bring back the absent hosts and disks, and wait for their reports; \
+         only if that is impossible, give them up, beginning with `{give_up}`"
+    ))
+}
+
 /// Returns sentences on what a salvage of these volumes loses.
 pub fn stale_losses(map: &ClusterMap, stale: &StaleVolumes) -> Vec<String> {
     let Some(volumes) = names(map, stale, |_| true) else { return Vec::new() };

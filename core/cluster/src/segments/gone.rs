@@ -7,7 +7,7 @@ use crate::segments::departures;
 use crate::segments::loss::{NO_DISKS, remaining};
 use crate::volumes::apply::{plan_segments, space};
 use crate::{ClusterMap, CommandError, Format};
-use alloc::{sync::Arc, vec, vec::Vec};
+use alloc::{collections::BTreeSet, sync::Arc, vec, vec::Vec};
 use core::ops::Range;
 use holdfast_types::{
     ActiveConfig, BLOCK_BYTES, Epoch, Grant, LogPosition, LostSegment, ReplicaRef, SEGMENT_BYTES,
@@ -26,14 +26,36 @@ pub struct LostBlocks {
 impl ClusterMap {
     /// Returns true if all of S is lost, and no other member can hold an earlier state of the segment.
     pub(crate) fn is_gone(&self, info: &SegmentInfo) -> bool {
-        let may_have_data = |copy: ReplicaRef| {
-            let report = self.copy_report(info.key.segment, copy.disk);
-            self.is_last_resort(info, &copy) && report.is_none_or(|report| report.last != LogPosition::ZERO)
-        };
+        self.has_only_stale_members(info) && self.possible_stale_copies(info).is_empty()
+    }
 
+    fn has_only_stale_members(&self, info: &SegmentInfo) -> bool {
         remaining(&self.disks, &info.active.set, &NO_DISKS).count() == 0
-            && !remaining(&self.disks, &info.members, &NO_DISKS).any(may_have_data)
             && self.best_stray_copy(info).is_none()
+    }
+
+    /// Returns the members outside S that no operator has given up, unless they are known to be empty.
+    fn possible_stale_copies(&self, info: &SegmentInfo) -> Vec<ReplicaRef> {
+        let may_have_data = |copy: &ReplicaRef| {
+            let report = self.copy_report(info.key.segment, copy.disk);
+            self.is_last_resort(info, copy) && report.is_none_or(|report| report.last != LogPosition::ZERO)
+        };
+        remaining(&self.disks, &info.members, &NO_DISKS).filter(may_have_data).collect()
+    }
+
+    /// Returns the stale copies for which a salvage of the volume waits, because they are absent or have not reported.
+    pub fn awaited_stale_copies(&self, volume: VolumeId) -> Vec<ReplicaRef> {
+        let mut awaited = BTreeSet::new();
+
+        for info in self.segments_of(volume) {
+            if self.has_only_stale_members(info) && self.stale_source(info).is_none() {
+                let is_awaited = |copy: &ReplicaRef| {
+                    !self.reachable(copy) || self.copy_report(info.key.segment, copy.disk).is_none()
+                };
+                awaited.extend(self.possible_stale_copies(info).into_iter().filter(is_awaited));
+            }
+        }
+        awaited.into_iter().collect()
     }
 
     /// Returns true if a salvage would create the segment again.

@@ -243,6 +243,40 @@ fn a_segment_is_given_up_only_if_no_copy_may_be_left_and_the_format_is_confirmed
 }
 
 #[test]
+fn a_salvage_waits_for_each_copy_that_no_operator_has_given_up() {
+    let fail = |map: &mut ClusterMap, host: u16| {
+        let failed = DiskCommand::Failed { disk: disk_of(host, 0), incarnation: DiskIncarnation(1) };
+        ok(map, Command::Disk(failed));
+    };
+
+    let mut start = confirmed(2, 2, 1);
+    drop_copy(&mut start, 0);
+    let stale = learner(&info(&start, 0)).expect("a stale copy");
+
+    let mut in_sync_failed = start.clone();
+    give_up(&mut in_sync_failed, 2);
+    fail(&mut in_sync_failed, 1);
+
+    give_up(&mut start, 1);
+    let mut stale_failed = start.clone();
+    fail(&mut stale_failed, 2);
+    let mut stale_down = start.clone();
+    down(&mut stale_down, 2);
+
+    let cases = [
+        ("the in-sync copy is on a failed disk", in_sync_failed, vec![]),
+        ("the stale copy is on a failed disk", stale_failed, vec![stale]),
+        ("the stale copy's host is down", stale_down, vec![stale]),
+        ("the stale copy has not reported", start, vec![stale]),
+    ];
+    for (name, mut map, awaited) in cases {
+        assert_eq!(map.awaited_stale_copies(DEMO), awaited, "{name}");
+        assert!(map.ranges_without_copy(DEMO).is_empty() && map.volumes_to_salvage().is_empty(), "{name}");
+        assert!(matches!(salvage(&mut map), Err(CommandError::NothingToSalvage { .. })), "{name}");
+    }
+}
+
+#[test]
 fn a_lost_segment_gets_all_its_copies_back() {
     let mut map = confirmed(4, 2, 1);
     info(&map, 0).members.iter().for_each(|copy| give_up(&mut map, copy.host.0));

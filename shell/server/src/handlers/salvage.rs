@@ -45,11 +45,14 @@ fn try_out(map: &ClusterMap, volumes: BTreeSet<VolumeId>) -> Result<BTreeSet<Vol
 }
 
 fn refusal(map: &ClusterMap, volume: VolumeId, error: CommandError) -> ApiError {
-    match error {
-        CommandError::NothingToSalvage { .. } if !map.ranges_without_copy(volume).is_empty() => {
-            rejected(CommandError::FormatNotAgreed)
-        }
-        error => rejected(error),
+    if !matches!(error, CommandError::NothingToSalvage { .. }) {
+        return rejected(error);
+    }
+
+    match holdfast_health::awaited_copies_advice(map, volume) {
+        Some(advice) => rejected(error).hint(advice),
+        None if map.ranges_without_copy(volume).is_empty() => rejected(error),
+        None => rejected(CommandError::FormatNotAgreed),
     }
 }
 
@@ -90,6 +93,9 @@ impl Context {
             }
 
             done.losses.extend(holdfast_health::gone_losses(map, volume));
+            if let Some(advice) = holdfast_health::awaited_copies_advice(map, volume.id) {
+                done.losses.push(format!("A part of volume {} keeps waiting: {advice}.", volume.name));
+            }
             if map.format >= Format::V0_2 {
                 done.lost.extend(
                     map.ranges_without_copy(volume.id).into_iter().map(|range| show(&volume.name, range)),
