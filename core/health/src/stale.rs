@@ -65,8 +65,8 @@ pub fn stale_losses(map: &ClusterMap, stale: &StaleVolumes) -> Vec<String> {
     losses.extend(mixing_losses(map, stale, &hosts));
     losses.extend(names(map, stale, |it| it.lacks_task).map(|volumes| {
         format!(
-            "An import, a restore or a rollback of {volumes} ended while {hosts} was away. \
-             A salvage undoes all or a part of it, so repeat it before you use the data."
+            "An import, a restore, a rollback or a flatten of {volumes} ended while {hosts} was away. \
+             A salvage leaves old data or zeros in the blocks that it wrote, so repeat it or restore a backup."
         )
     }));
     losses.extend(snapshot_losses(map, stale));

@@ -22,7 +22,7 @@ pub struct Departures {
     last: Option<Uptime>,
     /// The disk whose own fault has caused the current round.
     faulty_disk: Option<DiskId>,
-    /// The map version at which a task last finished writing the volume while a copy was away.
+    /// The map version at which a task last finished writing the volume.
     pub(crate) filled: u64,
 }
 
@@ -113,7 +113,10 @@ pub(crate) fn members_changed(map: &mut ClusterMap, segment: SegmentId) {
 
 /// Notes that a task has finished writing the volume. The copies that are away may lack any part of that work.
 pub(crate) fn filled(map: &mut ClusterMap, volume: VolumeId) {
-    if let Some(volume) = map.volumes.get_mut(&volume).filter(|volume| !volume.departures.copies.is_empty()) {
+    if map.format < Format::V0_2 {
+        return;
+    }
+    if let Some(volume) = map.volumes.get_mut(&volume) {
         volume.departures.make_mut().filled = map.version + 1;
     }
 }

@@ -19,17 +19,21 @@ fn confirmed(hosts: u16, copies: u8, segments: u64) -> ClusterMap {
 
 /// Lets host 1 continue a segment without the copy of host 2.
 fn drop_copy(map: &mut ClusterMap, index: u32) {
-    let info = info(map, index);
+    grant_without_host_2(map, SegmentId { volume: DEMO, index });
+    activate(map);
+}
+
+fn grant_without_host_2(map: &mut ClusterMap, id: SegmentId) {
+    let info = map.segments[&id].clone();
     let grant = SegmentCommand::Grant {
         segment: info.key,
         expect: info.granted.epoch,
         owner: HostId(1),
         owner_incarnation: ProcessIncarnation(1),
-        set: info.members.iter().filter(|copy| copy.host == HostId(1)).copied().collect(),
+        set: info.members.iter().filter(|copy| copy.host != HostId(2)).copied().collect(),
         reason: GrantReason::Takeover,
     };
     assert_eq!(segment(map, grant), DONE);
-    activate(map);
 }
 
 /// Lets the uptime count for as long as the leader would.
@@ -56,7 +60,7 @@ fn give_up(map: &mut ClusterMap, host: u16) {
 fn lose_the_survivor(map: &mut ClusterMap, condition: CopyCondition, last_write: u64) {
     give_up(map, 1);
 
-    for info in map.clone().segments_of(DEMO) {
+    for info in map.clone().segments.values() {
         let Some(copy) = learner(info) else { continue };
         let last = info.active.tail;
         let report = CopyReport { condition, trimmed: last, last, last_write: Lsn(last_write) }.into();
@@ -170,6 +174,21 @@ fn the_snapshots_and_tasks_that_a_stale_copy_has_missed_are_named() {
         let stale = &map.stale_volumes()[&DEMO];
         assert_eq!((stale.first_changed_snapshot, stale.lacks_task), expected);
     }
+}
+
+#[test]
+fn a_flatten_that_a_disk_has_missed_is_named_if_that_disk_is_taken_back() {
+    let child = VolumeId(2);
+    let mut map = confirmed(2, 2, 1);
+    let origin = snapshot(&mut map, DEMO, "gold");
+    clone(&mut map, origin, 2).expect("a clone");
+    activate(&mut map);
+    grant_without_host_2(&mut map, SegmentId { volume: child, index: 0 });
+    activate(&mut map);
+
+    ok(&mut map, Command::Snapshot(SnapshotCommand::Flattened { volume: child, salvages: 0 }));
+    lose_the_survivor(&mut map, CopyCondition::Stale, 1);
+    assert!(map.stale_volumes()[&child].lacks_task);
 }
 
 #[test]

@@ -6,6 +6,7 @@
 pub(crate) mod rollback;
 
 use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
+use crate::segments::departures;
 use crate::volumes::{self, NewVolume};
 use crate::{
     ClusterMap, CommandError, MAX_CLONE_DEPTH, MAX_SNAPSHOTS, MIN_SCHEDULE_SECONDS, Moment, NewClone,
@@ -248,6 +249,8 @@ fn flattened(map: &mut ClusterMap, volume: VolumeId, salvages: u32) -> Outcome {
         return Err(CommandError::SalvagedMeanwhile { name });
     }
     lineage.make_mut().flattened_after = Some(lineage.last);
+    // The flatten does not wait for a disk that is given up, but an operator may take that disk back.
+    departures::filled(map, volume);
     release_unread_origin(map, volume);
     Ok((SingleResult::Done, Changed::Yes))
 }
