@@ -89,6 +89,9 @@ fn mixing_losses(map: &ClusterMap, stale: &StaleVolumes, hosts: &str) -> Vec<Str
             }
             Mixing::CaughtUp => format!("{hosts} has received only some of the later writes"),
             Mixing::PartlyCurrent => "other segments keep their latest writes".into(),
+            Mixing::Lagged => {
+                format!("the copies on {hosts} lagged behind the others before they were dropped")
+            }
             Mixing::LeftApart => format!("the copies on {hosts} fell behind at different times"),
             Mixing::Unknown => format!("the cluster has no record of when the copies on {hosts} fell behind"),
         };

@@ -36,6 +36,8 @@ pub struct StaleVolume {
 pub enum Mixing {
     /// A copy left before the cluster recorded such facts.
     Unknown,
+    /// A stale copy lacks records from before it left S, which the other copies may have acknowledged without it.
+    Lagged,
     /// The stale copies left S at different times.
     LeftApart,
     /// Other segments keep their latest writes.
@@ -50,6 +52,13 @@ pub enum Mixing {
 struct StaleCopy {
     report: CopyReport,
     departure: Option<Departure>,
+}
+
+impl StaleCopy {
+    /// Returns true if the copy may lack writes that were acknowledged while it was still in S.
+    fn has_lagged(&self) -> bool {
+        self.departure.is_some_and(|left| left.could_lag && self.report.last.lsn.next() < left.start)
+    }
 }
 
 impl ClusterMap {
@@ -115,10 +124,7 @@ impl ClusterMap {
 
         if is_read_only_since && !is_incomplete {
             // The task that filled the volume may have ended while a copy lagged, and had not left yet.
-            let has_lagged = |copy: &StaleCopy| {
-                copy.departure.is_some_and(|left| left.could_lag && copy.report.last.lsn.next() < left.start)
-            };
-            return StaleVolume { lacks_task: copies.iter().any(has_lagged), ..volume };
+            return StaleVolume { lacks_task: copies.iter().any(StaleCopy::has_lagged), ..volume };
         }
 
         let mixing = match is_incomplete {
@@ -149,7 +155,7 @@ impl ClusterMap {
             Some(left) if Some(left.round) > first_round && copy.report.last_write > Lsn(0) => {
                 Some(Mixing::LeftApart)
             }
-            Some(_) => None,
+            Some(_) => copy.has_lagged().then_some(Mixing::Lagged),
         };
 
         // A segment without any copy becomes unreadable, and so contributes no blocks.

@@ -149,6 +149,39 @@ fn a_volume_counts_as_mixed_exactly_if_its_segments_may_be_from_different_times(
 }
 
 #[test]
+fn one_of_three_copies_counts_as_mixed_if_it_lagged_before_it_left() {
+    for (last, expected) in [(9, None), (5, Some(Mixing::Lagged))] {
+        let mut map = confirmed(3, 3, 2);
+        let last = LogPosition::new(info(&map, 0).active.epoch, Lsn(last));
+        for index in 0..2 {
+            grant_without_host_2(&mut map, SegmentId { volume: DEMO, index });
+            let info = info(&map, index);
+            let epoch = info.granted.epoch;
+            let tail = LogPosition::new(epoch, Lsn(10));
+            assert_eq!(segment(&mut map, SegmentCommand::Activated { segment: info.key, epoch, tail }), DONE);
+        }
+        [1, 3].into_iter().for_each(|host| give_up(&mut map, host));
+
+        for info in [info(&map, 0), info(&map, 1)] {
+            let copy = learner(&info).expect("a stale copy");
+            let report =
+                CopyReport { condition: CopyCondition::Stale, trimmed: last, last, last_write: Lsn(2) }
+                    .into();
+            ok(
+                &mut map,
+                Command::Copy(CopyCommand::Report {
+                    segment: info.key,
+                    epoch: info.active.epoch,
+                    copy,
+                    report,
+                }),
+            );
+        }
+        assert_eq!(map.stale_volumes()[&DEMO].mixing, expected);
+    }
+}
+
+#[test]
 fn departures_are_not_recorded_before_the_format_is_confirmed() {
     let mut map = cluster(2, 2, 2);
     (0..2).for_each(|index| drop_copy(&mut map, index));
