@@ -101,7 +101,7 @@ export const volumeCreations: Creation[] = [
   },
   {
     type: "volume", label: "Salvage all…", role: "admin", isDangerous: true,
-    fits: () => all("alarm").some(({ code }) => ["copies-stale", "copies-damaged", "writes-in-doubt"].includes(code)),
+    fits: () => all("alarm").some(({ code }) => ["copies-stale", "copies-damaged", "writes-in-doubt", "data-lost"].includes(code)),
     run: () =>
       openDialog({
         title: "Salvage all waiting volumes?",

@@ -111,6 +111,7 @@ export function Volume({ name }: { name: string }) {
         ["Size", bytes(volume.size)], ["Copies", volume.copies], ["Pool", volume.pool],
         ["Used by", owner && (one("vm", owner) ? <a href={`/vms/${owner}`}>{owner}</a> : `image ${owner}`)],
         ["Clone of", volume.origin && <Origin of={volume.origin} />],
+        ["Losses", !!volume.lost_segments && <>Blocks were given up in a salvage. <code>holdfast volume losses {volume.name}</code> lists those that are still unreadable.</>],
         ["Created", <Age at={volume.created_ms} />],
       ]} />
       {may("viewer") && <Details volume={volume} />}
