@@ -99,7 +99,8 @@ first checks them, which reads the whole volume.")]
   holdfast volume flatten test
 
 After an interruption, run the command again; it continues with the remaining blocks. Snapshots
-that the clone already has keep reading the origin until they are deleted.")]
+that the clone already has keep reading the origin until they are deleted. While a copy of the clone
+is away, the clone keeps its origin, and the command fails.")]
     Flatten {
         /// Name of the clone
         #[arg(value_parser = value::name)]
@@ -150,8 +151,8 @@ map, it also continues with the most recent one, which may be empty.
 If no in-sync copy is left, a segment continues with a stale copy, and loses the writes that this
 copy has missed. Its virtual machines restart. Disconnect other clients first.
 
-If no copy at all is left, the segment is given up, and the command lists its bytes. Reads of them
-fail until they are written again. The rest of the volume works.")]
+If all its copies are declared lost, the segment is given up, and the command lists its bytes. Reads
+of them fail until they are written again. The rest of the volume works.")]
     Salvage {
         /// Volume name
         #[arg(value_parser = value::stored_volume, required_unless_present = "all")]

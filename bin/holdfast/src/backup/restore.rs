@@ -49,7 +49,7 @@ pub struct Restore {
     /// Give the virtual machine new MAC addresses, a new UUID and a new cloud-init ID
     #[arg(long)]
     new_identity: bool,
-    /// Write zeros for data that cannot be read, and list those ranges
+    /// Write zeros for data that cannot be read or that the backup lacks, and list those ranges
     #[arg(long)]
     accept_loss: bool,
     /// Restore even if retention then deletes backups; in place, even if initiators are connected or a host does not answer;
