@@ -2,7 +2,7 @@
 //!
 //! A large volume or the death of a host brings thousands of grants at once. Their messages and journal entries would
 //! queue ahead of all writes, and their uncommitted records could fill the journals. Only a window of them is therefore
-//! under way, and the volumes take turns. An owner that gets a client's request begins without waiting for its turn.
+//! under way, and the volumes take turns. An owner for which a client waits begins without a turn.
 
 use crate::Engine;
 use crate::io::Outputs;
@@ -52,14 +52,19 @@ impl Activations {
         if self.turns.len() > ACTIVATION_WINDOW / 2 { 0 } else { ACTIVATION_WINDOW - self.turns.len() }
     }
 
-    /// Gives a turn to the first segment of the next volume.
-    fn next_turn(&mut self, now: Time) -> Option<SegmentKey> {
-        let mut later = self.queued.range(VolumeId(self.last.0 + 1)..);
-        let segment = *later.next().or(self.queued.first_key_value())?.1.first()?;
-        self.forget(segment);
-        self.last = segment.segment.volume;
-        self.turns.insert(segment, now + TURN);
-        Some(segment)
+    /// Gives a turn to the first segment of the next volume. Forgets the owners that have begun without one.
+    fn next_turn(&mut self, now: Time, is_queued: impl Fn(&SegmentKey) -> bool) -> Option<SegmentKey> {
+        loop {
+            let mut later = self.queued.range(VolumeId(self.last.0 + 1)..);
+            let segment = *later.next().or(self.queued.first_key_value())?.1.first()?;
+            self.forget(segment);
+
+            if is_queued(&segment) {
+                self.last = segment.segment.volume;
+                self.turns.insert(segment, now + TURN);
+                return Some(segment);
+            }
+        }
     }
 }
 
@@ -69,7 +74,9 @@ impl Engine {
         let is_activating =
             |key: &SegmentKey| self.copies.owners.get(key).is_some_and(|it| it.owner.is_activating());
         for _ in 0..self.activations.free_turns(now, is_activating) {
-            let Some(segment) = self.activations.next_turn(now) else { break };
+            let is_queued =
+                |key: &SegmentKey| self.copies.owners.get(key).is_some_and(|it| it.owner.is_queued());
+            let Some(segment) = self.activations.next_turn(now, is_queued) else { break };
             self.with_owner(now, segment, out, |owner, o| owner.begin(now, o));
         }
     }
@@ -87,7 +94,15 @@ mod tests {
 
     fn begin(activations: &mut Activations, now: Time, are_done: bool) -> Vec<SegmentKey> {
         let count = activations.free_turns(now, |_| !are_done);
-        (0..count).map_while(|_| activations.next_turn(now)).collect()
+        (0..count).map_while(|_| activations.next_turn(now, |_| true)).collect()
+    }
+
+    #[test]
+    fn an_owner_that_has_begun_by_itself_takes_no_turn() {
+        let mut activations = Activations::default();
+        (0..1000).for_each(|index| activations.push(key(1, index)));
+        assert_eq!(activations.next_turn(Time(0), |key| key.segment.index >= 900), Some(key(1, 900)));
+        assert_eq!(activations.turns.len(), 1);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! activated in-sync set and S' is the granted set. r() is a set's seal quorum, and w() is its write quorum.
 //!
 //! ```text
-//! Queued ──its turn, or a request──> Sealing
+//! Queued ──its turn, a request, a session's fence or a check──> Sealing
 //! Sealing ──r(base) seals, including the local copy──> Fetching ──local log holds the best tail──> Equalising
 //!    Equalising ──w(S') hold START──> Leases ──r(base) have no lease left──> Recording ──recorded──> Active
 //!    any ──another grant──> Ended
@@ -115,9 +115,15 @@ impl Owner {
     pub fn begin(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         if let Phase::Queued = self.phase {
             self.activation.began = now;
+            self.activation.stuck_check_at = now + self.config.activation_timeout;
             self.phase(now, Phase::Sealing, out);
             self.seal_all(now, out);
         }
+    }
+
+    /// Returns true until [`Self::begin`].
+    pub fn is_queued(&self) -> bool {
+        matches!(self.phase, Phase::Queued)
     }
 
     /// Returns true from [`Self::begin`] until the epoch is active or superseded.

@@ -278,6 +278,8 @@ impl Owner {
         if self.ended() {
             return;
         }
+        self.begin(now, out);
+
         let copies: BTreeSet<ReplicaRef> = self.set.iter().copied().collect();
         let mut remaining: BTreeSet<ExtentIndex> = match scope {
             CheckScope::Listed => BTreeSet::new(),

@@ -379,6 +379,12 @@ impl Owner {
         if self.ended() {
             return;
         }
+
+        // A client waits for a session's fence. A gateway's fence may come for all segments at once, and takes its turn.
+        if session.is_some() {
+            self.begin(now, out);
+        }
+
         self.fences.wanted.insert((gateway, session));
         if self.active() {
             self.begin_fences(now, out);

@@ -71,6 +71,17 @@ impl Rig {
         rig
     }
 
+    /// Returns a rig whose owner has waited for its turn for a minute.
+    fn queued(count: u16, hung: &[u16]) -> Rig {
+        let mut rig = Rig::new(count, hung);
+        rig.proposals.clear();
+        rig.info.granted.epoch = Epoch(2);
+        let links = rig.copies.keys().copied().collect();
+        rig.owner = Owner::new(rig.now, HostId(1), &rig.info, &links, OwnerConfig::default());
+        rig.advance(ms(60_000));
+        rig
+    }
+
     /// Applies the last proposed grant and returns a rig with the new owner.
     fn granted(mut self) -> Rig {
         let Some((_, SegmentCommand::Grant { expect, owner, owner_incarnation, set, .. })) =
@@ -481,4 +492,28 @@ fn a_drop_is_reported_once_even_if_its_proposal_is_retried() {
         rig.advance(ms(500));
         assert_eq!(said(&rig), times);
     }
+}
+
+#[test]
+fn the_wait_for_a_turn_does_not_count_against_a_slow_disk() {
+    let mut rig = Rig::queued(2, &[2]);
+    rig.call(|owner, now, out| owner.begin(now, out));
+    rig.advance(ms(700));
+    assert_eq!(rig.sets(), []);
+
+    rig.advance(ms(200));
+    assert_eq!(rig.sets(), [(HostId(1), vec![1])]);
+}
+
+#[test]
+fn a_sessions_fence_or_a_check_skips_the_queue_but_a_gateways_fence_does_not() {
+    let mut rig = Rig::queued(3, &[]);
+    rig.call(|owner, now, out| owner.fence(now, GATEWAY, None, out));
+    assert!(rig.owner.is_queued());
+    rig.call(|owner, now, out| owner.fence(now, GATEWAY, Some(SessionId(1)), out));
+    assert!(rig.owner.is_activating());
+
+    let mut rig = Rig::queued(3, &[]);
+    rig.owner.start_check(rig.now, ms(0), CheckScope::Listed, &mut Vec::new());
+    assert!(rig.owner.is_activating());
 }
