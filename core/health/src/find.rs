@@ -495,6 +495,21 @@ mod tests {
     }
 
     #[test]
+    fn a_filling_journal_is_a_warning_and_then_critical() {
+        for (extra, code) in [(69, None), (70, Some(Code::JournalNearlyFull)), (95, Some(Code::JournalFull))]
+        {
+            let mut map = map(&[HostState::Up]);
+            let fill =
+                holdfast_types::JournalFill { size: 400, limit: 100, per_copy: 2, per_snapshot: 1, extra };
+            let disk = Disk { journal: Some(fill.into()), ..disk_of(HostId(1)) };
+            map.disks.insert(disk.id, disk);
+
+            let found: Vec<Code> = crate::disk_problems::disks(&map).map(|problem| problem.code).collect();
+            assert_eq!(found, Vec::from_iter(code));
+        }
+    }
+
+    #[test]
     fn a_change_of_copies_or_owner_blocks_a_segment_only_after_a_failed_attempt() {
         let mut map = map(&[HostState::Up, HostState::Up, HostState::Up, HostState::Down]);
         let disks = [1, 2, 3, 4].map(|host| disk_of(HostId(host)));

@@ -119,3 +119,14 @@ fn copies_get_a_quarter_of_a_hosts_memory_once_the_format_is_confirmed() {
     assert_eq!(map.journal_report(&map.disks[&disk_of(1, 0)], JournalFill::default()), None);
     apply(&mut map, create(12)).expect("a host of version 0.1 accepts it too");
 }
+
+#[test]
+fn a_new_volume_leaves_room_for_the_snapshots_that_raised_copies_have_yet_to_receive() {
+    let mut map = with_snapshot(2, 1);
+    set_fill(&mut map, 2, 70);
+    let raise = VolumeCommand::SetCopies { subject: Subject::Volume(DEMO), copies: 2, may_lower: false };
+    apply(&mut map, Command::Volume(raise)).expect("two copies and their snapshots take 6 %");
+
+    assert!(matches!(apply(&mut map, create(3)), Err(CommandError::JournalFull { .. })));
+    apply(&mut map, create(2)).expect("4 % are left");
+}

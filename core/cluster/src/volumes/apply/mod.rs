@@ -278,7 +278,10 @@ pub(crate) fn plan_segments(
 
     let mut sharing: BTreeMap<HostId, u64> = BTreeMap::new();
     candidates.iter().for_each(|disk| *sharing.entry(disk.replica.host).or_default() += 1);
-    let headroom = |copy: ReplicaRef| map.headroom(copy.disk, sharing[&copy.host], 0);
+    let awaited = map.awaited_snapshots();
+    let headroom = |copy: ReplicaRef| {
+        map.headroom(copy.disk, sharing[&copy.host], awaited.get(&copy.disk).copied().unwrap_or(0))
+    };
     let capacity = |copy: ReplicaRef| Capacity { bytes: room.on(copy.disk), copies: headroom(copy).copies };
 
     place_segments(&candidates, capacity, &owned, usize::from(copies), lengths, near).map_err(|error| {
