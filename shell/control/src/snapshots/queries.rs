@@ -2,7 +2,7 @@
 
 use crate::Shared;
 use crate::tasks::worker::deleted;
-use futures::{StreamExt, stream};
+use futures::{FutureExt, StreamExt, stream};
 use holdfast_api::snapshots::SpaceUsage;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::ranges;
@@ -15,7 +15,31 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use tokio::sync::oneshot;
 
+/// Maximum number of segments with data that are asked at once. Their answers may need reads.
 const MAX_CONCURRENT_QUERIES: usize = 16;
+/// The same for segments with little or no data, of which a large volume has thousands.
+const MAX_CONCURRENT_EMPTY_QUERIES: usize = 256;
+
+/// Calls `ask` for the `indexes` of a volume's segments, and returns the answers by index. Ends at the first error.
+pub(super) async fn ask_each<T, E, F: Future<Output = Result<T, E>>>(
+    map: &ClusterMap,
+    volume: VolumeId,
+    indexes: Range<u32>,
+    ask: impl Fn(SegmentId) -> F,
+) -> Result<BTreeMap<u32, T>, E> {
+    let (empty, written): (Vec<u32>, Vec<u32>) =
+        indexes.partition(|index| map.copy_bytes(SegmentId { volume, index: *index }) == 0);
+
+    let mut all = BTreeMap::new();
+    for (group, at_once) in [(empty, MAX_CONCURRENT_EMPTY_QUERIES), (written, MAX_CONCURRENT_QUERIES)] {
+        let numbered = |index: u32| ask(SegmentId { volume, index }).map(move |answer| (index, answer));
+        let mut answers = stream::iter(group).map(numbered).buffer_unordered(at_once);
+        while let Some((index, answer)) = answers.next().await {
+            all.insert(index, answer?);
+        }
+    }
+    Ok(all)
+}
 
 fn ask_segment(
     shared: &Shared,
@@ -88,15 +112,14 @@ async fn ask(
     bytes: u64,
     query: SnapshotQuery,
 ) -> Option<Vec<SnapshotAnswer>> {
-    shared.data.input(Input::Map(shared.map()));
-    let ask = |index| ask_segment(shared, SegmentId { volume, index }, query);
-    let mut answers =
-        stream::iter(0..bytes.div_ceil(SEGMENT_BYTES) as u32).map(ask).buffered(MAX_CONCURRENT_QUERIES);
-    let mut all = Vec::new();
-    while let Some(answer) = answers.next().await {
-        all.push(answer.ok()??);
-    }
-    Some(all)
+    let map = shared.map();
+    shared.data.input(Input::Map(map.clone()));
+
+    let ask = |segment: SegmentId| {
+        ask_segment(shared, segment, query).map(|answer| answer.ok().flatten().ok_or(()))
+    };
+    let answers = ask_each(&map, volume, 0..bytes.div_ceil(SEGMENT_BYTES) as u32, ask).await.ok()?;
+    Some(answers.into_values().collect())
 }
 
 /// Returns byte ranges that include every difference between two snapshots of a volume. They start at extents.
@@ -171,4 +194,21 @@ pub(super) async fn segment_usage(
         }
     }
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::Cell;
+
+    #[test]
+    fn empty_segments_are_asked_many_at_a_time() {
+        let asked = Cell::new(0);
+        let ask = |_: SegmentId| {
+            asked.set(asked.get() + 1);
+            std::future::pending::<Result<(), ()>>()
+        };
+        assert_eq!(ask_each(&ClusterMap::default(), VolumeId(1), 0..16_384, ask).now_or_never(), None);
+        assert_eq!(asked.get(), MAX_CONCURRENT_EMPTY_QUERIES);
+    }
 }

@@ -65,10 +65,12 @@ async fn add_estimate(
     let changed = queries::changed(shared, map, wanted, current).await?;
     need.add_ranges(wanted.volume, changed.into_iter().map(|range| range.start..range.end.min(old_end)));
     // The segments that a resize has added return to zeros, so only their data is replaced.
-    for info in map.segments_of(wanted.volume).skip((old_end / SEGMENT_BYTES) as usize) {
-        let runs = queries::blocks(shared, info.key.segment, SnapshotQuery::Own).await?;
+    let volume = wanted.volume;
+    let added = (old_end / SEGMENT_BYTES) as u32..map.segments_of(volume).count() as u32;
+    let own_blocks = |segment: SegmentId| queries::blocks(shared, segment, SnapshotQuery::Own);
+    for (index, runs) in queries::ask_each(map, volume, added, own_blocks).await? {
         let blocks: u32 = runs.iter().filter(|(_, is_present)| *is_present).map(|(count, _)| count).sum();
-        need.add(info.key.segment, u64::from(blocks) * BLOCK_BYTES as u64);
+        need.add(SegmentId { volume, index }, u64::from(blocks) * BLOCK_BYTES as u64);
     }
     Ok(())
 }
