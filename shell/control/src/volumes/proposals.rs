@@ -14,6 +14,9 @@ use tokio::sync::mpsc;
 
 /// Maximum number of commands per proposal. A full batch is far below the size limit for proposals.
 const MAX_BATCH: usize = 256;
+/// The same for freed copies. Each proposal makes every host copy and compare all tombstones, so a large volume must need
+/// only a few.
+const MAX_FREED_BATCH: usize = holdfast_cluster::MAX_BATCH;
 
 /// A request ID for matching the reply, and an owner's command.
 pub type Proposal = (u64, SegmentCommand);
@@ -50,7 +53,7 @@ pub async fn run_freed(
     mut freed: mpsc::UnboundedReceiver<CopyCommand>,
 ) -> anyhow::Result<()> {
     let mut together = Vec::new();
-    while freed.recv_many(&mut together, MAX_BATCH).await > 0 {
+    while freed.recv_many(&mut together, MAX_FREED_BATCH).await > 0 {
         let commands = together.drain(..).map(SingleCommand::Copy);
         // Only warn on failure. Copies whose report is lost are freed again when their disk is next opened.
         if let Err(error) = shared.propose_until_done(Command::Batch(commands.collect())).await {
@@ -91,6 +94,20 @@ fn segment_result(result: Result<SingleResult, CommandError>) -> SegmentCommandR
 mod tests {
     use super::*;
     use holdfast_types::{Epoch, LogPosition, SegmentKey};
+
+    #[test]
+    fn the_freed_copies_of_a_large_volume_need_few_proposals_and_each_fits() {
+        use holdfast_types::{DiskId, SegmentId, VolumeId};
+
+        let segment = SegmentId { volume: VolumeId(u64::MAX), index: 65_535 };
+        let segment = SegmentKey { segment, ..SegmentKey::default() };
+        let freed = CopyCommand::Freed { segment, disk: DiskId(u128::MAX), map_version: u64::MAX };
+        let batch = Command::Batch(vec![SingleCommand::Copy(freed); MAX_FREED_BATCH]);
+
+        let mut limit = vec![0; 256 << 10];
+        postcard::to_slice(&batch, &mut limit).expect("the control plane accepts this size");
+        const { assert!(65_536 / MAX_FREED_BATCH <= 16) };
+    }
 
     fn batch() -> Vec<Proposal> {
         let (segment, tail) = (SegmentKey::default(), LogPosition::ZERO);
