@@ -126,3 +126,31 @@ fn an_enlarged_disk_has_its_new_size_after_a_restart_and_one_that_is_cut_leaves_
     cluster.wait_event("disk-refused", "is not used", "bytes off its file");
     until("status names the disk", LIMIT, || cluster.all_report_problem("is missing or cannot be used"));
 }
+
+#[test]
+fn a_disk_that_has_grown_gets_a_larger_journal_when_it_is_emptied() {
+    let mut cluster = Cluster::with(Options { disk: "1G".into(), ..Options::new(3) });
+    let path = cluster.disk(3).display().to_string();
+    let disk = |cluster: &Cluster| {
+        let disks = cluster.json(1, &["disk", "ls"]);
+        disks
+            .as_array()
+            .into_iter()
+            .flatten()
+            .find(|disk| disk["path"] == path)
+            .cloned()
+            .expect("it is listed")
+    };
+    cluster.fill(VOLUME, 0..100, 1);
+    until("the journal is reported", LIMIT, || disk(&cluster)["journal"]["size"] == GIB / 16);
+    let id = disk(&cluster)["id"].as_str().expect("an ID").to_owned();
+
+    cluster.stop_host(3);
+    File::options().write(true).open(&path).expect("the disk").set_len(2 * GIB).expect("it grows");
+    until("the disk is given up", LIMIT, || cluster.try_cli(1, &["disk", "lost", &id, "--yes"]).is_ok());
+    cluster.start_host(3);
+
+    until("the journal is larger", LIMIT, || disk(&cluster)["journal"]["size"] == GIB / 8);
+    cluster.wait_healthy();
+    cluster.assert_copies_equal();
+}
