@@ -310,9 +310,10 @@ build_programs() { [ -n "${HOLDFAST_BIN:-}" ] || build "$*" --workspace "${@/#/-
 
 # Builds these of the package's programs, fully optimised. Selecting all of them gives each library the same features in
 # every command, so none is built twice. The whole workspace would add the features that only tests need.
+# The variable `also` names a further package.
 build_release() {
     local programs; mapfile -t programs <"$root/packaging/programs"
-    build "$* (release)" --release "${programs[@]/#/--package=}" "${@/#/--bin=}"
+    build "$* (release)" --release "${programs[@]/#/--package=}" ${also:+"--package=$also"} "${@/#/--bin=}"
 }
 
 # Builds the fully optimised daemon and these other programs, and makes them the ones that tests and benchmarks run.
@@ -1372,9 +1373,7 @@ scale() {
     # shellcheck disable=SC2086 # a list of words
     install_packages $BUILD_PACKAGES >&2
     install_toolchain
-    # With the package's programs selected too, their libraries serve both.
-    local programs; mapfile -t programs <packaging/programs
-    build "holdfast-scale (release)" --release "${programs[@]/#/--package=}" -p holdfast-scale --bin=holdfast-scale >&2
+    also=holdfast-scale build_release holdfast-scale >&2
     exec "$(target_dir)/release/holdfast-scale" "$@"
 }
 

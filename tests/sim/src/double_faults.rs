@@ -3,7 +3,6 @@
 
 use crate::event::Event;
 use crate::faults::{Healing, PermanentLoss};
-use crate::options::FIRST_SMALL_SEED;
 use crate::world::World;
 use holdfast_store::Layout;
 use holdfast_store::testing::{Cut, Rng};
@@ -94,9 +93,8 @@ impl World {
                 .map(|(.., copy)| copy.committed.0)
                 .collect();
             let is_far_behind = ends.iter().any(|end| end.abs_diff(ends[0]) > max_lag);
-            // The log of a resynced copy may begin just before the activation. Large seeds must keep their runs.
-            let lacks_activation =
-                self.options.seed >= FIRST_SMALL_SEED && ends.iter().any(|end| *end < info.active.tail.lsn.0);
+            // The log of a resynced copy may begin just before the activation.
+            let lacks_activation = ends.iter().any(|end| *end < info.active.tail.lsn.0);
             ends.len() < info.members.len() || is_far_behind || lacks_activation
         })
     }

@@ -94,22 +94,18 @@ fn check_relay(cut: Cut) {
     // Once the network checks have found the cause, their problem takes the place of that line.
     let names_cause = |p: &Value| matches!(cut, Cut::Large) && p["code"] == "mtu-mismatch";
     let says = |p: &Value| names_cause(p) || p["summary"].as_str().is_some_and(|p| p.starts_with(&line));
-    Writer::calmly(&writers, || {
-        until("the third host's status tells of the two", LIMIT, || {
-            cluster.json(third, &["status"])["problems"].as_array().is_some_and(|p| p.iter().any(says))
-        });
+    until("the third host's status tells of the two", LIMIT, || {
+        cluster.json(third, &["status"])["problems"].as_array().is_some_and(|p| p.iter().any(says))
     });
     wait_in_sync(&cluster);
     assert_neither_was_declared_dead(&cluster, [owner, other], waits);
 
     cluster.namespaces().heal(other);
-    Writer::calmly(&writers, || {
-        for at in [owner, other] {
-            until(&format!("host {at} is reached directly"), LIMIT, || {
-                cluster.metric(at, "holdfast_relayed_hosts") == 0.0
-            });
-        }
-    });
+    for at in [owner, other] {
+        until(&format!("host {at} is reached directly"), LIMIT, || {
+            cluster.metric(at, "holdfast_relayed_hosts") == 0.0
+        });
+    }
     wait_more(&writers, 200);
     let reports = stop(writers);
     for (n, report) in &reports {
