@@ -12,8 +12,8 @@ use crate::vms::VmScheduler;
 use alloc::borrow::Cow;
 use alloc::collections::{BTreeMap, BTreeSet};
 use holdfast_cluster::{
-    ACTIVATION_WINDOW, ClusterMap, OutageTracker, ShutdownPhase, SingleCommand, UnixSeconds, apply,
-    plan_grants, plan_replacements,
+    ACTIVATION_WINDOW, ClusterMap, OutageTracker, ShutdownPhase, UnixSeconds, apply, plan_grants,
+    plan_replacements,
 };
 use holdfast_types::{Duration, Epoch, HostId, SegmentId, Time};
 

@@ -221,7 +221,7 @@ impl Segment {
     pub(crate) fn last_write(&self) -> Lsn {
         let live = self.extents.iter().filter(|(extent, _)| *extent < holdfast_types::VERSION_EXTENT.0);
         let stored = live.map(|(_, entry)| entry.newest);
-        let dirty = self.overlay.extents.iter().map(|(_, extent)| extent.newest());
+        let dirty = self.overlay.extents.values().map(|extent| extent.newest());
         let records = self.log.iter().map(|entry| &entry.record);
         let logged = records.filter(|record| record.is_client_io()).map(|record| record.position.lsn);
 

@@ -22,8 +22,8 @@ pub struct GrantId(pub u64);
 pub struct People {
     pub users: BTreeMap<UserId, Growing<User>>,
     pub grants: BTreeMap<GrantId, Growing<Grant>>,
-    pub(crate) last_user: u64,
-    pub(crate) last_grant: GrantId,
+    pub last_user: u64,
+    pub last_grant: GrantId,
 }
 
 /// A person who logs in with a password.

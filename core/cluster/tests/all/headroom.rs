@@ -34,13 +34,16 @@ fn create(segments: u64) -> Command {
 }
 
 fn snapshot(name: &str) -> Command {
-    Command::Snapshot(SnapshotCommand::Begin(NewSnapshot {
-        subject: Subject::Volume(DEMO),
-        name: name.into(),
-        description: None,
-        kind: SnapshotKind::default(),
-        now: NOW,
-    }))
+    Command::Snapshot(SnapshotCommand::Begin(
+        NewSnapshot {
+            subject: Subject::Volume(DEMO),
+            name: name.into(),
+            description: None,
+            kind: SnapshotKind::default(),
+            now: NOW,
+        }
+        .into(),
+    ))
 }
 
 fn copies_on(map: &ClusterMap, host: u16) -> u64 {

@@ -1,8 +1,9 @@
 //! Tests for the leader's decisions, given a map and observations of the hosts.
 
-use crate::common::{CLOCK, TERMS, all_alive, apply_decision, at, cluster, new_host};
+use crate::common::{CLOCK, TERMS, all_alive, apply_decision, at, cluster, must_apply};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandResult, HostCommand, HostState, IdempotentRequest, SingleCommand, apply,
+    ClusterMap, Command, CommandResult, DiskCommand, HostCommand, HostState, IdempotentRequest,
+    SingleCommand, VolumeCommand, apply,
 };
 use holdfast_director::{Decision, DecisionOutcome, HostObservation, Leader};
 use holdfast_liveness::Liveness;
@@ -59,7 +60,7 @@ fn an_unactivated_grant_times_out_and_the_next_owner_gets_a_full_timeout() {
 #[test]
 fn many_grants_time_out_only_when_their_owner_has_stopped_activating_them() {
     let mut map = cluster(2, 2, 1);
-    for disk in [disk_of(1, 0), disk_of(2, 0)] {
+    for disk in Vec::from_iter(map.disks.keys().copied()) {
         must_apply(&mut map, Command::Disk(DiskCommand::Free { disk, size: 1 << 40, free: 1 << 40 }));
     }
     let volume = *map.volumes.keys().next().expect("a volume");

@@ -208,7 +208,7 @@ impl Disk {
     /// Returns the extents whose digests cover all blocks and all pages of a copy. See [`Self::begin_digest`].
     pub(crate) fn extents_to_digest(&self, key: SegmentKey) -> Vec<ExtentIndex> {
         let Some(s) = self.segments.get(&key) else { return Vec::new() };
-        let used = s.extents.iter().map(|(at, _)| at).chain(s.overlay.extents.iter().map(|(at, _)| *at));
+        let used = s.extents.iter().map(|(at, _)| at).chain(s.overlay.extents.keys().copied());
         let verifier =
             |at: u32| at.checked_sub(VERSION_EXTENT.0).map_or(at, |version| version % SEGMENT_EXTENTS);
 

@@ -69,7 +69,10 @@ fn committed_data_outlasts_an_error_at_any_step_of_writeback_whatever_it_leaves(
         rig.restart(Cut::LoseAll);
         rig.order(key(0), StoreOrder::Commit { lsn: Lsn(lsn_of(1, EXTENTS - 1)) });
         assert_rounds_are_read(&mut rig, 2);
-        assert!(rig.store.replica_state(key(0)).is_some_and(|it| it.incomplete_since.is_none()), "seed {seed}");
+        assert!(
+            rig.store.replica_state(key(0)).is_some_and(|it| it.incomplete_since.is_none()),
+            "seed {seed}"
+        );
     }
     assert!(failures > 50, "only {failures} runs met the error");
 }

@@ -2,7 +2,7 @@
 
 use crate::common::*;
 use holdfast_store::layout::GROWTH_MIN_BYTES;
-use holdfast_store::testing::{Cut, RIG_DISK};
+use holdfast_store::testing::{Cut, RIG_DISK, Rig};
 use holdfast_store::{
     DiskActivity, DiskExpected, OpenError, SILENT_AFTER, Store, StoreConfig, StoreEvent, StoreOutput, Usage,
 };
