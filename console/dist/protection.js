@@ -34,10 +34,14 @@ const leaveOut = (disks) => disks.length ? [{ name: "partial", label: `Leave out
 const clone = (of, snapshot, missing = []) => openDialog({
     title: snapshot ? `Clone snapshot ${snapshot} of ${of.name}` : `Clone ${of.name}`,
     about: `The clone shares all blocks with its origin until it writes them.${of.type === "vm" ? " It is stopped, and has new MAC addresses and a new UUID. If it has a TPM, that is new too, so an encrypted disk may need its recovery key." : ""}`,
-    fields: [{ name: "name", label: "Name of the clone", required: true }, ...leaveOut(missing)],
+    fields: [
+        { name: "name", label: "Name of the clone", required: true },
+        { name: "copies", label: "Copies", kind: "choice", fallback: "those of the origin, which is also the maximum", options: [["1", "1 – lost with its disk"], "2", "3", "4", "5"] },
+        ...leaveOut(missing),
+    ],
     verb: "Clone",
-    act: async ({ name, partial }) => {
-        await callApi("POST", `${pathOf(of)}/clone`, { name, snapshot, partial });
+    act: async ({ name, copies, partial }) => {
+        await callApi("POST", `${pathOf(of)}/clone`, { name, snapshot, partial, copies: copies ? Number(copies) : undefined });
         go(pathOf({ type: of.type, name: String(name) }));
     },
 });

@@ -21,6 +21,7 @@ export const DANGERS = {
     "PUT /chap": [{ "harm": "disruptive", "warning": "Initiators without this secret can no longer log in.", "when": "always" }],
     "PUT /cluster/shutdown": [{ "harm": "disruptive", "warning": "All virtual machines shut down, and all daemons stop. You need access to each host to start it again.", "when": "always" }],
     "PUT /cluster/update": [{ "harm": "disruptive", "warning": "Each host installs all updates from its apt sources, and may reboot.", "when": "always" }, { "field": "allow_downtime", "harm": "disruptive", "value": "true", "warning": "Guests that cannot migrate shut down with their host, and I/O may wait for it.", "when": "field" }],
+    "POST /cluster/upgrade/confirm": [{ "harm": "irreversible", "warning": "No host can go back to the earlier version of Holdfast.", "when": "always" }],
     "POST /disks": [{ "field": "wipe", "harm": "irreversible", "value": "true", "warning": "All data on the disk is destroyed.", "when": "field" }],
     "DELETE /disks/{disk}": [{ "harm": "disruptive", "warning": "The disk leaves the cluster. You can add it again as an empty disk.", "when": "always" }],
     "POST /disks/{disk}/lost": [{ "harm": "irreversible", "warning": "All copies on the disk are given up, even if the disk returns.", "when": "always" }, { "field": "accept_loss", "harm": "irreversible", "value": "true", "warning": "Acknowledged writes that have no other copy are lost.", "when": "field" }],

@@ -67,7 +67,7 @@ export type ApiToken = { created_ms: number; expires_ms?: number | null; last_us
 export type ApiTokenList = { items: (ApiToken)[]; next?: string | null; revision: number; total: number; };
 
 /** A complete backup of a volume or a virtual machine. */
-export type Backup = { created_ms: number; disks?: (string)[]; id: string; name: string; name_reused?: boolean; scheduled: boolean; sequence: number; size: number; target: string; type: SubjectType; warning?: string | null; withheld?: boolean; };
+export type Backup = { created_ms: number; disks?: (string)[]; id: string; missing_bytes?: number; name: string; name_reused?: boolean; scheduled: boolean; sequence: number; size: number; target: string; type: SubjectType; warning?: string | null; withheld?: boolean; };
 
 /** The outcome of a backup, a verification or a pruning. */
 export type BackupAttempt = { ended_ms: number; error?: string | null; };
@@ -184,7 +184,7 @@ export type CloudInit = { gateway?: string | null; ip?: string | null; name_serv
 export type ClusterSettings = { migration_rate?: number | null; };
 
 /** The type of a problem. Scripts, mutes and rules can rely on these codes: new codes may be added, but existing ones never change their meaning. */
-export type Code = "no-quorum" | "control-slow" | "host-rejected" | "control-state-lost" | "writes-blocked" | "copies-stale" | "writes-in-doubt" | "data-lost" | "host-down" | "host-stopping" | "host-stopped" | "host-removed" | "disk-full" | "disk-nearly-full" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "cluster-shutdown" | "update-stopped" | "vm-forced-off" | "clock-skew" | "certificate-expiring" | "logins-failing" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-password-unconfirmed" | "backup-description-failed" | "rehearsal-failed" | "rehearsal-overdue" | "backup-prune-failed" | "vm-unresponsive" | "tpm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-unusable" | "cpu-below-baseline" | "clock-unsynchronised" | "data-threads-missing" | "smart-unreadable" | "disk-hot" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "host-stuck" | "host-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "login-provider-failing" | "address-unusable" | "trust-reset-unfinished" | "host-expelled" | "io-waiting" | "vm-frozen" | "vm-down" | "failover-unconfirmed" | "host-quarantined" | "rule-broken" | "vm-started-early" | "vm-restart-waiting";
+export type Code = "no-quorum" | "control-slow" | "host-rejected" | "control-state-lost" | "writes-blocked" | "copies-stale" | "writes-in-doubt" | "data-lost" | "host-down" | "host-stopping" | "host-stopped" | "host-removed" | "disk-full" | "disk-nearly-full" | "journal-full" | "journal-nearly-full" | "host-many-copies" | "disk-failed" | "disk-missing" | "disk-silent" | "disk-slow" | "disk-preparing" | "copies-unplaceable" | "copies-missing" | "packets-lost" | "path-broken" | "control-write-failed" | "control-writes-slow" | "vm-crashing" | "vm-pending" | "ha-no-capacity" | "ha-disarmed" | "cluster-shutdown" | "update-stopped" | "upgrade-unconfirmed" | "vm-forced-off" | "clock-skew" | "certificate-expiring" | "logins-failing" | "disk-filling" | "space-reclaimable" | "notifications-failing" | "copies-damaged" | "blocks-unreadable" | "copies-differ" | "disk-failing" | "snapshot-overdue" | "rollback-unfinished" | "backup-overdue" | "backup-missing" | "backup-unverified" | "backup-password-unconfirmed" | "backup-description-failed" | "rehearsal-failed" | "rehearsal-overdue" | "backup-prune-failed" | "vm-unresponsive" | "tpm-unresponsive" | "vm-paused" | "host-without-kvm" | "host-unusable" | "cpu-below-baseline" | "clock-unsynchronised" | "data-threads-missing" | "smart-unreadable" | "disk-hot" | "host-file-damaged" | "host-changed" | "host-suspicious" | "host-exposed" | "guard-silent" | "guard-overruled" | "host-stuck" | "host-crashing" | "mtu-mismatch" | "path-one-way" | "address-duplicate" | "link-flapping" | "bond-degraded" | "network-unreachable" | "switch-port-raised" | "switch-unresponsive" | "console-certificate-expiring" | "login-provider-failing" | "address-unusable" | "trust-reset-unfinished" | "host-expelled" | "io-waiting" | "vm-frozen" | "vm-down" | "failover-unconfirmed" | "host-quarantined" | "rule-broken" | "vm-started-early" | "vm-restart-waiting";
 
 /** The move of a segment's copy to an emptier disk. */
 export type CopyMove = { from: DiskFill; max_bytes: number; running: boolean; segment: number; to: DiskFill; volume: string; };
@@ -205,7 +205,7 @@ export type CreateApiToken = { days?: number | null; name: string; role?: Role; 
 export type CreateBackup = { name: string; };
 
 /** A request to create a clone, which shares all blocks with its origin until it writes them. */
-export type CreateClone = { name: string; partial?: boolean; snapshot?: string | null; };
+export type CreateClone = { copies?: number | null; name: string; partial?: boolean; snapshot?: string | null; };
 
 /** A disk of a new virtual machine. */
 export type CreateDisk = { boot_order?: number | null; bus?: DiskBus | null; format?: string | null; read_only?: boolean; size?: number | null; source?: string | null; };
@@ -256,7 +256,7 @@ export type DisableTotp = { code: string; password: string; };
 export type Disarm = { seconds: number; };
 
 /** A disk. */
-export type Disk = { copies: number; evacuation?: Evacuation | null; free: number; host: number; id: string; incarnation: number; path: string; pool: string; size: number; smart?: Smart | null; state: DiskState; };
+export type Disk = { copies: number; evacuation?: Evacuation | null; free: number; host: number; id: string; incarnation: number; journal?: Journal | null; path: string; pool: string; size: number; smart?: Smart | null; state: DiskState; };
 
 /** The bus through which a guest sees a disk. - `virtio`: Virtio: fast, but the guest needs a driver. - `sata`: SATA: supported by every guest without extra drivers. - `virtio-scsi`: Virtio SCSI, for guests from libvirt. - `pvscsi`: VMware's paravirtual SCSI controller. - `lsi-sas`: LSI Logic SAS 1068, for guests from VMware. */
 export type DiskBus = "virtio" | "sata" | "virtio-scsi" | "pvscsi" | "lsi-sas";
@@ -414,6 +414,9 @@ export type JoinAnswer = { admin_token: string; authority: string; authority_key
 /** A host's request to join the cluster, authorised by the secret of a join token. */
 export type JoinRequest = { address: string; disks_to_wipe?: (string)[]; formats?: (number)[]; host_port: number; name: string; public_key: string; rejoin?: Rejoin | null; secret: string; tie_breaker?: boolean; };
 
+/** The journal of a disk. Each copy and each of its snapshots takes room there, even while it holds no data. */
+export type Journal = { fill_percent: number; size: number; };
+
 /** A line of a chart. */
 export type Line = { name: string; points: (number | null)[]; };
 
@@ -443,6 +446,12 @@ export type LoginProvider = { ca?: string | null; client_id: string; created_ms:
 
 /** A page of a list. */
 export type LoginProviderList = { items: (LoginProvider)[]; next?: string | null; revision: number; total: number; };
+
+/** The blocks that a salvage has given up, and that have not been written or discarded since. */
+export type Losses = { lost: (LostRange)[]; next?: number | null; };
+
+/** A range that a restore could not read. */
+export type LostRange = { length: number; offset: number; volume: string; };
 
 /** The maintenance state of a host. For a dry run, this is a prediction. */
 export type Maintenance = { degraded_volumes: (string)[]; host: number; returning?: (string)[]; since_ms?: number | null; single_copy_volumes: (string)[]; stop_blocks_writes: boolean; stop_loses_majority: boolean; vms: (VmRelocation)[]; };
@@ -625,7 +634,7 @@ export type Rotation = { remaining: (ApiToken)[]; revoked: (string)[]; };
 export type RuleKind = "apart" | "together" | "only-on";
 
 /** The result of a salvage. */
-export type Salvaged = { losses: (string)[]; mixed: (string)[]; volumes: (string)[]; };
+export type Salvaged = { losses: (string)[]; lost?: (LostRange)[]; mixed: (string)[]; volumes: (string)[]; };
 
 /** A request for the SSH keys of an ESXi host. */
 export type ScanSource = { source: string; };
@@ -792,6 +801,12 @@ export type UpdateState = "pending" | "running" | "stopped" | "cancelled" | "ski
 /** The progress of the last update, or the plan of a dry run. */
 export type UpdateStatus = { hosts: (HostUpdate)[]; number: number; reason?: string | null; sequence: number; started_ms: number; state: UpdateState; };
 
+/** The state of an upgrade. It is `waiting` for hosts, `ready` for its confirmation, or `confirmed`. */
+export type UpgradeState = "waiting" | "ready" | "confirmed";
+
+/** The progress of an upgrade to the responding host's version of Holdfast. */
+export type UpgradeStatus = { earlier_hosts: (string)[]; format: number; missing_abilities: (string)[]; newest_format: number; silent_hosts: (string)[]; state: UpgradeState; };
+
 /** An unfinished upload. Only the host that has begun it knows it. */
 export type Upload = { id: string; idle_timeout_ms: number; received: number; size: number; };
 
@@ -867,10 +882,10 @@ export type VmSummaries = { at_ms: number; vms: (VmSummary)[]; };
 export type VmSummary = { backup: Protection; id: number; last_backup_ms?: number | null; load?: Load | null; };
 
 /** A volume. */
-export type Volume = { copies: number; created_ms: number; health: Health; id: number; iqn: string; name: string; origin?: string | null; pool: string; reservations_version?: number | null; revision: string; size: number; snapshots: number; };
+export type Volume = { copies: number; created_ms: number; health: Health; id: number; iqn: string; lost_segments?: number; name: string; origin?: string | null; pool: string; reservations_version?: number | null; revision: string; size: number; snapshots: number; };
 
 /** A volume with details of its segments and sessions. */
-export type VolumeDetail = { copies: number; created_ms: number; health: Health; id: number; iqn: string; name: string; origin?: string | null; pool: string; reservations?: Reservations | null; reservations_version?: number | null; revision: string; segments: (Segment)[]; sessions: (Session)[]; size: number; snapshots: number; urls: (VolumeUrls)[]; };
+export type VolumeDetail = { copies: number; created_ms: number; health: Health; id: number; iqn: string; lost_segments?: number; name: string; origin?: string | null; pool: string; reservations?: Reservations | null; reservations_version?: number | null; revision: string; segments: (Segment)[]; sessions: (Session)[]; size: number; snapshots: number; urls: (VolumeUrls)[]; };
 
 /** A page of a list. */
 export type VolumeList = { items: (Volume)[]; next?: string | null; revision: number; total: number; };

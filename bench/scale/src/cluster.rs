@@ -59,6 +59,7 @@ impl Cluster {
         let host =
             |n: u16| NewHost { name: format!("host{n}"), address: address(n), key: KeyHash([n as u8; 32]) };
         change(Command::Bootstrap { cluster: ClusterId(1), name: "scale".into(), first: host(1) });
+        change(Command::RaiseFormat { to: holdfast_cluster::Format::KNOWN });
         (2..=hosts).for_each(|n| change(Command::Host(HostCommand::Add(host(n)))));
         let network = Network { name: NETWORK.into(), bridge: BRIDGE.into(), ..Network::default() };
         change(Command::Network(NetworkCommand::Create(network.into())));

@@ -59,6 +59,14 @@ export const clusterCreations = [
             request: (values) => ["PUT", "/cluster/update", values], done: () => go("/hosts"),
         }),
     },
+    {
+        type: "upgrade", label: "Confirm the upgrade…", role: "admin", isDangerous: true,
+        run: () => openDialog({
+            title: "Confirm the upgrade", verb: "Confirm",
+            about: "The cluster begins to use the formats of the new version.",
+            request: () => ["POST", "/cluster/upgrade/confirm"],
+        }),
+    },
     { type: "stopped-update", label: "Resume the update", role: "admin", order: () => ["PATCH", "/cluster/update", "The update goes on", {}] },
     { type: "stopped-update", label: "Resume without this host", role: "admin", order: () => ["PATCH", "/cluster/update", "The update goes on", { skip_host: true }] },
     { type: "update", label: "Cancel the update", role: "admin", order: () => ["DELETE", "/cluster/update", "No update runs any more"] },

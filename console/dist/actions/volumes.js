@@ -89,7 +89,7 @@ export const volumeCreations = [
     },
     {
         type: "volume", label: "Salvage all…", role: "admin", isDangerous: true,
-        fits: () => all("alarm").some(({ code }) => ["copies-stale", "copies-damaged", "writes-in-doubt"].includes(code)),
+        fits: () => all("alarm").some(({ code }) => ["copies-stale", "copies-damaged", "writes-in-doubt", "data-lost"].includes(code)),
         run: () => openDialog({
             title: "Salvage all waiting volumes?",
             about: "They continue with their remaining copies. If possible, bring back the host with the latest writes instead.",

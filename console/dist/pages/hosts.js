@@ -11,12 +11,12 @@ import { LoadBar, Unknown, useCurrent } from "../load.js";
 import { Age, Facts, NotFound, Section, SeverityMark, State, Text, UsageBar } from "../parts.js";
 import { all, cluster } from "../store.js";
 import { Table } from "../table.js";
-import { UpdateProgress } from "../update.js";
+import { UpdateProgress, UpgradeReminder } from "../update.js";
 import { HostedVms } from "./vm-list.js";
 /** Describes a drive from its SMART data. */
 const drive = ({ smart }) => !smart ? "" : [`${smart.model} ${smart.serial}`, smart.wear_percent != null && `${smart.wear_percent} % worn`, smart.celsius != null && `${smart.celsius} °C`, ...smart.warnings].filter(Boolean).join(", ");
 const memory = (host) => all("vm").filter((vm) => vm.host === host.id).reduce((sum, vm) => sum + vm.memory, 0);
-export const Hosts = () => _jsxs(_Fragment, { children: [_jsx(HostTable, { summary: useCurrent("/summary") }), _jsx(UpdateProgress, {}), _jsx(CpuModels, {}), _jsx(ClusterTest, {})] });
+export const Hosts = () => _jsxs(_Fragment, { children: [_jsx(HostTable, { summary: useCurrent("/summary") }), _jsx(UpgradeReminder, {}), _jsx(UpdateProgress, {}), _jsx(CpuModels, {}), _jsx(ClusterTest, {})] });
 const HostTable = ({ summary }) => (_jsx(Table, { title: "Hosts", rows: all("host"), id: (host) => host.id, sort: "host", empty: "No hosts.", tools: _jsx(Creations, { of: "host" }), many: (hosts) => _jsx(BulkActions, { of: "host", them: hosts, name: (host) => host.name }), act: (host) => _jsx(ActionMenu, { of: "host", it: host, name: host.name }), columns: [
         ...hostColumns(summary),
         { title: "Given to VMs", by: memory, show: (host) => bytes(memory(host)), right: true, wide: true },
@@ -63,6 +63,7 @@ export function HostPage({ id }) {
                         { title: "Free", by: (disk) => disk.free, show: (disk) => bytes(disk.free), right: true, wide: true },
                         { title: "Size", by: (disk) => disk.size, show: (disk) => bytes(disk.size), right: true, wide: true },
                         { title: "Copies", by: (disk) => disk.copies, right: true, wide: true },
+                        { title: "Journal", by: (disk) => disk.journal?.fill_percent ?? -1, show: ({ journal }) => journal && _jsxs("span", { title: `The share that copies and snapshots fill. The journal has ${bytes(journal.size)}.`, children: [journal.fill_percent, " %"] }), right: true, wide: true },
                         { title: "Drive", by: drive, wide: true },
                         { title: "Pool", by: (disk) => disk.pool, wide: true },
                         { title: "ID", by: (disk) => disk.id, show: (disk) => _jsx("code", { children: disk.id.slice(0, 8) }), wide: true },

@@ -67,6 +67,7 @@ export function Volume({ name }) {
                     ["Size", bytes(volume.size)], ["Copies", volume.copies], ["Pool", volume.pool],
                     ["Used by", owner && (one("vm", owner) ? _jsx("a", { href: `/vms/${owner}`, children: owner }) : `image ${owner}`)],
                     ["Clone of", volume.origin && _jsx(Origin, { of: volume.origin })],
+                    ["Losses", !!volume.lost_segments && _jsxs(_Fragment, { children: ["Blocks were given up in a salvage. ", _jsxs("code", { children: ["holdfast volume losses ", volume.name] }), " lists those that are still unreadable."] })],
                     ["Created", _jsx(Age, { at: volume.created_ms })],
                 ] }), may("viewer") && _jsx(Details, { volume: volume }), _jsx(Charts, { of: `volume:${volume.name}` }), _jsx(History, { type: "volume", id: volume.name, again: [volume.health, volume.reservations_version] })] }));
 }

@@ -110,7 +110,7 @@ pub enum CommandError {
     WouldLose { segments: usize },
     #[error(
         "volume '{name}' has nothing to salvage: {gone} of its segments have no in-sync copy left, and the \
-         others have enough copies"
+         others have enough copies that were not declared lost"
     )]
     NothingToSalvage { name: String, gone: usize },
     #[error("the virtual machine no longer exists")]

@@ -176,7 +176,11 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
             Refused,
             "create the clone, then raise its copies with `holdfast volume set`; that raises the origin's too",
         ),
-        E::NothingToSalvage { name, .. } | E::TooFewInSync { name, .. } => {
+        E::NothingToSalvage { .. } => (
+            Refused,
+            "a volume waits for an absent host or a failed disk until you declare that lost; `holdfast status` has the steps",
+        ),
+        E::TooFewInSync { name, .. } => {
             return (Refused, format!("`holdfast volume show {name}` lists its copies"));
         }
         E::WouldLower { .. } => (Refused, "confirm that you want fewer copies"),

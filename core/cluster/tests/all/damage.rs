@@ -139,7 +139,7 @@ fn a_member_outside_the_set_starts_empty_after_a_salvage() {
     salvage(&mut map).expect("one copy is left");
     assert_eq!(grant(&mut map, &copies[..1], GrantReason::Takeover), DONE);
     let segment = info(&map, 0).key;
-    assert_eq!(map.tombstones[&segment].copies, [copies[3]]);
+    assert_eq!(map.tombstones[&segment].copies, copies[1..]);
     assert_eq!(grant(&mut map, &[copies[0], copies[3]], GrantReason::Add), REFUSED);
     let map_version = map.version;
     apply(&mut map, Command::Copy(CopyCommand::Freed { segment, disk: copies[3].disk, map_version }))

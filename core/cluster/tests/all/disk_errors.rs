@@ -107,8 +107,7 @@ fn a_disk_that_was_given_up_returns_only_when_it_is_taken_back() {
 
 #[test]
 fn a_disk_that_failed_before_the_upgrade_can_be_taken_back_after_it() {
-    let mut map = cluster(1, 1, 1);
-    map.format = Format::FIRST;
+    let mut map = cluster_in(Format::FIRST, 1, 1, 1);
     fail(&mut map, 1);
     assert!(disk(&map, 1).is_lost());
 

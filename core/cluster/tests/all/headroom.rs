@@ -10,7 +10,6 @@ const NOW: UnixSeconds = UnixSeconds(9);
 /// Returns a cluster with a volume of four segments, which has the snapshot `gold`.
 fn with_snapshot(hosts: u16, copies: u8) -> ClusterMap {
     let mut map = cluster(hosts, copies, 4);
-    map.format = Format::V0_2;
     let Ok(CommandResult::Snapshots(snapshots)) = apply(&mut map, snapshot("gold")) else {
         panic!("refused")
     };

@@ -123,8 +123,8 @@ fn a_slow_disk_may_be_given_up_although_it_serves() {
 }
 
 #[test]
-fn salvage_works_with_one_surviving_copy_of_three_but_not_with_none() {
-    let mut map = cluster(3, 3, 2);
+fn in_the_first_format_a_failed_disk_is_lost_and_a_salvage_needs_one_copy() {
+    let mut map = cluster_in(Format::FIRST, 3, 3, 2);
     let fail = |map: &mut ClusterMap, host: u16| {
         let failed =
             Command::Disk(DiskCommand::Failed { disk: disk_of(host, 0), incarnation: DiskIncarnation(1) });
@@ -161,11 +161,15 @@ fn a_disk_is_needed_while_acknowledged_writes_may_be_nowhere_else() {
             Command::Disk(DiskCommand::Failed { disk: disk_of(host, 0), incarnation: DiskIncarnation(1) });
         apply(map, failed).expect("it is known")
     };
-    down(&mut map, 2);
-    assert_eq!(needed(&map), [0, 0, 0], "who is away comes back");
+    assert_eq!(needed(&map), [0, 0, 0]);
     fail(&mut map, 1);
     assert_eq!(needed(&map), [0, 1, 1], "the two others have everything");
-    fail(&mut map, 2);
+    down(&mut map, 2);
+    assert_eq!(needed(&map), [1, 1, 1], "the absent host may never return");
+
+    lose(&mut map, 2, false).expect("the failed disk may return");
+    apply(&mut map, Command::Disk(DiskCommand::Lost { disk: disk_of(1, 0), accept_loss: true }))
+        .expect("it has failed");
     assert_eq!(needed(&map), [1, 1, 1], "the last one may lack the last writes");
     salvage(&mut map).expect("one copy is left");
     assert_eq!(needed(&map), [0, 0, 1], "an operator said that it goes on without");

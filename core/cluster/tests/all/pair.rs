@@ -103,12 +103,15 @@ fn a_stale_copy_serves_only_after_the_survivor_is_given_up_and_the_volume_is_sal
 }
 
 #[test]
-fn an_empty_or_absent_copy_is_not_salvaged() {
+fn a_salvage_continues_with_neither_an_empty_nor_an_absent_copy() {
     let mut absent = lose_the_survivor(CopyCondition::Stale, at(1));
     let gone = HostCommand::Down { host: HostId(2), incarnation: absent.hosts[&HostId(2)].incarnation };
     apply(&mut absent, Command::Host(gone)).unwrap();
-    for mut map in [absent, lose_the_survivor(CopyCondition::Stale, LogPosition::ZERO)] {
-        give_up(&mut map);
-        assert!(!salvage(&mut map));
-    }
+    give_up(&mut absent);
+    assert!(!salvage(&mut absent));
+
+    let mut empty = lose_the_survivor(CopyCondition::Stale, LogPosition::ZERO);
+    give_up(&mut empty);
+    assert!(salvage(&mut empty));
+    assert!(empty.lost_blocks(SnapshotId::live(DEMO), 0).is_some(), "its blocks must not read as zeros");
 }

@@ -20,6 +20,7 @@ enum Step {
     Disk(u16),
     Open(u16, bool),
     Fail(u16),
+    TakeBack(u16),
     Wipe(u16),
     Full(u16, bool),
     Silent(u16, bool),
@@ -69,6 +70,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => host.clone().prop_map(Step::Disk),
         1 => (host.clone(), any::<bool>()).prop_map(|(n, x)| Step::Open(n, x)),
         1 => host.clone().prop_map(Step::Fail),
+        1 => host.clone().prop_map(Step::TakeBack),
         1 => host.clone().prop_map(Step::Wipe),
         1 => (host.clone(), any::<bool>()).prop_map(|(n, x)| Step::Full(n, x)),
         1 => (host.clone(), any::<bool>()).prop_map(|(n, x)| Step::Silent(n, x)),
@@ -104,10 +106,15 @@ fn new_host(n: u16) -> NewHost {
     NewHost { name: format!("n{n}"), address: format!("a{n}"), key: KeyHash([n as u8; 32]) }
 }
 
-fn fresh() -> ClusterMap {
+fn format() -> impl Strategy<Value = Format> {
+    prop_oneof![1 => Just(Format::FIRST), 3 => Just(Format::KNOWN)]
+}
+
+fn fresh(format: Format) -> ClusterMap {
     let mut map = ClusterMap::default();
     let first = SingleCommand::Bootstrap { cluster: ClusterId(1), name: "c".into(), first: new_host(1) };
     apply(&mut map, first).expect("a new map");
+    map.format = format;
     for n in 2..=5 {
         apply(&mut map, SingleCommand::Host(HostCommand::Add(new_host(n)))).expect("a host");
     }
@@ -167,6 +174,7 @@ fn commands(map: &ClusterMap, step: &Step) -> Vec<SingleCommand> {
         Step::Fail(n) => {
             SingleCommand::Disk(DiskCommand::Failed { disk: disk(n), incarnation: generation(n) })
         }
+        Step::TakeBack(n) => SingleCommand::Disk(DiskCommand::TakeBack { disk: disk(n) }),
         Step::Wipe(n) => SingleCommand::Disk(DiskCommand::NewIncarnation {
             disk: disk(n),
             expect: generation(n),
@@ -385,16 +393,23 @@ fn compare_after(step: &Step, before: &ClusterMap, after: &ClusterMap) {
         if **new == **old {
             continue;
         }
-        assert_eq!(new.members, old.members, "{id}");
         assert_eq!(new.granted.epoch.0, old.granted.epoch.0 + 1, "{id}");
+        if new.key != old.key {
+            assert!(!old.active.set.iter().any(|copy| is_left(before, copy)), "{id}: given up without need");
+            continue;
+        }
+
+        assert_eq!(new.members, old.members, "{id}");
         assert!(new.active.set.len() < seal_quorum(old.active.set.len()), "{id}: cut without need");
         for copy in &old.active.set {
-            let disk = after.disks.get(&copy.disk);
-            let left =
-                disk.is_some_and(|d| d.incarnation == copy.incarnation && d.state != DiskState::Failed);
-            assert_eq!(new.active.set.contains(copy), left, "{id}");
+            assert_eq!(new.active.set.contains(copy), is_left(after, copy), "{id}");
         }
     }
+}
+
+/// Returns true if the copy's disk was neither emptied nor given up.
+fn is_left(map: &ClusterMap, copy: &ReplicaRef) -> bool {
+    map.disks.get(&copy.disk).is_some_and(|disk| disk.incarnation == copy.incarnation && !disk.is_lost())
 }
 
 /// Asserts that the index of the segments is current, and that it hides no segment that needs attention.
@@ -430,8 +445,11 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: cases(), ..ProptestConfig::default() })]
 
     #[test]
-    fn no_history_of_commands_breaks_an_invariant(steps in prop::collection::vec(step(), 1..120)) {
-        let mut map = fresh();
+    fn no_history_of_commands_breaks_an_invariant(
+        format in format(),
+        steps in prop::collection::vec(step(), 1..120),
+    ) {
+        let mut map = fresh(format);
         for step in &steps {
             for command in commands(&map, step) {
                 let before = map.clone();
@@ -455,11 +473,12 @@ proptest! {
 
     #[test]
     fn a_recovered_map_keeps_the_invariants_and_reuses_no_id(
+        format in format(),
         steps in prop::collection::vec(step(), 1..80),
         lost in any::<u8>(),
         later in prop::collection::vec(step(), 1..60),
     ) {
-        let mut map = fresh();
+        let mut map = fresh(format);
         let run = |map: &mut ClusterMap, steps: &[Step]| {
             for step in steps {
                 for command in commands(map, step) {
@@ -490,9 +509,10 @@ proptest! {
 
     #[test]
     fn two_hosts_that_apply_the_same_commands_have_the_same_map(
+        format in format(),
         steps in prop::collection::vec(step(), 1..60)
     ) {
-        let (mut a, mut b) = (fresh(), fresh());
+        let (mut a, mut b) = (fresh(format), fresh(format));
         for step in &steps {
             for command in commands(&a, step) {
                 prop_assert_eq!(apply(&mut a, command.clone()), apply(&mut b, command));

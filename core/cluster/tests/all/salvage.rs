@@ -11,12 +11,6 @@ fn ok(map: &mut ClusterMap, command: Command) -> CommandResult {
     apply(map, command).expect("the command is accepted")
 }
 
-fn confirmed(hosts: u16, copies: u8, segments: u64) -> ClusterMap {
-    let mut map = cluster(hosts, copies, segments);
-    ok(&mut map, Command::RaiseFormat { to: Format::V0_2 });
-    map
-}
-
 /// Lets host 1 continue a segment without the copy of host 2.
 fn drop_copy(map: &mut ClusterMap, index: u32) {
     grant_without_host_2(map, SegmentId { volume: DEMO, index });
@@ -141,7 +135,7 @@ fn a_volume_counts_as_mixed_exactly_if_its_segments_may_be_from_different_times(
         ("a copy that returned and left again", 2, one_returned, Stale, 1, Some(Mixing::LeftApart)),
     ];
     for (name, segments, history, condition, last_write, expected) in cases {
-        let mut map = confirmed(2, 2, segments);
+        let mut map = cluster(2, 2, segments);
         history(&mut map);
         lose_the_survivor(&mut map, condition, last_write);
         assert_eq!(map.stale_volumes()[&DEMO].mixing, expected, "{name}");
@@ -151,7 +145,7 @@ fn a_volume_counts_as_mixed_exactly_if_its_segments_may_be_from_different_times(
 #[test]
 fn one_of_three_copies_counts_as_mixed_if_it_lagged_before_it_left() {
     for (last, expected) in [(9, None), (5, Some(Mixing::Lagged))] {
-        let mut map = confirmed(3, 3, 2);
+        let mut map = cluster(3, 3, 2);
         let last = LogPosition::new(info(&map, 0).active.epoch, Lsn(last));
         for index in 0..2 {
             grant_without_host_2(&mut map, SegmentId { volume: DEMO, index });
@@ -183,7 +177,7 @@ fn one_of_three_copies_counts_as_mixed_if_it_lagged_before_it_left() {
 
 #[test]
 fn departures_are_not_recorded_before_the_format_is_confirmed() {
-    let mut map = cluster(2, 2, 2);
+    let mut map = cluster_in(Format::FIRST, 2, 2, 2);
     (0..2).for_each(|index| drop_copy(&mut map, index));
     assert_eq!((&*map.volumes[&DEMO].departures, map.last_departure), (&Departures::default(), None));
 
@@ -193,7 +187,7 @@ fn departures_are_not_recorded_before_the_format_is_confirmed() {
 
 #[test]
 fn the_snapshots_and_tasks_that_a_stale_copy_has_missed_are_named() {
-    let mut map = confirmed(2, 2, 1);
+    let mut map = cluster(2, 2, 1);
     let early = snapshot(&mut map, DEMO, "early");
     drop_copy(&mut map, 0);
     let mut untouched = map.clone();
@@ -212,7 +206,7 @@ fn the_snapshots_and_tasks_that_a_stale_copy_has_missed_are_named() {
 #[test]
 fn a_flatten_that_a_disk_has_missed_is_named_if_that_disk_is_taken_back() {
     let child = VolumeId(2);
-    let mut map = confirmed(2, 2, 1);
+    let mut map = cluster(2, 2, 1);
     let origin = snapshot(&mut map, DEMO, "gold");
     clone(&mut map, origin, 2).expect("a clone");
     activate(&mut map);
@@ -226,7 +220,7 @@ fn a_flatten_that_a_disk_has_missed_is_named_if_that_disk_is_taken_back() {
 
 #[test]
 fn a_salvage_fails_a_running_rollback_and_doubts_the_snapshots_of_clones() {
-    let mut map = confirmed(2, 2, 1);
+    let mut map = cluster(2, 2, 1);
     let origin = snapshot(&mut map, DEMO, "gold");
     clone(&mut map, origin, 2).expect("a clone");
     let base_of_backup = snapshot(&mut map, VolumeId(2), "base");
@@ -241,7 +235,7 @@ fn a_salvage_fails_a_running_rollback_and_doubts_the_snapshots_of_clones() {
 
 #[test]
 fn a_salvage_aborts_a_pending_snapshot_and_supersedes_all_earlier_requests() {
-    let mut map = confirmed(2, 2, 1);
+    let mut map = cluster(2, 2, 1);
     drop_copy(&mut map, 0);
     let pending = begin_snapshot(&mut map, DEMO, "pending");
     lose_the_survivor(&mut map, CopyCondition::Stale, 1);
@@ -253,7 +247,7 @@ fn a_salvage_aborts_a_pending_snapshot_and_supersedes_all_earlier_requests() {
 
 #[test]
 fn a_segment_without_a_copy_begins_again_as_lost_blocks() {
-    let mut map = confirmed(3, 1, 3);
+    let mut map = cluster(3, 1, 3);
     ok(&mut map, Command::Volume(VolumeCommand::Resize { volume: DEMO, size: (3 << 30) + 8192 }));
     activate(&mut map);
     let before = snapshot(&mut map, DEMO, "before");
@@ -276,10 +270,10 @@ fn a_segment_without_a_copy_begins_again_as_lost_blocks() {
 
 #[test]
 fn a_segment_is_given_up_only_if_no_copy_may_be_left_and_the_format_is_confirmed() {
-    let mut unconfirmed = cluster(2, 1, 2);
+    let mut unconfirmed = cluster_in(Format::FIRST, 2, 1, 2);
     give_up(&mut unconfirmed, 1);
 
-    let mut unreported = confirmed(3, 2, 3);
+    let mut unreported = cluster(3, 2, 3);
     let shared = (0..3).find(|index| info(&unreported, *index).members.iter().all(|copy| copy.host.0 < 3));
     drop_copy(&mut unreported, shared.expect("hosts 1 and 2 share a segment"));
     down(&mut unreported, 2);
@@ -289,7 +283,7 @@ fn a_segment_is_given_up_only_if_no_copy_may_be_left_and_the_format_is_confirmed
         assert!(matches!(salvage(&mut map), Err(CommandError::NothingToSalvage { gone: 1, .. })));
     }
 
-    let mut without_disks = confirmed(1, 1, 1);
+    let mut without_disks = cluster(1, 1, 1);
     give_up(&mut without_disks, 1);
     assert!(matches!(salvage(&mut without_disks), Err(CommandError::NoDiskForLostSegments { .. })));
 }
@@ -301,7 +295,7 @@ fn a_salvage_waits_for_each_copy_that_no_operator_has_given_up() {
         ok(map, Command::Disk(failed));
     };
 
-    let mut start = confirmed(2, 2, 1);
+    let mut start = cluster(2, 2, 1);
     drop_copy(&mut start, 0);
     let stale = learner(&info(&start, 0)).expect("a stale copy");
 
@@ -330,7 +324,7 @@ fn a_salvage_waits_for_each_copy_that_no_operator_has_given_up() {
 
 #[test]
 fn a_lost_segment_gets_all_its_copies_back() {
-    let mut map = confirmed(4, 2, 1);
+    let mut map = cluster(4, 2, 1);
     info(&map, 0).members.iter().for_each(|copy| give_up(&mut map, copy.host.0));
 
     salvage(&mut map).expect("two disks work");
@@ -340,7 +334,7 @@ fn a_lost_segment_gets_all_its_copies_back() {
 
 #[test]
 fn a_clone_may_have_fewer_copies_than_its_origin_but_not_more() {
-    let mut map = confirmed(3, 2, 1);
+    let mut map = cluster(3, 2, 1);
     let origin = snapshot(&mut map, DEMO, "gold");
     assert!(matches!(clone(&mut map, origin, 3), Err(CommandError::OriginHasFewerCopies { copies: 2, .. })));
 

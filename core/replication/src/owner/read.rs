@@ -198,16 +198,19 @@ impl Owner {
                 read.repairs += 1;
                 self.repair(now, self.own, blocks, FoundBy::Read(read), out);
             }
-            StoreOutcome::Refused(StoreRefusal::Failed | StoreRefusal::Incomplete) if self.set.len() > 1 => {
-                // Mark the local copy as lost and keep the read pending instead of failing it. `stuck.rs`
-                // then moves the segment to another host, and the gateway retries the read there.
-                if let Some(own) = self.copies.get_mut(&self.own) {
-                    own.lost = true;
-                }
-                self.reads.stranded.push(read);
-            }
+            StoreOutcome::Refused(StoreRefusal::Failed) => self.strand(read),
+            StoreOutcome::Refused(StoreRefusal::Incomplete) if self.set.len() > 1 => self.strand(read),
             _ => self.read_failed(now, read, out),
         }
+    }
+
+    /// Keeps a read pending that the local copy cannot serve. The gateway retries it at the next owner, which is on
+    /// another host (`stuck.rs`), or on this one after its disk has returned (H21).
+    fn strand(&mut self, read: BlockRead) {
+        if let Some(own) = self.copies.get_mut(&self.own) {
+            own.lost = true;
+        }
+        self.reads.stranded.push(read);
     }
 
     /// Fails a read whose data no copy can supply.

@@ -48,7 +48,7 @@ fn check_nothing_missing(manifest: &Manifest, volumes: &[(VolumeId, u16)]) -> Re
 
     disks.try_for_each(|disk| disk.check_present(0..disk.size)).map_err(|error| {
         let what =
-            format!("{error}; restore an earlier backup, or use --accept-loss to get zeros in their place");
+            format!("{error}; restore an earlier backup, or use `accept_loss` to get zeros in their place");
         ApiError::new(ErrorKind::Refused, what)
     })
 }

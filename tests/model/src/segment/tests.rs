@@ -27,7 +27,7 @@ fn nothing_is_lost_in_any_history_of_one_takeover_one_write_and_one_wiped_disk()
 
 #[test]
 fn nothing_is_lost_in_any_history_of_one_takeover_one_write_and_one_disk_error() {
-    complete(Bounds { epochs: 2, writes: 1, errors: 1, ..Bounds::default() }, 0, 0);
+    complete(Bounds { epochs: 2, writes: 1, errors: 1, ..Bounds::default() }, 100_130, 378_734);
 }
 
 #[test]

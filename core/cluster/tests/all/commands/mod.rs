@@ -77,6 +77,7 @@ fn create(name: &str, size: u64, copies: u8) -> Command {
 fn cluster(hosts: u16) -> ClusterMap {
     let mut map = ClusterMap::default();
     ok(&mut map, bootstrap(7));
+    map.format = Format::KNOWN;
     for n in 2..=hosts {
         ok(&mut map, Command::Host(HostCommand::Add(new_host(&format!("n{n}"), n as u8))));
     }

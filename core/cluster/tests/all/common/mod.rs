@@ -30,10 +30,15 @@ pub fn new_host(n: u16) -> NewHost {
 
 /// Returns a map with `hosts` hosts, one disk per host, and a volume of `segments` activated segments.
 pub fn cluster(hosts: u16, copies: u8, segments: u64) -> ClusterMap {
+    cluster_in(Format::KNOWN, hosts, copies, segments)
+}
+
+pub fn cluster_in(format: Format, hosts: u16, copies: u8, segments: u64) -> ClusterMap {
     let mut map = ClusterMap::default();
     let name = |n: u16| format!("n{n}");
     let first = Command::Bootstrap { cluster: ClusterId(7), name: "c".into(), first: new_host(1) };
     apply(&mut map, first).expect("a cluster");
+    map.format = format;
     for n in 1..=hosts {
         if n > 1 {
             apply(&mut map, Command::Host(HostCommand::Add(new_host(n)))).expect("a host");
