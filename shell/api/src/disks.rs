@@ -142,7 +142,7 @@ pub const LOSE_DISK: Endpoint<String, Empty, DeclareLost, Empty> = Endpoint::pos
 )
 .dry_run()
 .dangerous(&[
-    Danger::irreversible("All copies on the disk are given up, even if the disk returns."),
+    Danger::irreversible("All copies on the disk are given up, and do not return by themselves."),
     Danger::irreversible("Acknowledged writes that have no other copy are lost.").when("accept_loss"),
 ]);
 pub const EVACUATE_DISK: Endpoint<String, Empty, SetEvacuation, Disk> = Endpoint::put(

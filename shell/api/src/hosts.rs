@@ -229,7 +229,7 @@ pub const LOSE_HOST: Endpoint<String, Empty, DeclareLost, DeclaredLost> = Endpoi
 )
 .dry_run()
 .dangerous(&[
-    Danger::irreversible("All copies on host {host} are given up, even if the host returns."),
+    Danger::irreversible("All copies on host {host} are given up, and do not return by themselves."),
     Danger::irreversible("Acknowledged writes that have no other copy are lost.").when("accept_loss"),
     Danger::LOSSES,
 ]);

@@ -100,7 +100,7 @@ pub async fn run(
     tasks.spawn(holdfast_control::update::lead(shared.clone(), findings.clone()));
     tasks.spawn(renew_certificate(shared.clone()));
     tasks.spawn(reports::report(shared.clone(), services.disk_reports.clone()));
-    tasks.spawn(holdfast_control::disks::returning::check_returned_disks(shared.clone()));
+    tasks.spawn(holdfast_control::volumes::check::returned::check_returned_disks(shared.clone()));
     tasks.spawn(holdfast_control::disks::follow_generations(shared.clone(), services.disks.clone()));
     tasks.spawn(holdfast_control::disks::smart::report(shared.clone()));
     tasks.spawn(services.load.clone().run(vms.clone()));

@@ -90,7 +90,7 @@ pub enum FaultKind {
     Copies,
     /// Initiators share a further volume, and fence each other with SCSI reservations. Hosts miss maps for a while.
     Reservations,
-    /// One, several or all disks fail their requests for a while, and failed writes leave traces.
+    /// Disks fail their requests for a while, and failed writes leave traces.
     Errors,
 }
 

@@ -45,7 +45,7 @@ fn disks_that_were_given_up_return_with_their_data_when_they_are_added_again() {
     let cluster = Cluster::with(powered.options());
     let writer = fail_all_disks(&powered, &cluster);
     for disk in disks(&cluster) {
-        cluster.cli(1, &["disk", "lost", disk["id"].as_str().expect("an ID"), "--accept-loss"]);
+        cluster.cli(1, &["disk", "lost", disk["id"].as_str().expect("an ID"), "--accept-loss", "--yes"]);
     }
 
     powered.power_on();

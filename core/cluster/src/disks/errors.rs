@@ -39,7 +39,7 @@ impl Disk {
     /// Marks the disk as lost.
     pub(crate) fn give_up(&mut self) {
         self.state = DiskState::Failed;
-        self.errors.make_mut().may_return = false;
+        self.errors.may_return = false;
     }
 }
 

@@ -32,7 +32,7 @@ pub struct Disk {
     pub reclaimable: Growing<Vec<Reclaimable>>,
     /// The last report on the disk's journal. Use [`ClusterMap::journal_percent`].
     pub journal: Option<Growing<JournalFill>>,
-    pub errors: Growing<DiskErrors>,
+    pub errors: DiskErrors,
 }
 
 impl Disk {

@@ -7,7 +7,6 @@
 pub mod new_disk;
 pub mod preparing;
 pub mod reports;
-pub mod returning;
 mod search;
 pub mod smart;
 
@@ -361,6 +360,14 @@ async fn find(
     let found = service.search.find(&shared.map(), hint, nonces, &listed).await?;
     let file = open_exclusively(&found.path).await?;
     Ok((locate(id, found.path.clone()).await?, hint.clone(), found, file))
+}
+
+/// Starts an attempt to open a failed disk, unless it has returned or was given up meanwhile.
+pub(crate) async fn reopen(shared: Arc<Shared>, service: Arc<DiskService>, disk: DiskId) {
+    let mut disks = service.local.lock().await;
+    if shared.map().disks.get(&disk).is_some_and(|it| it.errors.may_return) {
+        disks.start_reopening(shared, service.clone(), disk);
+    }
 }
 
 /// Makes one attempt to open a listed disk. If the disk hangs, reports it as silent and drops `hold`.

@@ -82,7 +82,7 @@ pub async fn handle_reports(
                 tokio::spawn(disks::disk_refused(shared.clone(), services.disks.clone(), disk, error));
             }
             Report::ReopenDisk(disk) => {
-                tokio::spawn(disks::returning::reopen(shared.clone(), services.disks.clone(), disk));
+                tokio::spawn(disks::reopen(shared.clone(), services.disks.clone(), disk));
             }
             Report::Checked { number, report } => shared.replies.checks.complete(number, report),
             Report::SnapshotsQueried { number, answer } => {

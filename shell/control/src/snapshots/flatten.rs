@@ -117,35 +117,34 @@ async fn wait_for_all_copies(
     volume: VolumeId,
     inherited_bytes: u64,
 ) -> Result<(), ApiError> {
-    let lagging = |who: &str| {
-        let what = format!(
-            "all blocks are copied, but the clone keeps its origin until {who} has them too; flatten it again when \
-             it is healthy"
-        );
-        ApiError::new(ErrorKind::Unavailable, what)
-    };
+    loop {
+        let map = shared.map();
+        let mut copies = map.segments_of(volume).flat_map(|info| map.salvageable_copies(info));
+        if let Some(away) = copies.find(|copy| !map.reachable(copy)) {
+            let what = format!(
+                "all blocks are copied, but the clone keeps its origin until its copy on {} has them too; flatten it \
+                 again when that copy is back",
+                map.host_name(away.host)
+            );
+            return Err(ApiError::new(ErrorKind::Unavailable, what));
+        }
 
-    let map = shared.map();
-    let mut copies = map.segments_of(volume).flat_map(|info| map.salvageable_copies(info));
-    if let Some(away) = copies.find(|copy| !map.reachable(copy)) {
-        return Err(lagging(&format!("its copy on {}", map.host_name(away.host))));
-    }
+        // The leader deletes a nameless snapshot if this host fails.
+        let snapshots = take(shared, Subject::Volume(volume), String::new(), SnapshotKind::Origin).await?;
+        let marker = *snapshots.first().ok_or_else(deleted)?;
+        // A rollback may have brought lost blocks back meanwhile.
+        let checked = check_nothing_lost(shared, marker).await;
+        let has_arrived = checked.is_ok() && queries::is_on_all_copies(shared, marker, inherited_bytes).await;
+        shared
+            .control
+            .propose(Command::Snapshot(SnapshotCommand::Delete { snapshots }))
+            .await
+            .map_err(api_error)?;
 
-    // The leader deletes a nameless snapshot if this host fails.
-    let snapshots = take(shared, Subject::Volume(volume), String::new(), SnapshotKind::Origin).await?;
-    let marker = *snapshots.first().ok_or_else(deleted)?;
-    // A rollback may have brought lost blocks back meanwhile.
-    let checked = check_nothing_lost(shared, marker).await;
-    shared
-        .control
-        .propose(Command::Snapshot(SnapshotCommand::Delete { snapshots }))
-        .await
-        .map_err(api_error)?;
-    checked?;
-
-    match queries::is_on_all_copies(shared, marker, inherited_bytes).await {
-        true => Ok(()),
-        false => Err(lagging("each of its copies")),
+        // A copy that is still catching up gets another round.
+        if checked.is_err() || has_arrived {
+            return checked;
+        }
     }
 }
 

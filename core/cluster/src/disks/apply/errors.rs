@@ -10,7 +10,7 @@ use holdfast_types::{DiskId, DiskIncarnation, SegmentInfo};
 pub(crate) fn failed(map: &mut ClusterMap, disk: DiskId, incarnation: DiskIncarnation) -> Outcome {
     let (result, changed) = set_state(map, disk, incarnation, DiskState::Failed)?;
     if changed == Changed::Yes && map.format >= Format::V0_2 {
-        find(map, disk)?.errors.make_mut().may_return = true;
+        find(map, disk)?.errors.may_return = true;
     }
     Ok((result, changed))
 }
@@ -38,7 +38,7 @@ pub(super) fn reopened(map: &mut ClusterMap, disk: DiskId, is_outdated: bool) ->
     let entry = find(map, disk)?;
     entry.state = state_by_free_space(entry);
     entry.wear.make_mut().is_kept = false;
-    let errors = entry.errors.make_mut();
+    let errors = &mut entry.errors;
     errors.may_return = false;
     errors.is_unchecked = true;
     errors.returns = errors.returns.saturating_add(1);
@@ -60,7 +60,7 @@ pub(crate) fn take_back(map: &mut ClusterMap, disk: DiskId) -> Outcome {
     if !entry.is_lost() {
         return Ok((SingleResult::Done, Changed::No));
     }
-    entry.errors.make_mut().may_return = true;
+    entry.errors.may_return = true;
     let copy = entry.copy();
 
     // A salvage in the first format left no tombstone for a lost copy, whose log may conflict with the segment's.
@@ -81,5 +81,5 @@ pub(crate) fn checked(map: &mut ClusterMap, disk: DiskId, boot_nonce: u64) -> Ou
     if entry.boot_nonce != boot_nonce {
         return Err(CommandError::MapChanged);
     }
-    set(&mut entry.errors.make_mut().is_unchecked, false)
+    set(&mut entry.errors.is_unchecked, false)
 }

@@ -171,7 +171,7 @@ pub(crate) fn evacuate(map: &mut ClusterMap, disk: DiskId, on: bool) -> Outcome 
     let d = find(map, disk)?;
     if is_kept {
         d.wear.make_mut().is_kept = true;
-        d.errors.make_mut().returns = 0;
+        d.errors.returns = 0;
         d.is_evacuating = false;
         return Ok((SingleResult::Done, Changed::Yes));
     }
@@ -240,7 +240,7 @@ fn start_next_incarnation(map: &mut ClusterMap, disk: DiskId) {
     d.incarnation.0 += 1;
     d.free = d.size;
     (d.state, d.slow) = (DiskState::Ok, false);
-    d.errors = DiskErrors { returns: d.errors.returns, ..DiskErrors::default() }.into();
+    d.errors = DiskErrors { returns: d.errors.returns, ..DiskErrors::default() };
     let (host, now) = (d.host, d.incarnation);
     let on_disk = map.segments.on_host(host).filter(|info| info.members.iter().any(|m| m.disk == disk));
     for segment in on_disk.map(|info| info.key.segment).collect::<Vec<_>>() {

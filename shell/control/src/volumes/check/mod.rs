@@ -4,6 +4,7 @@
 //! skipped, with advice for the operator.
 
 mod owners;
+pub mod returned;
 
 use crate::Shared;
 use crate::disks::reports;
@@ -18,7 +19,7 @@ use holdfast_types::{
     BLOCK_BYTES, BlockContent, Duration as Pace, HostId, ReplicaRef, SEGMENT_BYTES, SegmentCommandResult,
     SegmentInfo, SegmentKey, SnapshotNumber, VolumeId,
 };
-pub(crate) use owners::Owners;
+use owners::Owners;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::{BTreeSet, VecDeque};
@@ -58,7 +59,7 @@ const NOT_ACTIVE: &str = "the segment serves no I/O, and this copy may be outdat
 pub struct SegmentCheckResult {
     pub bytes: u64,
     /// Hosts whose copies were not compared.
-    pub(crate) skipped: BTreeSet<HostId>,
+    skipped: BTreeSet<HostId>,
     /// Number of blocks that could not be compared because writes kept changing them.
     unsettled: u64,
     pub findings: Vec<CheckFinding>,

@@ -27,7 +27,7 @@ const WAIT_FOR_OWNER: Duration = WAIT_FOR_COPIES;
 const NO_OWNER: &str = "the segment's owner could not check it; see `holdfast status`";
 
 /// The requests of one volume check.
-pub(crate) struct Owners<'a> {
+pub(super) struct Owners<'a> {
     shared: &'a Shared,
     /// The results of empty segments whose turn has not come yet, by index.
     ahead: BTreeMap<u32, SegmentCheckResult>,
@@ -53,7 +53,7 @@ enum Attempt {
 }
 
 impl<'a> Owners<'a> {
-    pub(crate) fn new(shared: &'a Shared) -> Self {
+    pub(super) fn new(shared: &'a Shared) -> Self {
         Self { shared, ahead: BTreeMap::new(), next_ahead: 0, unchecked: BTreeMap::new() }
     }
 
@@ -82,7 +82,7 @@ impl<'a> Owners<'a> {
     }
 
     /// Returns the result of a segment, or `None` if no owner has checked it in time.
-    pub(crate) async fn check(&mut self, segment: SegmentKey) -> Result<Option<SegmentCheckResult>, String> {
+    pub(super) async fn check(&mut self, segment: SegmentKey) -> Result<Option<SegmentCheckResult>, String> {
         if let Some(checked) = self.ahead.remove(&segment.segment.index) {
             return Ok(Some(checked));
         }

@@ -1,11 +1,10 @@
-//! Opens a failed disk again, and checks its copies after it has returned (docs/decisions/0144).
+//! Checks the copies on a failed disk after it has returned (docs/decisions/0144).
 //!
 //! The copies serve during the check, because each read verifies its checksums. The cluster map remembers that a check
 //! is due, so a restarted daemon begins it again.
 
-use super::DiskService;
+use super::owners::Owners;
 use crate::Shared;
-use crate::volumes::check::Owners;
 use holdfast_cluster::{Command, Disk, DiskCommand};
 use holdfast_events::DiskEvent;
 use holdfast_types::{DiskId, SegmentId};
@@ -16,14 +15,6 @@ use tokio::time::sleep;
 
 /// Pause between two passes over the copies that could not be checked yet.
 const PASS_INTERVAL: Duration = Duration::from_secs(2);
-
-/// Starts an attempt to open a failed disk, unless it has returned or was given up meanwhile.
-pub(crate) async fn reopen(shared: Arc<Shared>, service: Arc<DiskService>, disk: DiskId) {
-    let mut disks = service.local.lock().await;
-    if shared.map().disks.get(&disk).is_some_and(|it| it.errors.may_return) {
-        disks.start_reopening(shared, service.clone(), disk);
-    }
-}
 
 /// The progress of the check of one opening of a disk.
 #[derive(Default)]
