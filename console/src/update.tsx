@@ -41,7 +41,7 @@ export function UpgradeReminder() {
   if (!is || is.state === "confirmed") return null;
   return (
     <Section title="The upgrade is not confirmed" tools={is.state === "ready" && <Creations of="upgrade" />}>
-      {is.state === "ready" && <p>Every host has the new version. Until you confirm it, any host can go back to the earlier one.</p>}
+      {is.state === "ready" && <p>Every running host has the new version. Until you confirm it, any host can go back to the earlier one.</p>}
       {is.earlier_hosts.length > 0 && <p>An earlier version still runs on {is.earlier_hosts.join(", ")}.</p>}
       {is.silent_hosts.length > 0 && <p>No heartbeat shows the version of {is.silent_hosts.join(", ")}.</p>}
       {is.missing_abilities.length > 0 && <p>The cluster still lacks: {is.missing_abilities.join(", ")}.</p>}

@@ -54,6 +54,7 @@ pub fn launch(map: &ClusterMap, host: &HostFeatures, vm: &Vm, process: ProcessId
         read_only: disk.read_only,
         bus: disk.bus,
         physical_block_size: Some(vm.spec.settings.physical_block_size),
+        reports_errors: map.may_have_unreadable_blocks(disk.volume),
     };
     let interface = |interface: &Growing<Interface>| {
         launch_interface(map, host, ProcessId(process), interface.slot, interface)

@@ -79,7 +79,7 @@ impl DiskRecovery {
         if self.regressed {
             error("disk-regressed", message)
                 .sign_of(Code::DiskFailing, ObjectType::Disk, disk)
-                .because("the disk has reverted to an earlier state; its copies are rebuilt from other disks")
+                .because("the disk was lost, or has reverted to an earlier state; it starts empty")
         } else if places.is_empty() {
             info("disk-opened", message)
         } else {
@@ -162,7 +162,7 @@ impl DiskEvent {
             Self::Failed { disk, report } => error("store", report).sign_of(Code::DiskFailed, ObjectType::Disk, disk).on_disk(disk),
             Self::Returned { disk } => warning("disk-returned", "has returned with its data after a failure")
                 .on_disk(disk)
-                .because("volumes were waiting for it; its copies serve again, and are being checked"),
+                .because("its copies serve again, and are being checked"),
             Self::Checked { disk, copies, bad_blocks } => {
                 let text = format!("was checked after its return; copies: {copies}, bad blocks: {bad_blocks}");
                 info("disk-checked", text).on_disk(disk)

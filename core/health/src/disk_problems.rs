@@ -26,6 +26,9 @@ pub(crate) fn disks(map: &ClusterMap) -> impl Iterator<Item = Problem> + '_ {
             _ if map.is_expelled(disk.host) => return None,
             DiskState::Full if disk.free == 0 => (Code::DiskFull, "is full".into()),
             DiskState::Full => (Code::DiskNearlyFull, format!("is nearly full ({} left)", Size(disk.free))),
+            DiskState::Failed if disk.is_lost() => {
+                (Code::DiskFailed, "has failed or was declared lost".into())
+            }
             DiskState::Failed => (Code::DiskFailed, "has failed".into()),
             DiskState::Missing => (Code::DiskMissing, "is missing or cannot be used".into()),
             DiskState::Silent => (Code::DiskSilent, "does not answer".into()),
@@ -206,12 +209,19 @@ pub(crate) fn damaged_volumes(map: &ClusterMap) -> Vec<Problem> {
         );
     }
     let volumes: BTreeSet<_> = map.unreadable_segments.iter().map(|segment| segment.volume).collect();
-    for name in volumes.iter().filter_map(|volume| map.volumes.get(volume)).map(|v| &v.name) {
+    for volume in volumes.iter().filter_map(|volume| map.volumes.get(volume)) {
+        let name = &volume.name;
         let what = format!("volume {name} has blocks that no copy can read");
-        let next = format!(
-            "`holdfast volume check {name}` lists them; restore the affected files from a backup, then run the \
-             check again"
-        );
+        let next = match map.lineages.get(&volume.id).is_some_and(|lineage| !lineage.lost.is_empty()) {
+            true => format!(
+                "`holdfast volume losses {name}` lists those that a salvage gave up; restore or discard them, then run \
+                 `holdfast volume check {name}`, which lists any others"
+            ),
+            false => format!(
+                "`holdfast volume check {name}` lists them; restore the affected files from a backup, then run the \
+                 check again"
+            ),
+        };
         found.push(
             Problem::new(Code::BlocksUnreadable, Subject::new(ObjectType::Volume, name), what).advice(next),
         );

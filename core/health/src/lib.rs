@@ -37,7 +37,7 @@ pub use path_problems::format_packet_loss;
 pub use rebuild::{Backlog, Outlook, RebuildForecast};
 pub use segments::{SegmentHealth, UnhealthySegments};
 pub use shutdown::excuse_for_shutdown;
-pub use stale::{awaited_copies_advice, gone_losses, stale_losses};
+pub use stale::{awaited_copies_advice, gone_losses, lost_disk_losses, stale_losses};
 pub use update::{update_delay, warnings_before_update};
 pub use vm_problems::unfit_hosts;
 pub use vm_summary::{Protection, Restart, last_backup, protection, recent_restart};

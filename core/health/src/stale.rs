@@ -5,7 +5,7 @@ use crate::segments::name_list;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::{format, string::String, vec::Vec};
 use holdfast_alarm::{Code, Problem, Subject};
-use holdfast_cluster::{ClusterMap, Format, Mixing, StaleVolume, Volume};
+use holdfast_cluster::{ClusterMap, Format, Mixing, StaleVolume, Volume, losses};
 use holdfast_types::{HostId, Size, SnapshotId, SnapshotNumber, VolumeId};
 
 type StaleVolumes = BTreeMap<VolumeId, StaleVolume>;
@@ -124,6 +124,24 @@ fn snapshot_losses(map: &ClusterMap, stale: &StaleVolumes) -> Vec<String> {
         losses.push(format!("The inherited blocks of {} may change.", name_list("clone", names.collect())));
     }
     losses
+}
+
+/// Returns sentences on the lost disks whose copies a salvage of these volumes gives up.
+pub fn lost_disk_losses(map: &ClusterMap, volumes: &BTreeSet<VolumeId>) -> Vec<String> {
+    let all: BTreeSet<&str> = volumes.iter().filter_map(|id| Some(&*map.volumes.get(id)?.name)).collect();
+    let mut affected = losses(map);
+    affected.retain(|loss| all.contains(&*loss.volume));
+
+    let mut sentences = Vec::new();
+    let in_doubt = Vec::from_iter(affected.iter().filter(|loss| loss.in_doubt > 0).map(|loss| &*loss.volume));
+    if !in_doubt.is_empty() {
+        let names = name_list("volume", in_doubt);
+        sentences.push(format!("The latest writes to {names} may be missing after a salvage."));
+    }
+    if !affected.is_empty() {
+        sentences.push(format!("A salvage gives up the copies on lost disks for good; {}.", take_back(map)));
+    }
+    sentences
 }
 
 /// Returns sentences on what a salvage loses in the volume's segments that have no copy left.

@@ -80,11 +80,18 @@ fn stall(map: &ClusterMap, vm: &Vm) -> Option<Problem> {
         VmStall::Tpm => (Code::TpmUnresponsive, format!("the TPM of virtual machine {name} does not answer")),
         VmStall::DiskError => (Code::VmPaused, format!("virtual machine {name} is paused by a disk error")),
     };
-    map.hosts
-        .get(&host)?
-        .state
-        .is_responsive()
-        .then(|| Problem::new(code, Subject::new(ObjectType::Vm, name), what))
+    if !map.is_responsive(host) {
+        return None;
+    }
+
+    let problem = Problem::new(code, Subject::new(ObjectType::Vm, name), what);
+    if code == Code::VmPaused && vm.spec.volumes().any(|volume| map.may_have_unreadable_blocks(volume)) {
+        return Some(problem.advice(format!(
+            "unless a disk is full, the guest has met an unreadable block; run `holdfast vm stop {name}` and \
+             `holdfast vm start {name}`, and it gets I/O errors for such blocks instead"
+        )));
+    }
+    Some(problem)
 }
 
 /// Returns a problem if the VM has started before a predecessor that is still not ready, or has done so recently.

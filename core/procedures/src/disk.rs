@@ -132,7 +132,7 @@ pub enum Obstacle {
 pub enum OpenOutcome {
     /// The disk has the expected state.
     Accepted,
-    /// The disk had failed and was not needed, or was rolled back to an older state. It starts empty, with a new incarnation.
+    /// The disk was lost, or was rolled back to an older state. It starts empty, with a new incarnation.
     Regressed,
 }
 

@@ -123,6 +123,8 @@ pub struct Snapshot {
     pub description: Option<String>,
     /// A number that rises while the segments of a slow pending snapshot log their boundaries. Zero before format 55.
     pub progress: u32,
+    /// The map version at which the snapshot stopped being pending. Zero before format 55.
+    pub finished: u64,
 }
 
 impl Snapshot {

@@ -199,8 +199,8 @@ pub fn disk_device(disk: &LaunchDisk, boot_index: Option<usize>) -> Value {
         "bus": bus,
         "drive": node,
         "serial": disk.serial,
-        "werror": "stop",
-        "rerror": "stop",
+        "werror": if disk.reports_errors { "enospc" } else { "stop" },
+        "rerror": if disk.reports_errors { "report" } else { "stop" },
     });
     if let Some(bytes) = disk.physical_block_size {
         device["physical_block_size"] = bytes.into();

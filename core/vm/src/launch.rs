@@ -86,6 +86,9 @@ pub struct LaunchDisk {
     /// The physical block size in bytes. `None` leaves QEMU's 512.
     #[serde(default)]
     pub physical_block_size: Option<u16>,
+    /// True if some blocks may be unreadable for good. The guest then gets I/O errors, because a pause would never end.
+    #[serde(default)]
+    pub reports_errors: bool,
 }
 
 /// The content of a CD-ROM drive.

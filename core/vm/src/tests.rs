@@ -27,6 +27,7 @@ fn disk(slot: u8, export: &str) -> LaunchDisk {
         read_only: false,
         bus: DiskBus::Virtio,
         physical_block_size: Some(4096),
+        reports_errors: false,
     }
 }
 

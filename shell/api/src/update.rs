@@ -94,6 +94,8 @@ pub struct UpgradeStatus {
     pub earlier_hosts: Vec<String>,
     /// Names of the hosts whose version is unknown, because they send no heartbeats.
     pub silent_hosts: Vec<String>,
+    /// Names of the lost hosts. The confirmation does not wait for them, and they cannot return with an earlier version.
+    pub lost_hosts: Vec<String>,
 }
 
 /// The state of an upgrade. It is `waiting` for hosts, `ready` for its confirmation, or `confirmed`.

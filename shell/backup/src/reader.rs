@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use holdfast_backup_core::ranges::append;
+use holdfast_backup_core::ranges::{append, gaps};
 use holdfast_backup_core::{Error, ErrorKind, PART_BYTES, Result};
 use rustic_core::Id;
 use rustic_core::repofile::{Node, SnapshotFile, Tree};
@@ -120,7 +120,9 @@ impl<'a> Reader<'a> {
             used.for_each(|(range, _)| append(&mut ranges, range));
             Ok(())
         })?;
-        Ok(ranges)
+
+        let missing = &self.disk(disk)?.missing;
+        Ok(ranges.into_iter().flat_map(|range| gaps(missing, range)).collect())
     }
 
     /// Passes a disk to `visit` in ascending pieces without gaps, beginning with the part that has offset `from`.

@@ -166,8 +166,8 @@ fn kind_and_hint(error: &CommandError) -> (ErrorKind, String) {
         ),
         E::WouldLose { .. } => (
             Refused,
-            "if possible, bring back its host, or move its disks and data directory to another host; \
-             otherwise use `accept_loss`",
+            "a failed disk returns by itself once it works; if possible, bring back an absent host, or move its disks \
+             and data directory to another host; otherwise use `accept_loss`",
         ),
         E::NoDiskForLostSegments { .. } => {
             (Refused, "add a disk with `holdfast disk add`, then salvage again")

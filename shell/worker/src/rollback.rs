@@ -150,8 +150,12 @@ impl Extent {
     /// of zeros may belong to an extent that has no space yet.
     fn needed_bytes(&self) -> u64 {
         let blocks = self.current.data.chunks(BLOCK_BYTES).zip(self.changes());
-        let replaced: Vec<&[u8]> =
-            blocks.filter(|(_, change)| *change != Change::None).map(|(block, _)| block).collect();
+        let takes_space = |(block, change): &(&[u8], Change)| match change {
+            Change::None => false,
+            Change::Zero | Change::Lose => **block != [0; BLOCK_BYTES],
+            Change::Write => true,
+        };
+        let replaced: Vec<&[u8]> = blocks.filter(takes_space).map(|(block, _)| block).collect();
         let may_be_new = replaced.iter().any(|block| **block == [0; BLOCK_BYTES]);
         (if may_be_new { EXTENT_BYTES } else { replaced.len() * BLOCK_BYTES }) as u64
     }

@@ -52,7 +52,7 @@ pub enum FaultKind {
     /// returns, or never stopped working.
     Lost,
     /// A disk fails writes or flushes and is reported to the control plane, once per run. Unless it is needed, it
-    /// starts empty at the next daemon start.
+    /// stays failed until the next daemon start.
     Fail,
     /// A disk block is unreadable until it is rewritten.
     Unreadable,

@@ -113,6 +113,14 @@ fn a_clone_is_flattened_under_writes_and_kills_and_its_origin_is_freed() {
         blocks.chunk_by(|a, b| a.1 == b.1).map(|run| (run[0].0..run[0].0 + run.len() as u64, run[0].1));
     cluster.assert_content(1, "child", &Vec::from_iter(runs));
     cluster.run(1, "volume check child");
+
+    // At least two of these hosts have no copy of the first segment, and must ask another host.
+    for host in 1..=3 {
+        cluster.run(1, "volume clone grandchild single --copies 1");
+        cluster.run(host, "volume flatten single");
+        cluster.assert_content(host, "single", &early);
+        cluster.run(1, "volume rm single --yes --force --now");
+    }
 }
 
 #[test]

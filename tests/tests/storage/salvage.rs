@@ -153,6 +153,7 @@ fn a_segment_without_a_copy_costs_only_its_own_blocks() {
     cluster.run(1, "host lost host-3 --accept-loss --yes");
     assert!(advice_of_alarm(&cluster, "data-lost").contains("holdfast volume salvage demo"));
     assert_eq!(cluster.json(1, &["volume", "salvage", VOLUME, "--yes"])["lost"], lost_from(lost));
+    assert!(advice_of_alarm(&cluster, "blocks-unreadable").contains("holdfast volume losses demo"));
 
     // Only whole blocks become readable, and none counts as a hole.
     let mut client = cluster.open(1, VOLUME);
@@ -184,6 +185,8 @@ fn a_segment_without_a_copy_costs_only_its_own_blocks() {
     }
     assert_unreadable(&cluster, "demo@before", lost);
     assert_eq!(cluster.json(1, &["volume", "losses", VOLUME])["lost"], lost_from(lost + 3));
+    cluster.run(1, "volume check demo");
+    assert!(cluster.json(1, &["status"]).to_string().contains("blocks-unreadable"));
     assert!(cluster.refused(1, &["volume", "flatten", "child"]).contains("inherits lost blocks"));
     assert!(cluster.allocated(1) < 32);
 
@@ -208,4 +211,7 @@ fn a_segment_without_a_copy_costs_only_its_own_blocks() {
     cluster.assert_content(1, VOLUME, &[(kept..kept + 8, 1), (lost..lost + 8, 1), (lost + 8..lost + 300, 0)]);
     until("nothing is lost", LIMIT, || cluster.json(1, &["volume", "losses", VOLUME])["lost"] == json!([]));
     cluster.run(1, "volume check demo");
+    until("the alarm ends", LIMIT, || {
+        !cluster.json(1, &["status"]).to_string().contains("blocks-unreadable")
+    });
 }

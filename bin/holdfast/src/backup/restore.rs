@@ -132,7 +132,7 @@ impl Restore {
         let begun = client.send(&RESTORE_BACKUP, (backup.target, backup.id), &request).await?;
         let done = task::follow(client, begun.id, json).await.map_err(|failure| match failure {
             Failure::Api(error) if in_place && error.kind == ErrorKind::Refused => {
-                error.hint("a half-restored disk is read-only; restore again, or roll back").into()
+                error.hint("if the restore had begun to write, the half-restored disk is read-only; restore again, or roll back").into()
             }
             other => other,
         })?;

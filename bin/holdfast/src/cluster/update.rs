@@ -117,18 +117,22 @@ pub fn confirm_upgrade(context: &Context, dry_run: bool) -> Result<(), Failure> 
     }
 
     let ability = |ability: &String| format!("\n  + {}", output::printable(ability));
-    let abilities = String::from_iter(plan.missing_abilities.iter().map(ability));
+    let lost = |host: &String| {
+        format!("\nHost {} counts as lost. Upgrade it before it starts again.", output::printable(host))
+    };
+    let details =
+        String::from_iter(plan.missing_abilities.iter().map(ability).chain(plan.lost_hosts.iter().map(lost)));
     if dry_run {
         let text = format!(
-            "Every host has the new version. Nothing was changed.\n\
-             A confirmation ends all downgrades, and takes the cluster from format {} to {}.{abilities}",
+            "Every running host has the new version. Nothing was changed.\n\
+             A confirmation ends all downgrades, and takes the cluster from format {} to {}.{details}",
             plan.format, plan.newest_format
         );
         return output::done(context.json(), &plan, &text);
     }
 
     let status = context.ask(&CONFIRM_UPGRADE, ())?;
-    let text = format!("The upgrade is confirmed, and the cluster has format {}.{abilities}", status.format);
+    let text = format!("The upgrade is confirmed, and the cluster has format {}.{details}", status.format);
     output::done(context.json(), &status, &text)
 }
 

@@ -16,9 +16,9 @@ use serde::{Deserialize, Serialize};
 pub enum DiskCommand {
     /// Adds a formatted disk to a pool. Returns `DiskIncarnation`.
     Add { disk: DiskId, host: HostId, size: u64, path: String, pool: String, boot_nonce: u64 },
-    /// Reports that a disk was opened. It gets a new incarnation if its content is outdated, or if it has failed and no
-    /// segment waits for it. Returns `DiskIncarnation`,
-    /// or `MapChanged` unless the map has `expect_nonce`: the late command of a dead daemon must not empty a disk.
+    /// Reports that a disk was opened. It gets a new incarnation if its content is outdated, or if it is lost.
+    /// Returns `DiskIncarnation`, or
+    /// `MapChanged` unless the map has `expect_nonce`: the late command of a dead daemon must not empty a disk.
     Opened { disk: DiskId, expect_nonce: u64, new_nonce: u64, is_outdated: bool },
     /// Reports that a disk was wiped or has regressed to an older state, and starts empty. Returns
     /// `DiskIncarnation`.

@@ -2,7 +2,7 @@
 //!
 //! The error may pass. The disk's copies therefore count as absent, not as lost, until an operator gives the disk up.
 //! If a segment waits for the disk, its host opens it again as after a power cut. If the other disks can spare it, it
-//! stays out of service, and starts empty when it is next opened.
+//! stays out of service until its daemon starts again.
 
 use crate::segments::loss::last_copies_on;
 use crate::{ClusterMap, CommandError, CopyCondition, Disk, DiskState};

@@ -10,7 +10,7 @@ use crate::{ClusterMap, CommandError, Format};
 use alloc::{collections::BTreeSet, sync::Arc, vec, vec::Vec};
 use core::ops::Range;
 use holdfast_types::{
-    ActiveConfig, BLOCK_BYTES, Epoch, Grant, LogPosition, LostSegment, ReplicaRef, SEGMENT_BYTES,
+    ActiveConfig, BLOCK_BYTES, Epoch, Grant, LogPosition, LostSegment, ReplicaRef, SEGMENT_BYTES, SegmentId,
     SegmentIncarnation, SegmentInfo, SegmentKey, SnapshotId, VolumeId,
 };
 
@@ -87,6 +87,13 @@ impl ClusterMap {
         Some(LostBlocks { count: lost.blocks.min(had), is_final: state.number <= lost.last_snapshot })
     }
 
+    /// Returns true if reads of some of the volume's blocks may fail for good, because they are lost or damaged.
+    pub fn may_have_unreadable_blocks(&self, volume: VolumeId) -> bool {
+        let segments = SegmentId { volume, index: 0 }..=SegmentId { volume, index: u32::MAX };
+        self.unreadable_segments.range(segments).next().is_some()
+            || !self.segments_with_losses(SnapshotId::live(volume)).is_empty()
+    }
+
     /// Returns the ascending indexes of the segments in which a state may have lost blocks, its own or inherited ones.
     pub fn segments_with_losses(&self, state: SnapshotId) -> Vec<u32> {
         let layers = core::iter::successors(Some(state), |layer| self.origin_at(*layer));
@@ -131,7 +138,7 @@ pub(crate) fn recreate(map: &mut ClusterMap, old: &SegmentInfo, first: ReplicaRe
     let segment = old.key.segment;
     old.members.iter().for_each(|copy| map.add_tombstone(old.key, *copy));
     map.copy_reports.remove(&segment);
-    map.unreadable_segments.remove(&segment);
+    map.unreadable_segments.insert(segment);
     map.balancing.remove(&segment);
     map.differences.remove(&segment);
 

@@ -132,7 +132,8 @@ impl ClusterMap {
             false => self.mixing_of_complete(id, copies),
         };
         let mut snapshots = self.lineages.get(&id).into_iter().flat_map(|lineage| &lineage.snapshots);
-        let changed = snapshots.find(|snapshot| is_incomplete || snapshot.generation.version() > left);
+        // A snapshot that was pending when the copy left may include later writes.
+        let changed = snapshots.find(|it| is_incomplete || it.generation.version().max(it.finished) > left);
         StaleVolume {
             mixing,
             lacks_task: self.volumes.get(&id).is_some_and(|volume| volume.departures.filled > left),

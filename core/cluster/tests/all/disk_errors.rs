@@ -38,7 +38,7 @@ fn salvage(map: &mut ClusterMap) -> Result<CommandResult, CommandError> {
 }
 
 #[test]
-fn a_failed_disk_keeps_its_data_unless_the_working_disks_can_spare_it() {
+fn a_failed_disk_keeps_its_data_and_is_awaited_unless_the_working_disks_can_spare_it() {
     // The number of copies, the other hosts that are down, those whose disks have failed, and the verdict.
     let cases: [(u8, &[u16], &[u16], bool); 8] = [
         (1, &[], &[], true),
@@ -59,12 +59,12 @@ fn a_failed_disk_keeps_its_data_unless_the_working_disks_can_spare_it() {
         assert_eq!(losses(&map), [], "{case}");
         assert!(salvage(&mut map).is_err(), "{case}");
         assert_eq!(map.waits_for_disk(disk(&map, 1)), is_needed, "{case}");
-        assert_eq!(open(&mut map, 1, false), Ok(is_needed), "{case}");
+        assert_eq!(open(&mut map, 1, false), Ok(true), "{case}");
     }
 }
 
 #[test]
-fn no_failed_disk_is_emptied_until_those_that_returned_are_checked() {
+fn a_failed_disk_is_awaited_until_those_that_returned_are_checked() {
     let mut map = cluster(3, 3, 1);
     (1..=3).for_each(|host| fail(&mut map, host));
     for host in [1, 2] {
@@ -78,7 +78,7 @@ fn no_failed_disk_is_emptied_until_those_that_returned_are_checked() {
         assert_eq!(order(&mut map, of_earlier_opening), Err(CommandError::MapChanged));
         order(&mut map, DiskCommand::Checked { disk: id, boot_nonce }).expect("it is open");
     }
-    assert_eq!(open(&mut map, 3, false), Ok(false));
+    assert!(!map.waits_for_disk(disk(&map, 3)));
 }
 
 #[test]
@@ -118,15 +118,19 @@ fn a_disk_that_failed_before_the_upgrade_can_be_taken_back_after_it() {
 
 #[test]
 fn a_copy_that_a_salvage_has_passed_over_never_returns() {
-    let mut map = cluster(3, 3, 1);
-    for host in [1, 2] {
-        fail(&mut map, host);
-        give_up(&mut map, host);
-    }
-    salvage(&mut map).expect("one copy is left");
+    for format in [Format::FIRST, Format::V0_2] {
+        let mut map = cluster_in(format, 3, 3, 1);
+        for host in [1, 2] {
+            fail(&mut map, host);
+            give_up(&mut map, host);
+        }
+        salvage(&mut map).expect("one copy is left");
+        map.format = Format::V0_2;
+        down(&mut map, 3);
 
-    order(&mut map, DiskCommand::TakeBack { disk: disk_of(1, 0) }).expect("the disk exists");
-    assert_eq!(open(&mut map, 1, false), Ok(false));
+        order(&mut map, DiskCommand::TakeBack { disk: disk_of(1, 0) }).expect("the disk exists");
+        assert!(map.tombstones[&info(&map, 0).key].copies.contains(&disk(&map, 1).copy()), "{format}");
+    }
 }
 
 #[test]

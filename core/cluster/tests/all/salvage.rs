@@ -204,6 +204,21 @@ fn the_snapshots_and_tasks_that_a_stale_copy_has_missed_are_named() {
 }
 
 #[test]
+fn a_snapshot_that_was_pending_when_the_copy_left_is_named() {
+    let mut map = cluster(2, 2, 1);
+    let id = begin_snapshot(&mut map, DEMO, "slow");
+    drop_copy(&mut map, 0);
+    let subject = Subject::Volume(DEMO);
+    ok(
+        &mut map,
+        Command::Snapshot(SnapshotCommand::Finish { subject, snapshots: vec![id], was_frozen: false }),
+    );
+
+    lose_the_survivor(&mut map, CopyCondition::Stale, 1);
+    assert_eq!(map.stale_volumes()[&DEMO].first_changed_snapshot, Some(id.number));
+}
+
+#[test]
 fn a_flatten_that_a_disk_has_missed_is_named_if_that_disk_is_taken_back() {
     let child = VolumeId(2);
     let mut map = cluster(2, 2, 1);

@@ -24,7 +24,7 @@ pub(super) enum Task {
 pub(super) struct Poll {
     segment: SegmentId,
     snapshot: SnapshotNumber,
-    /// The hosts that have answered with the boundary.
+    /// The hosts that have answered.
     reached: BTreeSet<HostId>,
 }
 
@@ -86,7 +86,11 @@ impl Task {
             Task::Read(read) => (SegmentId { volume: read.layer.volume, index: read.index }, read.request()),
             Task::Single(segment, op) => (*segment, op.clone()),
             Task::Changes(changes) => (changes.segment, changes.request()),
-            Task::Poll(poll) => (poll.segment, SnapshotOp::Boundaries),
+            // A copy answers for a snapshot only after its boundary (replication.md N6).
+            Task::Poll(poll) => {
+                let range = BlockRange::new(BlockIndex(0), 1);
+                (poll.segment, SnapshotOp::Status { snapshot: poll.snapshot, range })
+            }
         }
     }
 
@@ -98,7 +102,8 @@ impl Task {
         match self {
             Task::Read(read) => lacks(read.layer.volume, read.layer.number),
             Task::Changes(c) => lacks(c.segment.volume, c.since) || lacks(c.segment.volume, c.until),
-            Task::Single(..) | Task::Poll(_) => false,
+            Task::Poll(poll) => lacks(poll.segment.volume, poll.snapshot),
+            Task::Single(..) => false,
         }
     }
 
@@ -109,10 +114,6 @@ impl Task {
 
     /// Returns true if `answer` has the kind and the size that the request demands.
     pub fn accepts(&self, answer: &SnapshotAnswer) -> bool {
-        if let (Task::Poll(poll), SnapshotAnswer::Boundaries(boundaries)) = (self, answer) {
-            return boundaries.iter().any(|boundary| boundary.snapshot >= poll.snapshot);
-        }
-
         let (_, op) = self.request();
         match (&op, answer) {
             (

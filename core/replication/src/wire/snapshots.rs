@@ -4,7 +4,8 @@ use super::{MAX_REQUEST_BYTES, PayloadReader, WireError, ensure, validate_range}
 use alloc::{vec, vec::Vec};
 use bytes::Bytes;
 use holdfast_types::{
-    BLOCK_BYTES, EXTENT_BLOCKS, STORED_BLOCKS, SnapshotAnswer, SnapshotNumber, SnapshotOp, Version,
+    BLOCK_BYTES, DISCARD_EXTENT, EXTENT_BLOCKS, STORED_BLOCKS, SnapshotAnswer, SnapshotNumber, SnapshotOp,
+    Version,
 };
 
 pub(super) fn op_head(op: &SnapshotOp, payload: &mut Vec<Bytes>) -> SnapshotOp {
@@ -23,13 +24,14 @@ pub(super) fn answer_head(answer: &SnapshotAnswer, payload: &mut Vec<Bytes>) -> 
     head
 }
 
-/// Validates a request that any host may send. Such requests change nothing, and never read the live volume.
+/// Validates a request that any host may send. Such requests change nothing, and never read the live volume's data.
 pub(super) fn read_of(op: SnapshotOp) -> Result<SnapshotOp, WireError> {
     match &op {
         SnapshotOp::Read { snapshot, range } | SnapshotOp::Status { snapshot, range } => {
             validate_range(*range)?;
-            let fits = matches!(op, SnapshotOp::Status { .. }) || range.bytes() <= MAX_REQUEST_BYTES;
-            ensure(fits && *snapshot < SnapshotNumber::LIVE, "request")?;
+            let is_status = matches!(op, SnapshotOp::Status { .. });
+            let is_live_data = *snapshot == SnapshotNumber::LIVE && range.start.extent() != DISCARD_EXTENT;
+            ensure(is_status || range.bytes() <= MAX_REQUEST_BYTES && !is_live_data, "request")?;
         }
         SnapshotOp::Changed { .. } | SnapshotOp::Usage => {}
         _ => ensure(false, "request")?,

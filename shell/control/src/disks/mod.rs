@@ -362,6 +362,11 @@ async fn find(
     Ok((locate(id, found.path.clone()).await?, hint.clone(), found, file))
 }
 
+/// Returns the identity of the Holdfast disk at a path, without taking the device.
+pub async fn identify(service: &DiskService, path: &Path) -> Option<DiskIdentity> {
+    service.search.identity(path).await
+}
+
 /// Starts an attempt to open a failed disk, unless it has returned or was given up meanwhile.
 pub(crate) async fn reopen(shared: Arc<Shared>, service: Arc<DiskService>, disk: DiskId) {
     let mut disks = service.local.lock().await;

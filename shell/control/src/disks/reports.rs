@@ -11,11 +11,11 @@ use crate::{Shared, unix_seconds};
 use holdfast_cluster::{
     Command, CopyCommand, Disk, DiskCommand, DiskState, FAILING_EXTENTS, MAX_BATCH, SingleCommand,
 };
-use holdfast_engine::EngineEvent;
 use holdfast_engine::route::disks::DiskPhase;
+use holdfast_engine::{EngineEvent, Input, SnapshotQuery};
 use holdfast_replication::ReplicationEvent;
 use holdfast_store::{StoreEvent, Usage};
-use holdfast_types::{DiskId, EXTENT_BYTES, ExtentIndex, SegmentId};
+use holdfast_types::{DiskId, EXTENT_BYTES, ExtentIndex, SegmentId, SnapshotAnswer, SnapshotId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -153,9 +153,24 @@ async fn report_damage(shared: &Shared, pending: &DiskReports) {
 
 /// Tells the control plane whether a segment has a block that no copy can read, unless it knows that already.
 pub async fn report_unreadable(shared: &Shared, segment: SegmentId, unreadable: bool) {
-    let map = shared.map();
-    if map.unreadable_segments.contains(&segment) != unreadable {
+    let unreadable = unreadable || has_lost_blocks(shared, segment).await;
+    if shared.map().unreadable_segments.contains(&segment) != unreadable {
         try_propose(shared, Command::Copy(CopyCommand::ReportUnreadable { segment, unreadable })).await;
+    }
+}
+
+/// Returns true if a salvage has given the segment up, unless all its blocks are known to be written again.
+async fn has_lost_blocks(shared: &Shared, segment: SegmentId) -> bool {
+    let live = SnapshotId::live(segment.volume);
+    if shared.map().lost_blocks(live, segment.index).is_none() {
+        return false;
+    }
+
+    let (number, answer) = shared.replies.snapshot_queries.expect();
+    shared.data.input(Input::QuerySnapshots { number, segment, query: SnapshotQuery::Lost(live.number) });
+    match answer.await {
+        Ok(Some(SnapshotAnswer::Blocks { runs, .. })) => runs.iter().any(|(_, is_lost)| *is_lost),
+        _ => true,
     }
 }
 

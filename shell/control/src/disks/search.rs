@@ -155,6 +155,14 @@ impl DiskSearch {
         }
     }
 
+    /// Returns the identity of the disk at a path, even while this daemon has it open.
+    pub(crate) async fn identity(&self, path: &Path) -> Option<DiskIdentity> {
+        match timeout_at(Instant::now() + PROBE_TIMEOUT, self.probe(path).1).await {
+            Ok(Content::Disk { identity, .. }) => Some(identity),
+            _ => None,
+        }
+    }
+
     /// Returns one path for each device or file whose content is wanted.
     async fn search(
         &self,

@@ -21,9 +21,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 /// Number of segments that are flattened at once. Each has one request in flight, because clients queue behind it.
 const CONCURRENT_SEGMENTS: usize = 4;
+/// Pause between two waits for a copy that is catching up.
+const ROUND_PAUSE: Duration = Duration::from_secs(1);
 
 /// Flattens the volume. Stops if it is deleted, because copies into the bin would only take space.
 pub(crate) async fn execute(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result<(), ApiError> {
@@ -145,6 +148,7 @@ async fn wait_for_all_copies(
         if checked.is_err() || has_arrived {
             return checked;
         }
+        tokio::time::sleep(ROUND_PAUSE).await;
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::{queries, take, timed_name};
 use crate::Shared;
+use crate::disks::reports::report_unreadable;
 use crate::procedures::drive;
 use crate::rejection::{api_error, rejected, unexpected_result};
 use crate::tasks::worker::{self, deleted, snapshot_export, task_export};
@@ -164,6 +165,7 @@ async fn lose_again(
                 format!("cannot roll back the blocks at byte {offset}: {error}"),
             )
         })?;
+        report_unreadable(shared, segment, true).await;
         offset = end;
     }
     Ok(())

@@ -260,7 +260,7 @@ impl ProcessState {
                 match why {
                     Why::ByUs => "it is about to resume",
                     Why::IoError => {
-                        "a disk request failed, perhaps for lack of space; it is retried every 10 s"
+                        "a disk request failed, for lack of space or at an unreadable block; it is retried every 10 s"
                     }
                     Why::Incoming => "migrating from another host",
                     Why::Outgoing => "migrating to another host",

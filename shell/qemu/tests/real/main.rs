@@ -309,6 +309,7 @@ impl Storage {
             read_only: false,
             bus: holdfast_vm::DiskBus::Virtio,
             physical_block_size: Some(4096),
+            reports_errors: false,
         }
     }
 

@@ -16,6 +16,7 @@ use holdfast_cluster::{
 use holdfast_control::config::LocalDisk;
 use holdfast_control::disks::new_disk::{DiskRefused, DiskSpec, RefusedReason, new_disk_id};
 use holdfast_control::disks::preparing::PreparingDisk;
+use holdfast_control::disks::{DiskService, identify};
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::system::path_job;
 use holdfast_control::view;
@@ -89,7 +90,7 @@ impl Context {
         map.check_not_tie_breaker(shared.host).map_err(rejected)?;
         let (spec, wipe) =
             (DiskSpec { path: PathBuf::from(&request.path), size: request.size }, request.wipe);
-        if !wipe && let Some((known, found)) = known_disk(&map, &spec).await {
+        if !wipe && let Some((known, found)) = known_disk(&map, &self.services.disks, &spec).await {
             return self.take_disk_back(known, &found, &spec.path).await;
         }
         if request.pool.is_none() && map.pools.len() > 1 {
@@ -210,18 +211,25 @@ impl Context {
     }
 }
 
-/// Returns the disk of this cluster that the path holds, unless that disk has failed and is no longer needed.
+/// Returns the disk of this cluster that the path holds, unless that disk is lost and no longer needed.
 async fn known_disk<'a>(
     map: &'a ClusterMap,
+    service: &DiskService,
     spec: &DiskSpec,
 ) -> Option<(&'a holdfast_cluster::Disk, DiskIdentity)> {
-    let spec = spec.clone();
-    let refusal = tokio::task::spawn_blocking(move || spec.claim(false).err()).await.ok()??;
-    let RefusedReason::Owned(identity) = refusal.reason else { return None };
-    map.disks
-        .get(&identity.disk)
-        .filter(|disk| check_may_wipe(map, disk.id).is_err() || map.waits_for_disk(disk))
-        .map(|disk| (disk, *identity))
+    let claimed = spec.clone();
+    let refusal = tokio::task::spawn_blocking(move || claimed.claim(false).err()).await.ok()??;
+    let identity = match refusal.reason {
+        RefusedReason::Owned(identity) => *identity,
+        // The daemon keeps a disk open after its failure.
+        RefusedReason::InUse => identify(service, &spec.path)
+            .await
+            .filter(|it| map.disks.get(&it.disk).is_some_and(|disk| disk.state == DiskState::Failed))?,
+        _ => return None,
+    };
+
+    let disk = map.disks.get(&identity.disk)?;
+    (!disk.is_lost() || map.check_may_open(disk.id).is_err()).then_some((disk, identity))
 }
 
 fn refused(why: impl ToString) -> ApiError {

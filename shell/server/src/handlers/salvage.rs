@@ -83,6 +83,7 @@ impl Context {
         let mut stale = map.stale_volumes();
         stale.retain(|id, it| it.given_up > 0 && volumes.contains(id));
         let mut done = Salvaged { losses: holdfast_health::stale_losses(map, &stale), ..Salvaged::default() };
+        done.losses.extend(holdfast_health::lost_disk_losses(map, &volumes));
         for volume in volumes.iter().filter_map(|id| map.volumes.get(id)) {
             if !self.caller().dry_run {
                 self.propose(command(volume.id)).await?;

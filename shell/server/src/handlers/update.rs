@@ -60,6 +60,11 @@ impl Context {
             missing_abilities: map.format.missing_abilities().map(String::from).collect(),
             earlier_hosts: earlier.into_iter().map(|host| map.host_name(host)).collect(),
             silent_hosts: silent.into_iter().map(|host| map.host_name(host)).collect(),
+            lost_hosts: map
+                .members()
+                .filter(|host| map.is_lost(host.id))
+                .map(|host| host.name.clone())
+                .collect(),
         }
     }
 

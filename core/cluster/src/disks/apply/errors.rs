@@ -2,7 +2,7 @@
 
 use super::{find, find_of_member, set_state, start_next_incarnation, state_by_free_space};
 use crate::apply::{Changed, Outcome, set};
-use crate::segments::loss::{disown, last_copies_on};
+use crate::segments::loss::{NO_DISKS, disown, last_copies_on, remaining};
 use crate::{ClusterMap, CommandError, DiskState, Format, SingleResult, segments_needing_disk};
 use alloc::vec::Vec;
 use holdfast_types::{DiskId, DiskIncarnation, SegmentInfo};
@@ -15,10 +15,13 @@ pub(crate) fn failed(map: &mut ClusterMap, disk: DiskId, incarnation: DiskIncarn
     Ok((result, changed))
 }
 
-/// Puts a failed disk into service after it has opened: with its data if a segment waits for it, and otherwise empty.
+/// Puts a failed disk into service after it has opened: with its data, or empty if it is lost.
+///
+/// The other copies may look reachable and yet be gone, as just after a power cut. They never justify emptying a disk that
+/// nobody has given up.
 pub(super) fn reopened(map: &mut ClusterMap, disk: DiskId, is_outdated: bool) -> Result<(), CommandError> {
     let entry = &map.disks[&disk];
-    let keeps_data = !is_outdated && map.waits_for_disk(entry);
+    let keeps_data = !is_outdated && entry.errors.may_return;
     let segments = match map.format >= Format::V0_2 {
         true => segments_needing_disk(map, disk),
         false => last_copies_on(map, entry),
@@ -64,10 +67,13 @@ pub(crate) fn take_back(map: &mut ClusterMap, disk: DiskId) -> Outcome {
     let copy = entry.copy();
 
     // A salvage in the first format left no tombstone for a lost copy, whose log may conflict with the segment's.
+    // Only a copy that has left S since then has a record of its departure.
     let is_superseded = |info: &SegmentInfo| {
         let set = &info.active.set;
         let is_listed = set.contains(&copy) || info.granted.set.contains(&copy);
-        info.members.contains(&copy) && !is_listed && set.iter().any(|other| map.reachable(other))
+        let is_stale = map.departure(info.key.segment, disk).is_some();
+        let has_successor = remaining(&map.disks, set, &NO_DISKS).next().is_some();
+        info.members.contains(&copy) && !is_listed && !is_stale && has_successor
     };
     let superseded = map.segments.on_host(copy.host).filter(|info| is_superseded(info));
     for segment in superseded.map(|info| info.key).collect::<Vec<_>>() {

@@ -161,9 +161,14 @@ fn finish(map: &mut ClusterMap, subject: Subject, ids: &[SnapshotId], was_frozen
     else {
         return Ok((SingleResult::Done, Changed::No));
     };
+    let finished = if map.format >= crate::Format::V0_2 { map.version + 1 } else { 0 };
     for id in ids {
         release_writers(map, *id);
-        change(map, *id, |snapshot| (snapshot.is_pending, snapshot.was_frozen) = (false, was_frozen));
+        change(map, *id, |snapshot| {
+            snapshot.is_pending = false;
+            snapshot.was_frozen = was_frozen;
+            snapshot.finished = finished;
+        });
     }
     match kind {
         SnapshotKind::Scheduled => apply_retention(map, subject),
