@@ -1,6 +1,6 @@
 //! Tests real guests that make no progress although their process exists.
 
-use holdfast_tests::cluster::{Cluster, VOLUME};
+use holdfast_tests::cluster::{Cluster, Options, VOLUME};
 use holdfast_tests::process::Signal;
 use holdfast_tests::vms::{Console, HeartbeatReader};
 use holdfast_tests::wait::LIMIT;
@@ -69,6 +69,26 @@ fn a_guest_that_a_full_disk_has_paused_raises_an_alarm_and_continues_by_itself()
     until("the problem has ended", LIMIT, || {
         !cluster.query_any(&["status"])["problems"].to_string().contains("vm-paused")
     });
+}
+
+#[test]
+fn a_guest_gets_an_error_for_a_lost_block_and_keeps_running() {
+    let mut cluster = Cluster::with(Options { volume: "2G".into(), copies: Some(1), ..Options::new(3) });
+    let victim = cluster.owner(0);
+    let home = victim % 3 + 1;
+    cluster.add_image();
+    cluster.kill(victim);
+    cluster.ask_first(home);
+    cluster.wait_down(home, victim);
+    cluster.cli(home, &["host", "lost", &format!("host-{victim}"), "--accept-loss", "--yes"]);
+    cluster.cli(home, &["volume", "salvage", VOLUME, "--yes"]);
+
+    cluster.run_vm("web", &["--copies", "2"]);
+    let host = cluster.wait_vm_runs("web", None);
+    let mut console = Console::open(&cluster, host, "web");
+    cluster.cli(home, &["vm", "disk", "add", "web", "--volume", VOLUME]);
+    console.type_text("until [ -b /dev/vdb ]; do sleep 0.1; done; head -c 512 /dev/vdb || echo \"has\" failed\n");
+    console.wait_for("has failed");
 }
 
 #[test]
