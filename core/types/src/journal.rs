@@ -19,6 +19,9 @@ pub struct JournalFill {
 }
 
 impl JournalFill {
+    /// The fill from which an alarm is raised.
+    pub const WARNING_PERCENT: u64 = 70;
+
     /// Returns the bytes that this many copies take.
     pub fn used(&self, copies: u64) -> u64 {
         copies.saturating_mul(self.per_copy).saturating_add(self.extra)

@@ -11,7 +11,7 @@ use alloc::format;
 use holdfast_types::{DiskId, DiskIncarnation, Growing, HostId, JournalFill, ReplicaRef, VolumeId};
 
 /// The fill of a journal from which an alarm is raised, and no copy moves to the disk without need.
-pub const JOURNAL_WARNING_PERCENT: u64 = 70;
+pub const JOURNAL_WARNING_PERCENT: u64 = JournalFill::WARNING_PERCENT;
 /// The fill up to which a journal gets new copies. Snapshots may take the rest.
 const JOURNAL_COPIES_PERCENT: u64 = 80;
 /// An upper estimate of the daemon's memory for one copy.

@@ -106,8 +106,10 @@ pub(super) fn reserved_state_cost(s: &Segment) -> u64 {
 }
 
 /// Returns the size to which a disk with these copies may grow. The lists of further pages take room from the copies.
+/// Growth cannot be undone, so it must leave the fill below the warning.
 pub(crate) fn largest_size<'a>(layout: &Layout, copies: impl Iterator<Item = &'a Segment>) -> u64 {
-    let needed = copies.map(lasting_charge).sum::<u64>() * 8 / ACCEPTED_EIGHTHS;
+    let limit = copies.map(lasting_charge).sum::<u64>() * 100 / (JournalFill::WARNING_PERCENT - 1);
+    let needed = limit * 8 / PLANNED_EIGHTHS;
     let pages = Ledger::new(layout).room_for_copies.saturating_sub(needed) / shared_cost(PAGE_BYTES);
 
     // A grown region has nine pages for eight extents.

@@ -336,10 +336,19 @@ fn a_disk_grows_only_as_far_as_its_copies_leave_room_in_the_journal() {
     (1..copies / 4).for_each(|index| rig.call(|store, now, out| store.drop_replica(now, key(index), out)));
     rig.idle();
 
-    let device = 256 << 30;
+    let (before, device) = (rig.store.usage().disk_bytes, 256 << 30);
     rig.disk.resize(device);
     rig.restart(Cut::LoseAll);
-    let used = rig.store.usage().disk_bytes;
+    assert_eq!(rig.store.usage().disk_bytes, before, "the fill is above the warning");
+
+    for index in copies / 4..copies * 57 / 100 {
+        rig.call(|store, now, out| store.drop_replica(now, key(index), out));
+    }
+    rig.idle();
+    rig.restart(Cut::LoseAll);
+    let usage = rig.store.usage();
+    assert!(usage.journal_fill.percent(usage.copies) < holdfast_types::JournalFill::WARNING_PERCENT);
+    let used = usage.disk_bytes;
     assert!((device / 4..device / 4 * 3).contains(&used), "{used}");
     assert_eq!(rig.events.last(), Some(&StoreEvent::GrowthLimited { used, device }));
     assert_writes_go_on(&mut rig);
