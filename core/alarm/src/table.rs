@@ -131,8 +131,8 @@ codes! {
     }
     JournalNearlyFull = "journal-nearly-full", Warning after 60 s, Healthy {
         title: "Copies and snapshots nearly fill the journal of a disk",
-        impact: "From 80 % the disk takes no new copies, not even for a rebuild. At 100 % its volumes get no snapshots, \
-            and thus no backups.",
+        impact: "From 80 % the disk takes new copies only to replace lost ones. At 100 % that ends too, and \
+            its volumes get no snapshots, and thus no backups.",
         advice: JOURNAL_ADVICE,
     }
     HostManyCopies = "host-many-copies", Warning after 60 s, Healthy {

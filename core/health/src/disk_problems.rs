@@ -277,6 +277,10 @@ pub(crate) fn blocked_evacuations(map: &ClusterMap) -> impl Iterator<Item = Prob
 fn figures(waiting: &Waiting) -> String {
     let data =
         if waiting.bytes == 0 { String::new() } else { format!(" (about {} of data)", Size(waiting.bytes)) };
+    if let Some(disk) = &waiting.full_journal {
+        return format!("{data}; {disk} has the space, but its journal is too full");
+    }
+
     match &waiting.shortage {
         Some(shortage) if waiting.copies == 1 => format!("{data}; it {shortage}"),
         Some(shortage) => format!("{data}; the largest {shortage}"),
@@ -342,7 +346,7 @@ mod tests {
         let shortage =
             Some(holdfast_cluster::Shortage { disk, needed, free, reserve: 1 << 30, promised: 2 << 30 });
         assert_eq!(
-            figures(&Waiting { copies: 2, bytes: 10 << 30, shortage }),
+            figures(&Waiting { copies: 2, bytes: 10 << 30, shortage, full_journal: None }),
             " (about 10 GiB of data); the largest needs up to 9 GiB, but disk /dev/sdb of n2 has 5 GiB free and \
              keeps 1 GiB for other writes and 2 GiB for other jobs"
         );

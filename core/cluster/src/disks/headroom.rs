@@ -13,7 +13,9 @@ use holdfast_types::{DiskId, DiskIncarnation, Growing, HostId, JournalFill, Repl
 /// The fill of a journal from which an alarm is raised, and no copy moves to the disk without need.
 pub const JOURNAL_WARNING_PERCENT: u64 = JournalFill::WARNING_PERCENT;
 /// The fill up to which a journal gets new copies. Snapshots may take the rest.
-const JOURNAL_COPIES_PERCENT: u64 = 80;
+pub(crate) const JOURNAL_COPIES_PERCENT: u64 = 80;
+/// The fill up to which a journal gets the successors of lost copies. The lost disk may have been as full.
+pub(crate) const JOURNAL_REBUILD_PERCENT: u64 = 100;
 /// An upper estimate of the daemon's memory for one copy.
 pub const COPY_MEMORY_BYTES: u64 = 16 << 10;
 /// The share of a host's memory up to which it gets new copies.
@@ -72,19 +74,19 @@ impl ClusterMap {
         (memory > 0).then_some(memory / 100 * percent / COPY_MEMORY_BYTES)
     }
 
-    /// Returns the number of copies that fit into a disk's journal beside `awaited` snapshots of single copies.
-    pub(crate) fn copies_fitting_journal(&self, disk: &Disk, awaited: u64) -> u64 {
+    /// Returns the number of copies that fit into `percent` of a disk's journal, beside `awaited` snapshots of single copies.
+    pub(crate) fn copies_fitting_journal(&self, disk: &Disk, awaited: u64, percent: u64) -> u64 {
         let Some(fill) = &disk.journal else { return u64::MAX };
         let used =
             fill.used(self.copies_on_disk(disk)).saturating_add(awaited.saturating_mul(fill.per_snapshot));
-        (fill.limit / 100 * JOURNAL_COPIES_PERCENT).saturating_sub(used) / fill.per_copy.max(1)
+        (fill.limit / 100 * percent).saturating_sub(used) / fill.per_copy.max(1)
     }
 
     /// Returns the new copies that a disk may get. It shares the memory of its host with `sharing` disks, itself
     /// included. See [`Self::copies_fitting_journal`] for `awaited`.
     pub(crate) fn headroom(&self, disk: DiskId, sharing: u64, awaited: u64) -> Headroom {
         let record = &self.disks[&disk];
-        let by_journal = self.copies_fitting_journal(record, awaited);
+        let by_journal = self.copies_fitting_journal(record, awaited, JOURNAL_COPIES_PERCENT);
         let most =
             self.copies_in_memory(record.host, COPY_MEMORY_PERCENT).filter(|_| self.format >= Format::V0_2);
         let by_memory = most

@@ -18,6 +18,7 @@
 //! To prevent rebuild storms, drops are limited, and rebuilds need [`Slots`]. Copies on down
 //! hosts are not replaced while more than a third of the hosts are down, which suggests a wider outage.
 
+use crate::disks::headroom::{JOURNAL_COPIES_PERCENT, JOURNAL_REBUILD_PERCENT};
 use crate::segments::evacuate::{finish_move, has_extra_member};
 use crate::segments::schedule::{Wanted, schedule};
 use crate::volumes::space::Room;
@@ -27,6 +28,7 @@ use crate::{
 };
 use alloc::{
     collections::{BTreeMap, BTreeSet},
+    format,
     string::String,
     vec::Vec,
 };
@@ -83,28 +85,41 @@ pub struct Waiting {
     pub bytes: u64,
     /// The lack of space for the largest copy, on the roomiest disk that may take it. `None` if no disk may.
     pub shortage: Option<Shortage>,
+    /// The name of a disk that has the space for the largest copy, but no room in its journal.
+    pub full_journal: Option<String>,
 }
 
 impl Waiting {
     /// Returns the figures of lost copies.
     pub fn of_unplaced(map: &ClusterMap, unplaced: &[&Unplaced]) -> Self {
         let copies: Vec<_> = unplaced.iter().map(|u| (u.segment.segment, u.copy)).collect();
-        Self::new(map, &copies, &Room::beside_tasks(map))
+        Self::new(map, &copies, &Room::beside_tasks(map), JOURNAL_REBUILD_PERCENT)
     }
 
-    fn new(map: &ClusterMap, copies: &[(SegmentId, ReplicaRef)], room: &Room) -> Self {
-        let shortage = |(segment, from): &(SegmentId, ReplicaRef)| {
+    fn new(map: &ClusterMap, copies: &[(SegmentId, ReplicaRef)], room: &Room, journal_percent: u64) -> Self {
+        let obstacles = |(segment, from): &(SegmentId, ReplicaRef)| {
             let (info, pool) = (map.segments.get(segment)?, &map.volumes.get(&segment.volume)?.pool);
             // Nearly full disks are no candidates, but their figures tell the operator where to free space.
             let usable = map.disks_to_balance(pool).filter(|d| map.hosts[&d.host].state == HostState::Up);
             let is_apart = |host| info.members.iter().all(|m| m == from || m.host != host);
-            let targets = usable.filter(|d| is_apart(d.host));
-            room.shortage(targets.max_by_key(|d| (room.on(d.id), d.free))?.id, map.max_copy_bytes(*segment))
+            let targets: Vec<_> = usable.filter(|d| is_apart(d.host)).collect();
+
+            let (bytes, snapshots) = (map.max_copy_bytes(*segment), map.snapshot_count(segment.volume));
+            let roomiest = targets.iter().max_by_key(|d| (room.on(d.id), d.free))?;
+            let full_journal = targets
+                .iter()
+                .filter(|d| d.id != from.disk && room.on(d.id) >= bytes)
+                .find(|d| map.copies_fitting_journal(d, snapshots, journal_percent) == 0)
+                .map(|d| format!("disk {} of {}", d.path, map.host_name(d.host)));
+            Some((room.shortage(roomiest.id, bytes), full_journal))
         };
+        let largest = copies.iter().max_by_key(|(segment, _)| map.copy_bytes(*segment));
+        let (shortage, full_journal) = largest.and_then(obstacles).unwrap_or_default();
         Self {
             copies: copies.len() as u64,
             bytes: copies.iter().map(|(segment, _)| map.copy_bytes(*segment)).sum(),
-            shortage: copies.iter().max_by_key(|(segment, _)| map.copy_bytes(*segment)).and_then(shortage),
+            shortage,
+            full_journal,
         }
     }
 }
@@ -174,9 +189,9 @@ fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPla
         plan.drops.extend(drop);
         let pool =
             move || map.volumes.get(&info.key.segment.volume).map_or("", |volume| volume.pool.as_str());
-        let mut has_place = |from: &ReplicaRef| {
+        let mut has_place = |from: &ReplicaRef, journal_percent: u64| {
             let disks = pools.entry(pool()).or_insert_with_key(|pool| candidates(map, pool));
-            first_place(map, info, from, disks, &room).is_some()
+            first_place(map, info, from, disks, &room, journal_percent).is_some()
         };
         // Plan at most one replacement per segment. The map does not show it yet, so a second one could choose the same host.
         let mut next = None;
@@ -185,7 +200,7 @@ fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPla
             if reason == ReplacementReason::Away && waits {
                 continue;
             }
-            if !has_place(from) {
+            if !has_place(from, JOURNAL_REBUILD_PERCENT) {
                 let (segment, copy, pool) = (info.key, *from, pool().into());
                 plan.unplaced.push(Unplaced { segment, copy, pool, reason });
                 continue;
@@ -198,7 +213,9 @@ fn survey<'a>(map: &'a ClusterMap, given_up: &ExpiredOutages) -> (ReplacementPla
         }
         if next.is_none() && !drops {
             let mut leaving = copies_to_move(map, info).filter(|from| map.reachable(from));
-            next = leaving.find(|from| has_place(from)).map(|from| (*from, ReplacementReason::Evacuating));
+            next = leaving
+                .find(|from| has_place(from, JOURNAL_COPIES_PERCENT))
+                .map(|from| (*from, ReplacementReason::Evacuating));
         }
         wanted.extend(next.map(|(from, reason)| Wanted { info, pool: pool(), from, reason }));
     }
@@ -219,13 +236,16 @@ pub fn unmovable_copies(map: &ClusterMap) -> BTreeMap<DiskId, Waiting> {
         for from in copies_to_move(map, info) {
             let Some(volume) = map.volumes.get(&segment.volume) else { continue };
             let disks = pools.entry(&volume.pool).or_insert_with(|| candidates(map, &volume.pool));
-            match first_place(map, info, from, disks, &room) {
+            match first_place(map, info, from, disks, &room, JOURNAL_COPIES_PERCENT) {
                 Some(to) => room.promise(to.disk, map.copy_bytes(segment)),
                 None => unmovable.entry(from.disk).or_default().push((segment, *from)),
             }
         }
     }
-    unmovable.into_iter().map(|(disk, copies)| (disk, Waiting::new(map, &copies, &room))).collect()
+    unmovable
+        .into_iter()
+        .map(|(disk, copies)| (disk, Waiting::new(map, &copies, &room, JOURNAL_COPIES_PERCENT)))
+        .collect()
 }
 
 /// Returns the segment's copies on evacuating disks, unless one of its copies is already moving.
@@ -274,14 +294,15 @@ fn is_served(map: &ClusterMap, info: &SegmentInfo) -> bool {
 }
 
 /// Returns the first disk that may take the copy, however busy it is.
-fn first_place(
+pub(super) fn first_place(
     map: &ClusterMap,
     info: &SegmentInfo,
     from: &ReplicaRef,
     disks: &[Candidate],
     room: &Room,
+    journal_percent: u64,
 ) -> Option<ReplicaRef> {
-    let (others, fits) = (other_hosts(info, from), fits(map, info, room));
+    let (others, fits) = (other_hosts(info, from), fits(map, info, room, journal_percent));
     disks.iter().filter(fits).find(|disk| disk.may_replace(from, &others)).map(|disk| disk.replica)
 }
 
@@ -290,14 +311,19 @@ pub(super) fn other_hosts(info: &SegmentInfo, from: &ReplicaRef) -> Vec<HostId> 
 }
 
 /// Returns the test whether a disk has room for a copy of the segment, and holds no unfreed one.
-pub(super) fn fits(map: &ClusterMap, info: &SegmentInfo, room: &Room) -> impl Fn(&&Candidate) -> bool {
+pub(super) fn fits(
+    map: &ClusterMap,
+    info: &SegmentInfo,
+    room: &Room,
+    journal_percent: u64,
+) -> impl Fn(&&Candidate) -> bool {
     let (bytes, unfreed) = (map.max_copy_bytes(info.key.segment), map.tombstones.get(&info.key));
     let snapshots = map.snapshot_count(info.key.segment.volume);
     move |candidate| {
         let disk = candidate.replica.disk;
         room.on(disk) >= bytes
             && unfreed.is_none_or(|t| t.copies.iter().all(|c| c.disk != disk))
-            && map.copies_fitting_journal(&map.disks[&disk], snapshots) > 0
+            && map.copies_fitting_journal(&map.disks[&disk], snapshots, journal_percent) > 0
     }
 }
 

@@ -3,8 +3,9 @@
 //! Segments with the fewest copies go first. Among equals, the work is spread so that all disks finish together: the
 //! least busy source goes next, and sends to the disk with the least work ahead.
 
+use crate::disks::headroom::{JOURNAL_COPIES_PERCENT, JOURNAL_REBUILD_PERCENT};
 use crate::pools::candidates::candidates;
-use crate::segments::replace::{fits, other_hosts};
+use crate::segments::replace::{first_place, fits, other_hosts};
 use crate::segments::slots::{MAX_STARTS, Slots, Urgency, source, working_copies};
 use crate::volumes::space::Room;
 use crate::{ClusterMap, CopyCommand, Replacement, ReplacementReason, SingleCommand};
@@ -89,7 +90,11 @@ impl<'a> Scheduler<'a> {
         self.examined += disks.len();
         let work =
             |to: ReplicaRef| Some(self.slots.load(to, urgency)? + self.backlog.get(&to.disk).unwrap_or(&0));
-        let roomy = disks.iter().filter(fits(map, info, &self.room));
+        // A rebuild takes the room of a journal's snapshots only if no other disk can take the copy.
+        let has_choice = reason == ReplacementReason::Evacuating
+            || first_place(map, info, &from, disks, &self.room, JOURNAL_COPIES_PERCENT).is_some();
+        let journal_percent = if has_choice { JOURNAL_COPIES_PERCENT } else { JOURNAL_REBUILD_PERCENT };
+        let roomy = disks.iter().filter(fits(map, info, &self.room, journal_percent));
         let to = replacement(roomy, &from, &other_hosts(info, &from), urgency != Urgency::Move, work)?;
         self.slots.take(map, info, to).ok()?;
         disks.iter_mut().filter(|disk| disk.replica == to).for_each(|disk| disk.copies += 1);

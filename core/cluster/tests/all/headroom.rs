@@ -88,7 +88,7 @@ fn a_new_volume_avoids_a_full_journal_but_keeps_its_write_quorum_on_running_host
 }
 
 #[test]
-fn neither_a_rebuild_nor_balancing_fills_a_journal() {
+fn neither_an_evacuation_nor_balancing_fills_a_journal() {
     let mut map = with_snapshot(2, 2);
     add_disk(&mut map, 1, 1);
     let target = |map: &mut ClusterMap, extra| {
@@ -106,6 +106,7 @@ fn neither_a_rebuild_nor_balancing_fills_a_journal() {
     for (extra, moves) in [(77, true), (78, false)] {
         target(&mut map, extra);
         assert_eq!(!plan(&map).replacements.is_empty(), moves);
+        assert_eq!(unmovable_copies(&map).values().any(|w| w.full_journal.is_some()), !moves);
     }
 }
 

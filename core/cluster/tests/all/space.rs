@@ -186,11 +186,26 @@ fn with_lost_copy() -> (ClusterMap, DiskId) {
 }
 
 #[test]
+fn a_lost_copy_may_fill_a_journal_and_then_names_it() {
+    for (extra, is_rebuilt) in [(78, true), (98, true), (99, false)] {
+        let (mut map, spare) = with_lost_copy();
+        set_room(&mut map, spare, 3456 * MIB);
+        let fill = holdfast_types::JournalFill { size: 400, limit: 100, per_copy: 2, per_snapshot: 1, extra };
+        must(&mut map, Command::Disk(DiskCommand::ReportJournal { disk: spare, fill: fill.into() }));
+
+        let planned = plan(&map);
+        assert_eq!(planned.replacements.len(), usize::from(is_rebuilt), "{extra}");
+        let unplaced: Vec<_> = planned.unplaced.iter().collect();
+        assert_eq!(Waiting::of_unplaced(&map, &unplaced).full_journal.is_some(), !is_rebuilt, "{extra}");
+    }
+}
+
+#[test]
 fn a_lost_copy_waits_for_a_disk_with_room_for_its_versions_too() {
     let (mut map, spare) = with_lost_copy();
     set_room(&mut map, spare, 2 * GIB);
     let waits = plan(&map);
-    let Waiting { copies, bytes, shortage } = Waiting::of_unplaced(&map, &[&waits.unplaced[0]]);
+    let Waiting { copies, bytes, shortage, .. } = Waiting::of_unplaced(&map, &[&waits.unplaced[0]]);
     assert_eq!((waits.replacements, copies, bytes), (vec![], 1, 3 * GIB));
     assert_eq!(shortage.map(|s| (s.needed, s.available())), Some((3456 * MIB, 2 * GIB)));
     set_room(&mut map, spare, 3456 * MIB);
@@ -239,7 +254,7 @@ fn an_evacuation_knows_beforehand_what_will_not_fit_and_never_fills_its_target()
     add_disk(&mut map, 1, 1);
     set_room(&mut map, new, 5 * GIB);
     must(&mut map, Command::Disk(DiskCommand::Evacuate { disk: old, on: true }));
-    let Waiting { copies, bytes, shortage } = unmovable_copies(&map)[&old].clone();
+    let Waiting { copies, bytes, shortage, .. } = unmovable_copies(&map)[&old].clone();
     assert_eq!((copies, bytes, shortage.map(|s| s.available())), (1, 2 * GIB, Some(GIB)));
     let moves = plan(&map).replacements;
     assert_eq!(moves.len(), 2);
