@@ -125,8 +125,9 @@ codes! {
     }
     JournalFull = "journal-full", Critical after 5 s, Degraded {
         title: "Copies and snapshots fill the journal of a disk",
-        impact: "The disk takes no new copies. Snapshots and backups of its volumes are refused, or soon will be. \
-            Reads and writes continue.",
+        impact: "The disk takes no new copies. Rebuilds, snapshots and backups are refused too, or soon will be. \
+            Far above 100 %, writes to the disk stop too, the large ones first. The records that recognise \
+            retried writes count towards the fill.",
         advice: JOURNAL_ADVICE,
     }
     JournalNearlyFull = "journal-nearly-full", Warning after 60 s, Healthy {

@@ -93,7 +93,9 @@ fn full_journal(map: &ClusterMap, disk: &Disk) -> Option<Problem> {
         map,
         code,
         disk,
-        format!("has {copies} copies, which fill {percent} % of its journal with their snapshots"),
+        format!(
+            "has {copies} copies, which fill {percent} % of its journal with their snapshots and last writes"
+        ),
     ))
 }
 

@@ -12,6 +12,9 @@
 //! first record of a new incarnation therefore removes the entries of that host's earlier incarnations. This
 //! bounds the table however often a host restarts.
 //!
+//! A store forgets a request only when a later record carries a higher `low`. A gateway that stops writing therefore
+//! sends a notice ([`RETIRE_SESSION`]), and the owner logs its `low` in a record without data.
+//!
 //! Session fences accumulate during an incarnation, one for each initiator that died with writes in flight.
 //! Beyond a limit, the whole gateway is fenced instead and starts a new incarnation.
 
@@ -28,6 +31,9 @@ use serde::{Deserialize, Serialize};
 pub const WINDOW: u64 = 1024;
 /// Maximum number of individually fenced sessions per gateway incarnation.
 pub const MAX_FENCED_SESSIONS: usize = 64;
+/// The session of a gateway's notice that only reports `low`. No connection has this number. The notice is a status
+/// request, so an owner of version 0.1 just answers it.
+pub const RETIRE_SESSION: SessionId = SessionId(u64::MAX - 1);
 
 /// A fence in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -155,6 +161,11 @@ impl DedupTable {
             entry.low = entry.low.max(low);
             entry.trim();
         }
+    }
+
+    /// Returns true if this incarnation has logged a request, and no later one has.
+    pub fn has_written(&self, gateway: GatewayId) -> bool {
+        self.gateways.get(&gateway).is_some_and(|e| e.low > 0)
     }
 
     /// Returns true for a late duplicate of a write: the gateway already has the reply or no longer needs it.

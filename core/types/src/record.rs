@@ -23,7 +23,7 @@ pub struct Record {
 /// The operation that a record performs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecordBody {
-    /// The first record of an epoch (replication.md H2).
+    /// The first record of an epoch (replication.md H2). With a request tag, it only raises a gateway's `low`.
     Start,
     /// New content for whole blocks.
     Write(WriteData),

@@ -17,6 +17,7 @@
 //! separately, so that blocked writes do not delay them.
 
 pub mod flush;
+mod retire;
 pub mod split;
 pub mod traffic;
 mod writers;
@@ -110,6 +111,9 @@ pub struct Gateway {
     traffic: BTreeMap<VolumeId, VolumeTraffic>,
     /// Time of the next check for parts to resend. May be earlier than needed, but never later.
     wake: Option<Time>,
+    /// The segments that may need a notice ([`retire`]), and the time of their next check.
+    retiring: BTreeSet<SegmentKey>,
+    retire_at: Option<Time>,
 }
 
 /// The origin of a request: its session, and the tag to reply with.
@@ -141,6 +145,10 @@ struct Queue {
     next_seq: u64,
     /// Number of read sequence numbers assigned in this incarnation.
     reads: u64,
+    /// Number of writes that the segment's copies remember, from the latest write's `low` up to that write.
+    remembered: u64,
+    /// True if a write was numbered since the last check of [`Gateway::retire`].
+    has_new_write: bool,
     /// Requests to this segment that have a sequence number, whether sent or not.
     parts: DequeMap<RequestId, Part>,
     /// Requests to this segment that wait for a sequence number.
@@ -200,6 +208,12 @@ impl Part {
 }
 
 impl Queue {
+    /// Returns the lowest sequence number of this incarnation's writes that may still be sent.
+    fn low(&self, gateway: GatewayId) -> u64 {
+        let first = self.parts.keys().find(|r| r.gateway == gateway);
+        first.filter(|r| r.seq < READ_SEQ_BASE).map_or(self.next_seq + 1, |r| r.seq)
+    }
+
     /// Allocates the next sequence number for a read or a write.
     fn number(&mut self, read: bool) -> u64 {
         let (base, count) = if read { (READ_SEQ_BASE, &mut self.reads) } else { (0, &mut self.next_seq) };
@@ -238,6 +252,8 @@ impl Gateway {
             superseded: BTreeSet::new(),
             traffic: BTreeMap::new(),
             wake: None,
+            retiring: BTreeSet::new(),
+            retire_at: None,
         }
     }
 
@@ -248,7 +264,7 @@ impl Gateway {
     pub fn renew(&mut self, incarnation: ProcessIncarnation) {
         self.id.incarnation = incarnation;
         self.started = true;
-        self.queues.iter_mut().for_each(|(_, q)| (q.next_seq, q.reads) = (0, 0));
+        self.queues.iter_mut().for_each(|(_, q)| (q.next_seq, q.reads, q.remembered) = (0, 0, 0));
     }
 
     /// Returns the gateway's ID, and whether its incarnation is currently valid.
@@ -539,6 +555,8 @@ impl Gateway {
 
     /// Resends the parts whose retry time has passed.
     pub fn timer(&mut self, now: Time, out: &mut Vec<GatewayOutput>) {
+        self.retire(now, out);
+
         self.wake = None;
         let mut next: Option<Time> = None;
         for key in &self.busy {
@@ -563,7 +581,7 @@ impl Gateway {
 
     /// Returns the time when `timer` must next be called.
     pub fn next_timer(&self) -> Option<Time> {
-        self.wake
+        self.wake.into_iter().chain(self.retire_at).min()
     }
 
     /// Returns the number of unanswered requests.
@@ -588,6 +606,10 @@ impl Gateway {
     /// ready parts.
     fn send(&mut self, now: Time, key: SegmentKey, out: &mut Vec<GatewayOutput>) {
         let Some(queue) = self.queues.get_mut(&key) else { return };
+        if queue.needs_notice(self.id) {
+            self.retiring.insert(key);
+            self.retire_at.get_or_insert(now + retire::CHECK_INTERVAL);
+        }
         if queue.parts.is_empty() && queue.waiting.is_empty() {
             self.busy.remove(&key);
             return;
@@ -600,16 +622,13 @@ impl Gateway {
             queue.requeue(id);
         }
         let id = self.id;
-        let lowest = |queue: &Queue| {
-            let first = queue.parts.keys().find(|r| r.gateway == id);
-            first.filter(|r| r.seq < READ_SEQ_BASE).map_or(queue.next_seq + 1, |r| r.seq)
-        };
+        let numbered_before = queue.next_seq;
         // Hold back new writes while a write of an earlier gateway incarnation is unanswered. A new write
         // makes the owner forget the earlier incarnation and ignore its retries (see
         // `holdfast_replication::dedup`).
         let earlier = queue.parts.keys().take_while(|r| r.gateway != id).any(|r| r.seq < READ_SEQ_BASE);
         while !queue.waiting.is_empty() {
-            let in_span = queue.next_seq + 1 - lowest(queue).min(queue.next_seq + 1) < WRITE_SEQ_WINDOW;
+            let in_span = queue.next_seq + 1 - queue.low(id).min(queue.next_seq + 1) < WRITE_SEQ_WINDOW;
             // Pick the oldest waiting part that may be sent. Parts of held sessions are skipped and stay in
             // the queue.
             let free = |p: &Part| p.superseded_by.is_none() && !self.held.contains(&p.session);
@@ -623,7 +642,11 @@ impl Gateway {
                 queue.unsent.insert(request_id);
             }
         }
-        let low = lowest(queue);
+        let low = queue.low(id);
+        if queue.next_seq > numbered_before {
+            queue.remembered = (queue.next_seq + 1).saturating_sub(low);
+            queue.has_new_write = true;
+        }
         let Some(route) = queue.route.filter(|r| self.links.contains(&r.owner)) else { return };
         let mut wake = None;
         queue.unsent.retain(|request_id| {

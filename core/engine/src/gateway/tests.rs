@@ -490,3 +490,27 @@ fn traffic_is_counted_when_a_request_succeeds() {
     let counted = VolumeTraffic { writes, ..VolumeTraffic::default() };
     assert_eq!(gateway.traffic().collect::<Vec<_>>(), [(VOLUME, counted)]);
 }
+
+#[test]
+fn only_a_deep_and_wholly_answered_burst_is_followed_by_a_notice() {
+    // The columns are the writes, the first one that is answered, and the notices.
+    for (writes, first_answered, notices) in
+        [(4, 1, vec![]), (64, 2, vec![]), (64, 1, vec![(2, READ_SEQ_BASE + 1, 65)])]
+    {
+        let mut gateway = started();
+        gateway.route(Time(0), key(0), route(2, 1), &mut Vec::new());
+        for tag in 1..=writes {
+            write(&mut gateway, tag);
+        }
+        for seq in first_answered..=writes {
+            answer(&mut gateway, seq, SegmentResult::Ok(BlockReply::Done));
+        }
+
+        let mut out = Vec::new();
+        while let Some(at) = gateway.next_timer().filter(|at| *at < Time(0) + RESEND_AFTER) {
+            gateway.timer(at, &mut out);
+        }
+        assert_eq!(sent(&out), notices, "{writes} writes");
+        assert_eq!(gateway.retire_at, None);
+    }
+}

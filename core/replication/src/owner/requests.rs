@@ -6,7 +6,7 @@
 
 use super::writers::Admission;
 use super::{Owner, OwnerOutput};
-use crate::dedup::WINDOW;
+use crate::dedup::{RETIRE_SESSION, WINDOW};
 use crate::message::{SegmentReply, SegmentRequest, SegmentResult};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -195,6 +195,9 @@ impl Owner {
         if !valid {
             return self.reply(from, id, SegmentResult::Failed(BlockError::Invalid), out);
         }
+        if request.session == RETIRE_SESSION && request.op.is_read() {
+            return self.retire(now, id.gateway, request.low);
+        }
         if let Some(waiting) = self.requests.queued_mut(id) {
             // A retry may carry a later generation, for example after a snapshot.
             waiting.request.generation = waiting.request.generation.max(request.generation);
@@ -230,6 +233,17 @@ impl Owner {
         self.requests.since.get_or_insert(now);
         self.requests.push(waiting);
         self.advance(now, out);
+    }
+
+    /// Logs a gateway's `low`, so that the copies forget its answered requests. The gateway expects no reply.
+    fn retire(&mut self, now: Time, gateway: GatewayId, low: u64) {
+        let takes_writes = self.active() && self.set.len() >= self.min_copies;
+        let is_current = self.dedup.has_written(gateway) && self.dedup.fenced(gateway, None).is_none();
+        if takes_writes && is_current {
+            // No request has the number 0, so the tag marks none as done.
+            let tag = holdfast_types::RequestTag { gateway, session: RETIRE_SESSION, seq: 0, low };
+            self.append_record(now, RecordBody::Start, Some(tag));
+        }
     }
 
     /// Starts, rejects or queues a read.

@@ -374,3 +374,18 @@ fn copies_learn_the_commit_of_small_writes_in_batches_unless_something_waits() {
     script.request(request(22, SegmentOp::Zero { offset: 0, len: BLOCK_BYTES as u64 }));
     assert_eq!(lag(&script, 1), 0, "other writes may wait for the space of a discard");
 }
+
+/// The copies forget the requests below a logged `low`. Late retries of these are ignored (replication.md H12).
+#[test]
+fn a_gateways_notice_logs_its_low_and_no_retry_is_applied_afterwards() {
+    let mut script = Setting::new(&[1, 2, 3], &[1, 2, 3]).active();
+    let session = holdfast_replication::dedup::RETIRE_SESSION;
+    let status = request(1 << 63, SegmentOp::Status { offset: 0, len: SECTOR_BYTES as u64 });
+    (1..=8).for_each(|seq| script.request(write(seq, 7)));
+    script.request(SegmentRequest { session, low: 9, ..status });
+    script.request(write(3, 7));
+
+    let last = script.records(2).pop().expect("a record");
+    assert_eq!(last.body, RecordBody::Start);
+    assert_eq!(last.request, Some(RequestTag { gateway: GATEWAY, session, seq: 0, low: 9 }));
+}
