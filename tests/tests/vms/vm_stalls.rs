@@ -73,22 +73,26 @@ fn a_guest_that_a_full_disk_has_paused_raises_an_alarm_and_continues_by_itself()
 
 #[test]
 fn a_guest_gets_an_error_for_a_lost_block_and_keeps_running() {
-    let mut cluster = Cluster::with(Options { volume: "2G".into(), copies: Some(1), ..Options::new(3) });
-    let victim = cluster.owner(0);
-    let home = victim % 3 + 1;
+    let mut cluster = Cluster::with(Options { volume: "3G".into(), copies: Some(1), ..Options::new(3) });
+    let lost = (0..3).find(|index| cluster.owner(*index) == 3).expect("host 3 has a segment");
     cluster.add_image();
-    cluster.kill(victim);
-    cluster.ask_first(home);
-    cluster.wait_down(home, victim);
-    cluster.cli(home, &["host", "lost", &format!("host-{victim}"), "--accept-loss", "--yes"]);
-    cluster.cli(home, &["volume", "salvage", VOLUME, "--yes"]);
+    cluster.create_vm("web", &[]);
+    cluster.cli(1, &["vm", "disk", "add", "web", "--volume", VOLUME]);
 
-    cluster.run_vm("web", &["--copies", "2"]);
+    cluster.kill(3);
+    cluster.wait_down(1, 3);
+    cluster.cli(1, &["host", "lost", "host-3", "--accept-loss", "--yes"]);
+    cluster.cli(1, &["volume", "salvage", VOLUME, "--yes"]);
+
+    cluster.cli(1, &["vm", "start", "web"]);
     let host = cluster.wait_vm_runs("web", None);
-    let mut console = Console::open(&cluster, host, "web");
-    cluster.cli(home, &["vm", "disk", "add", "web", "--volume", VOLUME]);
-    console.type_text("until [ -b /dev/vdb ]; do sleep 0.1; done; head -c 512 /dev/vdb || echo \"has\" failed\n");
-    console.wait_for("has failed");
+    HeartbeatReader::connect(&cluster, host, "web").wait_newer_than(0);
+    let said = cluster.type_into(
+        "web",
+        host,
+        &format!("dd if=/dev/vdb of=/dev/null bs=1M count=1 skip={}\n", lost << 10),
+    );
+    assert!(said.contains("Input/output error"), "{said}");
 }
 
 #[test]
