@@ -79,7 +79,8 @@ pub struct OwnerConfig {
     /// Maximum number of extents that a resync has in flight.
     pub resync_window: usize,
     /// Maximum number of extent transfers and comparisons in flight across all resyncs of a host. Each covers up
-    /// to 1 MiB. As many segments of each urgency have their turn at a time.
+    /// to 1 MiB. As many segments of each urgency have their turn at a time. Operations of stuck resyncs
+    /// do not count against the others, and those of the others do not count against resyncs for which writes wait.
     pub resync_ops: usize,
     /// Lower limit that applies instead of `resync_ops` while clients are active.
     pub resync_ops_with_clients: usize,

@@ -6,7 +6,7 @@
 use super::{Resync, Stage};
 use crate::owner::{Owner, OwnerOutput};
 use alloc::vec::Vec;
-use holdfast_types::{ReplicaRef, Time};
+use holdfast_types::{DiskId, ReplicaRef, Time};
 
 /// Number of restarts from which a resync counts as stuck.
 const STUCK_AFTER_RESTARTS: u32 = 2;
@@ -28,6 +28,8 @@ pub enum ResyncUrgency {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ResyncDemand {
     pub urgency: ResyncUrgency,
+    /// The disk of a learner, if possible one that is not stuck. The disks share the turns and the transfers.
+    pub disk: DiskId,
     /// True if the resyncs keep failing. They go on, but must not keep other segments from their turns.
     pub is_stuck: bool,
     /// True if a transfer or a comparison could start with a larger share.
@@ -70,9 +72,12 @@ impl Owner {
     /// Returns `None` if no resync needs a turn.
     pub fn resync_demand(&self) -> Option<ResyncDemand> {
         let needy = || self.resyncs.values().filter(|resync| resync.needs_turn());
-        if self.ended() || needy().next().is_none() {
+        if self.ended() {
             return None;
         }
+
+        let learners = self.resyncs.iter().filter(|(_, resync)| resync.needs_turn());
+        let (learner, _) = learners.min_by_key(|(_, resync)| resync.is_stuck())?;
 
         let is_stuck = needy().all(Resync::is_stuck);
         let urgency = if self.set.len() < self.min_copies && self.requests.len() > 0 {
@@ -82,7 +87,8 @@ impl Owner {
         } else {
             ResyncUrgency::Copies(self.set.len())
         };
-        Some(ResyncDemand { urgency, is_stuck, is_blocked: needy().any(|resync| resync.is_blocked) })
+        let is_blocked = needy().any(|resync| resync.is_blocked);
+        Some(ResyncDemand { urgency, disk: learner.disk, is_stuck, is_blocked })
     }
 
     pub fn set_resync_share(&mut self, share: ResyncShare) {
