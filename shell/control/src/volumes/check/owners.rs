@@ -1,7 +1,7 @@
 //! Has the segments of a volume checked by their owners (docs/decisions/0148).
 //!
 //! Segments with data are checked one at a time, to spare the clients. Empty ones cost no reads, so hundreds of them share
-//! one request. An owner that does not answer costs its own segments, and one wait.
+//! one request. An owner that does not answer costs one wait, and its own segments until it is back.
 
 use super::{
     CheckEmptySegments, CheckSegment, DELETED, OWNER_RETRY_DELAY, SegmentCheckResult, WAIT_FOR_COPIES,
@@ -11,7 +11,7 @@ use crate::Shared;
 use crate::rpc::segment_list;
 use holdfast_api::checks::CheckReport;
 use holdfast_cluster::{ClusterMap, Format};
-use holdfast_types::{HostId, SegmentInfo, SegmentKey};
+use holdfast_types::{HostId, ProcessIncarnation, SegmentInfo, SegmentKey};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,8 +42,30 @@ struct Unchecked {
     count: usize,
     /// The hosts of their in-sync copies.
     hosts: BTreeSet<HostId>,
-    /// True if the owner did not answer at all. It is not asked again.
+    /// True if the owner did not answer at all. It is not asked again until it is back.
     is_silent: bool,
+    /// The owner's presence when the last segment was given up.
+    presence: Option<Presence>,
+}
+
+/// A period in which a host is responsive without interruption.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Presence {
+    incarnation: ProcessIncarnation,
+    outages: u64,
+}
+
+impl Presence {
+    /// Returns `None` while the host is not responsive.
+    fn of(map: &ClusterMap, host: HostId) -> Option<Self> {
+        let host = map.hosts.get(&host).filter(|host| host.state.is_responsive())?;
+        Some(Self { incarnation: host.incarnation, outages: host.outages })
+    }
+}
+
+/// Returns true if a host has returned or restarted between two observations.
+fn is_back(before: Option<Presence>, now: Option<Presence>) -> bool {
+    now.is_some() && now != before
 }
 
 enum Attempt {
@@ -74,7 +96,7 @@ impl<'a> Owners<'a> {
             }
         }
 
-        let hosts = by_owner.keys().copied().filter(|host| !self.is_silent(*host)).collect();
+        let hosts = by_owner.keys().copied().filter(|host| !self.is_silent(&map, *host)).collect();
         let request =
             |host| CheckEmptySegments { volume: next.volume, segments: segment_list(&by_owner[&host]) };
         let answers = self.shared.peers.ask_hosts(&map, hosts, AHEAD_TIMEOUT, request, Some).await;
@@ -91,17 +113,17 @@ impl<'a> Owners<'a> {
         loop {
             let map = self.shared.map();
             let info = map.segments.get(&segment.segment).cloned().ok_or(DELETED)?;
-            let is_silent = match self.ask(&info).await {
+            let is_silent = match self.ask(&map, &info).await {
                 Attempt::Checked(checked) => return Ok(Some(checked)),
                 Attempt::NotOwner => false,
                 Attempt::NoAnswer => true,
             };
 
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + WAIT_FOR_OWNER);
-            let has_waited = self.unchecked.contains_key(&info.granted.owner) || Instant::now() >= deadline;
+            let has_waited = self.given_up(&map, info.granted.owner).is_some() || Instant::now() >= deadline;
             let may_get_owner = info.active.set.iter().any(|copy| map.is_responsive(copy.host));
             if has_waited || !may_get_owner {
-                self.give_up(info, is_silent);
+                self.give_up(&map, info, is_silent);
                 return Ok(None);
             }
             sleep(OWNER_RETRY_DELAY).await;
@@ -124,13 +146,18 @@ impl<'a> Owners<'a> {
         report.skipped_hosts = hosts.into_iter().collect();
     }
 
-    fn is_silent(&self, owner: HostId) -> bool {
-        self.unchecked.get(&owner).is_some_and(|unchecked| unchecked.is_silent)
+    /// Returns the failures of an owner, unless it has come back since the last one.
+    fn given_up(&self, map: &ClusterMap, owner: HostId) -> Option<&Unchecked> {
+        self.unchecked.get(&owner).filter(|unchecked| !is_back(unchecked.presence, Presence::of(map, owner)))
     }
 
-    async fn ask(&self, info: &SegmentInfo) -> Attempt {
+    fn is_silent(&self, map: &ClusterMap, owner: HostId) -> bool {
+        self.given_up(map, owner).is_some_and(|unchecked| unchecked.is_silent)
+    }
+
+    async fn ask(&self, map: &ClusterMap, info: &SegmentInfo) -> Attempt {
         let owner = info.granted.owner;
-        if self.is_silent(owner) {
+        if self.is_silent(map, owner) {
             return Attempt::NoAnswer;
         }
 
@@ -149,11 +176,35 @@ impl<'a> Owners<'a> {
         }
     }
 
-    fn give_up(&mut self, info: Arc<SegmentInfo>, is_silent: bool) {
-        let new = Unchecked { first: info.clone(), count: 0, hosts: BTreeSet::new(), is_silent };
+    fn give_up(&mut self, map: &ClusterMap, info: Arc<SegmentInfo>, is_silent: bool) {
+        let presence = Presence::of(map, info.granted.owner);
+        let new = Unchecked { first: info.clone(), count: 0, hosts: BTreeSet::new(), is_silent, presence };
         let unchecked = self.unchecked.entry(info.granted.owner).or_insert(new);
         unchecked.count += 1;
         unchecked.hosts.extend(info.active.set.iter().map(|copy| copy.host));
         unchecked.is_silent = is_silent;
+        unchecked.presence = presence;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_owner_is_asked_again_after_a_restart_or_an_outage() {
+        let up =
+            |incarnation, outages| Some(Presence { incarnation: ProcessIncarnation(incarnation), outages });
+        let cases = [
+            (up(1, 0), up(1, 0), false),
+            (up(1, 0), None, false),
+            (None, None, false),
+            (None, up(1, 1), true),
+            (up(1, 0), up(1, 1), true),
+            (up(1, 0), up(2, 0), true),
+        ];
+        for (row, (before, now, expected)) in cases.into_iter().enumerate() {
+            assert_eq!(is_back(before, now), expected, "row {row}");
+        }
     }
 }
