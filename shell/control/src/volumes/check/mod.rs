@@ -31,8 +31,8 @@ use tokio::time::{Instant, sleep};
 /// Maximum number of findings listed in a report. Further findings are only counted. The longest report must fit
 /// into a task's result.
 const MAX_FINDINGS: usize = 150;
-/// Total time that a volume check spends retrying copies that could not be compared although their hosts are
-/// up.
+/// Time without progress for which a volume check retries copies that could not be compared although their hosts
+/// are up.
 const WAIT_FOR_COPIES: Duration = Duration::from_secs(30);
 /// Delay before a segment is checked again because some of its copies could not be compared.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -246,6 +246,10 @@ pub(crate) async fn volume(
             sleep(RETRY_DELAY).await;
             continue;
         }
+        if !is_worth_waiting {
+            until = deadline_after_progress(until, Instant::now());
+        }
+
         let is_unchecked = current.active.set.iter().all(|copy| checked.skipped.contains(&copy.host));
         if is_stuck || is_unchecked {
             let problem = if is_stuck { NOT_ACTIVE } else { NOT_CHECKED };
@@ -279,6 +283,13 @@ pub(crate) async fn volume(
     report.skipped_hosts = skipped.union(&behind).map(|host| host.0).collect();
     owners.report_unchecked(&map, volume.size, &mut report);
     Ok(json!(report).to_string())
+}
+
+/// Returns the deadline for waits after a segment that needs none. `None` gives the next wait its full time.
+///
+/// A wait that has failed is remembered for as long as it took. Otherwise each segment of a silent disk would cost one.
+fn deadline_after_progress(until: Option<Instant>, now: Instant) -> Option<Instant> {
+    until.filter(|until| (*until..*until + WAIT_FOR_COPIES).contains(&now))
 }
 
 fn add_findings(report: &mut CheckReport, findings: Vec<CheckFinding>) {
@@ -376,6 +387,15 @@ mod tests {
         let (rebuilt, repaired, minority) = (at(0, "a", false), at(4096, "a", true), at(4096, "c", false));
         let first = vec![rebuilt.clone(), repaired.clone(), at(4096, "b", false), minority.clone()];
         assert_eq!(merge(first, vec![minority.clone()]), [rebuilt, repaired, minority]);
+    }
+
+    #[test]
+    fn progress_restarts_the_wait_unless_one_has_just_failed() {
+        let start = Instant::now();
+        let until = start + WAIT_FOR_COPIES;
+        for (now, expected) in [(start, None), (until, Some(until)), (until + WAIT_FOR_COPIES, None)] {
+            assert_eq!(deadline_after_progress(Some(until), now), expected);
+        }
     }
 
     #[test]
