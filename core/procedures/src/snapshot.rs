@@ -270,7 +270,13 @@ impl Procedure for TakeSnapshot {
                     let (subject, snapshots) = (self.new.subject, self.snapshots.clone());
                     let finish = SnapshotCommand::Finish { subject, snapshots, was_frozen: self.was_frozen };
                     let finished = ready!(cx.propose(Command::Snapshot(finish)));
-                    break finished.map(|_| self.snapshots.clone()).map_err(|_| SnapshotError::Removed);
+                    break match finished {
+                        Ok(_) => Ok(self.snapshots.clone()),
+                        Err(ProposeError::Rejected(CommandError::SnapshotGone)) => {
+                            Err(SnapshotError::Removed)
+                        }
+                        Err(error) => Err(SnapshotError::Proposal(error)),
+                    };
                 }
                 State::Aborting(error) => {
                     let abort = SnapshotCommand::Abort { snapshots: self.snapshots.clone() };
