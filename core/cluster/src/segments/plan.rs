@@ -1,7 +1,7 @@
 //! Plans the grants that the leader proposes when segment owners are lost. This module extracts each
 //! segment's state from the map, and holdfast-placement makes the decision.
 
-use crate::{ClusterMap, HostState, SingleCommand};
+use crate::{ClusterMap, Format, HostState, SingleCommand};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     vec::Vec,
@@ -11,7 +11,8 @@ use holdfast_types::{HostId, ReplicaRef, SegmentCommand, SegmentId, SegmentInfo,
 
 /// Maximum number of grants per plan. The remaining grants follow in the next plan.
 const MAX_GRANTS: usize = 512;
-/// Maximum number of grants that one owner is activating. More would not finish before their timeout.
+/// Maximum number of grants that one owner is activating in the first format. An owner of version 0.1 begins all at once,
+/// and more would not finish before their timeout.
 const MAX_ACTIVATING: usize = 2 * MAX_GRANTS;
 /// Number of grants for busy owners after which a plan ends.
 const MAX_DEFERRED: usize = 8 * MAX_GRANTS;
@@ -43,7 +44,9 @@ pub fn plan_grants(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> ControlPlan
     let mut owned = map.owned_by_host();
     let mut plan = ControlPlan::default();
     let (mut activating, mut deferred) = (activating_by_owner(map, stuck), 0);
-    for info in map.segments_to_check() {
+    let max_activating = if map.format < Format::V0_2 { MAX_ACTIVATING } else { usize::MAX };
+
+    for info in in_turns(map) {
         if plan.grants.len() == MAX_GRANTS || deferred == MAX_DEFERRED {
             plan.is_partial = true;
             break;
@@ -55,7 +58,7 @@ pub fn plan_grants(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> ControlPlan
             NextGrant::Wait { reachable, need } => {
                 plan.waiting.push(BlockedSegment { segment: info.key, reachable, need });
             }
-            NextGrant::Grant { owner, .. } if activating.get(&owner) >= Some(&MAX_ACTIVATING) => {
+            NextGrant::Grant { owner, .. } if activating.get(&owner) >= Some(&max_activating) => {
                 deferred += 1
             }
             NextGrant::Grant { owner, set, reason } => {
@@ -77,7 +80,24 @@ pub fn plan_grants(map: &ClusterMap, stuck: &BTreeSet<SegmentId>) -> ControlPlan
             }
         }
     }
+
+    plan.waiting.sort_by_key(|blocked| blocked.segment);
     plan
+}
+
+/// Returns the segments to check. If they may need several plans, the volumes take turns, so that a small volume does not
+/// wait for a large one (docs/decisions/0150).
+fn in_turns(map: &ClusterMap) -> Vec<&SegmentInfo> {
+    let segments: Vec<&SegmentInfo> = map.segments_to_check().map(|info| &**info).collect();
+    if segments.len() <= MAX_GRANTS {
+        return segments;
+    }
+
+    let volumes = segments.chunk_by(|a, b| a.key.segment.volume == b.key.segment.volume);
+    let mut turns: Vec<(usize, &SegmentInfo)> =
+        volumes.flat_map(|of_volume| of_volume.iter().copied().enumerate()).collect();
+    turns.sort_by_key(|(turn, _)| *turn);
+    turns.into_iter().map(|(_, info)| info).collect()
 }
 
 /// Counts the grants that each owner is working on. A grant that cannot be activated must not hold up others.

@@ -18,4 +18,5 @@ mod replace;
 mod salvage;
 mod scrub;
 mod space;
+mod takeover;
 mod trust;
