@@ -805,7 +805,7 @@ export type UpdateStatus = { hosts: (HostUpdate)[]; number: number; reason?: str
 export type UpgradeState = "waiting" | "ready" | "confirmed";
 
 /** The progress of an upgrade to the responding host's version of Holdfast. */
-export type UpgradeStatus = { earlier_hosts: (string)[]; format: number; missing_abilities: (string)[]; newest_format: number; silent_hosts: (string)[]; state: UpgradeState; };
+export type UpgradeStatus = { earlier_hosts: (string)[]; format: number; lost_hosts: (string)[]; missing_abilities: (string)[]; newest_format: number; silent_hosts: (string)[]; state: UpgradeState; };
 
 /** An unfinished upload. Only the host that has begun it knows it. */
 export type Upload = { id: string; idle_timeout_ms: number; received: number; size: number; };
