@@ -50,9 +50,11 @@ fn disks_that_were_given_up_return_with_their_data_when_they_are_added_again() {
 
     powered.power_on();
     cluster.wait_alarm(1, "data-lost", "no in-sync copy");
-    for host in 1..=3 {
-        cluster.cli(host, &["disk", "add", cluster.disk(host).to_str().expect("the path is text")]);
+    let path = |host| cluster.disk(host).to_str().expect("the path is text");
+    for host in [1, 2] {
+        cluster.cli(host, &["disk", "add", path(host)]);
     }
+    assert!(cluster.refused(3, &["disk", "add", path(3)]).contains("no volume needs"));
 
     writer.wait_more(300, LIMIT);
     writer.stop().assert_intact(&cluster, &[1, 2, 3]);

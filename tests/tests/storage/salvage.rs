@@ -195,8 +195,9 @@ fn a_segment_without_a_copy_costs_only_its_own_blocks() {
     assert_eq!(report["missing"], lost_from(lost + 3));
     let lacking = report["backup"]["id"].as_str().expect("an ID");
     cluster.run(1, &format!("backup verify {lacking}"));
-    assert!(cluster.refused(1, &["backup", "restore", lacking, "--as", "copy"]).contains("were lost before"));
-    let restored = cluster.run(1, &format!("backup restore {lacking} --as rest --accept-loss"));
+    let refusal = cluster.refused(1, &["backup", "restore", lacking, "--as", "copy", "--copies", "1"]);
+    assert!(refusal.contains("were lost before"), "{refusal}");
+    let restored = cluster.run(1, &format!("backup restore {lacking} --as rest --copies 1 --accept-loss"));
     assert!(restored.contains(&format!("at offset {start}")), "{restored}");
     cluster.assert_content(1, "rest", &mended);
 

@@ -6,8 +6,8 @@
 use crate::{ClusterMap, DiskState, Format};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
-use holdfast_types::{DiskId, Lsn, ReplicaRef, SegmentId, Uptime, VolumeId, write_quorum};
-use serde::{Deserialize, Serialize};
+use holdfast_types::{DiskId, Growing, Lsn, ReplicaRef, SegmentId, Uptime, VolumeId, write_quorum};
+use serde::{Deserialize, Serialize, Serializer};
 
 /// Seconds of uptime without a departure that end a round. One fault drops all its copies with shorter pauses.
 const ROUND_PAUSE_SECONDS: u64 = 20;
@@ -36,6 +36,11 @@ pub(crate) struct Departure {
     pub start: Lsn,
     /// True if S was large enough to acknowledge writes without the copy.
     pub could_lag: bool,
+}
+
+/// Encodes the default as a record without bytes, because a new field's default must be zeros.
+pub(crate) fn serialize<S: Serializer>(departures: &Growing<Departures>, to: S) -> Result<S::Ok, S::Error> {
+    if **departures == Departures::default() { to.serialize_bytes(&[]) } else { departures.serialize(to) }
 }
 
 impl Departures {

@@ -25,6 +25,7 @@ pub struct Volume {
     pub former_name: Option<String>,
     /// The sizes of the volume's copies. Use [`ClusterMap::copy_bytes`].
     pub space: Growing<crate::VolumeSpace>,
+    #[serde(serialize_with = "crate::segments::departures::serialize")]
     pub departures: Growing<crate::Departures>,
 }
 

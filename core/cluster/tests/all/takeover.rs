@@ -9,10 +9,25 @@ use std::collections::BTreeSet;
 fn grant(map: &mut ClusterMap) -> usize {
     let grants = plan_grants(map, &BTreeSet::new()).grants;
     let count = grants.len();
-    for grant in grants {
-        assert_eq!(propose(map, grant), DONE);
-    }
+    apply_all(map, grants);
     count
+}
+
+/// Applies the commands in batches, because a test build checks the whole map after each proposal.
+fn apply_all(map: &mut ClusterMap, commands: Vec<SingleCommand>) {
+    for batch in commands.chunks(MAX_BATCH) {
+        apply(map, Command::Batch(batch.to_vec())).expect("a batch");
+    }
+}
+
+fn activate_all(map: &mut ClusterMap) {
+    let activated = |info: &SegmentInfo| {
+        let epoch = info.granted.epoch;
+        let tail = LogPosition::new(epoch, Lsn(1));
+        SingleCommand::Segment(SegmentCommand::Activated { segment: info.key, epoch, tail })
+    };
+    let commands = map.segments.values().map(|info| activated(info)).collect();
+    apply_all(map, commands);
 }
 
 fn is_granted(map: &ClusterMap, volume: VolumeId) -> bool {
@@ -27,7 +42,7 @@ fn a_small_volume_is_granted_first_and_a_large_one_waits_for_no_activation() {
         let grown = Command::Disk(DiskCommand::Free { disk: disk_of(host, 0), size, free: size });
         apply(&mut map, grown).expect("the disk exists");
     }
-    for (name, segments) in [("large", 8192u64), ("small", 16)] {
+    for (name, segments) in [("large", 4096u64), ("small", 16)] {
         let create = Command::Volume(VolumeCommand::Create {
             name: name.into(),
             size: segments << 30,
@@ -37,7 +52,7 @@ fn a_small_volume_is_granted_first_and_a_large_one_waits_for_no_activation() {
         });
         apply(&mut map, create).expect("a volume");
     }
-    activate(&mut map);
+    activate_all(&mut map);
 
     let (large, small) = (VolumeId(2), VolumeId(3));
     let owner = map.segments_of(small).next().expect("a segment").granted.owner;

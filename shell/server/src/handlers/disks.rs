@@ -153,6 +153,10 @@ impl Context {
             return Err(refused(format!("{what}, which already serves as {}", known.path))
                 .hint("this is a copy of that disk or a second path to it; use another disk"));
         }
+        if is_discarded(&shared.map(), known) {
+            return Err(refused(format!("{what}, which is lost, and whose data no volume needs"))
+                .hint("it is emptied and used again when this host's daemon restarts"));
+        }
         if known.is_lost() && shared.map().format < Format::V0_2 {
             return Err(rejected(CommandError::FormatNotAgreed));
         }
@@ -211,7 +215,7 @@ impl Context {
     }
 }
 
-/// Returns the disk of this cluster that the path holds, unless that disk is lost and no longer needed.
+/// Returns the disk of this cluster that the path holds, unless that disk can be wiped and added anew.
 async fn known_disk<'a>(
     map: &'a ClusterMap,
     service: &DiskService,
@@ -219,17 +223,21 @@ async fn known_disk<'a>(
 ) -> Option<(&'a holdfast_cluster::Disk, DiskIdentity)> {
     let claimed = spec.clone();
     let refusal = tokio::task::spawn_blocking(move || claimed.claim(false).err()).await.ok()??;
-    let identity = match refusal.reason {
-        RefusedReason::Owned(identity) => *identity,
-        // The daemon keeps a disk open after its failure.
-        RefusedReason::InUse => identify(service, &spec.path)
-            .await
-            .filter(|it| map.disks.get(&it.disk).is_some_and(|disk| disk.state == DiskState::Failed))?,
-        _ => return None,
-    };
+    let known = |identity: DiskIdentity| Some((map.disks.get(&identity.disk)?, identity));
 
-    let disk = map.disks.get(&identity.disk)?;
-    (!disk.is_lost() || map.check_may_open(disk.id).is_err()).then_some((disk, identity))
+    match refusal.reason {
+        RefusedReason::Owned(identity) => known(*identity).filter(|(disk, _)| !is_discarded(map, disk)),
+        // The daemon keeps a disk open after its failure.
+        RefusedReason::InUse => {
+            known(identify(service, &spec.path).await?).filter(|(disk, _)| disk.state == DiskState::Failed)
+        }
+        _ => None,
+    }
+}
+
+/// Returns true if the disk is lost, and no volume needs its data.
+fn is_discarded(map: &ClusterMap, disk: &holdfast_cluster::Disk) -> bool {
+    disk.is_lost() && map.check_may_open(disk.id).is_ok()
 }
 
 fn refused(why: impl ToString) -> ApiError {

@@ -60,6 +60,9 @@ impl<'a> Schema<'a> {
             return Shape::Record(vec![self.resolve(element, scope); length]);
         }
 
+        // The map's crate has a `Subject` of its own, but an alarm's code comes with an alarm's subject.
+        let scope = if kind == "(Code, Subject)" { Scope { package: "core/alarm", ..scope } } else { scope };
+
         // A tuple has parentheses, and no name.
         let (name, list) = match kind.split_once(['<', '(']) {
             Some((name, rest)) => (name, &rest[..rest.len() - 1]),
@@ -71,8 +74,7 @@ impl<'a> Schema<'a> {
             "" => Shape::Record(arguments),
             "bool" | "u8" | "i8" => Shape::Byte,
             "u16" | "u32" | "u64" | "u128" | "usize" | "i16" | "i32" | "i64" => Shape::Varint,
-            "String" | "Bytes" | "char" => Shape::Text,
-            "Code" => Shape::Checked(Box::new(Shape::Text), b"\x0bdisk-failed".into()),
+            "String" | "Bytes" | "Code" | "char" => Shape::Text,
             "Vec" | "BTreeSet" | "BTreeMap" => Shape::List(Box::new(Shape::Record(arguments))),
             "Option" => Shape::Choice(kind.into(), vec![Shape::Record(Vec::new()), arguments.remove(0)]),
             "Result" => Shape::Choice(kind.into(), arguments),

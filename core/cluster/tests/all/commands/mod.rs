@@ -199,10 +199,11 @@ fn a_disk_with_an_outdated_nonce_gets_a_new_incarnation_and_leaves_every_set() {
 }
 
 #[test]
-fn a_failed_disk_comes_back_only_in_a_new_incarnation() {
+fn a_lost_disk_comes_back_only_in_a_new_incarnation() {
     let mut map = cluster(1);
     let (disk, incarnation) = (DiskId(1), DiskIncarnation(1));
     ok(&mut map, Command::Disk(DiskCommand::Failed { disk, incarnation }));
+    ok(&mut map, Command::Disk(DiskCommand::Lost { disk, accept_loss: false }));
     ok(&mut map, Command::Disk(DiskCommand::Missing { disk, incarnation }));
     ok(&mut map, Command::Disk(DiskCommand::Free { disk, size: 10 << 30, free: 1 << 30 }));
     assert_eq!(map.disks[&disk].state, DiskState::Failed);
