@@ -452,7 +452,8 @@ mod tests {
         assert!(all.iter().any(|options| options.nearly_full));
 
         let in_large = (0..1000).flat_map(|seed| Options::mixed(seed).faults);
-        let expected: BTreeSet<FaultKind> = in_large.filter(|kind| *kind != FaultKind::Flood).collect();
+        let mut expected: BTreeSet<FaultKind> = in_large.filter(|kind| *kind != FaultKind::Flood).collect();
+        expected.insert(FaultKind::Errors);
         assert_eq!(all.into_iter().flat_map(|options| options.faults).collect::<BTreeSet<_>>(), expected);
     }
 

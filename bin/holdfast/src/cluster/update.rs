@@ -118,7 +118,7 @@ pub fn confirm_upgrade(context: &Context, dry_run: bool) -> Result<(), Failure> 
 
     let ability = |ability: &String| format!("\n  + {}", output::printable(ability));
     let lost = |host: &String| {
-        format!("\nHost {} counts as lost. Upgrade it before it starts again.", output::printable(host))
+        format!("\n{} counts as lost. Upgrade it before it starts again.", output::printable(host))
     };
     let details =
         String::from_iter(plan.missing_abilities.iter().map(ability).chain(plan.lost_hosts.iter().map(lost)));

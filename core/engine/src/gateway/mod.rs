@@ -17,21 +17,22 @@
 //! separately, so that blocked writes do not delay them.
 
 pub mod flush;
+mod queue;
 mod retire;
 pub mod split;
 pub mod traffic;
 mod writers;
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use flush::Flushes;
 use holdfast_replication::{SegmentOp, SegmentReply, SegmentRequest, SegmentResult};
 use holdfast_store::HintedMap;
 use holdfast_types::{
-    BlockError, BlockReply, BlockRequest, BlockResult, DequeMap, DequeSet, Duration, Epoch, GatewayId,
-    Generation, HostId, ProcessIncarnation, RequestId, SECTOR_BYTES, SegmentId, SegmentKey, SessionId, Time,
-    VolumeId,
+    BlockError, BlockReply, BlockRequest, BlockResult, Duration, Epoch, GatewayId, Generation, HostId,
+    ProcessIncarnation, RequestId, SegmentId, SegmentKey, SessionId, Time, VolumeId,
 };
+use queue::{Part, Queue};
 use traffic::{Io, VolumeTraffic};
 
 /// Delay before a segment request is resent after a `NotOwner` or `Busy` reply. A new grant triggers the
@@ -137,101 +138,6 @@ struct Request {
     /// Result of each part, or `None` while the part is pending.
     results: Vec<Option<BlockResult>>,
     left: usize,
-}
-
-#[derive(Debug, Default)]
-struct Queue {
-    route: Option<Route>,
-    next_seq: u64,
-    /// Number of read sequence numbers assigned in this incarnation.
-    reads: u64,
-    /// Number of writes that the segment's copies remember, from the latest write's `low` up to that write.
-    remembered: u64,
-    /// True if a write was numbered since the last check of [`Gateway::retire`].
-    has_new_write: bool,
-    /// Requests to this segment that have a sequence number, whether sent or not.
-    parts: DequeMap<RequestId, Part>,
-    /// Requests to this segment that wait for a sequence number.
-    waiting: VecDeque<Part>,
-    /// IDs of the entries in `parts` that must be sent or resent.
-    unsent: DequeSet<RequestId>,
-}
-
-#[derive(Debug)]
-struct Part {
-    request: u64,
-    index: usize,
-    session: SessionId,
-    generation: Generation,
-    op: SegmentOp,
-    /// Route and time of the last transmission.
-    sent: Option<(Route, Time)>,
-    not_before: Time,
-    /// True for a write that its initiator abandoned. The write is sent again only if an owner may already
-    /// have it.
-    abandoned: bool,
-    /// The generation that superseded this part. The part waits until the cluster map has that generation.
-    superseded_by: Option<Generation>,
-    /// True for the part of [`Gateway::confirm_map`].
-    confirms_map: bool,
-}
-
-impl Part {
-    fn new(
-        (request, index): (u64, usize),
-        session: SessionId,
-        generation: Generation,
-        op: SegmentOp,
-    ) -> Self {
-        let (sent, not_before) = (None, Time(0));
-        Part {
-            request,
-            index,
-            session,
-            generation,
-            op,
-            sent,
-            not_before,
-            abandoned: false,
-            superseded_by: None,
-            confirms_map: false,
-        }
-    }
-
-    /// Replaces an abandoned write with a one-sector read at the same offset. The request then changes
-    /// nothing, but still completes only when the segment is available (docs/decisions/0033).
-    fn replace_with_read(&mut self) {
-        let (offset, _) = self.op.span();
-        (self.op, self.abandoned) = (SegmentOp::Read { offset, len: SECTOR_BYTES as u32 }, false);
-        (self.sent, self.not_before, self.superseded_by) = (None, Time(0), None);
-    }
-}
-
-impl Queue {
-    /// Returns the lowest sequence number of this incarnation's writes that may still be sent.
-    fn low(&self, gateway: GatewayId) -> u64 {
-        let first = self.parts.keys().find(|r| r.gateway == gateway);
-        first.filter(|r| r.seq < READ_SEQ_BASE).map_or(self.next_seq + 1, |r| r.seq)
-    }
-
-    /// Allocates the next sequence number for a read or a write.
-    fn number(&mut self, read: bool) -> u64 {
-        let (base, count) = if read { (READ_SEQ_BASE, &mut self.reads) } else { (0, &mut self.next_seq) };
-        *count += 1;
-        base + *count
-    }
-
-    /// Requeues a part so that it gets a new sequence number. The caller must know that the old `id` is not
-    /// in the segment's log and can never enter it. Otherwise a write could be applied twice.
-    fn requeue(&mut self, id: RequestId) {
-        let Some(mut part) = self.parts.remove(&id) else { return };
-        self.unsent.remove(&id);
-        (part.sent, part.not_before) = (None, Time(0));
-        if part.abandoned {
-            part.replace_with_read();
-        }
-        self.waiting.push_back(part);
-    }
 }
 
 impl Gateway {

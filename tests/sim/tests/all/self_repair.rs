@@ -240,7 +240,7 @@ fn a_segment_whose_copies_all_lost_a_page_waits_for_a_salvage_and_then_becomes_h
 }
 
 #[test]
-fn a_failed_disk_returns_after_a_power_cut_during_its_reformatting() {
+fn a_lost_disk_returns_after_a_power_cut_during_its_reformatting() {
     play(0..12, Options::default(), |world| {
         let (host, disk) = (HostId(2), disk_id(HostId(2), 0));
         let incarnation = world.map().disks[&disk].incarnation;
@@ -250,6 +250,8 @@ fn a_failed_disk_returns_after_a_power_cut_during_its_reformatting() {
             .control
             .apply(Command::Disk(DiskCommand::Failed { disk, incarnation }))
             .expect("the disk is known");
+        let lost = DiskCommand::Lost { disk, accept_loss: false };
+        world.control.apply(Command::Disk(lost)).expect("the other copies have all data");
         world.start(host);
         world.run_until(LIMIT, "the disk is being reformatted", |w| {
             let mut disks = w.hosts[&host].engines().flat_map(|engine| engine.status().disks);
