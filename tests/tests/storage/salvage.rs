@@ -135,12 +135,18 @@ fn assert_unreadable(cluster: &Cluster, export: &str, block: u64) {
 
 #[test]
 fn a_segment_without_a_copy_costs_only_its_own_blocks() {
-    let mut cluster = Cluster::with(Options { volume: "3G".into(), copies: Some(1), ..Options::new(3) });
-    let index = (0..3).find(|index| cluster.owner(*index) == 3).expect("host 3 has a segment") as u64;
-    let lost = index * SEGMENT_BLOCKS;
-    let kept = (index + 1) % 3 * SEGMENT_BLOCKS;
+    // The new host gets the last segment. That is short, because backups and rollbacks visit all its blocks.
+    let mut cluster = Cluster::with(Options { volume: "2G".into(), copies: Some(1), ..Options::new(2) });
+    cluster.add_host("1G", None);
+    until("the new disk serves", LIMIT, || cluster.json(1, &["disk", "ls"])[2]["state"] == "ok");
+    cluster.run(1, "volume resize demo --size 2056M");
+    cluster.wait_healthy();
+    assert_eq!(cluster.owner(2), 3);
+
+    let kept = 0;
+    let lost = 2 * SEGMENT_BLOCKS;
     let lost_from = |block: u64| {
-        let length = (lost + SEGMENT_BLOCKS - block) * BLOCK as u64;
+        let length = (2056 << 20) - block * BLOCK as u64;
         json!([{ "volume": VOLUME, "offset": block * BLOCK as u64, "length": length }])
     };
     [lost, kept].into_iter().for_each(|first| cluster.fill(VOLUME, first..first + 8, 1));
@@ -202,10 +208,10 @@ fn a_segment_without_a_copy_costs_only_its_own_blocks() {
     cluster.assert_content(1, "rest", &mended);
 
     // A rollback loses the blocks again, or brings them back.
-    cluster.run(1, "volume rollback demo before --yes");
+    cluster.run(1, "volume rollback demo before --force --yes");
     assert_eq!(cluster.json(1, &["volume", "losses", "demo@before"])["lost"], lost_from(lost));
     (lost..lost + 4).for_each(|block| assert_unreadable(&cluster, VOLUME, block));
-    cluster.run(1, "volume rollback demo after --yes");
+    cluster.run(1, "volume rollback demo after --force --yes");
     cluster.assert_content(1, VOLUME, &mended);
 
     cluster.run(1, &format!("backup restore {} --in-place --force --yes", whole.as_str().expect("an ID")));

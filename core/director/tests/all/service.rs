@@ -101,8 +101,9 @@ fn a_host_that_cannot_write_stays_up_and_gets_no_vm() {
 }
 
 #[test]
-fn an_owner_gets_a_limited_number_of_grants_at_once_after_a_power_cut() {
+fn in_the_first_format_an_owner_gets_a_limited_number_of_grants_at_once_after_a_power_cut() {
     let mut map = cluster(3, 3, 1);
+    map.format = holdfast_cluster::Format::FIRST;
     map.disks.values_mut().for_each(|disk| (disk.size, disk.free) = (1 << 43, 1 << 43));
     must_apply(&mut map, Command::Volume(VolumeCommand::Resize { volume: VolumeId(1), size: 4000 << 30 }));
     (1..=3).for_each(|host| restart(&mut map, HostId(host), 9));
