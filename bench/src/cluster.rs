@@ -221,7 +221,9 @@ impl Cluster {
     /// Counts the disks that have reported their free space, on which placement depends.
     fn disks_ready(&self) -> usize {
         let disks = self.json(1, &["disk", "ls"]).unwrap_or_default();
-        let is_ready = |d: &&Value| d["state"] == "ok" && d["free"] != d["size"];
+        // The journal of a large disk is too small a share of it to cause a report of free space.
+        let has_reported = |d: &Value| d["free"] != d["size"] || d["size"].as_u64() >= Some(1 << 40);
+        let is_ready = |d: &&Value| d["state"] == "ok" && has_reported(d);
         disks.as_array().map_or(0, |all| all.iter().filter(is_ready).count())
     }
 
