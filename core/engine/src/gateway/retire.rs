@@ -1,8 +1,14 @@
 //! Tells a segment's owner that the last burst of writes is answered (docs/decisions/0149).
 //!
 //! The copies remember each write until a later record carries a higher `low`, and this takes room in their journals.
-//! A segment that gets no further write therefore gets a notice. The notice is sent once. If it is lost, the writes
-//! stay remembered until the next one.
+//! A segment that gets no further write therefore gets a notice.
+//!
+//! The notice is sent once, because no retry would cover the death of this host. The cost of a lost notice is bounded:
+//!
+//! - A fault loses only the notices of the bursts that end around that time.
+//! - A copy keeps at most [`super::WRITE_SEQ_WINDOW`] writes of each host. The host's next write removes them, also after
+//!   a restart, so the losses in one segment never add up.
+//! - The journal's ledger charges these writes. They count towards the fill that raises alarms and refuses new copies.
 
 use super::{Gateway, GatewayOutput, Queue};
 use alloc::vec::Vec;

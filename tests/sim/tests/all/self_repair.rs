@@ -13,8 +13,8 @@ use holdfast_types::{Duration, HostId, SegmentInfo, Time};
 use std::ops::Range;
 
 /// The NBD client that sends the scripted requests.
-const CLIENT: usize = 1;
-const LIMIT: Duration = Duration::from_secs(60);
+pub const CLIENT: usize = 1;
+pub const LIMIT: Duration = Duration::from_secs(60);
 /// Time after which an idle store has written everything back.
 const IDLE: Duration = Duration::from_secs(2);
 
@@ -50,7 +50,7 @@ fn run_until_set_has(world: &mut World, copies: usize) -> Result<(), Failure> {
 }
 
 /// Sends one request for each cell, one at a time, and lets the stores write back.
-fn each(world: &mut World, verb: Verb, cells: impl IntoIterator<Item = usize>) -> Result<(), Failure> {
+pub fn each(world: &mut World, verb: Verb, cells: impl IntoIterator<Item = usize>) -> Result<(), Failure> {
     world.run_for(IDLE)?;
     for cell in cells {
         world.request(CLIENT, verb, cell, 1, false);
