@@ -66,7 +66,8 @@ pub fn stale_losses(map: &ClusterMap, stale: &StaleVolumes) -> Vec<String> {
     losses.extend(names(map, stale, |it| it.lacks_task).map(|volumes| {
         format!(
             "An import, a restore, a rollback or a flatten of {volumes} ended while {hosts} was away. \
-             A salvage leaves old data or zeros in the blocks that it wrote, so repeat it or restore a backup."
+             A salvage leaves old data or zeros in the blocks that it wrote, so repeat it or restore a backup. \
+             A flatten cannot be repeated."
         )
     }));
     losses.extend(snapshot_losses(map, stale));

@@ -219,7 +219,7 @@ fn a_snapshot_that_was_pending_when_the_copy_left_is_named() {
 }
 
 #[test]
-fn a_flatten_that_a_disk_has_missed_is_named_if_that_disk_is_taken_back() {
+fn a_flatten_is_named_if_a_disk_that_has_missed_it_came_back_just_before_its_end() {
     let child = VolumeId(2);
     let mut map = cluster(2, 2, 1);
     let origin = snapshot(&mut map, DEMO, "gold");
@@ -231,6 +231,42 @@ fn a_flatten_that_a_disk_has_missed_is_named_if_that_disk_is_taken_back() {
     ok(&mut map, Command::Snapshot(SnapshotCommand::Flattened { volume: child, salvages: 0 }));
     lose_the_survivor(&mut map, CopyCondition::Stale, 1);
     assert!(map.stale_volumes()[&child].lacks_task);
+}
+
+#[test]
+fn a_copy_on_a_lost_disk_never_serves_a_clone_that_was_flattened_without_it() {
+    let child = VolumeId(2);
+    let lose_disk = |map: &mut ClusterMap, host: u16| {
+        let disk = disk_of(host, 0);
+        ok(map, Command::Disk(DiskCommand::Failed { disk, incarnation: DiskIncarnation(1) }));
+        ok(map, Command::Disk(DiskCommand::Lost { disk, accept_loss: true }));
+    };
+
+    let mut map = cluster(2, 2, 1);
+    let origin = snapshot(&mut map, DEMO, "gold");
+    clone(&mut map, origin, 2).expect("a clone");
+    activate(&mut map);
+    grant_without_host_2(&mut map, SegmentId { volume: child, index: 0 });
+    activate(&mut map);
+    lose_disk(&mut map, 2);
+
+    let mut inheriting = map.clone();
+    ok(&mut map, Command::Snapshot(SnapshotCommand::Flattened { volume: child, salvages: 0 }));
+    for map in [&mut inheriting, &mut map] {
+        lose_disk(map, 1);
+        ok(map, Command::Disk(DiskCommand::TakeBack { disk: disk_of(2, 0) }));
+    }
+    assert_eq!(
+        inheriting.awaited_stale_copies(child).len(),
+        1,
+        "the copy is of use as long as it has an origin"
+    );
+    assert!(map.awaited_stale_copies(child).is_empty());
+    assert_eq!(map.ranges_without_copy(child).first(), Some(&(0..SEGMENT_BYTES)));
+
+    add_disk(&mut map, 1, 1);
+    ok(&mut map, Command::Volume(VolumeCommand::Salvage { volume: child, now: NOW }));
+    assert!(map.lost_blocks(SnapshotId::live(child), 0).is_some());
 }
 
 #[test]
