@@ -232,7 +232,8 @@ impl Volume {
                 if context.json() {
                     return output::json(&detail);
                 }
-                output::line(&text(&detail, &context.host_names()?))
+                let losses = losses_line(context, &detail.volume);
+                output::line(&text(&detail, &losses, &context.host_names()?))
             }
             Volume::Resize { name, size } => {
                 let volume = context.send(&RESIZE_VOLUME, &name, &ResizeVolume { size })?;
@@ -386,7 +387,22 @@ pub fn rows(volumes: &[volumes::Volume]) -> Vec<[String; 5]> {
     volumes.iter().map(row).collect()
 }
 
-fn text(detail: &volumes::VolumeDetail, names: &HostNames) -> String {
+/// Returns the line on lost blocks, or nothing if none is left. Only the copies know which were written again.
+fn losses_line(context: &Context, volume: &volumes::Volume) -> String {
+    if volume.lost_segments == 0 {
+        return String::new();
+    }
+
+    let name = volume.name.as_str();
+    let state = match context.query(&VOLUME_LOSSES, name, &LossQuery { snapshot: None, from: 0 }) {
+        Ok(page) if page.lost.is_empty() => return String::new(),
+        Ok(_) => "are lost",
+        Err(_) => "may still be lost",
+    };
+    format!("losses   some blocks {state}; `holdfast volume losses {name}` lists them\n")
+}
+
+fn text(detail: &volumes::VolumeDetail, losses: &str, names: &HostNames) -> String {
     let v = &detail.volume;
     let mut text = format!(
         "volume   {} (ID {})\nsize     {}\ncopies   {} in pool {}\nhealth   {}\ncreated  {}\niqn      {}\n",
@@ -400,12 +416,7 @@ fn text(detail: &volumes::VolumeDetail, names: &HostNames) -> String {
         v.iqn
     );
     text.extend(v.origin.iter().map(|origin| format!("clone of {origin}\n")));
-    if v.lost_segments > 0 {
-        text.push_str(&format!(
-            "losses   `holdfast volume losses {}` lists the blocks that are still lost\n",
-            v.name
-        ));
-    }
+    text.push_str(losses);
     text.push('\n');
     let urls = detail.urls.iter().map(|u| [names.of(u.host), u.iscsi.clone(), u.nbd.clone()]).collect();
     text.push_str(&format!("{}\n\n", output::table_text(["HOST", "ISCSI", "NBD"], urls)));

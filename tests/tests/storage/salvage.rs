@@ -191,6 +191,7 @@ fn a_segment_without_a_copy_costs_only_its_own_blocks() {
     }
     assert_unreadable(&cluster, "demo@before", lost);
     assert_eq!(cluster.json(1, &["volume", "losses", VOLUME])["lost"], lost_from(lost + 3));
+    assert!(cluster.run(1, "volume show demo").contains("some blocks are lost"));
     cluster.run(1, "volume check demo");
     assert!(cluster.json(1, &["status"]).to_string().contains("blocks-unreadable"));
     assert!(cluster.refused(1, &["volume", "flatten", "child"]).contains("inherits lost blocks"));
@@ -217,6 +218,7 @@ fn a_segment_without_a_copy_costs_only_its_own_blocks() {
     cluster.run(1, &format!("backup restore {} --in-place --force --yes", whole.as_str().expect("an ID")));
     cluster.assert_content(1, VOLUME, &[(kept..kept + 8, 1), (lost..lost + 8, 1), (lost + 8..lost + 300, 0)]);
     until("nothing is lost", LIMIT, || cluster.json(1, &["volume", "losses", VOLUME])["lost"] == json!([]));
+    assert!(!cluster.run(1, "volume show demo").contains("holdfast volume losses"));
     cluster.run(1, "volume check demo");
     until("the alarm ends", LIMIT, || {
         !cluster.json(1, &["status"]).to_string().contains("blocks-unreadable")
