@@ -185,14 +185,25 @@ fn evacuation_text(d: &disks::Disk, dry_run: bool) -> String {
 fn unmovable_text(d: &disks::Disk) -> String {
     let Some(evacuation) = d.evacuation.filter(|e| e.unmovable_copies > 0) else { return String::new() };
     format!(
-        "\nNo other disk can take {} of its copies. They hold about {}, and {} are available. A copy needs a disk \
+        "\nNo other disk can take {} of its copies. {} A copy needs a disk \
          in pool {}, on the same host or on a running host without a copy of its segment. Free space on such a disk, or \
          add one with `holdfast disk add`; the evacuation then continues by itself.",
         evacuation.unmovable_copies,
-        show(evacuation.unmovable_bytes),
-        show(evacuation.available_bytes),
+        space_text(evacuation.unmovable_bytes, evacuation.available_bytes),
         d.pool
     )
+}
+
+/// Returns the figures of copies that cannot move. Hosts do not report small sizes, so zero does not mean empty.
+fn space_text(held: u64, available: u64) -> String {
+    let room = match available {
+        0 => "No suitable disk has space left.".to_owned(),
+        bytes => format!("The roomiest suitable disk has {} available.", show(bytes)),
+    };
+    match held {
+        0 => room,
+        bytes => format!("They hold about {}. {room}", show(bytes)),
+    }
 }
 
 pub const COLUMNS: [&str; 8] = ["DISK", "HOST", "STATE", "POOL", "SIZE", "FREE", "COPIES", "PATH"];
@@ -242,4 +253,18 @@ fn text(d: &disks::Disk, names: &HostNames) -> String {
         ]),
     }
     output::fields(13, &rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_evacuation_names_no_size_that_it_does_not_know() {
+        assert_eq!(space_text(0, 0), "No suitable disk has space left.");
+        assert_eq!(
+            space_text(2 << 30, 1 << 30),
+            "They hold about 2 GiB. The roomiest suitable disk has 1 GiB available."
+        );
+    }
 }

@@ -5,7 +5,7 @@ import { bytes } from "../format.js";
 import { Icon } from "../icons.js";
 import { cluster, hostName } from "../store.js";
 import { giveUp, poolField } from "./shared.js";
-const diskEvacuationPlan = ({ copies, evacuation, pool }) => (_jsxs(_Fragment, { children: [_jsxs("p", { children: ["Copies to move: ", copies, "."] }), !!evacuation?.unmovable_copies && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " No other disk can take ", evacuation.unmovable_copies, " of them. They hold about ", bytes(evacuation.unmovable_bytes), ", and ", bytes(evacuation.available_bytes), " are available. They stay until you free space or add a disk to pool ", pool, ", on this host or on a host without a copy of their segments."] })] }));
+const diskEvacuationPlan = ({ copies, evacuation, pool }) => (_jsxs(_Fragment, { children: [_jsxs("p", { children: ["Copies to move: ", copies, "."] }), !!evacuation?.unmovable_copies && _jsxs("p", { class: "wrong", children: [_jsx(Icon, { of: "warning" }), " No other disk can take ", evacuation.unmovable_copies, " of them. ", !!evacuation.unmovable_bytes && `They hold about ${bytes(evacuation.unmovable_bytes)}. `, evacuation.available_bytes ? `The roomiest suitable disk has ${bytes(evacuation.available_bytes)} available.` : "No suitable disk has space left.", " The copies stay until you free space or add a disk to pool ", pool, ", on this host or on a host without a copy of their segments."] })] }));
 export const diskActions = [
     {
         label: "Evacuate…", role: "admin", fits: (disk) => !disk.evacuation && ["ok", "nearly-full", "full", "slow"].includes(disk.state),

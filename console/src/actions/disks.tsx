@@ -11,7 +11,7 @@ import { giveUp, poolField } from "./shared.js";
 const diskEvacuationPlan = ({ copies, evacuation, pool }: Disk) => (
   <>
     <p>Copies to move: {copies}.</p>
-    {!!evacuation?.unmovable_copies && <p class="wrong"><Icon of="warning" /> No other disk can take {evacuation.unmovable_copies} of them. They hold about {bytes(evacuation.unmovable_bytes)}, and {bytes(evacuation.available_bytes)} are available. They stay until you free space or add a disk to pool {pool}, on this host or on a host without a copy of their segments.</p>}
+    {!!evacuation?.unmovable_copies && <p class="wrong"><Icon of="warning" /> No other disk can take {evacuation.unmovable_copies} of them. {!!evacuation.unmovable_bytes && `They hold about ${bytes(evacuation.unmovable_bytes)}. `}{evacuation.available_bytes ? `The roomiest suitable disk has ${bytes(evacuation.available_bytes)} available.` : "No suitable disk has space left."} The copies stay until you free space or add a disk to pool {pool}, on this host or on a host without a copy of their segments.</p>}
   </>
 );
 
