@@ -186,3 +186,89 @@ fn names(map: &ClusterMap, stale: &StaleVolumes, is_meant: impl Fn(&StaleVolume)
 fn stale_hosts(map: &ClusterMap, stale: &StaleVolumes) -> String {
     map.host_names(BTreeSet::from_iter(stale.values().flat_map(|it| it.stale_hosts.iter().copied())))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_cluster::{
+        Command, DiskCommand, HostCommand, NewHost, SingleCommand, UnixSeconds, VolumeCommand, apply,
+    };
+    use holdfast_types::{ClusterId, DiskId, DiskIncarnation, KeyHash, LogPosition, Lsn, SegmentCommand};
+
+    fn must(map: &mut ClusterMap, command: Command) {
+        apply(map, command).expect("the command is accepted");
+    }
+
+    /// Returns three hosts with one disk each. The volume `demo` has an in-sync copy on each of them.
+    fn cluster(format: Format) -> ClusterMap {
+        let new_host =
+            |n: u8| NewHost { name: format!("n{n}"), address: format!("n{n}"), key: KeyHash([n; 32]) };
+        let mut map = ClusterMap::default();
+        must(&mut map, Command::Bootstrap { cluster: ClusterId(7), name: "c".into(), first: new_host(1) });
+        map.format = format;
+        (2..=3).for_each(|n| must(&mut map, Command::Host(HostCommand::Add(new_host(n)))));
+
+        for host in [1, 2, 3].map(HostId) {
+            let started = HostCommand::Started { host, boot_nonce: 5, address: format!("n{}", host.0) };
+            must(&mut map, Command::Host(started));
+
+            let disk = DiskId(host.0.into());
+            let add = DiskCommand::Add {
+                disk,
+                host,
+                size: 10 << 30,
+                path: "/dev/sdb".into(),
+                pool: "default".into(),
+                boot_nonce: 1,
+            };
+            must(&mut map, Command::Disk(add));
+        }
+
+        let create = VolumeCommand::Create {
+            name: "demo".into(),
+            size: 1 << 30,
+            copies: 3,
+            pool: "default".into(),
+            created: UnixSeconds(1),
+        };
+        must(&mut map, Command::Volume(create));
+
+        let info = map.segments.values().next().cloned().expect("a segment");
+        let epoch = info.granted.epoch;
+        let activated =
+            SegmentCommand::Activated { segment: info.key, epoch, tail: LogPosition::new(epoch, Lsn(1)) };
+        apply(&mut map, SingleCommand::Segment(activated)).expect("the grant is pending");
+        map
+    }
+
+    #[test]
+    fn a_salvage_names_the_writes_and_the_copies_that_lost_disks_take_with_them() {
+        let in_doubt = "The latest writes to volume demo may be missing after a salvage.";
+        let given_up = "A salvage gives up the copies on lost disks for good; if a failed disk works again, take it back \
+                        with `holdfast disk add PATH` on its host.";
+        let unconfirmed = "A salvage gives up the copies on lost disks for good; if a failed disk works again, run \
+                           `holdfast cluster confirm-upgrade`, and then take it back with `holdfast disk add PATH` on its host.";
+
+        let cases = [
+            ("a quorum is left", Format::V0_2, 1, VolumeId(1), Vec::new()),
+            ("one copy is left", Format::V0_2, 2, VolumeId(1), Vec::from([in_doubt, given_up])),
+            ("no copy is left", Format::V0_2, 3, VolumeId(1), Vec::from([given_up])),
+            ("another volume is salvaged", Format::V0_2, 2, VolumeId(2), Vec::new()),
+            (
+                "the format is not confirmed",
+                Format::FIRST,
+                2,
+                VolumeId(1),
+                Vec::from([in_doubt, unconfirmed]),
+            ),
+        ];
+        for (name, format, lost_disks, salvaged, expected) in cases {
+            let mut map = cluster(format);
+            for disk in (1..=lost_disks).map(DiskId) {
+                must(&mut map, Command::Disk(DiskCommand::Failed { disk, incarnation: DiskIncarnation(1) }));
+                must(&mut map, Command::Disk(DiskCommand::Lost { disk, accept_loss: true }));
+            }
+            assert_eq!(lost_disk_losses(&map, &BTreeSet::from([salvaged])), expected, "{name}");
+        }
+    }
+}
