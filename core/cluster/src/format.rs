@@ -129,11 +129,12 @@ impl fmt::Display for Format {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::disks::NewDisk;
     use crate::{Command, SingleCommand, UnixSeconds};
-    use crate::{Disk, DiskState, Host, HostCommand, HostState, NewHost};
+    use crate::{Host, HostCommand, HostState, NewHost};
     use alloc::vec;
     use holdfast_alarm::{AlarmChange, AlarmRegistry, Code, Problem, Subject};
-    use holdfast_types::{DiskId, DiskIncarnation};
+    use holdfast_types::DiskId;
 
     #[test]
     fn an_alarm_with_an_unknown_code_is_applied_and_stored_under_its_name() {
@@ -186,23 +187,16 @@ mod tests {
         let silent = vec![unheard, restarted, stopped];
         assert_eq!(map.upgrade(&heard), Upgrade::Waiting { earlier: vec![downgraded], silent });
 
-        let disk = Disk {
-            id: DiskId(1),
+        let new = NewDisk {
+            disk: DiskId(1),
             host: stopped,
-            incarnation: DiskIncarnation(1),
-            state: DiskState::Failed,
             size: 1 << 40,
-            free: 1 << 40,
             path: "/dev/sdb".into(),
-            boot_nonce: 0,
             pool: "default".into(),
-            slow: false,
-            is_evacuating: false,
-            wear: Default::default(),
-            reclaimable: Default::default(),
-            journal: None,
-            errors: Default::default(),
+            boot_nonce: 0,
         };
+        let mut disk = new.into_disk();
+        disk.give_up();
         map.disks.insert(disk.id, disk);
         let waiting = Upgrade::Waiting { earlier: vec![downgraded], silent: vec![unheard, restarted] };
         assert_eq!(map.upgrade(&heard), waiting, "nobody waits for a lost host");

@@ -27,6 +27,28 @@ pub(crate) struct NewDisk {
     pub(crate) boot_nonce: u64,
 }
 
+impl NewDisk {
+    pub(crate) fn into_disk(self) -> Disk {
+        Disk {
+            id: self.disk,
+            host: self.host,
+            incarnation: DiskIncarnation(1),
+            state: DiskState::Ok,
+            size: self.size,
+            free: self.size,
+            path: self.path,
+            boot_nonce: self.boot_nonce,
+            pool: self.pool,
+            slow: false,
+            is_evacuating: false,
+            wear: Default::default(),
+            reclaimable: Default::default(),
+            journal: None,
+            errors: Default::default(),
+        }
+    }
+}
+
 pub(crate) fn add(map: &mut ClusterMap, new: NewDisk) -> Outcome {
     if let Some(have) = map.disks.get(&new.disk) {
         return match have.host == new.host {
@@ -44,25 +66,10 @@ pub(crate) fn add(map: &mut ClusterMap, new: NewDisk) -> Outcome {
     if !map.pools.contains_key(&new.pool) {
         return Err(CommandError::NoSuchName { what: ObjectType::Pool, name: new.pool });
     }
-    let incarnation = DiskIncarnation(1);
-    let disk = Disk {
-        id: new.disk,
-        host: new.host,
-        incarnation,
-        state: DiskState::Ok,
-        size: new.size,
-        free: new.size,
-        path: new.path,
-        boot_nonce: new.boot_nonce,
-        pool: new.pool,
-        slow: false,
-        is_evacuating: false,
-        wear: Default::default(),
-        reclaimable: Default::default(),
-        journal: None,
-        errors: Default::default(),
-    };
-    map.disks.insert(new.disk, disk);
+
+    let disk = new.into_disk();
+    let incarnation = disk.incarnation;
+    map.disks.insert(disk.id, disk);
     Ok((SingleResult::DiskIncarnation(incarnation), Changed::Yes))
 }
 
