@@ -160,11 +160,14 @@ fn an_admin_of_one_tag_reaches_nothing_else_through_any_operation() {
     // Repeated crashes raise an alarm for each VM.
     cluster.cli(1, &["vm", "start", "mine", FOREIGN]);
     for _ in 0..2 {
-        let before =
-            ["mine", FOREIGN].map(|vm| (vm, cluster.wait_vm_runs(vm, None), cluster.vm(vm)["ended"].clone()));
+        // Two crashes within one second leave equal records in `ended`, so only the generation tells them apart.
+        let before = ["mine", FOREIGN].map(|vm| {
+            cluster.wait_vm_runs(vm, None);
+            (vm, cluster.vm(vm)["generation"].clone())
+        });
         cluster.signal_vms(1, Signal::Kill);
         until("both have crashed", LIMIT, || {
-            before.iter().all(|(vm, _, ended)| cluster.vm(vm)["ended"] != *ended)
+            before.iter().all(|(vm, generation)| cluster.vm(vm)["generation"] != *generation)
         });
     }
     for objects in [&mut own, &mut foreign] {
