@@ -4,6 +4,7 @@ mod agents;
 mod bursts;
 mod common;
 mod disks;
+mod lost_segments;
 mod reservations;
 mod seeds;
 mod self_repair;

@@ -16,7 +16,7 @@ use std::ops::Range;
 pub const CLIENT: usize = 1;
 pub const LIMIT: Duration = Duration::from_secs(60);
 /// Time after which an idle store has written everything back.
-const IDLE: Duration = Duration::from_secs(2);
+pub const IDLE: Duration = Duration::from_secs(2);
 
 /// Runs a scenario for each seed, followed by the simulator's final checks.
 fn play(seeds: Range<u64>, options: Options, scenario: impl Fn(&mut World) -> Result<(), Failure>) {
@@ -39,7 +39,7 @@ fn with(fault: FaultKind) -> Options {
     Options { faults: [fault].into(), ..Options::default() }
 }
 
-fn first_segment(world: &World) -> SegmentInfo {
+pub fn first_segment(world: &World) -> SegmentInfo {
     SegmentInfo::clone(world.map().segments.values().next().expect("the volume has segments"))
 }
 

@@ -1,0 +1,84 @@
+//! Plays a segment that loses all its copies, and begins again as unreadable blocks (docs/decisions/0146).
+
+use crate::self_repair::{CLIENT, IDLE, LIMIT, each, first_segment};
+use holdfast_cluster::{Command, HostCommand, UnixSeconds, VolumeCommand};
+use holdfast_sim::nbd::Verb;
+use holdfast_sim::{Failure, FaultKind, Options, World};
+use holdfast_store::testing::Cut;
+use holdfast_types::HostId;
+
+/// Number of cells under test. They are the first blocks of the first segment.
+const CELLS: usize = 4;
+
+/// Returns the cells whose reads succeed.
+fn readable_cells(world: &mut World) -> Result<Vec<usize>, Failure> {
+    world.run_for(IDLE)?;
+    world.run_until(LIMIT, "the client is connected", |world| world.clients[CLIENT].is_ready())?;
+
+    let mut readable = Vec::new();
+    for cell in 0..CELLS {
+        let successes = world.watch.answered;
+        world.request(CLIENT, Verb::Read, cell, 1, false);
+        world.run_until(LIMIT, "the read has ended", |world| world.clients[CLIENT].outstanding() == 0)?;
+        if world.watch.answered > successes {
+            readable.push(cell);
+        }
+    }
+    Ok(readable)
+}
+
+/// Waits until the first segment has two in-sync copies on running hosts.
+fn await_rebuild(world: &mut World) -> Result<(), Failure> {
+    world.run_until(LIMIT, "the segment has both copies again", |world| {
+        let set = first_segment(world).active.set;
+        set.len() == 2 && set.iter().all(|copy| world.hosts[&copy.host].is_running())
+    })
+}
+
+fn lose_first_segment(world: &mut World) -> Result<(), Failure> {
+    let segment = first_segment(world);
+    segment.members.iter().for_each(|copy| world.crash(copy.host, Cut::LoseAll));
+
+    for copy in &segment.members {
+        world.run_until(LIMIT, "the host is down", |world| !world.map().is_responsive(copy.host))?;
+        world.faults.declared_lost.insert(copy.disk);
+        let lost = HostCommand::Lost { host: copy.host, accept_loss: true };
+        world.control.apply(Command::Host(lost)).expect("the operator may accept the loss");
+    }
+
+    let salvage = VolumeCommand::Salvage { volume: segment.key.segment.volume, now: UnixSeconds(0) };
+    world.control.apply(Command::Volume(salvage)).expect("other disks work");
+    Ok(())
+}
+
+#[test]
+fn lost_blocks_fail_until_they_are_written_even_after_a_resync_and_a_power_cut() -> Result<(), Failure> {
+    // This kind of fault gives the volume two copies. No random faults are injected.
+    let mut world =
+        World::new(&Options { hosts: 5, faults: [FaultKind::LastCopy].into(), ..Options::default() })?;
+    world.watch.think_us = 20_000;
+    each(&mut world, Verb::Write, 0..CELLS - 1)?;
+
+    // Let the client accept errors for these blocks.
+    world.faults.destroyed.extend(0..CELLS as u32);
+    lose_first_segment(&mut world)?;
+    let first = first_segment(&world).active.set[0];
+    await_rebuild(&mut world)?;
+    assert!(readable_cells(&mut world)?.is_empty());
+
+    each(&mut world, Verb::Write, [0])?;
+    each(&mut world, Verb::WriteZeroes, [1])?;
+    assert_eq!(readable_cells(&mut world)?, [0, 1]);
+
+    world.crash(first.host, Cut::KeepAll);
+    await_rebuild(&mut world)?;
+    assert_eq!(readable_cells(&mut world)?, [0, 1], "only resynced copies are left");
+
+    let running: Vec<HostId> =
+        world.hosts.values().filter(|host| host.is_running()).map(|host| host.id).collect();
+    running.iter().for_each(|host| world.crash(*host, Cut::Torn));
+    running.iter().for_each(|host| world.start(*host));
+    assert_eq!(readable_cells(&mut world)?, [0, 1], "the power was cut");
+
+    world.check_history()
+}
