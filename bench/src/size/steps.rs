@@ -139,9 +139,10 @@ impl Run {
             run.command(&["volume", "clone", &format!("{VOLUME}@gold"), "twin"])?;
             run.write("twin", &BLOCK)
         })?;
+
+        // The next step must not pay for freeing the clone's copies.
         self.remove("twin")?;
-        std::thread::sleep(WATCH_TIME);
-        Ok(())
+        self.cluster.wait_for_writeback()
     }
 
     fn backup(&mut self) -> Result<(), BenchError> {
