@@ -11,9 +11,10 @@ use crate::{Backup, Manifest, PART_BYTES};
 
 /// Number of parts in one folder, which is called a group.
 pub(crate) const GROUP_PARTS: u64 = 256;
+pub(crate) const GROUP_BYTES: u64 = GROUP_PARTS * PART_BYTES;
 /// Limits that keep the numbers in names at a fixed width, so that names sort like numbers.
 pub(crate) const DISKS_MAX: usize = 99;
-pub(crate) const DISK_BYTES_MAX: u64 = 100_000 * GROUP_PARTS * PART_BYTES;
+pub(crate) const DISK_BYTES_MAX: u64 = 100_000 * GROUP_BYTES;
 pub(crate) const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 
 /// Limit for a disk's missing ranges, so that those of [`DISKS_MAX`] disks fit into the manifest.
@@ -59,6 +60,11 @@ pub(crate) fn group_count(size: u64) -> u64 {
 
 pub(crate) fn parts_of_group(size: u64, group: u64) -> Range<u64> {
     group * GROUP_PARTS..part_count(size).min((group + 1) * GROUP_PARTS)
+}
+
+/// Returns true unless the disk ends inside the group.
+pub(crate) fn is_full_group(size: u64, group: u64) -> bool {
+    (group + 1) * GROUP_BYTES <= size
 }
 
 pub(crate) fn part_length(size: u64, part: u64) -> u64 {

@@ -91,3 +91,6 @@ pub struct NewDisk {
     /// Ascending byte ranges that the cluster has lost. They are not read, and the manifest lists them.
     pub missing: Vec<Range<u64>>,
 }
+
+#[cfg(test)]
+mod tests;

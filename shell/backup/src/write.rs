@@ -6,25 +6,28 @@
 //! Rustic skips a file that it cannot read, and saves the snapshot anyway. The last round is therefore saved
 //! as a checkpoint too. It is published as a backup only after its files and bytes were counted, and
 //! all its packs were seen in the target.
+//!
+//! All groups without data have the same folder. Each disk lists one of them, and its others only name that folder.
 
 use std::cell::Cell;
 use std::ffi::OsStr;
 use std::io::Cursor;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock, mpsc};
+use std::sync::{Arc, LazyLock, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 use holdfast_backup_core::{Error, ErrorKind, PART_BYTES, Result, ranges};
 use rustic_core::jiff::Timestamp;
 use rustic_core::jiff::tz::TimeZone;
-use rustic_core::repofile::{Metadata, Node, NodeType, SnapshotFile, SnapshotId};
+use rustic_core::repofile::{Metadata, Node, NodeType, SnapshotFile, SnapshotId, Tree};
 use rustic_core::{
     BackupOptions, Id, ReadSource, ReadSourceEntry, ReadSourceOpen, RusticError, RusticResult, StringList,
+    TreeId,
 };
 
 use crate::layout::{self, GROUP_PARTS, ManifestFile};
-use crate::plan::{Part, plan};
+use crate::plan::{DiskPlan, Part, plan};
 use crate::read::Trees;
 use crate::survey::{State, Survey};
 use crate::{Backup, Disk, Manifest, NewBackup, NewDisk, Repository, Statistics};
@@ -36,13 +39,20 @@ const FILE_MODE: u32 = 0o600;
 const FOLDER_MODE: u32 = 1 << 31 | 0o700;
 const LINK_MODE: u32 = 1 << 27 | 0o777;
 
+/// The ID of the folder of a full group that has only holes.
+pub(crate) static EMPTY_GROUP_TREE: LazyLock<TreeId> = LazyLock::new(|| {
+    let nodes = (0..GROUP_PARTS).map(|part| hole(layout::part_name(part).into()).node).collect();
+    let (_, id) = Tree { nodes }.serialize().expect("links are JSON");
+    id
+});
+
 /// A part's place: the index of its disk, and its number on that disk.
 type Place = (usize, u64);
 
 /// The facts that all rounds of a backup share.
 struct Job {
     request: NewBackup,
-    plan: Vec<Vec<Part>>,
+    plan: Vec<DiskPlan>,
     manifest: Vec<u8>,
     stamp: Timestamp,
     /// First error of a disk. No part is read after it.
@@ -226,13 +236,17 @@ impl Run<'_> {
 }
 
 impl Job {
+    /// Returns the place of each file of the disks, and one place for each shared group.
     fn places(&self) -> impl Iterator<Item = Place> + Send + use<> {
-        let counts: Vec<u64> = self.plan.iter().map(|parts| parts.len() as u64).collect();
-        counts.into_iter().enumerate().flat_map(|(disk, count)| (0..count).map(move |part| (disk, part)))
+        let mut groups: Vec<(usize, Range<u64>)> = Vec::new();
+        for (disk, plan) in self.plan.iter().enumerate() {
+            groups.extend(plan.entries().map(|parts| (disk, parts)));
+        }
+        groups.into_iter().flat_map(|(disk, parts)| parts.map(move |part| (disk, part)))
     }
 
     fn part(&self, (disk, part): Place) -> Part {
-        self.plan[disk][part as usize]
+        self.plan[disk].part(part)
     }
 
     fn length(&self, (disk, part): Place) -> u64 {
@@ -241,7 +255,7 @@ impl Job {
 
     /// Returns the size of a disk without the parts that a restore skips.
     fn data_bytes(&self, disk: usize) -> u64 {
-        let places = (0..self.plan[disk].len() as u64).map(|part| (disk, part));
+        let places = self.plan[disk].entries().flatten().map(|part| (disk, part));
         places.filter(|place| !self.is_link(*place)).map(|place| self.length(place)).sum()
     }
 
@@ -252,6 +266,7 @@ impl Job {
 
     fn check_complete(&self, snapshot: &SnapshotFile) -> Result<()> {
         let others = [self.manifest.len() as u64, PART_BYTES];
+        // Rustic counts a shared group as one file.
         let files = (self.places().count() + others.len()) as u64;
         let lengths = self.places().filter(|place| !self.is_link(*place)).map(|place| self.length(place));
         let expected = (files, lengths.chain(others).sum());
@@ -306,10 +321,14 @@ impl ReadSource for Source {
         let parts = places.flat_map(move |place @ (disk, part)| {
             let group = part / GROUP_PARTS;
             let disk_path = top.join(layout::disk_name(disk));
+            let before = previous.replace((disk, group));
+            let new_disk = before.is_none_or(|(other, _)| other != disk).then(|| folder(disk_path.clone()));
+            if job.plan[disk].is_shared(group) {
+                return [new_disk, Some(shared_group(disk_path, group)), None].into_iter().flatten();
+            }
+
             let group_path = disk_path.join(layout::group_name(group));
             let entry = part_entry(&job, place, group_path.join(layout::part_name(part)), &reads);
-            let before = previous.replace((disk, group));
-            let new_disk = before.is_none_or(|(other, _)| other != disk).then(|| folder(disk_path));
             let new_group = (before != previous).then(|| folder(group_path));
             [new_disk, new_group, Some(entry)].into_iter().flatten()
         });
@@ -350,13 +369,26 @@ fn part_entry(job: &Arc<Job>, place: Place, path: PathBuf, reads: &mpsc::Sender<
     let length = job.length(place);
     let content = || Content::Part(job.clone(), place, reads.clone());
     match job.part(place) {
-        Part::Hole if job.is_link(place) => {
-            entry(path, NodeType::from_link(Path::new(layout::LINK_TO_ZEROS)), LINK_MODE)
-        }
+        Part::Hole if job.is_link(place) => hole(path),
         Part::Hole => file(path, length, job.stamp, Content::Zeros(length)),
         Part::Unread => file(path, length, job.stamp, content()),
         Part::Stored(stamp) => file(path, length, stamp, content()),
     }
+}
+
+fn hole(path: PathBuf) -> Entry {
+    entry(path, NodeType::from_link(Path::new(layout::LINK_TO_ZEROS)), LINK_MODE)
+}
+
+/// Returns the entry of a group that names [`EMPTY_GROUP_TREE`] instead of listing its holes.
+///
+/// The entry has the path of the disk's folder, which is open already. Rustic therefore opens no folder for it, and
+/// stores its node like that of a file. If a later rustic does otherwise, [`Job::check_complete`] fails.
+fn shared_group(disk_path: PathBuf, group: u64) -> Entry {
+    let mut shared: Entry = folder(layout::group_name(group).into());
+    shared.path = disk_path;
+    shared.node.subtree = Some(*EMPTY_GROUP_TREE);
+    shared
 }
 
 /// Returns an entry with a constant time, so that equal folders are stored once.

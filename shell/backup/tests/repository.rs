@@ -301,6 +301,25 @@ fn holes_are_not_read_and_cost_almost_nothing() {
 }
 
 #[test]
+fn restic_finds_every_part_of_the_groups_that_share_a_folder() {
+    let (folder, repository) = new_repository();
+    let old = Image::empty(4 * GIB).with(2 * GIB, BLOCK, 1);
+    let first = back_up(&repository, request(1, &[&old]));
+
+    // The data moves into the group that had listed the shared folder, and the disk grows.
+    let new = Image::empty(6 * GIB + PART).with(PART, BLOCK, 2);
+    let second = back_up(&repository, incremental(&first, &new, &[PART..PART + BLOCK, 2 * GIB..3 * GIB]));
+    assert_restores(&repository, &first, 0, &old);
+    assert_restores(&repository, &second, 0, &new);
+
+    run(restic(folder.path()).args(["check", "--read-data"]));
+    let listed = run(restic(folder.path()).args(["ls", &second.id]));
+    let parts = listed.lines().filter_map(|line| line.strip_prefix("/web/disk-01/"));
+    let expected = (0..new.size / PART).map(|part| format!("{:05}/{:03}", part / 256, part % 256));
+    assert_eq!(Vec::from_iter(parts.filter(|name| name.contains('/'))), Vec::from_iter(expected));
+}
+
+#[test]
 fn a_read_error_fails_the_backup_and_the_next_run_resumes() {
     let (folder, repository) = new_repository();
     let image = Image::full(4 * PART, 1);
