@@ -6,6 +6,7 @@ use std::ops::Range;
 use holdfast_backup_core::{Error, ErrorKind, PART_BYTES, ranges};
 
 use crate::layout::GROUP_PARTS;
+use crate::read::Entries;
 use crate::reader::{Piece, Reader, Stored};
 
 /// Number of parts, and of folders, that stay in memory. A file system reads its metadata in many small steps.
@@ -14,13 +15,20 @@ const KEPT: usize = 32;
 /// A reader with a cache. Disks are counted from zero.
 pub struct RandomAccess<'a> {
     reader: &'a Reader<'a>,
+    /// The folders of the disks. Each has an entry for every group, so it must not be fetched for each group.
+    disks: Recent<Entries>,
     groups: Recent<Vec<(Range<u64>, Stored)>>,
     parts: Recent<Piece>,
 }
 
 impl<'a> RandomAccess<'a> {
     pub fn new(reader: &'a Reader<'a>) -> Self {
-        Self { reader, groups: Recent(VecDeque::new()), parts: Recent(VecDeque::new()) }
+        Self {
+            reader,
+            disks: Recent(VecDeque::new()),
+            groups: Recent(VecDeque::new()),
+            parts: Recent(VecDeque::new()),
+        }
     }
 
     /// Returns the bytes of a range. Fails if any of them is lost.
@@ -67,7 +75,9 @@ impl<'a> RandomAccess<'a> {
         if offset >= size {
             return Err(Error::new(ErrorKind::Invalid, format!("offset {offset} is beyond the disk's end")));
         }
-        let parts = self.groups.get((disk, group), || reader.group(&reader.groups(disk)?, size, group))?;
+
+        let groups = self.disks.get((disk, 0), || reader.groups(disk))?;
+        let parts = self.groups.get((disk, group), || reader.group(groups, size, group))?;
         Ok(&parts[(part % GROUP_PARTS) as usize..])
     }
 }

@@ -11,7 +11,7 @@ use rustic_core::Id;
 use rustic_core::repofile::{Node, SnapshotFile, Tree};
 
 use crate::chunks::{Chunks, in_order};
-use crate::layout::{self, GROUP_PARTS};
+use crate::layout::{self, GROUP_BYTES};
 use crate::read::{Entries, parse_manifest, write_sparse};
 use crate::{Disk, DiskWriter, Manifest, Repository};
 
@@ -113,9 +113,8 @@ impl<'a> Reader<'a> {
 
     /// Returns ascending byte ranges outside of which a disk has no data that can be read.
     pub fn data_ranges(&self, disk: usize) -> std::result::Result<Vec<Range<u64>>, Error> {
-        let (size, groups, mut ranges) = (self.disk(disk)?.size, self.groups(disk)?, Vec::new());
-        let fetch = |group| self.group(&groups, size, group);
-        in_order(0..layout::group_count(size), PARALLEL_PARTS, fetch, |parts| {
+        let mut ranges = Vec::new();
+        self.visit_groups(disk, 0, |parts| {
             let used = parts.into_iter().filter(|(_, stored)| matches!(stored, Stored::Chunks(_)));
             used.for_each(|(range, _)| append(&mut ranges, range));
             Ok(())
@@ -132,19 +131,31 @@ impl<'a> Reader<'a> {
         from: u64,
         mut visit: impl FnMut(Piece) -> std::result::Result<(), Error>,
     ) -> std::result::Result<(), Error> {
-        let (size, groups) = (self.disk(disk)?.size, self.groups(disk)?);
-        let fetch = |group| self.group(&groups, size, group);
-        in_order(
-            from / PART_BYTES / GROUP_PARTS..layout::group_count(size),
-            PARALLEL_PARTS,
-            fetch,
-            |mut parts| {
-                parts.retain(|(range, _)| range.end > from);
-                let runs = parts.chunk_by(|(_, a), (_, b)| a == b && !matches!(a, Stored::Chunks(_)));
-                let runs = runs.map(|run| (run[0].0.start..run[run.len() - 1].0.end, &run[0].1));
-                in_order(runs, PARALLEL_PARTS, |(range, stored)| self.piece(range, stored), &mut visit)
-            },
-        )
+        let start = from / PART_BYTES * PART_BYTES;
+        self.visit_groups(disk, from / GROUP_BYTES, |mut parts| {
+            parts.retain(|(range, _)| range.end > from);
+            let fetch = |(range, stored): (Range<u64>, Stored)| {
+                self.piece(range.start.max(start)..range.end, &stored)
+            };
+            in_order(parts, PARALLEL_PARTS, fetch, &mut visit)
+        })
+    }
+
+    /// Passes the parts of each group from `first` on to `visit`. Neighbouring parts without chunks are joined.
+    fn visit_groups(
+        &self,
+        disk: usize,
+        first: u64,
+        mut visit: impl FnMut(Vec<(Range<u64>, Stored)>) -> Result<()>,
+    ) -> Result<()> {
+        let size = self.disk(disk)?.size;
+        let groups = self.groups(disk)?;
+
+        let fetch =
+            |run: Range<u64>| Ok((run.end - run.start, joined(&self.group(&groups, size, run.start)?)));
+        in_order(equal_groups(&groups, size, first), PARALLEL_PARTS, fetch, |(count, parts)| {
+            (0..count).try_for_each(|position| visit(shifted(&parts, position * GROUP_BYTES)))
+        })
     }
 
     /// Returns the folder of a disk, for [`Self::group`].
@@ -198,6 +209,27 @@ impl<'a> Reader<'a> {
         let nodes = serde_json::from_slice::<Tree>(&data).map(|tree| tree.nodes).unwrap_or_default();
         Ok(nodes.into_iter().map(|node| (node.name().to_string_lossy().into_owned(), node)).collect())
     }
+}
+
+/// Divides the groups from `first` on into runs that share a folder. A folder is fetched once for its whole run.
+pub(crate) fn equal_groups(groups: &Entries, size: u64, first: u64) -> Vec<Range<u64>> {
+    let content = |group: u64| {
+        let tree = groups.get(&layout::group_name(group)).and_then(|node| node.subtree);
+        (tree, layout::is_full_group(size, group))
+    };
+
+    let numbers = Vec::from_iter(first..layout::group_count(size));
+    let runs = numbers.chunk_by(|a, b| content(*a) == content(*b));
+    runs.map(|run| run[0]..run[0] + run.len() as u64).collect()
+}
+
+fn joined(parts: &[(Range<u64>, Stored)]) -> Vec<(Range<u64>, Stored)> {
+    let runs = parts.chunk_by(|(_, a), (_, b)| a == b && !matches!(a, Stored::Chunks(_)));
+    runs.map(|run| (run[0].0.start..run[run.len() - 1].0.end, run[0].1.clone())).collect()
+}
+
+fn shifted(parts: &[(Range<u64>, Stored)], bytes: u64) -> Vec<(Range<u64>, Stored)> {
+    parts.iter().map(|(range, stored)| (range.start + bytes..range.end + bytes, stored.clone())).collect()
 }
 
 fn chunk_ids(node: &Node) -> Vec<Id> {

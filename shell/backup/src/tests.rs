@@ -79,3 +79,26 @@ fn an_empty_group_costs_a_backup_one_entry() {
         assert_eq!(entries, listed * GROUP_PARTS + (GROUPS - listed) + 2);
     }
 }
+
+#[test]
+fn a_reader_fetches_one_folder_for_a_run_of_equal_groups() {
+    let folder = TempDir::new().unwrap();
+    let repository = new_repository(&folder);
+    let (backup, _) = repository.backup(request(1, &[7, 8]), |_, _| {}).unwrap();
+    let reader = repository.reader(&backup.id, |_, _| {}).unwrap();
+
+    let runs = crate::reader::equal_groups(&reader.groups(0).unwrap(), backup.size, 0);
+    assert_eq!(runs, [0..7, 7..9, 9..GROUPS]);
+    assert_eq!(reader.data_ranges(0).unwrap(), [first_part_of(7), first_part_of(8)]);
+
+    // A restore may continue in the middle of a hole.
+    let mut next = GROUP_BYTES + PART_BYTES;
+    let read = reader.read_disk(0, next + 1, |piece| {
+        assert_eq!(piece.range.start, next);
+        assert_eq!(piece.data.is_some(), [7, 8].map(first_part_of).contains(&piece.range));
+        next = piece.range.end;
+        Ok(())
+    });
+    read.unwrap();
+    assert_eq!(next, backup.size);
+}
