@@ -320,6 +320,18 @@ fn restic_finds_every_part_of_the_groups_that_share_a_folder() {
 }
 
 #[test]
+fn lost_blocks_do_not_count_as_data_of_a_backup() {
+    let (_folder, repository) = new_repository();
+    let image = Image::empty(4 * PART).with(0, BLOCK, 1).with(PART, BLOCK, 2).with(2 * PART, BLOCK, 3);
+    let mut lacking = request(1, &[&image]);
+    lacking.disks[0].missing = vec![BLOCK..3 * BLOCK, PART..2 * PART];
+    let backup = back_up(&repository, lacking);
+
+    let reader = repository.reader(&backup.id, |_, _| {}).unwrap();
+    assert_eq!(reader.data_ranges(0).unwrap(), [0..BLOCK, 3 * BLOCK..PART, 2 * PART..3 * PART]);
+}
+
+#[test]
 fn a_read_error_fails_the_backup_and_the_next_run_resumes() {
     let (folder, repository) = new_repository();
     let image = Image::full(4 * PART, 1);

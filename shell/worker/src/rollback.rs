@@ -183,3 +183,35 @@ impl Copier {
         Ok(Extent { offset, current, wanted })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LOST: Option<u8> = None;
+    const ZEROS: Option<u8> = Some(0);
+    const DATA: Option<u8> = Some(1);
+
+    /// Returns blocks that are filled with these bytes. A lost block has zeros, as after [`Content::read`].
+    fn content(blocks: &[Option<u8>]) -> Content {
+        Content {
+            data: blocks.iter().flat_map(|byte| [byte.unwrap_or(0); BLOCK_BYTES]).collect(),
+            is_lost: blocks.iter().map(Option::is_none).collect(),
+        }
+    }
+
+    fn needed_bytes(current: &[Option<u8>], wanted: &[Option<u8>]) -> u64 {
+        Extent { offset: 0, current: content(current), wanted: content(wanted) }.needed_bytes()
+    }
+
+    #[test]
+    fn lost_blocks_do_not_count_as_data_of_a_rollback() {
+        assert_eq!(needed_bytes(&[LOST, LOST, ZEROS], &[LOST, ZEROS, LOST]), 0);
+        assert_eq!(needed_bytes(&[DATA, LOST, ZEROS], &[LOST, ZEROS, LOST]), BLOCK_BYTES as u64);
+    }
+
+    #[test]
+    fn data_that_replaces_a_lost_block_may_need_a_new_extent() {
+        assert_eq!(needed_bytes(&[LOST], &[DATA]), EXTENT_BYTES as u64);
+    }
+}
