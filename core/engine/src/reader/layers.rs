@@ -46,6 +46,7 @@ pub(super) struct LayeredRead {
     /// The segment's index in every layer.
     pub index: u32,
     range: BlockRange,
+    /// The state of each block. The list is empty until [`Self::track_blocks`].
     blocks: Vec<Block>,
     /// The content of each block. `None` for a status query.
     data: Option<Vec<Bytes>>,
@@ -67,7 +68,7 @@ impl LayeredRead {
     pub fn new(top: SnapshotId, index: u32, range: BlockRange, wanted: Wanted, map: &ClusterMap) -> Self {
         let (count, had_origin) = (range.count as usize, map.origin_of(top, index).is_some());
         let data = (wanted == Wanted::Data).then(|| vec![Bytes::from_static(&ZEROS); count]);
-        let blocks = vec![Block::Open; count];
+        let blocks = Vec::new();
         Self { top, had_origin, wanted, layer: top, index, range, blocks, data, wants_bits: false }
     }
 
@@ -84,8 +85,13 @@ impl LayeredRead {
     /// Returns the result if the current layer is a snapshot from before the loss of its segment.
     pub fn finish_if_lost(&mut self, map: &ClusterMap) -> Option<Assembled> {
         let lost = map.lost_blocks(self.layer, self.index).filter(|lost| lost.is_final)?;
+        self.track_blocks();
         self.lose_open_blocks(lost);
         Some(self.finish())
+    }
+
+    fn track_blocks(&mut self) {
+        self.blocks.resize(self.range.count as usize, Block::Open);
     }
 
     fn lose_open_blocks(&mut self, lost: LostBlocks) {
@@ -120,6 +126,14 @@ impl LayeredRead {
         let skipped = (asked.start.0 - self.range.start.0) as usize;
         let origin = map.origin_of(self.layer, self.index);
         let lost = map.lost_blocks(self.layer, self.index);
+
+        // A large volume has thousands of empty segments. Their status must not cost a step for each block.
+        let is_only_layer = self.blocks.is_empty() && origin.is_none() && lost.is_none();
+        if is_only_layer && self.data.is_none() && runs == [(self.range.count, false)] {
+            return Some(Assembled::Status(runs.to_vec()));
+        }
+
+        self.track_blocks();
         if core::mem::take(&mut self.wants_bits) {
             let (bits, first) = (expand(runs, data), asked.start.0 % DISCARD_BITS_PER_BLOCK);
             let blocks = self.blocks[skipped..].iter_mut().zip(first..first + asked.count);
@@ -221,6 +235,21 @@ mod tests {
         assert!(read.answered(&[(1, true)], vec![bits.into()], &map).is_none());
         let done = read.answered(&[(1, true), (1, false)], Vec::new(), &map);
         assert!(matches!(done, Some(Assembled::Status(runs)) if runs == [(2, false), (1, true), (1, false)]));
+    }
+
+    #[test]
+    fn the_status_of_an_empty_segment_tracks_no_blocks_unless_it_has_an_origin() {
+        let map = map(None);
+        let range = BlockRange::new(BlockIndex(0), holdfast_types::SEGMENT_BLOCKS);
+        let empty = [(range.count, false)];
+
+        let mut plain = LayeredRead::new(ORIGIN, 0, range, Wanted::Status, &map);
+        let done = plain.answered(&empty, Vec::new(), &map);
+        assert!(matches!(done, Some(Assembled::Status(runs)) if runs == empty));
+        assert_eq!(plain.blocks.capacity(), 0);
+
+        let mut clone = LayeredRead::new(CLONE, 0, range, Wanted::Status, &map);
+        assert!(clone.answered(&empty, Vec::new(), &map).is_none());
     }
 
     #[test]
