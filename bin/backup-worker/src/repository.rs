@@ -1,11 +1,14 @@
 //! Connects a backup repository to the volumes of the cluster.
 
-use holdfast_backup::{DiskReader, Error, NewBackup, NewDisk, Reading, Repository, Target};
-use holdfast_worker::{Ended, Nbd, Operation, Source, SourceDisk, report_progress, volume_error};
+use holdfast_backup::{DiskReader, Error, NewBackup, NewDisk, Reading, Repository, Target, ranges};
+use holdfast_worker::{
+    Ended, ExpectedDisk, Nbd, Operation, Source, SourceDisk, report_progress, volume_error,
+};
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,15 +18,20 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 const CHECKPOINT_BYTES: &str = "HOLDFAST_BACKUP_CHECKPOINT_BYTES";
 
 /// A reader that is idle half of the time, and so yields more to clients the busier the disks are.
-struct PacedReader(Mutex<Nbd>);
+struct PacedReader {
+    nbd: Mutex<Nbd>,
+    /// Ascending byte ranges that read as zeros. Over NBD, each empty GiB would take many requests.
+    empty: Vec<Range<u64>>,
+}
 
 impl PacedReader {
-    fn connect(export: &str) -> Result<Arc<PacedReader>, Error> {
-        Ok(Arc::new(PacedReader(Mutex::new(Nbd::connect(export).map_err(volume_error)?))))
+    fn connect(export: &str, empty: Vec<Range<u64>>) -> Result<Arc<PacedReader>, Error> {
+        let nbd = Nbd::connect(export).map_err(volume_error)?;
+        Ok(Arc::new(PacedReader { nbd: Mutex::new(nbd), empty }))
     }
 
     fn lock(&self) -> MutexGuard<'_, Nbd> {
-        self.0.lock()
+        self.nbd.lock()
     }
 }
 
@@ -37,6 +45,9 @@ impl DiskReader for PacedReader {
     }
 
     fn has_data(&self, offset: u64, len: u64) -> io::Result<bool> {
+        if ranges::gaps(&self.empty, offset..offset + len).is_empty() {
+            return Ok(false);
+        }
         self.lock().has_data(offset, len)
     }
 }
@@ -86,8 +97,10 @@ fn execute(repository: &Repository, operation: Operation) -> Result<Value, Error
             return Ok(json!(super::restore::run(repository, &backup, &disks, &state)?));
         }
         Operation::Verify { backup, expected } => {
-            let connect = |export: &String| Ok(PacedReader::connect(export)? as Arc<dyn DiskReader>);
-            let expected = expected.map(|exports| exports.iter().map(connect).collect::<Result<_, Error>>());
+            let connect = |disk: ExpectedDisk| {
+                Ok(PacedReader::connect(&disk.export, disk.empty)? as Arc<dyn DiskReader>)
+            };
+            let expected = expected.map(|disks| disks.into_iter().map(connect).collect::<Result<_, Error>>());
             repository.verify(&backup, expected.transpose()?, report_progress)?;
         }
         Operation::StoreSite(site) => repository.store_site(&site)?,
@@ -107,8 +120,8 @@ fn execute(repository: &Repository, operation: Operation) -> Result<Value, Error
 }
 
 fn new_backup(source: Source) -> Result<NewBackup, Error> {
-    let disk = |SourceDisk { name, export, changed, missing }| {
-        let reader = PacedReader::connect(&export)?;
+    let disk = |SourceDisk { name, export, changed, missing, empty }| {
+        let reader = PacedReader::connect(&export, empty)?;
         let size = reader.lock().size;
         Ok(NewDisk { name, size, reader, changed, missing })
     };

@@ -192,6 +192,9 @@ pub enum SnapshotQuery {
     Inherited,
     /// Finds the blocks that a state cannot read because their segment was lost. Answer: as for `Own`.
     Lost(SnapshotNumber),
+    /// Finds the blocks of a state that may not read as zeros, as an initiator's status request does. Answer: as for
+    /// `Own`.
+    Allocated(SnapshotNumber),
     /// Waits until every copy with which a salvage could continue has committed a snapshot's boundary. Answer:
     /// [`SnapshotAnswer::Boundaries`].
     OnAllCopies(SnapshotNumber),

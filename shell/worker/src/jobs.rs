@@ -110,7 +110,7 @@ pub enum Operation {
     /// Writes each disk, given by its position, to an export: `RestorePoint`.
     Restore { backup: String, disks: Vec<(usize, String)>, state: Box<RestoreState> },
     /// Reads a backup back, and compares its disks with exports if there are any: `()`.
-    Verify { backup: String, expected: Option<Vec<String>> },
+    Verify { backup: String, expected: Option<Vec<ExpectedDisk>> },
     /// `()`.
     Forget { backups: Vec<String> },
     /// The bytes that the repository uses afterwards: `u64`.
@@ -147,6 +147,16 @@ pub struct SourceDisk {
     pub export: String,
     pub changed: Option<Vec<Range<u64>>>,
     pub missing: Vec<Range<u64>>,
+    /// Ascending byte ranges that are known to read as zeros.
+    pub empty: Vec<Range<u64>>,
+}
+
+/// A snapshot with which a disk of a backup is compared.
+#[derive(Serialize, Deserialize)]
+pub struct ExpectedDisk {
+    pub export: String,
+    /// Ascending byte ranges that are known to read as zeros.
+    pub empty: Vec<Range<u64>>,
 }
 
 /// A line of the worker's output.

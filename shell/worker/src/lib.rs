@@ -12,8 +12,8 @@ mod rollback;
 
 pub use holdfast_qemu::Nbd;
 pub use jobs::{
-    Assignment, Ended, GuestDevices, Operation, Priority, Protocol, Report, RepositoryJob, Source,
-    SourceDisk, VolumeJob, VolumeRollback,
+    Assignment, Ended, ExpectedDisk, GuestDevices, Operation, Priority, Protocol, Report, RepositoryJob,
+    Source, SourceDisk, VolumeJob, VolumeRollback,
 };
 pub use rollback::overwrite;
 

@@ -141,6 +141,10 @@ impl Engine {
                 let state = SnapshotId { volume: segment.volume, number };
                 Task::Read(LayeredRead::new(state, segment.index, range, Wanted::Lost, &self.map))
             }
+            SnapshotQuery::Allocated(number) => {
+                let state = SnapshotId { volume: segment.volume, number };
+                Task::Read(LayeredRead::new(state, segment.index, range, Wanted::Status, &self.map))
+            }
             SnapshotQuery::Usage => Task::Single(segment, SnapshotOp::Usage),
             SnapshotQuery::Own => {
                 Task::Single(segment, SnapshotOp::Status { snapshot: SnapshotNumber::LIVE, range })

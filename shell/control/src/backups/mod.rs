@@ -17,6 +17,7 @@ pub mod targets;
 mod turns;
 
 use crate::rejection::rejected;
+use crate::snapshots::queries;
 use crate::tasks::local_task;
 use crate::tasks::worker::{self, deleted, snapshot_export};
 use crate::vms::LocalVms;
@@ -28,7 +29,7 @@ use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::{Error, ErrorKind as BackupError, Reading};
 use holdfast_cluster::{BackupCommand, BackupJob, BackupWork, ClusterMap, ObjectType, StoredBackup, TaskId};
 use holdfast_types::SnapshotId;
-use holdfast_worker::{Operation, Priority, RepositoryJob};
+use holdfast_worker::{ExpectedDisk, Operation, Priority, RepositoryJob};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -328,8 +329,16 @@ impl Repository<'_> {
             let export = |id| Some(id).filter(is_intact).and_then(|id| snapshot_export(map, *id).ok());
             snapshots.iter().map(export).collect::<Option<Vec<String>>>().filter(|all| !all.is_empty())
         };
+
+        let mut expected = Vec::new();
+        for (export, id) in exports(map).unwrap_or_default().into_iter().zip(snapshots) {
+            let empty = queries::empty_segments(self.shared, map, *id, None).await;
+            expected.push(ExpectedDisk { export, empty });
+        }
+        let expected = (!expected.is_empty()).then_some(expected);
+
         let verify = |expected| Operation::Verify { backup: backup.into(), expected };
-        let Err(error) = self.outcome::<()>(verify(exports(map))).await? else {
+        let Err(error) = self.outcome::<()>(verify(expected)).await? else {
             return Ok(exports(map).is_some());
         };
         if exports(map) != exports(&*self.shared.newest_map().await) {

@@ -258,7 +258,8 @@ impl Repository<'_> {
             };
             let name = map.export_name(id.volume).ok_or_else(deleted)?;
             let missing = queries::lost(self.shared, map, id).await?;
-            disks.push(SourceDisk { name, export: snapshot_export(map, id)?, changed, missing });
+            let empty = queries::empty_segments(self.shared, map, id, changed.as_deref()).await;
+            disks.push(SourceDisk { name, export: snapshot_export(map, id)?, changed, missing, empty });
         }
         let snapshot = ids.first().and_then(|id| map.snapshot(*id)).ok_or_else(deleted)?;
         let kind = if snapshot.name.starts_with(SCHEDULED_SNAPSHOT) {

@@ -100,6 +100,56 @@ pub async fn lost_in_segment(
     Ok(found)
 }
 
+/// Returns ascending byte ranges of a snapshot that read as zeros, so that a worker need not search them over NBD.
+///
+/// The ranges are whole segments, and may be incomplete. With `only`, they lie inside those ascending ranges.
+pub(crate) async fn empty_segments(
+    shared: &Shared,
+    map: &ClusterMap,
+    id: SnapshotId,
+    only: Option<&[Range<u64>]>,
+) -> Vec<Range<u64>> {
+    shared.data.input(Input::Map(shared.map()));
+    let ask = |segment: SegmentId| blocks(shared, segment, SnapshotQuery::Allocated(id.number));
+    find_empty_segments(map, id, only, ask).await.unwrap_or_default()
+}
+
+async fn find_empty_segments<F: Future<Output = Result<Vec<(u32, bool)>, ApiError>>>(
+    map: &ClusterMap,
+    id: SnapshotId,
+    only: Option<&[Range<u64>]>,
+    ask: impl Fn(SegmentId) -> F,
+) -> Result<Vec<Range<u64>>, ApiError> {
+    let size = map.snapshot(id).ok_or_else(deleted)?.size;
+    let bytes_of = |index: u32| u64::from(index) * SEGMENT_BYTES..u64::from(index + 1) * SEGMENT_BYTES;
+
+    let is_empty = |segment: SegmentId| {
+        let is_wanted = only.is_none_or(|only| ranges::gaps(only, bytes_of(segment.index)).is_empty());
+        // The status of a whole segment with data would hold up the engine's clients.
+        let is_asked = is_wanted && !has_reported_data(map, id, segment.index);
+        let answer = is_asked.then(|| ask(segment));
+        async move {
+            match answer {
+                Some(answer) => answer.await.map(|runs| runs.iter().all(|(_, is_present)| !is_present)),
+                None => Ok(false),
+            }
+        }
+    };
+    let answers = ask_each(map, id.volume, 0..(size / SEGMENT_BYTES) as u32, is_empty).await?;
+
+    let mut found = Vec::new();
+    for (index, _) in answers.into_iter().filter(|(_, is_empty)| *is_empty) {
+        ranges::append(&mut found, bytes_of(index));
+    }
+    Ok(found)
+}
+
+/// Returns true if a state's segment, or that of an origin, had data at its last report.
+fn has_reported_data(map: &ClusterMap, state: SnapshotId, index: u32) -> bool {
+    let mut layers = std::iter::successors(Some(state), |layer| map.origin_of(*layer, index));
+    layers.any(|layer| map.copy_bytes(SegmentId { volume: layer.volume, index }) > 0)
+}
+
 /// Returns true once every copy with which a salvage could continue has the snapshot, and false after a timeout.
 pub(super) async fn is_on_all_copies(shared: &Shared, id: SnapshotId, size: u64) -> bool {
     ask(shared, id.volume, size, SnapshotQuery::OnAllCopies(id.number)).await.is_some()
@@ -210,5 +260,33 @@ mod tests {
         };
         assert_eq!(ask_each(&ClusterMap::default(), VolumeId(1), 0..16_384, ask).now_or_never(), None);
         assert_eq!(asked.get(), MAX_CONCURRENT_EMPTY_QUERIES);
+    }
+
+    #[test]
+    fn one_question_finds_that_a_wanted_segment_is_empty() {
+        use holdfast_types::{Lineage, SEGMENT_BLOCKS, Snapshot, SnapshotNumber};
+        const GIB: u64 = SEGMENT_BYTES;
+
+        let id = SnapshotId { volume: VolumeId(1), number: SnapshotNumber(1) };
+        let snapshots = vec![Snapshot { number: id.number, size: 8 * GIB, ..Snapshot::default() }.into()];
+        let mut map = ClusterMap::default();
+        map.lineages.insert(id.volume, Lineage { snapshots, ..Lineage::default() }.into());
+
+        // Segment 5 has a block that no report has shown yet.
+        let asked = Cell::new(0);
+        let ask = |segment: SegmentId| {
+            asked.set(asked.get() + 1);
+            std::future::ready(Ok(vec![(SEGMENT_BLOCKS - 1, false), (1, segment.index == 5)]))
+        };
+        let find = |only: Option<&[Range<u64>]>| {
+            find_empty_segments(&map, id, only, ask).now_or_never().and_then(Result::ok).unwrap()
+        };
+
+        assert_eq!(find(None), [0..5 * GIB, 6 * GIB..8 * GIB]);
+        assert_eq!(asked.take(), 8);
+
+        let changed = [GIB..GIB + 1, 4 * GIB..7 * GIB];
+        assert_eq!(find(Some(&changed)), [4 * GIB..5 * GIB, 6 * GIB..7 * GIB]);
+        assert_eq!(asked.take(), 3);
     }
 }
