@@ -78,6 +78,11 @@ fn write(volume: &mut Nbd, piece: Piece, is_in_place: bool) -> io::Result<()> {
 }
 
 fn clear(range: Range<u64>, volume: &mut Nbd) -> io::Result<()> {
+    // A question about a long range takes fewer requests than one for each part.
+    if range.is_empty() || !volume.has_data(range.start, range.end - range.start)? {
+        return Ok(());
+    }
+
     for offset in range.clone().step_by(PART_BYTES as usize) {
         let length = PART_BYTES.min(range.end - offset);
         if volume.has_data(offset, length)? {
