@@ -155,6 +155,10 @@ impl Index {
             .iter()
             .map(|(extent, held)| (*extent, held.first, held.lasts.last().copied().unwrap_or_default()))
     }
+    /// Returns true if [`Index::has_versions`] is false for all extents and snapshots.
+    pub fn is_unused(&self) -> bool {
+        self.newest.is_empty()
+    }
     /// Returns true if a live extent may have a version for `snapshot` or a later one.
     pub fn has_versions(&self, extent: u32, snapshot: SnapshotNumber) -> bool {
         self.newest.get(extent as usize).is_some_and(|newest| *newest >= snapshot)

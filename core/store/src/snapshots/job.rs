@@ -361,6 +361,11 @@ fn read_blocks(mut slots: Vec<Slot>) -> Result<SnapshotAnswer, Stop> {
 
 fn changed(s: &Segment, since: SnapshotNumber) -> Option<Vec<ExtentIndex>> {
     let end = s.versions.end_of(since)?;
+    // A rollback or a backup asks every segment, and most segments of a large volume are empty.
+    if s.extents.is_empty() && s.overlay.is_empty() && s.versions.index.is_unused() {
+        return Some(Vec::new());
+    }
+
     let is_changed = |extent: &ExtentIndex| {
         // A discard whose tombstone was forgotten shows only in the version that it left.
         s.floor > end && s.versions.index.has_versions(extent.0, since)
