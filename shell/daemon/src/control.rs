@@ -68,13 +68,15 @@ pub async fn run(
     ));
     tasks.spawn(host_requests::answer_own(services.clone(), own_requests));
     tasks.spawn(work_for_peers(services.clone(), to_do));
-    // The two unbounded channels below cannot grow without limit. Each segment owner has at most one proposal
+    // The three unbounded channels below cannot grow without limit. Each segment owner has at most one proposal
     // (grant or activation) in flight, and a host can free only the copies that it holds.
-    let (propose, to_propose) = mpsc::unbounded_channel();
+    let (prompt, to_propose) = mpsc::unbounded_channel();
     tasks.spawn(proposals::run(shared.clone(), to_propose));
+    let (additions, to_add) = mpsc::unbounded_channel();
+    tasks.spawn(proposals::run_additions(shared.clone(), to_add));
     let (free, to_free) = mpsc::unbounded_channel();
     tasks.spawn(proposals::run_freed(shared.clone(), to_free));
-    tasks.spawn(handle_reports(services.clone(), reports, propose, free));
+    tasks.spawn(handle_reports(services.clone(), reports, proposals::Queues { prompt, additions }, free));
     tasks.spawn(forward_maps(shared.clone()));
     tasks.spawn(token_sync::sync_admin_token(shared.clone(), accepted.clone()));
     tasks.spawn(token_sync::sync_named_tokens(shared.clone(), accepted.clone()));

@@ -43,17 +43,14 @@ fn data_addresses(map: &ClusterMap) -> BTreeMap<HostId, SocketAddr> {
 pub async fn handle_reports(
     services: Arc<Services>,
     mut reports: mpsc::UnboundedReceiver<Report>,
-    proposals: mpsc::UnboundedSender<proposals::Proposal>,
+    proposals: proposals::Queues,
     freed: mpsc::UnboundedSender<CopyCommand>,
 ) -> anyhow::Result<()> {
     let shared = &services.shared;
     let mut registrations = sessions::Registrations::default();
     while let Some(report) = reports.recv().await {
         match report {
-            Report::Propose { number, command } => {
-                // The receiving task lives as long as this task, so the send cannot fail.
-                let _ = proposals.send((number, command));
-            }
+            Report::Propose { number, command } => proposals.push(number, command),
             // A host that owns segments but cannot serve them must not appear alive.
             Report::Ended(shard) => anyhow::bail!("data thread {} has ended", shard.0),
             Report::RefreshMap(shard) => drop(tokio::spawn(fetch_map_for_engine(shared.clone(), shard))),
