@@ -267,6 +267,12 @@ impl Disk {
         }
         let at = entry.and_then(|e| e.location).map(|l| self.layout.extent_offset(l));
         match &mut job.kind {
+            JobKind::Status { present, .. } if segment.overlay.extent(extent).is_none() => {
+                if let Some(page) = page {
+                    present.insert(extent.0, page.present);
+                }
+                return;
+            }
             JobKind::Status { range, present } => {
                 let part = range.by_extent().find(|(e, _)| *e == extent).map(|(_, p)| p);
                 let bits = present.entry(extent.0).or_default();

@@ -208,13 +208,18 @@ pub(crate) fn runs(
     present: &BTreeMap<u32, [u64; EXTENT_BLOCKS as usize / 64]>,
 ) -> Vec<(u32, bool)> {
     let mut runs: Vec<(u32, bool)> = Vec::new();
-    for block in range.blocks() {
-        let i = block.in_extent();
-        let is =
-            present.get(&block.extent().0).is_some_and(|bits| bits[i as usize / 64] >> (i % 64) & 1 == 1);
-        match runs.last_mut() {
-            Some((count, value)) if *value == is => *count += 1,
-            _ => runs.push((1, is)),
+    let mut append = |blocks: u32, is_present: bool| match runs.last_mut() {
+        Some((count, value)) if *value == is_present => *count += blocks,
+        _ => runs.push((blocks, is_present)),
+    };
+
+    for (extent, part) in range.by_extent() {
+        let Some(bits) = present.get(&extent.0).filter(|bits| bits.iter().any(|word| *word != 0)) else {
+            append(part.count, false);
+            continue;
+        };
+        for i in part.blocks().map(BlockIndex::in_extent) {
+            append(1, bits[i as usize / 64] >> (i % 64) & 1 == 1);
         }
     }
     runs
