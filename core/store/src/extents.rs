@@ -67,19 +67,28 @@ impl Group {
         })
     }
     fn row_bytes(&self) -> usize {
-        self.widths.into_iter().map(usize::from).sum()
+        let mut bytes = 0;
+        for width in &self.widths {
+            bytes += usize::from(*width);
+        }
+        bytes
     }
     fn offset(&self, extent: u32) -> usize {
         (self.members & (self.bit(extent) - 1)).count_ones() as usize * self.row_bytes()
     }
 
+    /// Decodes a row. The tests' build does not inline the adapters of arrays, so this uses plain loops.
     fn read(&self, extent: u32) -> Row {
-        let mut rest = &self.rows[self.offset(extent)..];
-        self.widths.map(|width| {
-            let bytes;
-            (bytes, rest) = rest.split_at(width.into());
-            bytes.iter().rfold(0, |value, byte| value << 8 | u64::from(*byte))
-        })
+        let mut row: Row = [0; COLUMNS];
+        let mut at = self.offset(extent);
+        for (value, width) in row.iter_mut().zip(&self.widths) {
+            let end = at + usize::from(*width);
+            for byte in self.rows[at..end].iter().rev() {
+                *value = *value << 8 | u64::from(*byte);
+            }
+            at = end;
+        }
+        row
     }
 
     fn write(&mut self, extent: u32, row: Row) {
