@@ -3,7 +3,7 @@
 //! Source: `query-cpu-definitions` and `query-cpu-model-expansion` in qapi/machine-target.json of QEMU 7.2.
 
 use crate::host::limited_qemu;
-use holdfast_vm::UNUSED_CPU_FLAG;
+use holdfast_vm::{UNUSED_CPU_FLAG, Version};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, BufReader, Write};
@@ -26,8 +26,14 @@ pub struct CpuSupport {
     pub flags: BTreeSet<String>,
 }
 
+/// The answers of a QEMU.
+pub(crate) struct Probe {
+    pub version: Option<Version>,
+    pub cpu: CpuSupport,
+}
+
 /// Runs a QEMU without a machine, and blocks until it has answered. An error has QEMU's message.
-pub(crate) fn probe(kvm: bool) -> io::Result<CpuSupport> {
+pub(crate) fn probe(kvm: bool) -> io::Result<Probe> {
     let mut command = limited_qemu();
     command.args(["-accel", if kvm { "kvm" } else { "tcg" }]);
     command.args("-machine none -nodefaults -no-user-config -display none -qmp stdio".split(' '));
@@ -39,7 +45,7 @@ pub(crate) fn probe(kvm: bool) -> io::Result<CpuSupport> {
     support.map_err(|error| String::from_utf8_lossy(&said).lines().last().map_or(error, io::Error::other))
 }
 
-fn ask(qemu: &mut Child, kvm: bool) -> io::Result<CpuSupport> {
+fn ask(qemu: &mut Child, kvm: bool) -> io::Result<Probe> {
     let (input, output) = qemu.stdin.as_mut().zip(qemu.stdout.as_mut()).ok_or(io::ErrorKind::BrokenPipe)?;
     let mut lines = BufReader::new(output).lines();
     let mut call = |command: &str, arguments: Value| {
@@ -55,6 +61,7 @@ fn ask(qemu: &mut Child, kvm: bool) -> io::Result<CpuSupport> {
         Err(io::Error::other(format!("it did not answer {command}")))
     };
     call("qmp_capabilities", json!({}))?;
+    let version = version_in(&call("query-version", json!({}))?);
     let definitions = call("query-cpu-definitions", json!({}))?;
     let mut expand = |name: &str| {
         call("query-cpu-model-expansion", json!({ "type": "static", "model": { "name": name } }))
@@ -72,11 +79,17 @@ fn ask(qemu: &mut Child, kvm: bool) -> io::Result<CpuSupport> {
         "AuthenticAMD" => "AMD",
         other => other,
     };
-    Ok(CpuSupport {
+    let cpu = CpuSupport {
         vendor: vendor.into(),
         models: models.into_iter().rev().map(|(_, name)| name).collect(),
         flags: flags(&host),
-    })
+    };
+    Ok(Probe { version, cpu })
+}
+
+fn version_in(answer: &Value) -> Option<Version> {
+    let part = |name: &str| u16::try_from(answer["qemu"][name].as_u64()?).ok();
+    Some(Version { major: part("major")?, minor: part("minor")?, micro: part("micro")? })
 }
 
 /// Returns the name of a model that runs here. Only a name with a version means the same in every QEMU.
@@ -119,7 +132,8 @@ mod tests {
 
     #[test]
     fn the_emulator_offers_versioned_models_that_current_systems_boot_on() {
-        let support = probe(false).unwrap();
+        let Probe { version, cpu: support } = probe(false).unwrap();
+        assert!(version.is_some_and(|version| version.major >= 7), "{version:?}");
         let position = |name| support.models.iter().position(|model| model == name);
         assert!(position("Westmere-v1").unwrap() < position("Nehalem-v1").unwrap(), "{support:?}");
         assert_eq!(["qemu64-v1", "Westmere", "max"].map(position), [None; 3]);

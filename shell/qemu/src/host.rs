@@ -86,10 +86,19 @@ impl Hypervisor {
 
     /// Keeps the earlier answers if QEMU fails, so that the host still counts for the CPU baseline.
     fn ask_qemu(&mut self) -> std::io::Result<()> {
-        let output = limited_qemu().arg("--version").output()?;
-        self.qemu = version(&String::from_utf8_lossy(&output.stdout)).or(self.qemu);
-        self.cpu = cpu::probe(self.kvm)?;
-        Ok(())
+        match cpu::probe(self.kvm) {
+            Ok(probe) => {
+                self.qemu = probe.version.or(self.qemu);
+                self.cpu = probe.cpu;
+                Ok(())
+            }
+            Err(error) => {
+                // A QEMU that is too old for the probe still prints its version.
+                let output = limited_qemu().arg("--version").output()?;
+                self.qemu = version(&String::from_utf8_lossy(&output.stdout)).or(self.qemu);
+                Err(error)
+            }
+        }
     }
 
     /// Returns a one-line, human-readable reason if this host cannot run VMs.
