@@ -10,7 +10,7 @@ use crate::initiator::{Initiator, Protocol};
 use crate::nbd::{Client, is_refusal};
 use crate::pattern::{BLOCK, content, next, version_of};
 use crate::record::{fail_run, record_violation};
-use crate::wait::{TIMEOUT_MARK, timed_out};
+use crate::wait::{LIMIT, TIMEOUT_MARK, timed_out};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -185,8 +185,19 @@ impl Writer {
 
     /// Waits until `count` more requests have completed.
     pub fn wait_more(&self, count: u64, limit: Duration) {
-        let goal = self.done() + count;
-        crate::until(&format!("{count} more answers to the writer"), limit, || {
+        self.wait_done(self.done() + count, limit);
+    }
+
+    /// Waits until each writer has completed `count` more requests. All of them count from now.
+    pub fn wait_each<K>(writers: &[(K, Writer)], count: u64) {
+        let goals = Vec::from_iter(writers.iter().map(|(_, writer)| writer.done() + count));
+        for ((_, writer), goal) in writers.iter().zip(goals) {
+            writer.wait_done(goal, LIMIT);
+        }
+    }
+
+    fn wait_done(&self, goal: u64, limit: Duration) {
+        crate::until(&format!("{goal} answers to the writer"), limit, || {
             self.assert_reads_were_right();
             let errors = self.shared.errors.lock().expect("no worker panicked").clone();
             assert_no_errors(&errors);

@@ -44,10 +44,6 @@ fn writers(cluster: &Cluster, over_iscsi: &[usize]) -> Vec<(usize, Writer)> {
     over_nbd.chain(over_iscsi.iter().copied().map(over(Protocol::Iscsi))).collect()
 }
 
-fn wait_more(writers: &[(usize, Writer)], count: u64) {
-    writers.iter().for_each(|(_, w)| w.wait_more(count, LIMIT));
-}
-
 fn stop(writers: Vec<(usize, Writer)>) -> Vec<(usize, Report)> {
     writers.into_iter().map(|(n, writer)| (n, writer.stop())).collect()
 }
@@ -77,7 +73,7 @@ fn check_relay(cut: Cut) {
     let owner = cluster.owner(0);
     let other = owner % 3 + 1;
     let writers = writers(&cluster, &[1, 2, 3]);
-    wait_more(&writers, 200);
+    Writer::wait_each(&writers, 200);
     let waits = CpuWaits::record((1..=3).map(|n| cluster.pid(n)).collect());
     let moment = Instant::now();
     cluster.namespaces().cut(other, &[owner], cut);
@@ -86,7 +82,9 @@ fn check_relay(cut: Cut) {
             cluster.metric(at, "holdfast_relayed_hosts") == 1.0
         });
     }
-    wait_more(&writers, 200);
+    Writer::wait_each(&writers, 200);
+    // The fault must last longer than the hosts need to declare each other dead.
+    Writer::calmly(&writers, || Writer::wait_each(&writers, 200));
     let third = 6 - owner - other;
     assert!(cluster.metric(third, "holdfast_relays") > 0.0, "host {third} carries nothing");
     let (low, high) = (owner.min(other), owner.max(other));
@@ -106,7 +104,7 @@ fn check_relay(cut: Cut) {
             cluster.metric(at, "holdfast_relayed_hosts") == 0.0
         });
     }
-    wait_more(&writers, 200);
+    Writer::wait_each(&writers, 200);
     let reports = stop(writers);
     for (n, report) in &reports {
         let stall = report.longest_wait_since(moment);
@@ -124,7 +122,7 @@ fn check_relay(cut: Cut) {
     cluster.start_host(other);
     wait_in_sync(&cluster);
     let after = writers_through(&cluster, other);
-    wait_more(&after, 200);
+    Writer::wait_each(&after, 200);
     assert_intact(&cluster, &stop(after));
 }
 
@@ -170,7 +168,7 @@ fn a_lossy_path_is_bypassed_if_another_is_clean() {
         let other = owner % 3 + 1;
         let third = 6 - owner - other;
         let writers = writers(&cluster, &[other]);
-        wait_more(&writers, 200);
+        Writer::wait_each(&writers, 200);
         let waits = CpuWaits::record((1..=3).map(|n| cluster.pid(n)).collect());
         let moment = Instant::now();
         cluster.namespaces().cut(owner, &[other], Cut::Loss);
@@ -184,9 +182,9 @@ fn a_lossy_path_is_bypassed_if_another_is_clean() {
         };
         relay(1.0);
         println!("loss between hosts {owner} and {other}: gone around after {:.3?}", moment.elapsed());
-        wait_more(&writers, 200);
+        Writer::wait_each(&writers, 200);
         let around = Instant::now();
-        wait_more(&writers, SMOOTH_WRITES);
+        Writer::wait_each(&writers, SMOOTH_WRITES);
         let until_then = Instant::now();
         until("the third host's status tells of both directions", LIMIT, || {
             count_lossy_paths(&cluster, third, "is relayed through another host") == 2
@@ -210,7 +208,7 @@ fn a_lossy_path_is_bypassed_if_another_is_clean() {
         }
         until("nobody loses packets", LIMIT, || count_lossy_paths(&cluster, third, "") == 0);
         relay(0.0);
-        wait_more(&writers, 200);
+        Writer::wait_each(&writers, 200);
         cluster.wait_healthy();
         let reports = stop(writers);
         for (n, report) in &reports {
@@ -237,7 +235,7 @@ fn a_host_without_a_network_keeps_its_initiators_and_the_others_continue() {
         let owner = cluster.owner(0);
         let others: Vec<usize> = (1..=3).filter(|n| *n != owner).collect();
         let writers = writers(&cluster, &[owner]);
-        wait_more(&writers, 200);
+        Writer::wait_each(&writers, 200);
         let moment = Instant::now();
         cluster.namespaces().cut(owner, &others, Cut::All);
         for (_, writer) in writers.iter().filter(|(n, _)| *n != owner) {
@@ -261,7 +259,7 @@ fn a_host_without_a_network_keeps_its_initiators_and_the_others_continue() {
 
         let healed = Instant::now();
         cluster.namespaces().heal(owner);
-        wait_more(&writers, 200);
+        Writer::wait_each(&writers, 200);
         cluster.wait_healthy();
         let reports = stop(writers);
         for (n, report) in &reports {
@@ -287,7 +285,7 @@ fn a_leader_that_receives_no_heartbeats_hands_over_leadership_and_declares_nobod
         let deaf = cluster.leader();
         let others: Vec<usize> = (1..=3).filter(|n| *n != deaf).collect();
         let writers = writers_through(&cluster, others[0]);
-        wait_more(&writers, 200);
+        Writer::wait_each(&writers, 200);
         let decisions = || cluster.events("directed").iter().filter(|event| event["host"] == deaf).count();
         let (before, moment) = (decisions(), Instant::now());
         cluster.namespaces().cut(deaf, &others, Cut::IncomingControl);
@@ -307,7 +305,7 @@ fn a_leader_that_receives_no_heartbeats_hands_over_leadership_and_declares_nobod
         cluster.wait_event("leadership-transferred", "receives no heartbeats", "firewall");
         cluster.wait_down(others[0], deaf);
         cluster.cli(others[1], &["volume", "create", "meanwhile", "--size", "64M", "--copies", "2"]);
-        wait_more(&writers, 200);
+        Writer::wait_each(&writers, 200);
         assert_in_time(is_led_by_another(), "the new leader has kept the lead");
         assert_eq!(decisions(), before, "the deaf host judged the others");
         cluster.namespaces().heal(deaf);
@@ -337,7 +335,7 @@ fn a_one_way_partition_between_two_of_five_hosts_is_relayed_whichever_of_them_le
             for host in [deaf, unheard] {
                 until("a change is made", LIMIT, || cluster.try_cli(host, &["join-token", "create"]).is_ok());
             }
-            wait_more(&writers, 200);
+            Writer::wait_each(&writers, 200);
             assert_neither_was_declared_dead(&cluster, [deaf, unheard], waits);
             cluster.namespaces().heal(deaf);
             cluster.wait_healthy();
@@ -357,7 +355,7 @@ fn a_follower_that_receives_no_heartbeats_is_failed_over_and_disturbs_nobody() {
         cluster.namespaces().cut(deaf, &others, Cut::IncomingControl);
         cluster.wait_down(leader, deaf);
         cluster.cli(leader, &["volume", "create", "meanwhile", "--size", "64M"]);
-        wait_more(&writers, 500);
+        Writer::wait_each(&writers, 500);
         assert!(cluster.events("directed").iter().all(|event| event["host"] != deaf), "the deaf host led");
         cluster.namespaces().heal(deaf);
         cluster.wait_healthy();

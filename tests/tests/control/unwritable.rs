@@ -20,21 +20,18 @@ const GOAL: Duration = Duration::from_secs(3);
 const PROBLEM_TEXT: &str = "cannot write its control plane state";
 
 /// Starts one writer on each host. A broken connection counts as an error.
-fn writers(cluster: &Cluster, round: u64) -> [Writer; 3] {
+fn writers(cluster: &Cluster, round: u64) -> [(usize, Writer); 3] {
     // Give each writer unused blocks, because it expects them to start as zeros.
     [1, 2, 3].map(|n| {
-        Writer::start(WritePlan { first: (3 * round + n as u64) << 14, ..WritePlan::through(cluster, n) })
+        let plan = WritePlan { first: (3 * round + n as u64) << 14, ..WritePlan::through(cluster, n) };
+        (n, Writer::start(plan))
     })
-}
-
-fn wait_more(writers: &[Writer], count: u64) {
-    writers.iter().for_each(|w| w.wait_more(count, LIMIT));
 }
 
 /// Stops the writers and asserts that they saw no errors or data loss. Returns the longest stall after
 /// `since`.
-fn stop_and_verify(cluster: &Cluster, writers: [Writer; 3], since: Instant) -> Duration {
-    let reports: [Report; 3] = writers.map(Writer::stop);
+fn stop_and_verify(cluster: &Cluster, writers: [(usize, Writer); 3], since: Instant) -> Duration {
+    let reports: [Report; 3] = writers.map(|(_, writer)| writer.stop());
     reports.iter().for_each(|report| report.assert_intact(cluster, &[1, 2, 3]));
     reports.iter().map(|r| r.longest_wait_since(since)).max().expect("three")
 }
@@ -83,7 +80,7 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
         cluster.start_host(victim);
         cluster.wait_healthy();
         let writers = writers(&cluster, round as u64);
-        wait_more(&writers, 100);
+        Writer::wait_each(&writers, 100);
         let (pid, moment) = (cluster.pid(victim), Instant::now());
         let filled = SystemTime::now();
         folder.fill();
@@ -103,7 +100,7 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
             filled,
             &[&format!("host-{victim} {PROBLEM_TEXT}"), "No space left"],
         );
-        wait_more(&writers, 500);
+        Writer::wait_each(&writers, 500);
         until("a change is made without it", LIMIT, || {
             cluster.try_cli(asked, &["volume", "create", "without", "--size", "64M"]).is_ok()
                 || cluster.json(asked, &["volume", "ls"]).to_string().contains("without")
@@ -144,11 +141,11 @@ fn the_vms_of_a_host_with_a_hung_disk_continue_on_remote_copies() {
     let victim = cluster.leader();
     cluster.make_owner(victim);
     let writers = writers(&cluster, 0);
-    wait_more(&writers, 500);
+    Writer::wait_each(&writers, 500);
     let (pid, moment) = (cluster.pid(victim), Instant::now());
     flushes.hang(pid);
     let hung = powered.hang(victim);
-    wait_more(&writers, 500);
+    Writer::wait_each(&writers, 500);
     let asked = victim % 3 + 1;
     until("everybody is told", LIMIT, || {
         reports_problem(&cluster, asked) && reports_problem(&cluster, victim)
@@ -161,7 +158,7 @@ fn the_vms_of_a_host_with_a_hung_disk_continue_on_remote_copies() {
         !reports_problem(&cluster, asked) && !reports_problem(&cluster, victim)
     });
     cluster.wait_healthy();
-    wait_more(&writers, 300);
+    Writer::wait_each(&writers, 300);
     assert!(cluster.is_running(victim) && cluster.pid(victim) == pid, "the daemon went on");
     let stall = stop_and_verify(&cluster, writers, moment);
     record_measurement(

@@ -32,7 +32,7 @@ fn kill_under_writes(
         (protocol, Writer::start(plan))
     };
     let writers = [Protocol::Nbd, Protocol::Iscsi].map(writer);
-    let wait_more = |count| writers.iter().for_each(|(_, w)| w.wait_more(count, LIMIT));
+    let wait_more = |count| Writer::wait_each(&writers, count);
     wait_more(1000);
     let moment = Instant::now();
     cluster.kill(victim);
@@ -222,8 +222,8 @@ const PLANNED_GOAL: Duration = Duration::from_millis(200);
 fn planned_restart(cluster: &mut Cluster, host: usize, what: &str, firsts: &[u64]) {
     let through = another(&[host]);
     let plan = |first: &u64| WritePlan { first: *first, ..WritePlan::through(cluster, through) };
-    let writers: Vec<Writer> = firsts.iter().map(plan).map(Writer::start).collect();
-    let wait_more = |count| writers.iter().for_each(|w| w.wait_more(count, LIMIT));
+    let writers = Vec::from_iter(firsts.iter().map(|first| (*first, Writer::start(plan(first)))));
+    let wait_more = |count| Writer::wait_each(&writers, count);
     wait_more(1000);
     let moment = Instant::now();
     cluster.cli(host, &["host", "stop"]);
@@ -243,7 +243,7 @@ fn planned_restart(cluster: &mut Cluster, host: usize, what: &str, firsts: &[u64
     // shutdown timeout.
     let events = cluster.json(host, &["events", "--last", "1000", "--recorded-by", &host.to_string()]);
     let is_clean = events.as_array().is_some_and(|all| all.iter().any(|e| e["kind"] == "host-stopped"));
-    let reports: Vec<_> = writers.into_iter().map(Writer::stop).collect();
+    let reports: Vec<_> = writers.into_iter().map(|(_, writer)| writer.stop()).collect();
     let stall = reports.iter().map(|r| r.longest_wait_since(moment)).max().unwrap_or_default();
     println!("holdfast host stop of {what} ended after {ended:.3?}");
     record_measurement(format!("longest stall at the planned stop of {what}"), stall, PLANNED_GOAL);

@@ -24,7 +24,7 @@ fn is_reported(cluster: &Cluster, victim: usize) -> bool {
 /// Hangs the disk of `victim` while writers run on every host, and checks the recovery.
 fn hang_under_writes(victim: usize, powered: &FaultyDisks, cluster: &Cluster, role: &str, goal: Duration) {
     let writers = Writer::through_each(cluster);
-    let wait_more = |count| writers.iter().for_each(|(_, w)| w.wait_more(count, LIMIT));
+    let wait_more = |count| Writer::wait_each(&writers, count);
     wait_more(500);
     let moment = Instant::now();
     let hung = powered.hang(victim);

@@ -28,7 +28,7 @@ fn while_an_owners_disk_is_slow_other_hosts_serve() {
     let cluster = Cluster::with(powered.options());
     let victim = cluster.owner(0);
     let writers = Writer::through_each(&cluster);
-    let wait_more = |count| writers.iter().for_each(|(_, w)| w.wait_more(count, LIMIT));
+    let wait_more = |count| Writer::wait_each(&writers, count);
     wait_more(500);
     let moment = Instant::now();
     powered.slow_down(victim, ADDED_LATENCY);
