@@ -92,18 +92,22 @@ fn check_relay(cut: Cut) {
     // Once the network checks have found the cause, their problem takes the place of that line.
     let names_cause = |p: &Value| matches!(cut, Cut::Large) && p["code"] == "mtu-mismatch";
     let says = |p: &Value| names_cause(p) || p["summary"].as_str().is_some_and(|p| p.starts_with(&line));
-    until("the third host's status tells of the two", LIMIT, || {
-        cluster.json(third, &["status"])["problems"].as_array().is_some_and(|p| p.iter().any(says))
+    Writer::calmly(&writers, || {
+        until("the third host's status tells of the two", LIMIT, || {
+            cluster.json(third, &["status"])["problems"].as_array().is_some_and(|p| p.iter().any(says))
+        });
     });
     wait_in_sync(&cluster);
     assert_neither_was_declared_dead(&cluster, [owner, other], waits);
 
     cluster.namespaces().heal(other);
-    for at in [owner, other] {
-        until(&format!("host {at} is reached directly"), LIMIT, || {
-            cluster.metric(at, "holdfast_relayed_hosts") == 0.0
-        });
-    }
+    Writer::calmly(&writers, || {
+        for at in [owner, other] {
+            until(&format!("host {at} is reached directly"), LIMIT, || {
+                cluster.metric(at, "holdfast_relayed_hosts") == 0.0
+            });
+        }
+    });
     Writer::wait_each(&writers, 200);
     let reports = stop(writers);
     for (n, report) in &reports {
@@ -206,7 +210,9 @@ fn a_lossy_path_is_bypassed_if_another_is_clean() {
         for host in [owner, other, third] {
             cluster.namespaces().heal(host);
         }
-        until("nobody loses packets", LIMIT, || count_lossy_paths(&cluster, third, "") == 0);
+        Writer::calmly(&writers, || {
+            until("nobody loses packets", LIMIT, || count_lossy_paths(&cluster, third, "") == 0);
+        });
         relay(0.0);
         Writer::wait_each(&writers, 200);
         cluster.wait_healthy();

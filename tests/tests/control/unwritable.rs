@@ -94,12 +94,14 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
             }
             reports_problem(&cluster, asked)
         });
-        until("it says so itself", LIMIT, || reports_problem(&cluster, victim));
-        cluster.wait_diagnosed_since(
-            asked,
-            filled,
-            &[&format!("host-{victim} {PROBLEM_TEXT}"), "No space left"],
-        );
+        Writer::calmly(&writers, || {
+            until("it says so itself", LIMIT, || reports_problem(&cluster, victim));
+            cluster.wait_diagnosed_since(
+                asked,
+                filled,
+                &[&format!("host-{victim} {PROBLEM_TEXT}"), "No space left"],
+            );
+        });
         Writer::wait_each(&writers, 500);
         until("a change is made without it", LIMIT, || {
             cluster.try_cli(asked, &["volume", "create", "without", "--size", "64M"]).is_ok()
@@ -109,8 +111,10 @@ fn a_full_data_folder_ends_no_daemon_and_no_session_and_is_written_again_when_th
         let mut late = Initiator::connect(Protocol::Iscsi, cluster.address(victim), LIMIT).expect("a login");
         late.write(0, &[1; 4096]).expect("a write of a new session");
         folder.free();
-        until("it is written again", LIMIT, || {
-            !reports_problem(&cluster, asked) && !reports_problem(&cluster, victim)
+        Writer::calmly(&writers, || {
+            until("it is written again", LIMIT, || {
+                !reports_problem(&cluster, asked) && !reports_problem(&cluster, victim)
+            });
         });
         cluster.wait_event("control-write-failed", "cannot write", "No space left");
         until("the event log tells of it", LIMIT, || !cluster.events("control-write-recovered").is_empty());

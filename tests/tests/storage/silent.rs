@@ -42,8 +42,10 @@ fn hang_under_writes(victim: usize, powered: &FaultyDisks, cluster: &Cluster, ro
     drop(hung);
     cluster.wait_healthy();
     wait_more(300);
-    until("nobody complains any more", LIMIT, || {
-        cluster.json(victim, &["status"])["problems"] == serde_json::json!([])
+    Writer::calmly(&writers, || {
+        until("nobody complains any more", LIMIT, || {
+            cluster.json(victim, &["status"])["problems"] == serde_json::json!([])
+        });
     });
     for (through, report) in writers.map(|(through, writer)| (through, writer.stop())) {
         let stall = report.longest_wait_since(moment);
