@@ -9,8 +9,10 @@ use crate::record::{fail_run, record_violation};
 use crate::wait::{LIMIT, TIMEOUT_MARK};
 use crate::{command, preload, socket, until, vms, wait_for};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
+use std::sync::Mutex;
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -104,6 +106,8 @@ pub struct Cluster {
     init_token: Option<String>,
     /// The host that `query_any` tries first.
     asked_first: usize,
+    /// The API paths of the queries that [`Cluster::json`] has sent through the command line.
+    queried: Mutex<BTreeSet<String>>,
     folder: Option<TempDir>,
 }
 
@@ -131,6 +135,7 @@ impl Cluster {
             shards: options.shards.clone(),
             init_token: None,
             asked_first: 1,
+            queried: Mutex::default(),
             folder: Some(folder),
         };
         for i in 0..options.hosts {
@@ -418,7 +423,7 @@ impl Cluster {
     /// API directly.
     pub fn try_json(&self, n: usize, arguments: &[&str]) -> Option<Value> {
         if let Some(path) = socket::path_of(arguments) {
-            return socket::request(self.dir(n), "GET", &path, "");
+            return socket::query(self.dir(n), &path);
         }
         let said = self.try_cli(n, &[arguments, &["--json"]].concat()).ok()?;
         Some(command::parse_json(arguments, &said))
@@ -434,8 +439,16 @@ impl Cluster {
         socket::request(self.dir(n), "POST", path, &body.to_string())
     }
 
-    /// Runs `holdfast --json` against a host. Panics on failure.
+    /// Runs `holdfast --json` against a host. Panics on failure. Repeats of the most frequent queries go to the API
+    /// directly, because they are mostly polls.
     pub fn json(&self, n: usize, arguments: &[&str]) -> Value {
+        let is_repeat =
+            |path: &String| !self.queried.lock().expect("nobody panics with it").insert(path.clone());
+        let repeated = socket::path_of(arguments).filter(is_repeat);
+        if let Some(answer) = repeated.and_then(|path| socket::query(self.dir(n), &path)) {
+            return answer;
+        }
+
         command::parse_json(arguments, &self.cli(n, &[arguments, &["--json"]].concat()))
     }
 

@@ -9,14 +9,31 @@ use std::time::Duration;
 
 /// Request timeout, equal to that of the command line.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// The query for the largest page of a list.
+const WHOLE_LIST: &str = "?limit=1000";
 
-/// Returns the API path for a command whose `--json` output is the API's answer unchanged.
+/// Returns the API path for a command whose `--json` output [`query`] can give.
 pub(crate) fn path_of(arguments: &[&str]) -> Option<String> {
     match arguments {
         ["status"] => Some("/v1/status".into()),
         [noun @ ("volume" | "vm" | "host"), "show", name] => Some(format!("/v1/{noun}s/{name}")),
+        [noun @ ("alarm" | "disk" | "host"), "ls"] => Some(format!("/v1/{noun}s{WHOLE_LIST}")),
         _ => None,
     }
+}
+
+/// Returns what the command line prints for a path of [`path_of`]. Returns `None` on any failure.
+pub(crate) fn query(dir: &Path, path: &str) -> Option<Value> {
+    let mut answer = request(dir, "GET", path, "")?;
+    if !path.ends_with(WHOLE_LIST) {
+        return Some(answer);
+    }
+
+    assert!(answer["next"].is_null(), "{path} has a second page");
+    let mut items = answer["items"].take();
+    // The command line omits the alarms that have ended. The other items have no such field.
+    items.as_array_mut()?.retain(|item| item["ended_ms"].is_null());
+    Some(items)
 }
 
 /// Sends a request to the daemon with the data directory `dir`. Returns `None` on any failure.
