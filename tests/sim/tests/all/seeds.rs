@@ -404,7 +404,13 @@ fn ownership_leaves_a_slow_disk_until_it_keeps_up() {
         assert_others_serve(world, owner)?;
         world.heal(Healing::RestoreDiskSpeed(disk_id(owner, 0)));
         let keeps_up = |w: &World| w.map().disks.values().all(|d| !d.slow);
+
+        // The recovery counts seconds, not requests.
+        world.watch.think_us = 10 * THINK_US;
         world.run_until(Duration::from_secs(60), "the disk keeps up", keeps_up)?;
+        busy(world);
+        world.run_for(BUSY)?;
+
         world.run_until(Duration::from_secs(30), "every copy is in S", World::all_copies_in_set)?;
         world.check_history()
     });
