@@ -168,7 +168,8 @@ impl Shard {
             for input in inputs.drain(..) {
                 self.engine.handle(now, input, &mut outputs);
             }
-            self.engine.pump(now, &mut outputs);
+            // The disks' orders are timed from here. After a long burst, the earlier time would make a disk seem hung.
+            self.engine.pump(boot_time(), &mut outputs);
             self.next_timer = self.engine.next_timer();
             for output in outputs.drain(..) {
                 self.execute(output);
