@@ -58,7 +58,7 @@ pub(crate) struct Space {
     extents: Slots,
     pages: Slots,
     copies: HintedMap<SegmentKey, Claims>,
-    /// The copies whose claims have changed since they were last seen at rest. No other copy is about to free space.
+    /// The copies whose claims or empty extents have changed since they were last seen at rest. No other copy is about to free space.
     active: BTreeSet<SegmentKey>,
     /// The need of all copies, plus `held`.
     promised: Need,
@@ -144,6 +144,11 @@ impl Space {
         self.credited = self.credited - credited + claims.credited_extents();
         self.promised = self.promised.minus(before).plus(claims.need());
         result
+    }
+
+    /// Notes that writeback may free one of a copy's extents, although its claims have not changed.
+    pub(crate) fn note_emptied(&mut self, key: SegmentKey) {
+        self.edit(key, |_| ());
     }
 
     /// Changes a copy's claims if they need no more afterwards, or leave `spared` extents available. `most` is an
@@ -375,6 +380,7 @@ impl Disk {
             };
             if s.extents.get(extent).is_some_and(|entry| entry.location.is_some() && entry.present == 0) {
                 s.empty_extents.insert(extent);
+                self.space.note_emptied(key);
                 self.writeback.note_dirty(key);
             }
             self.retire_shadow(key, extent);

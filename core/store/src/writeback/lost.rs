@@ -105,6 +105,7 @@ impl Disk {
         let mut empty = Page::empty(key, life, extent);
         (empty.location, empty.applied) = (entry.location, entry.applied);
         self.cache.put(entry.page, empty.clone());
+        self.space.note_emptied(key);
         self.writeback.note_dirty(key);
         self.make_incomplete(key, life);
         // The owner has compared the copy before this loss.
