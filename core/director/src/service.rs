@@ -84,11 +84,26 @@ impl ServiceMonitor {
         });
         self.served = self.served.saturating_add((probes.has_started && probes.data_thread_answered).into());
         let phase = match self.served {
-            _ if probes.follows_clean_stop => ServicePhase::Stable,
+            // Other hosts take every later phase as proof that the disks are open.
+            _ if probes.follows_clean_stop && probes.has_started => ServicePhase::Stable,
             STABLE_ROUNDS.. => ServicePhase::Stable,
             SERVING_ROUNDS.. => ServicePhase::Serving,
             _ => ServicePhase::Starting,
         };
         ServiceReport { fault, phase }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn after_a_clean_stop_a_daemon_is_stable_as_soon_as_it_has_opened_its_disks() {
+        let mut monitor = ServiceMonitor::default();
+        let opened = Probes { follows_clean_stop: true, ..Probes::PASSED };
+
+        assert_eq!(monitor.record(Probes { has_started: false, ..opened }).phase, ServicePhase::Starting);
+        assert_eq!(monitor.record(opened).phase, ServicePhase::Stable);
     }
 }
