@@ -6,13 +6,14 @@
 //! the superblocks' generation, which reveals a rollback within one opening.
 
 use crate::{Context, Fallible, Procedure, Reply};
-use alloc::{string::String, vec::Vec};
+use alloc::{collections::BTreeSet, string::String, vec::Vec};
 use core::task::{Poll, ready};
 use holdfast_cluster::{
-    ClusterMap, Command, CommandError, CommandResult, DiskCommand, ProposeError, segments_needing_disk,
+    ClusterMap, Command, CommandError, CommandResult, DiskCommand, KeepDisk, ProposeError,
+    segments_needing_disk,
 };
 use holdfast_store::{DiskIdentity, OpenError, OpenReport};
-use holdfast_types::{DiskId, DiskIncarnation, Duration, Time, seal_quorum};
+use holdfast_types::{DiskId, DiskIncarnation, Duration, HostId, Time, seal_quorum};
 use serde::{Deserialize, Serialize};
 
 /// Delay between attempts to open or accept a disk.
@@ -48,15 +49,17 @@ impl OpenNonces {
     }
 
     /// Records an attempt to open the disk. The nonces must be saved before the attempt. Fails for a lost disk
-    /// whose data is still needed, because an opening writes to the disk. `on_disk` is the nonce that it has now.
+    /// whose data may still be needed, because an opening writes to the disk. `on_disk` is the nonce that it has now.
+    /// See [`ClusterMap::check_may_empty`] for `heard`.
     pub fn begin_opening(
         &mut self,
         map: &ClusterMap,
+        heard: &BTreeSet<HostId>,
         disk: DiskId,
         on_disk: Option<u64>,
         nonce: u64,
-    ) -> Result<(), CommandError> {
-        map.check_may_open(disk)?;
+    ) -> Result<(), KeepDisk> {
+        map.check_may_open(disk, heard)?;
 
         // A disk may fail its openings for days. It would pass for an old image if a nonce in use were forgotten.
         let in_use = [on_disk, map.disks.get(&disk).map(|known| known.boot_nonce)];
@@ -284,7 +287,7 @@ mod tests {
         let mut openings = OpenNonces::accepted(5);
         for nonce in 6..3000 {
             openings
-                .begin_opening(&ClusterMap::default(), DiskId(1), Some(6), nonce)
+                .begin_opening(&ClusterMap::default(), &BTreeSet::new(), DiskId(1), Some(6), nonce)
                 .expect("it is not lost");
         }
         assert!(!openings.is_outdated(6, 5));

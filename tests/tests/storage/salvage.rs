@@ -128,6 +128,35 @@ fn a_clone_that_was_flattened_while_a_host_was_away_keeps_its_data_in_a_salvage(
     assert!(plan["losses"].to_string().contains("snapshot demo@meanwhile may change"), "{plan}");
 }
 
+#[test]
+fn a_lost_disk_keeps_its_data_if_the_other_host_has_died_without_a_quorum() {
+    let mut cluster = Cluster::with(Options { copies: Some(2), ..Options::new(2) });
+    cluster.add_tie_breaker();
+    cluster.wait_healthy();
+    cluster.fill(VOLUME, 0..64, 1);
+
+    cluster.stop_host(2);
+    cluster.wait_behind(2);
+    cluster.run(1, "host lost host-2 --accept-loss --yes");
+
+    // The quorum returns only with host 2, so the map still shows host 1 as up.
+    cluster.kill(1);
+    cluster.start_host(2);
+    cluster.wait_event("disk-refused", "is not used", "it is left unchanged");
+
+    cluster.wait_down(2, 1);
+    cluster.run(2, "host lost host-1 --accept-loss --yes");
+    cluster.cli(2, &["disk", "add", cluster.disk(2).to_str().expect("the path is text")]);
+    until("host 2 has reported its copy", LIMIT, || {
+        let plan = cluster.try_json(2, &["volume", "salvage", "--all", "--dry-run"]);
+        plan.is_some_and(|plan| plan["volumes"] == json!([VOLUME]))
+            && !cluster.run(2, "--json status").contains("data-lost")
+    });
+    cluster.run(2, "volume salvage --all --yes");
+
+    cluster.assert_content(2, VOLUME, &[(0..64, 1)]);
+}
+
 fn assert_unreadable(cluster: &Cluster, export: &str, block: u64) {
     let result = cluster.open(1, export).read(block * BLOCK as u64, BLOCK);
     assert_eq!(result.err().as_ref().and_then(refused_with), Some(EIO), "block {block} of {export}");

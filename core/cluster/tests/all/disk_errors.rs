@@ -106,6 +106,57 @@ fn a_disk_that_was_given_up_returns_only_when_it_is_taken_back() {
 }
 
 #[test]
+fn a_lost_disk_opens_only_if_its_host_hears_the_hosts_with_the_other_copies() {
+    type Verdict = Result<(), KeepDisk>;
+    const NEEDED: Verdict = Err(KeepDisk::Needed { segments: 1 });
+    const UNCONFIRMED: Verdict = Err(KeepDisk::Unconfirmed);
+
+    // The number of copies, the hosts that are down in the map, those that host 1 hears, and the verdict.
+    let cases: [(u8, &[u16], &[u16], Verdict); 8] = [
+        (1, &[], &[], NEEDED),
+        (2, &[], &[2], Ok(())),
+        (2, &[], &[], UNCONFIRMED),
+        (2, &[], &[3], UNCONFIRMED),
+        (2, &[2], &[2], NEEDED),
+        (3, &[], &[2, 3], Ok(())),
+        (3, &[], &[2], UNCONFIRMED),
+        (3, &[3], &[2], NEEDED),
+    ];
+    for format in [Format::FIRST, Format::V0_2] {
+        for (copies, absent, heard, verdict) in cases {
+            let case = format!("format {format}, {copies} copies, down {absent:?}, heard {heard:?}");
+            let heard = heard.iter().copied().map(HostId).collect();
+            let mut map = cluster_in(format, copies.into(), copies, 1);
+            absent.iter().for_each(|host| down(&mut map, *host));
+            assert_eq!(map.check_may_open(disk_of(1, 0), &heard), Ok(()), "{case}");
+
+            fail(&mut map, 1);
+            give_up(&mut map, 1);
+            assert_eq!(map.check_may_open(disk_of(1, 0), &heard), verdict, "{case}");
+        }
+    }
+}
+
+#[test]
+fn only_the_current_daemon_confirms_its_disks_and_only_after_it_has_opened_them() {
+    let map = cluster(2, 2, 1);
+
+    // The heartbeat's host, incarnation and phase, and the verdict.
+    let cases = [
+        (2, 1, ServicePhase::Serving, true),
+        (2, 1, ServicePhase::Stable, true),
+        (2, 1, ServicePhase::Starting, false),
+        (2, 0, ServicePhase::Stable, false),
+        (2, 2, ServicePhase::Stable, false),
+        (3, 1, ServicePhase::Stable, false),
+    ];
+    for (host, daemon, phase, confirms) in cases {
+        let verdict = map.is_confirmed_by(HostId(host), ProcessIncarnation(daemon), phase);
+        assert_eq!(verdict, confirms, "host {host}, daemon {daemon}, {phase:?}");
+    }
+}
+
+#[test]
 fn a_disk_that_failed_before_the_upgrade_can_be_taken_back_after_it() {
     let mut map = cluster_in(Format::FIRST, 1, 1, 1);
     fail(&mut map, 1);

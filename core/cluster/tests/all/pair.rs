@@ -94,12 +94,16 @@ fn a_stale_copy_serves_only_after_the_survivor_is_given_up_and_the_volume_is_sal
     assert!(!salvage(&mut map) && map.volumes_to_salvage().is_empty());
     give_up(&mut map);
     assert_eq!(plan_grants(&map, &Default::default()).grants, []);
-    assert!(map.check_may_open(disk_of(1, 0)).is_err(), "the latest writes are kept until the salvage");
+    let heard = [HostId(2)].into();
+    assert!(
+        map.check_may_open(disk_of(1, 0), &heard).is_err(),
+        "the latest writes are kept until the salvage"
+    );
     assert_eq!(map.volumes_to_salvage(), [DEMO].into());
     assert!(salvage(&mut map) && !salvage(&mut map));
     take_over(&mut map);
     assert_eq!(Vec::from_iter(info(&map, 0).active.set.iter().map(|copy| copy.host.0)), [2]);
-    assert!(map.copy_reports.is_empty() && map.check_may_open(disk_of(1, 0)).is_ok());
+    assert!(map.copy_reports.is_empty() && map.check_may_open(disk_of(1, 0), &heard).is_ok());
 }
 
 #[test]

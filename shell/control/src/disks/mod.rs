@@ -2,7 +2,7 @@
 //!
 //! A disk that cannot be opened is retried for as long as the daemon runs. A device may appear late at boot,
 //! or space may be freed in a full data directory. A lost disk may be reformatted once its data is no
-//! longer needed.
+//! longer needed, and this daemon hears the hosts with the other copies.
 
 pub mod new_disk;
 pub mod preparing;
@@ -15,7 +15,7 @@ use crate::config::{Bootstrap, DataDir, LocalDisk};
 use crate::disks::new_disk::check_still_unused;
 use crate::procedures::drive;
 use anyhow::Context;
-use holdfast_cluster::{ClusterMap, Command, CommandError, CommandResult, Disk, DiskCommand, DiskState};
+use holdfast_cluster::{ClusterMap, Command, CommandResult, Disk, DiskCommand, DiskState, KeepDisk};
 use holdfast_data::boot_time;
 use holdfast_disk::{LengthWatch, OpenDisk};
 use holdfast_engine::route::disks::DiskPhase;
@@ -27,7 +27,7 @@ use holdfast_procedures::disk::{
 };
 use holdfast_store::format::superblock::{SUPERBLOCK_OFFSETS, Superblock};
 use holdfast_store::{DiskIdentity, OpenError, OpenReport, SILENT_AFTER, StoreEvent};
-use holdfast_types::{BLOCK_BYTES, DiskId};
+use holdfast_types::{BLOCK_BYTES, DiskId, HostId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -36,11 +36,14 @@ use std::time::Duration;
 use tokio::io::AsyncSeekExt;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Number of retries to open a disk before the failure is reported.
 const ATTACH_TRIES: u32 = 10;
 const ATTACH_RETRY_DELAY: Duration = Duration::from_millis(300);
+/// Time for which a request waits until the other copies are confirmed. A daemon confirms its disks some seconds
+/// after it has opened them.
+const CONFIRMATION_WAIT: Duration = Duration::from_secs(10);
 /// Interval between two looks at the length of a disk file.
 const LENGTH_INTERVAL: Duration = Duration::from_secs(3);
 /// Interval between two records of the disks' generations.
@@ -82,9 +85,22 @@ async fn disk_size(path: &Path) -> anyhow::Result<u64> {
 #[error("{} cannot be replaced", .0.display())]
 struct NonceFileError(PathBuf);
 
-/// Returns true if `error` means that a failed disk may hold the only copy of acknowledged writes.
-pub(crate) fn would_lose_data(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref(), Some(CommandError::WouldLose { .. }))
+/// Returns the `heard` hosts for [`ClusterMap::check_may_empty`].
+fn heard_hosts(shared: &Shared, map: &ClusterMap) -> BTreeSet<HostId> {
+    shared.peers.heartbeats().confirmed_hosts(map)
+}
+
+/// Returns true if the other copies can do without the disk. Waits some seconds while they are only unconfirmed.
+pub async fn may_empty(shared: &Shared, disk: DiskId) -> bool {
+    let deadline = Instant::now() + CONFIRMATION_WAIT;
+    loop {
+        let map = shared.newest_map().await;
+        let verdict = map.check_may_empty(disk, &heard_hosts(shared, &map));
+        if verdict != Err(KeepDisk::Unconfirmed) || Instant::now() >= deadline {
+            return verdict.is_ok();
+        }
+        sleep(ATTACH_RETRY_DELAY).await;
+    }
 }
 
 fn openings_file(shared: &Shared) -> PathBuf {
@@ -160,7 +176,7 @@ impl LocalDisks {
     }
 
     /// Lists one of this host's disks at the path that an operator has named, and tries to open it there. A lost disk is
-    /// taken back if its data is still needed.
+    /// taken back, so the caller must first ask [`may_empty`].
     pub async fn adopt(
         &mut self,
         shared: &Arc<Shared>,
@@ -177,7 +193,7 @@ impl LocalDisks {
             disk.id
         );
 
-        if map.check_may_open(disk.id).is_err() {
+        if map.disks.get(&disk.id).is_some_and(Disk::is_lost) {
             shared.control.propose(Command::Disk(DiskCommand::TakeBack { disk: disk.id })).await?;
             map = shared.newest_map().await;
         }
@@ -357,7 +373,9 @@ async fn find(
 ) -> anyhow::Result<(LocalDisk, LocalDisk, search::Found, OpenDisk)> {
     let listed = shared.with_dir(DataDir::load_disks).await?;
     let hint = listed.iter().find(|disk| disk.id == id).context("the disk is not listed in disks.json")?;
-    let found = service.search.find(&shared.map(), hint, nonces, &listed).await?;
+    let map = shared.map();
+    let heard = heard_hosts(shared, &map);
+    let found = service.search.find(&map, &heard, hint, nonces, &listed).await?;
     let file = open_exclusively(&found.path).await?;
     Ok((locate(id, found.path.clone()).await?, hint.clone(), found, file))
 }
@@ -382,7 +400,9 @@ async fn open(
     id: DiskId,
     hold: &mut Option<mpsc::Sender<()>>,
 ) -> anyhow::Result<()> {
-    shared.map().check_may_open(id)?;
+    let map = shared.map();
+    map.check_may_open(id, &heard_hosts(shared, &map))?;
+
     let nonces = service.local.lock().await.nonces(id);
     let (since, mut finding) = (boot_time(), pin!(find(shared, service, id, &nonces)));
     let (disk, former, found, file) = match timeout(Duration::from_nanos(SILENT_AFTER.0), &mut finding).await
@@ -397,7 +417,8 @@ async fn open(
     let (boot_nonce, path) = (fresh_nonce(), disk.path.display().to_string());
     let mut disks = service.local.lock().await;
     let mut openings = disks.nonces(id);
-    openings.begin_opening(&shared.map(), id, found.boot_nonce, boot_nonce)?;
+    let map = shared.map();
+    openings.begin_opening(&map, &heard_hosts(shared, &map), id, found.boot_nonce, boot_nonce)?;
     // With a saved nonce, an old image would pass for the disk itself after an interrupted opening.
     if !found.is_old_image || openings.is_reformatting() {
         disks.save_nonces(shared, id, openings).await?;
@@ -437,14 +458,25 @@ async fn keep_opening(
         && let Err(error) = open(&shared, &service, disk, &mut hold).await
     {
         tries += 1;
+        let kept = error.downcast_ref::<KeepDisk>().copied();
+        let is_needed = matches!(kept, Some(KeepDisk::Needed { .. }));
+
         // A daemon that was just killed may still hold the disk's lock, and a device may be about to appear.
-        if tries <= ATTACH_TRIES && !would_lose_data(&error) {
+        // The first heartbeats of the other hosts may be on their way too.
+        if tries <= ATTACH_TRIES && !is_needed {
             sleep(ATTACH_RETRY_DELAY).await;
             continue;
         }
-        let why = describe_open_failure(&error);
+
+        let why = match is_needed {
+            true => describe_needed_disk(&error),
+            false => format!("{error:#}; the daemon retries automatically"),
+        };
         if why != said {
-            report_open_failure(&shared, disk, &error, &why).await;
+            match kept {
+                Some(KeepDisk::Unconfirmed) => tracing::info!(%disk, why, "a lost disk is not reused yet"),
+                _ => report_open_failure(&shared, disk, &error, &why).await,
+            }
             said = why;
         }
         hold = None;
@@ -490,14 +522,11 @@ async fn report_open_failure(shared: &Shared, disk: DiskId, error: &anyhow::Erro
     report_silent(shared, disk).await;
 }
 
-fn describe_open_failure(error: &anyhow::Error) -> String {
-    match would_lose_data(error) {
-        true => format!(
-            "the disk has failed, and {error}: it is left unchanged, and is reused as an empty disk once \
-             no volume needs its data; if it works, `holdfast disk add PATH` takes it back with its data"
-        ),
-        false => format!("{error:#}; the daemon retries automatically"),
-    }
+fn describe_needed_disk(why: &impl std::fmt::Display) -> String {
+    format!(
+        "the disk has failed, and {why}: it is left unchanged, and is reused as an empty disk once \
+         no volume needs its data; if it works, `holdfast disk add PATH` takes it back with its data"
+    )
 }
 
 /// Validates a newly opened disk with the control plane, retrying after temporary errors.
@@ -547,7 +576,7 @@ async fn act(shared: &Arc<Shared>, service: &DiskService, disk: DiskId, action: 
         }
         DiskAction::Format(identity, reply) => reply.with_result(reformat(shared, service, identity).await),
         DiskAction::Report(Obstacle::StillNeeded(error), reply) => {
-            refuse_disk(shared, disk, &describe_open_failure(&error.into())).await;
+            refuse_disk(shared, disk, &describe_needed_disk(&error)).await;
             reply.done()
         }
         // Only warn, because the control plane has accepted the disk and it is in use.

@@ -4,11 +4,11 @@
 use crate::config::LocalDisk;
 use crate::disks::new_disk::MIN_DISK_BYTES;
 use futures::future::{BoxFuture, FutureExt, Shared, join_all};
-use holdfast_cluster::{ClusterMap, segments_needing_disk};
+use holdfast_cluster::ClusterMap;
 use holdfast_procedures::disk::OpenNonces;
 use holdfast_store::DiskIdentity;
 use holdfast_store::format::superblock::{SUPERBLOCK_OFFSETS, Superblock, SuperblockError};
-use holdfast_types::BLOCK_BYTES;
+use holdfast_types::{BLOCK_BYTES, HostId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -63,11 +63,12 @@ impl DiskSearch {
     /// block devices. Waits for as long as the hint's device hangs, unless the disk appears elsewhere.
     ///
     /// An old image of the disk is emptied when it is opened, and the real disk is then outdated. It is therefore
-    /// taken only at the hint, and only if the other disks have all data. An image that was made since the last opening
+    /// taken only at the hint, and only if the `heard` hosts have all data. An image that was made since the last opening
     /// differs from the disk only by its medium or its generation, and is never taken.
     pub(crate) async fn find(
         &self,
         map: &ClusterMap,
+        heard: &BTreeSet<HostId>,
         disk: &LocalDisk,
         nonces: &OpenNonces,
         listed: &[LocalDisk],
@@ -119,8 +120,8 @@ impl DiskSearch {
                     )
                 }
                 Content::Disk { identity: old, .. } if old.disk == disk.id => {
-                    match segments_needing_disk(map, disk.id) {
-                        0 if !may_hold_stray_copy(map, disk) => {
+                    match map.check_may_empty(disk.id, heard) {
+                        Ok(()) if !may_hold_stray_copy(map, disk) => {
                             return Ok(Found { is_old_image: true, ..Found::at(&disk.path, &at_hint) });
                         }
                         _ => format!("{path} holds an older state of it, which is left unchanged"),

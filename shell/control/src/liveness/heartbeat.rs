@@ -7,7 +7,7 @@ use crate::events::Events;
 use crate::events::refused_connections::ConnectFailureLog;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use holdfast_cluster::FormatSupport;
+use holdfast_cluster::{ClusterMap, FormatSupport};
 use holdfast_consensus::{HeartbeatEvent, HeartbeatNetwork, HeartbeatStatus};
 use holdfast_net::{
     ConnectError, Delivery, Dialled, FrameReader, FrameWriter, HostStream, Identity, Purpose, connect,
@@ -86,6 +86,16 @@ impl Heartbeats {
     /// Returns the formats that the same hosts support.
     pub fn format_support(&self) -> BTreeMap<HostId, FormatSupport> {
         self.recent(|beat| beat.support)
+    }
+
+    /// Returns the hosts whose recent heartbeats confirm what `map` says about their disks.
+    pub fn confirmed_hosts(&self, map: &ClusterMap) -> BTreeSet<HostId> {
+        let beats = self.recent(|beat| (beat.support.daemon, beat.status.service.phase));
+        beats
+            .into_iter()
+            .filter(|(host, (daemon, phase))| map.is_confirmed_by(*host, *daemon, *phase))
+            .map(|(host, _)| host)
+            .collect()
     }
 
     fn recent<T>(&self, part: impl Fn(&LastBeat) -> T) -> BTreeMap<HostId, T> {

@@ -11,12 +11,12 @@ use holdfast_api::list::{List, ListQuery};
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_cluster::{
     ClusterMap, Command, CommandError, DEFAULT_POOL, DiskCommand, DiskState, Format, ObjectType,
-    segments_needing_disk,
 };
+use holdfast_control::Shared;
 use holdfast_control::config::LocalDisk;
 use holdfast_control::disks::new_disk::{DiskRefused, DiskSpec, RefusedReason, new_disk_id};
 use holdfast_control::disks::preparing::PreparingDisk;
-use holdfast_control::disks::{DiskService, identify};
+use holdfast_control::disks::{DiskService, identify, may_empty};
 use holdfast_control::rejection::{rejected, unexpected_result};
 use holdfast_control::system::path_job;
 use holdfast_control::view;
@@ -90,7 +90,7 @@ impl Context {
         map.check_not_tie_breaker(shared.host).map_err(rejected)?;
         let (spec, wipe) =
             (DiskSpec { path: PathBuf::from(&request.path), size: request.size }, request.wipe);
-        if !wipe && let Some((known, found)) = known_disk(&map, &self.services.disks, &spec).await {
+        if !wipe && let Some((known, found)) = known_disk(shared, &map, &self.services.disks, &spec).await {
             return self.take_disk_back(known, &found, &spec.path).await;
         }
         if request.pool.is_none() && map.pools.len() > 1 {
@@ -111,7 +111,7 @@ impl Context {
         let claimed = on_disk_thread(move || spec.claim(wipe)).await?;
         let map = self.confirmed_map().await?;
         if let Some(id) = claimed.formatted_as() {
-            check_may_wipe(&map, id)?;
+            check_may_wipe(shared, &map, id).await?;
         }
         let path = on_disk_thread(move || {
             let path = claimed.allocate(&mut |_| {})?;
@@ -153,7 +153,7 @@ impl Context {
             return Err(refused(format!("{what}, which already serves as {}", known.path))
                 .hint("this is a copy of that disk or a second path to it; use another disk"));
         }
-        if is_discarded(&shared.map(), known) {
+        if is_discarded(shared, known).await {
             return Err(refused(format!("{what}, which is lost, and whose data no volume needs"))
                 .hint("it is emptied and used again when this host's daemon restarts"));
         }
@@ -217,6 +217,7 @@ impl Context {
 
 /// Returns the disk of this cluster that the path holds, unless that disk can be wiped and added anew.
 async fn known_disk<'a>(
+    shared: &Shared,
     map: &'a ClusterMap,
     service: &DiskService,
     spec: &DiskSpec,
@@ -226,7 +227,11 @@ async fn known_disk<'a>(
     let known = |identity: DiskIdentity| Some((map.disks.get(&identity.disk)?, identity));
 
     match refusal.reason {
-        RefusedReason::Owned(identity) => known(*identity).filter(|(disk, _)| !is_discarded(map, disk)),
+        RefusedReason::Owned(identity) => {
+            let (disk, found) = known(*identity)?;
+            let is_free = is_discarded(shared, disk).await;
+            (!is_free).then_some((disk, found))
+        }
         // The daemon keeps a disk open after its failure.
         RefusedReason::InUse => {
             known(identify(service, &spec.path).await?).filter(|(disk, _)| disk.state == DiskState::Failed)
@@ -236,8 +241,8 @@ async fn known_disk<'a>(
 }
 
 /// Returns true if the disk is lost, and no volume needs its data.
-fn is_discarded(map: &ClusterMap, disk: &holdfast_cluster::Disk) -> bool {
-    disk.is_lost() && map.check_may_open(disk.id).is_ok()
+async fn is_discarded(shared: &Shared, disk: &holdfast_cluster::Disk) -> bool {
+    disk.is_lost() && may_empty(shared, disk.id).await
 }
 
 fn refused(why: impl ToString) -> ApiError {
@@ -253,10 +258,13 @@ async fn on_disk_thread<T: Send + 'static>(
 
 /// Refuses to wipe a disk that the cluster still needs. The file lock on a disk is not enough protection,
 /// because a stopped daemon does not hold it.
-pub(super) fn check_may_wipe(map: &ClusterMap, id: DiskId) -> Result<(), ApiError> {
+pub(super) async fn check_may_wipe(shared: &Shared, map: &ClusterMap, id: DiskId) -> Result<(), ApiError> {
     let Some(disk) = map.disks.get(&id) else { return Ok(()) };
+    if disk.state == DiskState::Failed && may_empty(shared, id).await {
+        return Ok(());
+    }
+
     let (why, next) = match disk.state {
-        DiskState::Failed if segments_needing_disk(map, id) == 0 => return Ok(()),
         DiskState::Failed => (
             "may hold the only copy of acknowledged writes",
             "on its host, `holdfast disk add PATH` takes it back with its data; `holdfast status` names the volumes".to_owned(),

@@ -120,8 +120,10 @@ impl Context {
         if !request.disks_to_wipe.is_empty() {
             let map = self.confirmed_map().await?;
             let ids: BTreeSet<&String> = request.disks_to_wipe.iter().collect();
-            let mut known = map.disks.keys().filter(|id| ids.contains(&id.to_string()));
-            known.try_for_each(|id| check_may_wipe(&map, *id))?;
+            let known = Vec::from_iter(map.disks.keys().copied().filter(|id| ids.contains(&id.to_string())));
+            for id in known {
+                check_may_wipe(shared, &map, id).await?;
+            }
         }
         let new = NewHost { name: request.name.clone(), address, key: key_hash(&key) };
         let now = unix_seconds();

@@ -7,11 +7,12 @@ use crate::failure::{Checker, Failure};
 use crate::faults::PermanentLoss;
 use crate::options::FaultKind;
 use crate::world::World;
-use holdfast_cluster::{Command, DiskCommand};
+use holdfast_cluster::{ClusterMap, Command, DiskCommand, ServicePhase};
 use holdfast_engine::{DiskOpen, Input};
 use holdfast_procedures::disk::{AcceptDisk, DiskAction, OPEN_RETRY_DELAY, OpenNonces, OpenOutcome};
 use holdfast_store::{DiskIdentity, OpenReport};
 use holdfast_types::{DiskId, HostId};
+use std::collections::BTreeSet;
 
 impl World {
     pub(crate) fn attach(&mut self, host: HostId, disk: DiskId) -> Result<(), Failure> {
@@ -24,12 +25,24 @@ impl World {
             return self.format_for_operator(identity);
         }
         let (boot_nonce, map) = (self.rng.draw().max(1), self.local_map(host));
-        if self.disk(disk).nonces.begin_opening(&map, disk, None, boot_nonce).is_err() {
+        let heard = self.hosts_heard_by(host, &map);
+        if self.disk(disk).nonces.begin_opening(&map, &heard, disk, None, boot_nonce).is_err() {
             self.queue.after(OPEN_RETRY_DELAY, Event::Attach { disk, process: self.hosts[&host].run });
             return Ok(());
         }
         let size = self.disk(disk).size();
         self.input(host, Input::DiskAttached { disk, size, open: DiskOpen::Existing { boot_nonce } })
+    }
+
+    /// Returns the hosts whose heartbeats would confirm `map` to `host`. The phases of a daemon are not simulated here.
+    fn hosts_heard_by(&self, host: HostId, map: &ClusterMap) -> BTreeSet<HostId> {
+        let is_heard = |other: &HostId| {
+            let sender = &self.hosts[other];
+            let daemon = sender.process.as_ref().and_then(|process| process.incarnation);
+            let is_current = daemon.is_some_and(|it| map.is_confirmed_by(*other, it, ServicePhase::Serving));
+            is_current && sender.is_running() && self.net.open(host, *other)
+        };
+        self.hosts.keys().copied().filter(is_heard).collect()
     }
 
     /// Formats a disk that the operator has added or wiped. The operator repeats that after a crash.
