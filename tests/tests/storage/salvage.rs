@@ -134,10 +134,19 @@ fn a_lost_disk_keeps_its_data_if_the_other_host_has_died_without_a_quorum() {
     cluster.add_tie_breaker();
     cluster.wait_healthy();
     cluster.fill(VOLUME, 0..64, 1);
+    cluster.run(1, "volume clone demo child");
+    cluster.wait_healthy();
+    cluster.fill("child", 64..68, 2);
 
     cluster.stop_host(2);
-    cluster.wait_behind(2);
+    until("all volumes continue on one copy", LIMIT, || {
+        [VOLUME, "child"]
+            .iter()
+            .all(|name| cluster.json(1, &["volume", "show", name])["health"] == "degraded")
+    });
     cluster.run(1, "host lost host-2 --accept-loss --yes");
+    let refusal = cluster.refused(1, &["volume", "flatten", "child"]);
+    assert!(refusal.contains("of host-2 could still be taken back"), "{refusal}");
 
     // The quorum returns only with host 2, so the map still shows host 1 as up.
     cluster.kill(1);
@@ -147,14 +156,15 @@ fn a_lost_disk_keeps_its_data_if_the_other_host_has_died_without_a_quorum() {
     cluster.wait_down(2, 1);
     cluster.run(2, "host lost host-1 --accept-loss --yes");
     cluster.cli(2, &["disk", "add", cluster.disk(2).to_str().expect("the path is text")]);
-    until("host 2 has reported its copy", LIMIT, || {
+    until("host 2 has reported its copies", LIMIT, || {
         let plan = cluster.try_json(2, &["volume", "salvage", "--all", "--dry-run"]);
-        plan.is_some_and(|plan| plan["volumes"] == json!([VOLUME]))
+        plan.is_some_and(|plan| plan["volumes"] == json!([VOLUME, "child"]))
             && !cluster.run(2, "--json status").contains("data-lost")
     });
     cluster.run(2, "volume salvage --all --yes");
 
     cluster.assert_content(2, VOLUME, &[(0..64, 1)]);
+    cluster.assert_content(2, "child", &[(0..64, 1), (64..68, 2)]);
 }
 
 fn assert_unreadable(cluster: &Cluster, export: &str, block: u64) {

@@ -1,11 +1,11 @@
 //! Plans the flattening of a clone, which copies the blocks that it inherits (docs/decisions/0067).
 
 use crate::segments::loss::{NO_DISKS, remaining};
-use crate::{ClusterMap, CommandError, DiskState};
+use crate::{ClusterMap, CommandError, Disk};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use holdfast_types::{
-    BlockIndex, BlockRange, ExtentIndex, ReplicaRef, SegmentId, SegmentInfo, SegmentKey, SnapshotId, VolumeId,
+    BlockIndex, BlockRange, ExtentIndex, ReplicaRef, SegmentId, SegmentInfo, SnapshotId, VolumeId,
 };
 
 /// The work in one segment.
@@ -56,27 +56,23 @@ impl ClusterMap {
         outside.chain(info.active.set.iter().copied()).collect()
     }
 
-    /// Returns the stale copies of inheriting segments for which a flatten does not wait, because their disks have failed.
-    pub(crate) fn copies_passed_over_by_flatten(&self, volume: VolumeId) -> Vec<(SegmentKey, ReplicaRef)> {
+    /// Returns a lost disk with a copy of an inheriting segment, if an operator could still take that copy back.
+    ///
+    /// The clone must keep its origin meanwhile, because that copy would read zeros for the inherited blocks.
+    pub fn lost_disk_needing_origin(&self, volume: VolumeId) -> Option<&Disk> {
         let live = SnapshotId::live(volume);
-        let has_failed = |copy: &ReplicaRef| {
-            self.disks
-                .get(&copy.disk)
-                .is_some_and(|disk| disk.state == DiskState::Failed && disk.copy() == *copy)
-        };
+        let inheriting =
+            self.segments_of(volume).filter(|info| self.origin_of(live, info.key.segment.index).is_some());
 
-        let mut copies = Vec::new();
-        for info in
-            self.segments_of(volume).filter(|info| self.origin_of(live, info.key.segment.index).is_some())
-        {
-            for copy in &info.members {
-                let is_listed = info.active.set.contains(copy) || info.granted.set.contains(copy);
-                if !is_listed && has_failed(copy) {
-                    copies.push((info.key, *copy));
+        for info in inheriting {
+            for copy in info.members.iter().filter(|copy| !self.has_tombstone(info.key, copy)) {
+                let Some(disk) = self.disks.get(&copy.disk) else { continue };
+                if disk.is_lost() && !self.is_expelled(disk.host) {
+                    return Some(disk);
                 }
             }
         }
-        copies
+        None
     }
 
     /// Returns the segments that may inherit blocks. Fails unless the volume reads from an origin.

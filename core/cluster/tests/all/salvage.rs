@@ -234,39 +234,32 @@ fn a_flatten_is_named_if_a_disk_that_has_missed_it_came_back_just_before_its_end
 }
 
 #[test]
-fn a_copy_on_a_lost_disk_never_serves_a_clone_that_was_flattened_without_it() {
+fn a_copy_on_a_lost_disk_needs_the_origin_until_it_is_rebuilt() {
     let child = VolumeId(2);
-    let lose_disk = |map: &mut ClusterMap, host: u16| {
-        let disk = disk_of(host, 0);
-        ok(map, Command::Disk(DiskCommand::Failed { disk, incarnation: DiskIncarnation(1) }));
-        ok(map, Command::Disk(DiskCommand::Lost { disk, accept_loss: true }));
-    };
+    let disk = disk_of(2, 0);
+    let obstacle = |map: &ClusterMap| map.lost_disk_needing_origin(child).map(|disk| disk.id);
 
     let mut map = cluster(2, 2, 1);
     let origin = snapshot(&mut map, DEMO, "gold");
     clone(&mut map, origin, 2).expect("a clone");
     activate(&mut map);
+    drop_copy(&mut map, 0);
     grant_without_host_2(&mut map, SegmentId { volume: child, index: 0 });
     activate(&mut map);
-    lose_disk(&mut map, 2);
+    ok(&mut map, Command::Disk(DiskCommand::Failed { disk, incarnation: DiskIncarnation(1) }));
+    assert_eq!(obstacle(&map), None, "the flatten waits for a disk that may return, as for an absent host");
 
-    let mut inheriting = map.clone();
-    ok(&mut map, Command::Snapshot(SnapshotCommand::Flattened { volume: child, salvages: 0 }));
-    for map in [&mut inheriting, &mut map] {
-        lose_disk(map, 1);
-        ok(map, Command::Disk(DiskCommand::TakeBack { disk: disk_of(2, 0) }));
-    }
-    assert_eq!(
-        inheriting.awaited_stale_copies(child).len(),
-        1,
-        "the copy is of use as long as it has an origin"
-    );
-    assert!(map.awaited_stale_copies(child).is_empty());
-    assert_eq!(map.ranges_without_copy(child).first(), Some(&(0..SEGMENT_BYTES)));
+    ok(&mut map, Command::Disk(DiskCommand::Lost { disk, accept_loss: true }));
+    assert!(!lead(&mut map), "two hosts have no place for a new copy");
+    assert_eq!(obstacle(&map), Some(disk));
 
-    add_disk(&mut map, 1, 1);
-    ok(&mut map, Command::Volume(VolumeCommand::Salvage { volume: child, now: NOW }));
-    assert!(map.lost_blocks(SnapshotId::live(child), 0).is_some());
+    let mut flattened = map.clone();
+    ok(&mut flattened, Command::Snapshot(SnapshotCommand::Flattened { volume: child, salvages: 0 }));
+    assert!(flattened.tombstones.is_empty(), "the end of a flatten gives up no copy");
+
+    add_disk(&mut map, 2, 1);
+    settle(&mut map, 1);
+    assert_eq!(obstacle(&map), None);
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::tasks::worker::{self, deleted, volume_export};
 use futures::{StreamExt, TryStreamExt, stream};
 use holdfast_api::tasks::Progress;
 use holdfast_api::{ApiError, ErrorKind};
-use holdfast_cluster::{Command, FlattenPlan, SnapshotCommand, SpaceNeed, Subject, TaskId};
+use holdfast_cluster::{ClusterMap, Command, FlattenPlan, SnapshotCommand, SpaceNeed, Subject, TaskId};
 use holdfast_engine::{Input, SnapshotQuery};
 use holdfast_types::{
     BlockRange, EXTENT_BYTES, ExtentIndex, SEGMENT_BYTES, SegmentId, SnapshotId, SnapshotKind, VolumeId,
@@ -46,6 +46,7 @@ async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result
     let segments = map.segments_to_flatten(volume).map_err(rejected)?;
     let salvages = map.lineages.get(&volume).ok_or_else(deleted)?.salvages;
     let inherited_bytes = segments.last().map_or(0, |last| u64::from(last.index + 1) * SEGMENT_BYTES);
+    check_no_lost_disk(&map, volume)?;
     check_nothing_lost(shared, SnapshotId::live(volume)).await?;
 
     let measure = |segment| async move {
@@ -88,10 +89,25 @@ async fn flatten(shared: &Arc<Shared>, volume: VolumeId, task: TaskId) -> Result
     };
     stream::iter(segments).map(copy).buffer_unordered(CONCURRENT_SEGMENTS).try_collect::<()>().await?;
     wait_for_all_copies(shared, volume, inherited_bytes).await?;
+    // The wait passes over a disk that was declared lost meanwhile.
+    check_no_lost_disk(&shared.map(), volume)?;
 
     let command = Command::Snapshot(SnapshotCommand::Flattened { volume, salvages });
     let recorded = shared.propose_until_done(command).await;
     recorded.map(drop).map_err(|error| ApiError::new(ErrorKind::Refused, error.to_string()))
+}
+
+/// Fails while a lost disk could come back with a copy that needs the origin (docs/decisions/0145).
+fn check_no_lost_disk(map: &ClusterMap, volume: VolumeId) -> Result<(), ApiError> {
+    let Some(disk) = map.lost_disk_needing_origin(volume) else { return Ok(()) };
+
+    let host = map.host_name(disk.host);
+    let what = format!(
+        "the clone keeps its origin, because its copy on the lost disk {} of {host} could still be taken back; flatten \
+         it again when that copy is rebuilt, which may need a new disk on {host} or a new host",
+        disk.path
+    );
+    Err(ApiError::new(ErrorKind::Refused, what))
 }
 
 /// Fails if the state inherits lost blocks. Without the origin, they would read as zeros.

@@ -9,7 +9,7 @@ use crate::apply::{Changed, Outcome, check_limit, check_name, check_text};
 use crate::segments::departures;
 use crate::volumes::{self, NewVolume};
 use crate::{
-    ClusterMap, CommandError, Format, MAX_CLONE_DEPTH, MAX_SNAPSHOTS, MIN_SCHEDULE_SECONDS, Moment, NewClone,
+    ClusterMap, CommandError, MAX_CLONE_DEPTH, MAX_SNAPSHOTS, MIN_SCHEDULE_SECONDS, Moment, NewClone,
     NewSnapshot, ObjectType, Schedule, SingleResult, SnapshotCommand, Subject, Volume, vms,
 };
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -248,19 +248,13 @@ pub(crate) fn delete(map: &mut ClusterMap, ids: &[SnapshotId]) -> (SingleResult,
 /// Ends a clone's dependence on its origin. Its existing snapshots may lack copied blocks, so they keep the origin.
 fn flattened(map: &mut ClusterMap, volume: VolumeId, salvages: u32) -> Outcome {
     let name = map.volumes.get(&volume).ok_or(CommandError::NoSuchVolume(volume))?.name.clone();
-    let passed_over = map.copies_passed_over_by_flatten(volume);
     let lineage = map.lineages.get_mut(&volume).filter(|l| l.origin_at(SnapshotNumber::LIVE).is_some());
     let Some(lineage) = lineage else { return Ok((SingleResult::Done, Changed::No)) };
     if lineage.salvages != salvages {
         return Err(CommandError::SalvagedMeanwhile { name });
     }
     lineage.make_mut().flattened_after = Some(lineage.last);
-
-    // An operator may take a lost disk back. Without the origin, its copies would read zeros for inherited blocks.
-    if map.format >= Format::V0_2 {
-        passed_over.into_iter().for_each(|(segment, copy)| map.add_tombstone(segment, copy));
-    }
-    // A disk may also have come back between the task's wait and this command.
+    // An operator may have taken a lost disk back during the task's last wait.
     departures::filled(map, volume);
     release_unread_origin(map, volume);
     Ok((SingleResult::Done, Changed::Yes))
