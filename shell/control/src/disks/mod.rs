@@ -34,7 +34,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncSeekExt;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -65,6 +65,8 @@ pub struct LocalDisks {
     /// The disks that a task keeps trying to open.
     wanted: BTreeSet<DiskId>,
     openings: BTreeMap<String, OpenNonces>,
+    /// For each disk, a channel that closes when its next opening begins.
+    current_openings: BTreeMap<DiskId, watch::Sender<()>>,
 }
 
 /// Returns an unpredictable, non-zero nonce for a disk opening or a daemon incarnation.
@@ -115,7 +117,7 @@ impl LocalDisks {
             Err(holdfast_atomic::CheckedError::Missing { .. }) => BTreeMap::new(),
             Err(error) => return Err(error.into()),
         };
-        Ok(Self { wanted: BTreeSet::new(), openings })
+        Ok(Self { openings, ..Self::default() })
     }
 
     /// Persists a disk's nonces. Updates the in-memory state only on success, so that a retry writes the file
@@ -419,6 +421,7 @@ async fn open(
     let mut openings = disks.nonces(id);
     let map = shared.map();
     openings.begin_opening(&map, &heard_hosts(shared, &map), id, found.boot_nonce, boot_nonce)?;
+    disks.current_openings.remove(&id);
     // With a saved nonce, an old image would pass for the disk itself after an interrupted opening.
     if !found.is_old_image || openings.is_reformatting() {
         disks.save_nonces(shared, id, openings).await?;
@@ -536,8 +539,21 @@ pub(crate) async fn disk_opened(
     disk: DiskId,
     report: OpenReport,
 ) {
-    let procedure = AcceptDisk::new(&report, service.local.lock().await.nonces(disk));
-    match drive(&shared, procedure, |action| Box::pin(act(&shared, &service, disk, action))).await {
+    let mut disks = service.local.lock().await;
+    let procedure = AcceptDisk::new(&report, disks.nonces(disk));
+    let mut opening = disks.current_openings.entry(disk).or_default().subscribe();
+    drop(disks);
+
+    // The procedure knows nothing of a later opening. It would take that one's nonce for a sign of an old image, and empty
+    // the disk.
+    let accepting = drive(&shared, procedure, |action| Box::pin(act(&shared, &service, disk, action)));
+    let outcome = tokio::select! {
+        biased;
+        _ = opening.changed() => return,
+        outcome = accepting => outcome,
+    };
+
+    match outcome {
         Ok(outcome) => shared.events.disk_opened(disk, &report, outcome == OpenOutcome::Regressed),
         Err(error) => refuse_disk(&shared, disk, &error.to_string()).await,
     }
