@@ -2,7 +2,7 @@
 
 use crate::Shared;
 use crate::tasks::worker::deleted;
-use futures::{FutureExt, StreamExt, stream};
+use futures::{FutureExt, StreamExt, TryFutureExt, stream};
 use holdfast_api::snapshots::SpaceUsage;
 use holdfast_api::{ApiError, ErrorKind};
 use holdfast_backup_core::ranges;
@@ -200,6 +200,60 @@ pub(crate) async fn changed(
     Ok(ranges)
 }
 
+/// Returns the ascending byte ranges of a snapshot's segments from index `first` on that may not read as zeros.
+///
+/// The ranges start at extents, and include lost and inherited blocks.
+pub(super) async fn allocated_from(
+    shared: &Shared,
+    map: &ClusterMap,
+    id: SnapshotId,
+    first: u32,
+) -> Result<Vec<Range<u64>>, ApiError> {
+    shared.data.input(Input::Map(shared.map()));
+    let ask = |segment: SegmentId| blocks(shared, segment, SnapshotQuery::Allocated(id.number));
+    find_allocated(map, id, first, ask).await
+}
+
+async fn find_allocated<F: Future<Output = Result<Vec<(u32, bool)>, ApiError>>>(
+    map: &ClusterMap,
+    id: SnapshotId,
+    first: u32,
+    ask: impl Fn(SegmentId) -> F,
+) -> Result<Vec<Range<u64>>, ApiError> {
+    let size = map.snapshot(id).ok_or_else(deleted)?.size;
+    let indexes = first..size.div_ceil(SEGMENT_BYTES) as u32;
+
+    let extents_of = |segment: SegmentId| {
+        let index = segment.index;
+        ask(segment).map_ok(move |runs| present_extents(index, &runs))
+    };
+    let answers = ask_each(map, id.volume, indexes, extents_of).await?;
+
+    let mut found = Vec::new();
+    for range in answers.into_values().flatten() {
+        ranges::append(&mut found, range.start..range.end.min(size));
+    }
+    Ok(found)
+}
+
+/// Returns the ascending byte ranges of those extents of segment `index` in which a block is present.
+fn present_extents(index: u32, runs: &[(u32, bool)]) -> Vec<Range<u64>> {
+    let extent_bytes = EXTENT_BYTES as u64;
+    let mut found: Vec<Range<u64>> = Vec::new();
+    let mut start = u64::from(index) * SEGMENT_BYTES;
+
+    for &(count, is_present) in runs {
+        let end = start + u64::from(count) * BLOCK_BYTES as u64;
+        if is_present {
+            let listed_until = found.last().map_or(0, |last| last.end);
+            let from = listed_until.max(start - start % extent_bytes);
+            ranges::append(&mut found, from..end.next_multiple_of(extent_bytes));
+        }
+        start = end;
+    }
+    found
+}
+
 /// Returns the usage of each snapshot in each segment of a volume.
 pub async fn volume_usage(shared: &Shared, map: &ClusterMap, volume: VolumeId) -> Option<Vec<SnapshotUsage>> {
     let mut all = Vec::new();
@@ -260,6 +314,33 @@ mod tests {
         };
         assert_eq!(ask_each(&ClusterMap::default(), VolumeId(1), 0..16_384, ask).now_or_never(), None);
         assert_eq!(asked.get(), MAX_CONCURRENT_EMPTY_QUERIES);
+    }
+
+    #[test]
+    fn only_the_extents_with_blocks_count_in_added_segments() {
+        use holdfast_types::{EXTENT_BLOCKS, Lineage, SEGMENT_BLOCKS, Snapshot, SnapshotNumber};
+        const GIB: u64 = SEGMENT_BYTES;
+        const MIB: u64 = EXTENT_BYTES as u64;
+
+        let id = SnapshotId { volume: VolumeId(1), number: SnapshotNumber(1) };
+        let size = 7 * GIB + MIB / 2;
+        let snapshots = vec![Snapshot { number: id.number, size, ..Snapshot::default() }.into()];
+        let mut map = ClusterMap::default();
+        map.lineages.insert(id.volume, Lineage { snapshots, ..Lineage::default() }.into());
+
+        let ask = |segment: SegmentId| {
+            let mut runs: Vec<(u32, bool)> = match segment.index {
+                0 | 7 => vec![(1, true)],
+                3 => vec![(EXTENT_BLOCKS + 1, false), (1, true), (1, false), (EXTENT_BLOCKS, true)],
+                _ => Vec::new(),
+            };
+            let listed: u32 = runs.iter().map(|(count, _)| count).sum();
+            runs.push((SEGMENT_BLOCKS - listed, false));
+            std::future::ready(Ok(runs))
+        };
+
+        let found = find_allocated(&map, id, 1, ask).now_or_never().and_then(Result::ok).unwrap();
+        assert_eq!(found, [3 * GIB + MIB..3 * GIB + 3 * MIB, 7 * GIB..size]);
     }
 
     #[test]

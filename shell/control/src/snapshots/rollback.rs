@@ -122,7 +122,17 @@ async fn list_changes(
             return Err(ApiError::new(ErrorKind::Refused, what));
         }
     }
-    queries::changed(shared, map, wanted, current).await
+
+    let old_end = map.snapshot(wanted).ok_or_else(deleted)?.size.next_multiple_of(SEGMENT_BYTES);
+    let changed = queries::changed(shared, map, wanted, current).await?;
+    let mut differing: Vec<Range<u64>> = ranges::within(&changed, 0..old_end).collect();
+
+    // The segments that a resize has added return to zeros, so their empty extents cannot differ.
+    let first_added = (old_end / SEGMENT_BYTES) as u32;
+    for range in queries::allocated_from(shared, map, current, first_added).await? {
+        ranges::append(&mut differing, range);
+    }
+    Ok(differing)
 }
 
 async fn overwrite(shared: &Shared, task: TaskId, volumes: &[Difference]) -> Result<(), ApiError> {
