@@ -2,6 +2,7 @@
 
 use crate::self_repair::{CLIENT, IDLE, LIMIT, each, first_segment};
 use holdfast_cluster::{Command, HostCommand, UnixSeconds, VolumeCommand};
+use holdfast_sim::faults::PermanentLoss;
 use holdfast_sim::nbd::Verb;
 use holdfast_sim::{Failure, FaultKind, Options, World};
 use holdfast_store::testing::Cut;
@@ -70,7 +71,11 @@ fn lost_blocks_fail_until_they_are_written_even_after_a_resync_and_a_power_cut()
     each(&mut world, Verb::WriteZeroes, [1])?;
     assert_eq!(readable_cells(&mut world)?, [0, 1]);
 
-    world.crash(first.host, Cut::KeepAll);
+    // Two of the five hosts are gone, so the control plane needs this host for its majority.
+    world.lose(PermanentLoss::Disk(first.disk));
+    world.run_until(LIMIT, "the first copy has left the in-sync set", |world| {
+        !first_segment(world).active.set.contains(&first)
+    })?;
     await_rebuild(&mut world)?;
     assert_eq!(readable_cells(&mut world)?, [0, 1], "only resynced copies are left");
 
