@@ -14,6 +14,9 @@ pub enum SizeError {
     /// The text is a bare number, which people mean as bytes, MiB or GiB.
     #[error("{0} has no unit: write it like {0}M or {0}G")]
     NoUnit(String),
+    /// The text is a bare number that is so large that it probably counts bytes.
+    #[error("{0} has no unit: write {0}B for bytes, or use a larger unit, like 512M or 40G")]
+    BareBytes(u64),
     /// The unit is unknown.
     #[error("unknown unit {0:?}: use K, M, G, T or P (or KiB, MiB, GiB, TiB, PiB), or B for bytes")]
     Unit(String),
@@ -23,6 +26,8 @@ pub enum SizeError {
 }
 
 const UNITS: [(char, u32); 5] = [('K', 10), ('M', 20), ('G', 30), ('T', 40), ('P', 50)];
+/// The smallest bare number that is more likely to count bytes than MiB.
+const LIKELY_BYTES: u64 = 1 << 20;
 
 /// Parses a size and returns it in bytes.
 pub fn parse(text: &str) -> Result<u64, SizeError> {
@@ -35,6 +40,9 @@ pub fn parse(text: &str) -> Result<u64, SizeError> {
     let shift = shift_of(unit.trim()).ok_or_else(|| SizeError::Unit(unit.trim().into()))?;
     let too_large = || SizeError::TooLarge(text.into());
     let number: u64 = number.parse().map_err(|_| too_large())?;
+    if unit.is_empty() && number >= LIKELY_BYTES {
+        return Err(SizeError::BareBytes(number));
+    }
     if unit.is_empty() && number != 0 {
         return Err(SizeError::NoUnit(text.into()));
     }
@@ -80,6 +88,7 @@ mod tests {
     #[test]
     fn invalid_sizes_are_rejected_with_the_reason() {
         assert_eq!(parse("4096").unwrap_err().to_string(), "4096 has no unit: write it like 4096M or 4096G");
+        assert!(parse("42954928128").unwrap_err().to_string().contains("write 42954928128B for bytes"));
         assert_eq!(parse("4GB"), Err(SizeError::Unit("GB".into())));
         assert_eq!(parse("4X"), Err(SizeError::Unit("X".into())));
         assert_eq!(parse("1.5G"), Err(SizeError::NotANumber("1.5G".into())));
