@@ -18,8 +18,10 @@ fn row(status: &BackupStatus) -> [String; 9] {
         policies.push(if status.excepted { "(excepted)" } else { "(none)" }.into());
     }
     let verified = status.verified_age_seconds.map_or("none".into(), age_text);
-    let errors =
-        attempt.and_then(|attempt| attempt.error).into_iter().chain(rehearsal::errors(&status.rehearsals));
+    // The error describes the moment of the attempt, and its cause may have ended since.
+    let failure =
+        attempt.filter(|attempt| attempt.error.is_some()).map(|attempt| attempt_text(Some(&attempt)));
+    let errors = failure.into_iter().chain(rehearsal::errors(&status.rehearsals));
     [
         name,
         status.subject_type.command().into(),
@@ -54,4 +56,17 @@ pub async fn show(client: &Client, json: bool) -> Result<(), Failure> {
         [name.clone(), attempt_text(status.target_check.as_ref()), output::or_dash(paused)]
     });
     output::line(&format!("\n{}", output::table_text(["TARGET", "LAST CHECK", "DAMAGE"], rows.collect())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use holdfast_api::backups::BackupAttempt;
+
+    #[test]
+    fn the_last_error_is_shown_with_its_time() {
+        let attempt = BackupAttempt { ended_ms: 1000, error: Some("volume e is being rolled back".into()) };
+        let [.., error] = row(&BackupStatus { attempt: Some(attempt), ..BackupStatus::default() });
+        assert_eq!(error, format!("{} failed: volume e is being rolled back", output::time(1000)));
+    }
 }
