@@ -624,6 +624,9 @@ export type Role = "viewer" | "operator" | "admin";
 /** A request to return to a snapshot. The current state is kept as a new snapshot. */
 export type Rollback = { force?: boolean; partial?: boolean; restart?: boolean; };
 
+/** The state of a rollback or a restore in place. After an interruption, the volume is read-only until it is repeated. */
+export type RollbackState = "running" | "interrupted";
+
 /** A request to replace the admin token. */
 export type RotateTokens = { all?: boolean; };
 
@@ -882,10 +885,10 @@ export type VmSummaries = { at_ms: number; vms: (VmSummary)[]; };
 export type VmSummary = { backup: Protection; id: number; last_backup_ms?: number | null; load?: Load | null; };
 
 /** A volume. */
-export type Volume = { copies: number; created_ms: number; health: Health; id: number; iqn: string; lost_segments?: number; name: string; origin?: string | null; pool: string; reservations_version?: number | null; revision: string; size: number; snapshots: number; };
+export type Volume = { copies: number; created_ms: number; health: Health; id: number; iqn: string; lost_segments?: number; name: string; origin?: string | null; pool: string; reservations_version?: number | null; revision: string; rollback?: RollbackState | null; size: number; snapshots: number; };
 
 /** A volume with details of its segments and sessions. */
-export type VolumeDetail = { copies: number; created_ms: number; health: Health; id: number; iqn: string; lost_segments?: number; name: string; origin?: string | null; pool: string; reservations?: Reservations | null; reservations_version?: number | null; revision: string; segments: (Segment)[]; sessions: (Session)[]; size: number; snapshots: number; urls: (VolumeUrls)[]; };
+export type VolumeDetail = { copies: number; created_ms: number; health: Health; id: number; iqn: string; lost_segments?: number; name: string; origin?: string | null; pool: string; reservations?: Reservations | null; reservations_version?: number | null; revision: string; rollback?: RollbackState | null; segments: (Segment)[]; sessions: (Session)[]; size: number; snapshots: number; urls: (VolumeUrls)[]; };
 
 /** A page of a list. */
 export type VolumeList = { items: (Volume)[]; next?: string | null; revision: number; total: number; };

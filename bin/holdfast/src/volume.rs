@@ -13,7 +13,7 @@ use holdfast_api::size::show;
 use holdfast_api::snapshots::{CLONE_VOLUME, SubjectType};
 use holdfast_api::volumes::{
     self, CREATE_VOLUME, ChangedCopies, CreateVolume, DELETE_VOLUME, DeleteVolume, LossQuery, Losses,
-    RESIZE_VOLUME, RESOLVE_VOLUME, ResizeVolume, ResolveVolume, SALVAGE_VOLUME, SET_VM_COPIES,
+    RESIZE_VOLUME, RESOLVE_VOLUME, ResizeVolume, ResolveVolume, RollbackState, SALVAGE_VOLUME, SET_VM_COPIES,
     SET_VOLUME_COPIES, SetCopies, VOLUME, VOLUME_LOSSES, VOLUMES,
 };
 use holdfast_control::copies_text;
@@ -382,9 +382,19 @@ pub const COLUMNS: [&str; 5] = ["VOLUME", "SIZE", "COPIES", "POOL", "HEALTH"];
 
 pub fn rows(volumes: &[volumes::Volume]) -> Vec<[String; 5]> {
     let row = |v: &volumes::Volume| {
-        [v.name.clone(), show(v.size), v.copies.to_string(), v.pool.clone(), output::api_name(&v.health)]
+        [v.name.clone(), show(v.size), v.copies.to_string(), v.pool.clone(), health_text(v)]
     };
     volumes.iter().map(row).collect()
+}
+
+/// Returns the health of the copies, and the state of an unfinished rollback.
+fn health_text(volume: &volumes::Volume) -> String {
+    let health = output::api_name(&volume.health);
+    match volume.rollback {
+        None => health,
+        Some(RollbackState::Running) => format!("{health}, rolling back"),
+        Some(RollbackState::Interrupted) => format!("{health}, read-only (rollback interrupted)"),
+    }
 }
 
 /// Returns the line on lost blocks, or nothing if none is left. Only the copies know which were written again.
@@ -411,7 +421,7 @@ fn text(detail: &volumes::VolumeDetail, losses: &str, names: &HostNames) -> Stri
         show(v.size),
         v.copies,
         v.pool,
-        output::api_name(&v.health),
+        health_text(v),
         output::time(v.created_ms),
         v.iqn
     );

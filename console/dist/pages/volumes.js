@@ -1,4 +1,4 @@
-import { jsx as _jsx, jsxs as _jsxs, Fragment as _Fragment } from "preact/jsx-runtime";
+import { jsx as _jsx, Fragment as _Fragment, jsxs as _jsxs } from "preact/jsx-runtime";
 // The list of volumes, and the detail page of a volume with its copies and clients.
 import { Buttons, Creations, BulkActions, ActionMenu } from "../actions.js";
 import { ownerOf } from "../actions/shared.js";
@@ -18,11 +18,16 @@ function owners() {
             of.set(disk.volume, vm.name);
     return of;
 }
+function RollbackMark({ of }) {
+    if (!of)
+        return null;
+    return of === "running" ? _jsx(State, { of: of, tone: "busy", children: "rolling back" }) : _jsx(State, { of: of, tone: "critical", children: "read-only (rollback interrupted)" });
+}
 export function Volumes() {
     const of = owners();
     return (_jsx(Table, { title: "Volumes", rows: all("volume"), id: (volume) => volume.name, sort: "volume", empty: "No volumes yet.", tools: _jsx(Creations, { of: "volume" }), many: (volumes) => _jsx(BulkActions, { of: "volume", them: volumes, name: (volume) => volume.name }), act: (volume) => _jsx(ActionMenu, { of: "volume", it: volume, name: volume.name }), columns: [
             { title: "Volume", by: (volume) => volume.name, show: (volume) => _jsx("a", { href: `/volumes/${volume.name}`, children: volume.name }) },
-            { title: "State", by: (volume) => volume.health, show: (volume) => _jsx(State, { of: volume.health }), pick: true },
+            { title: "State", by: (volume) => volume.health, show: (volume) => _jsxs(_Fragment, { children: [_jsx(State, { of: volume.health }), " ", _jsx(RollbackMark, { of: volume.rollback })] }), pick: true },
             { title: "Size", by: (volume) => volume.size, show: (volume) => bytes(volume.size), right: true },
             { title: "Copies", by: (volume) => volume.copies, right: true, wide: true },
             { title: "Snapshots", by: (volume) => volume.snapshots ?? 0, right: true, wide: true, rare: true },
@@ -63,7 +68,7 @@ export function Volume({ name }) {
     if (!volume)
         return _jsx(NotFound, { what: "volume", name: name, list: "/volumes" });
     const owner = ownerOf(volume);
-    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: volume.name }), _jsx(State, { of: volume.health }), _jsx(Buttons, { of: "volume", it: volume })] }), _jsx(Facts, { of: [
+    return (_jsxs(_Fragment, { children: [_jsxs("header", { class: "page one", children: [_jsx("h1", { children: volume.name }), _jsx(State, { of: volume.health }), _jsx(RollbackMark, { of: volume.rollback }), _jsx(Buttons, { of: "volume", it: volume })] }), _jsx(Facts, { of: [
                     ["Size", bytes(volume.size)], ["Copies", volume.copies], ["Pool", volume.pool],
                     ["Used by", owner && (one("vm", owner) ? _jsx("a", { href: `/vms/${owner}`, children: owner }) : `image ${owner}`)],
                     ["Clone of", volume.origin && _jsx(Origin, { of: volume.origin })],

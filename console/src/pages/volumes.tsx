@@ -9,13 +9,18 @@ import { Age, Facts, NotFound, Section, State } from "../parts.js";
 import { BackupSummary, Origin, Snapshots } from "../snapshots.js";
 import { all, cluster, hostName, one, may, type Objects } from "../store.js";
 import { Table } from "../table.js";
-import type { SegmentCopy, VolumeDetail } from "../types.js";
+import type { RollbackState, SegmentCopy, VolumeDetail } from "../types.js";
 
 /** Maps each volume to its VM or image, so that a list needs only one pass. */
 function owners(): Map<string, string> {
   const of = new Map(all("image").map((image) => [image.volume, `image ${image.name}`]));
   for (const vm of all("vm")) for (const disk of vm.disks) of.set(disk.volume, vm.name);
   return of;
+}
+
+function RollbackMark({ of }: { of?: RollbackState | null }) {
+  if (!of) return null;
+  return of === "running" ? <State of={of} tone="busy">rolling back</State> : <State of={of} tone="critical">read-only (rollback interrupted)</State>;
 }
 
 export function Volumes() {
@@ -26,7 +31,7 @@ export function Volumes() {
       act={(volume) => <ActionMenu of="volume" it={volume} name={volume.name} />}
       columns={[
         { title: "Volume", by: (volume) => volume.name, show: (volume) => <a href={`/volumes/${volume.name}`}>{volume.name}</a> },
-        { title: "State", by: (volume) => volume.health, show: (volume) => <State of={volume.health} />, pick: true },
+        { title: "State", by: (volume) => volume.health, show: (volume) => <><State of={volume.health} /> <RollbackMark of={volume.rollback} /></>, pick: true },
         { title: "Size", by: (volume) => volume.size, show: (volume) => bytes(volume.size), right: true },
         { title: "Copies", by: (volume) => volume.copies, right: true, wide: true },
         { title: "Snapshots", by: (volume) => volume.snapshots ?? 0, right: true, wide: true, rare: true },
@@ -105,6 +110,7 @@ export function Volume({ name }: { name: string }) {
       <header class="page one">
         <h1>{volume.name}</h1>
         <State of={volume.health} />
+        <RollbackMark of={volume.rollback} />
         <Buttons of="volume" it={volume} />
       </header>
       <Facts of={[

@@ -43,6 +43,16 @@ pub struct Volume {
     /// written again.
     #[serde(default)]
     pub lost_segments: u32,
+    /// The state of an unfinished rollback or restore in place. Null if there is none.
+    pub rollback: Option<RollbackState>,
+}
+
+/// The state of a rollback or a restore in place. After an interruption, the volume is read-only until it is repeated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum RollbackState {
+    Running,
+    Interrupted,
 }
 
 /// A volume with details of its segments and sessions.

@@ -233,18 +233,23 @@ fn an_interrupted_rollback_leaves_the_volume_read_only_until_it_is_repeated() {
     let begun =
         cluster.post(2, "/v1/volumes/demo/snapshots/good/rollback", &serde_json::json!({ "force": true }));
     cluster.stop_worker(2, || true);
+    assert!(cluster.run(2, "volume ls").contains("rolling back"));
     cluster.cut_power(2);
     cluster.refused(1, &["task", "wait", &begun.expect("the rollback starts")["id"].to_string()]);
     cluster.start_host(2);
     until("the problem is shown", LIMIT, || {
         cluster.run(1, "status").contains("rollback of volume demo was interrupted")
     });
+    for command in ["volume ls", "volume show demo"] {
+        assert!(cluster.run(1, command).contains("read-only (rollback interrupted)"), "{command}");
+    }
     let refused = cluster.open(1, VOLUME).write(0, &content(0, 9)).expect_err("a mixed volume is read-only");
     assert!(is_refusal(&refused), "{refused}");
     assert!(
         cluster.refused(1, &["volume", "snapshot", "rm", VOLUME, "good", "--yes"]).contains("interrupted")
     );
     cluster.run(1, "volume rollback demo good --force");
+    assert!(!cluster.run(1, "volume ls").contains("roll"));
     cluster.assert_content(3, VOLUME, &[(0..8192, 1)]);
     cluster.fill(VOLUME, 0..1, 3);
 }

@@ -8,7 +8,7 @@ use holdfast_alarm::Problem;
 use holdfast_api::cluster::{Cluster, SegmentCounts, Status};
 use holdfast_api::placement::RuleKind;
 use holdfast_api::rebalancing::BalanceState;
-use holdfast_api::volumes::{self, CopyState, VolumeUrls};
+use holdfast_api::volumes::{self, CopyState, RollbackState, VolumeUrls};
 use holdfast_api::{disks, hosts as api_hosts, pools as api_pools};
 use holdfast_checksum::crc32c;
 use holdfast_cluster::{
@@ -274,6 +274,11 @@ fn volume_with_health(
     let origin = map
         .origin_at(holdfast_types::SnapshotId::live(volume.id))
         .and_then(|id| map.export_name(id.export_id()));
+    let rollback = map.rollbacks.get(&volume.id).map(|rollback| match rollback.task {
+        Some(_) => RollbackState::Running,
+        None => RollbackState::Interrupted,
+    });
+
     volumes::Volume {
         id: volume.id.0,
         name: volume.name.clone(),
@@ -288,6 +293,7 @@ fn volume_with_health(
         origin: origin.map(|name| name.trim_end_matches('@').into()),
         lost_segments: map.segments_with_losses(holdfast_types::SnapshotId::live(volume.id)).len() as u32,
         reservations_version: map.shown_reservations(volume.id).map(|it| it.version()),
+        rollback,
     }
 }
 
