@@ -53,7 +53,7 @@ export function HostPage({ id }) {
                     ["Version", live ? `Holdfast ${live.version}` : _jsx(Unknown, {})], ["Kernel", live?.kernel],
                     ["QEMU", hardware && (hardware.qemu ? `${hardware.qemu}, ${hardware.kvm ? "with" : "without"} KVM` : "not installed")],
                     ["Host ID", host.id], ["Address", host.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
-                    ["Owns", `${host.owned_segments} segments`], ["Copies", host.copies], ["Initiators", detail.is?.sessions.length],
+                    ["Owns", `${host.owned_segments} segments`], ["Copies", host.copies], ["iSCSI and NBD sessions", detail.is?.sessions.length],
                     ["Votes", host.voter ? "yes" : "no"], ["Failure domain", host.failure_domain], ["Fault", host.fault],
                     ["If it fails", host.state === "up" && loss.is && failover(loss.is)],
                 ] }), _jsx(Section, { title: "Disks", tools: cluster.value?.answered_by === host.id && _jsx(Creations, { of: "disk" }), children: _jsx(Table, { rows: disks, id: (disk) => disk.id, empty: "No disks.", sort: "path", act: (disk) => _jsx(ActionMenu, { of: "disk", it: disk, name: file(disk.path) }), columns: [

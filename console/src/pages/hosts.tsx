@@ -95,7 +95,7 @@ export function HostPage({ id }: { id: string }) {
         ["Version", live ? `Holdfast ${live.version}` : <Unknown />], ["Kernel", live?.kernel],
         ["QEMU", hardware && (hardware.qemu ? `${hardware.qemu}, ${hardware.kvm ? "with" : "without"} KVM` : "not installed")],
         ["Host ID", host.id], ["Address", host.address], ["API and console", detail.is?.api], ["iSCSI", detail.is?.iscsi], ["NBD", detail.is?.nbd],
-        ["Owns", `${host.owned_segments} segments`], ["Copies", host.copies], ["Initiators", detail.is?.sessions.length],
+        ["Owns", `${host.owned_segments} segments`], ["Copies", host.copies], ["iSCSI and NBD sessions", detail.is?.sessions.length],
         ["Votes", host.voter ? "yes" : "no"], ["Failure domain", host.failure_domain], ["Fault", host.fault],
         ["If it fails", host.state === "up" && loss.is && failover(loss.is)],
       ]} />
