@@ -56,7 +56,8 @@ pub use space::SpaceError;
 use alloc::{boxed::Box, vec::Vec};
 use disk::{Disk, refuse};
 use holdfast_types::{
-    DiskDone, KeptSnapshots, OrderToken, ReplicaState, SegmentKey, StoreOrder, StoreRefusal, Time, earliest,
+    DiskDone, Duration, KeptSnapshots, OrderToken, ReplicaState, SegmentKey, StoreOrder, StoreRefusal, Time,
+    earliest,
 };
 use recovery::{Progress, Recovery};
 
@@ -273,6 +274,13 @@ impl Store {
             Phase::Open(disk) => disk.device.has_failed(),
             Phase::Opening(_) => false,
             Phase::Refused(error) => matches!(error, OpenError::Io(_)),
+        }
+    }
+
+    /// Notes that the caller did not look for completions for this long. The disk does not count as slow for that time.
+    pub fn note_busy(&mut self, busy: Duration) {
+        if let Some(disk) = self.disk_mut() {
+            disk.device.note_busy(busy);
         }
     }
 

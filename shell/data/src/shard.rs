@@ -185,8 +185,12 @@ impl Shard {
                     let _ = answer.send(());
                 }
             }
-            // Both branches let the tasks of ready sockets add their inputs to the next burst.
+
+            let began = now;
             let now = boot_time();
+            self.engine.note_burst(now.since(began));
+
+            // Both branches let the tasks of ready sockets add their inputs to the next burst.
             if self.has_work() || self.next_timer.is_some_and(|at| at <= now) {
                 tokio::task::yield_now().await;
             } else {

@@ -8,9 +8,20 @@ use crate::Engine;
 use crate::io::Outputs;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use holdfast_types::{DiskId, GrantReason, HostId, SegmentInfo, SegmentKey, Time};
+use holdfast_types::{DiskId, Duration, GrantReason, HostId, SegmentInfo, SegmentKey, Time};
+
+/// Length from which a burst of inputs could make a disk seem slow.
+const LONG_BURST: Duration = Duration::from_millis(20);
 
 impl Engine {
+    /// Notes how long a burst of inputs and its outputs took. Completions waited meanwhile, which is not the disks' fault.
+    /// An overloaded shard would otherwise hand over all its segments, and so overload the others too.
+    pub fn note_burst(&mut self, took: Duration) {
+        if took >= LONG_BURST {
+            self.disks.slots.values_mut().for_each(|slot| slot.store.note_busy(took));
+        }
+    }
+
     /// Proposes a new owner for each owned segment whose local copy is on a slow disk. Called for each new
     /// map and once per second during I/O, because another copy may have caught up since.
     pub(crate) fn leave_slow_disks(&mut self, now: Time, out: &mut Outputs) {

@@ -175,6 +175,10 @@ impl Device {
         self.pace.wrote(now, took, out);
     }
 
+    pub(crate) fn note_busy(&mut self, busy: Duration) {
+        self.pace.note_busy(busy);
+    }
+
     /// Returns true if a failed read of `blocks` blocks counts as damage to blocks, not as a failure of the disk.
     pub(crate) fn tolerates(&mut self, fault: DiskFault, blocks: usize) -> bool {
         self.unreadable_blocks += u32::from(blocks == 1);

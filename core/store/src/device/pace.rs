@@ -7,6 +7,8 @@
 //! - Journal: the time from submitting a batch until it is durable. Only one batch is in flight at a time.
 //! - Reads: the time between completions while reads are outstanding, which is the device's service time per
 //!   read.
+//!
+//! A busy thread notices completions late. That time is not the device's, and is left out.
 
 use crate::api::{StoreEvent, StoreOutput};
 use alloc::vec::Vec;
@@ -32,6 +34,8 @@ pub(crate) struct LatencyMonitor {
     period_end: Time,
     journal: Mean,
     reads: Mean,
+    /// The time in this period for which the thread did not look for completions.
+    busy: Duration,
     /// Bitmap of the recent periods, with the newest in the lowest bit. A set bit marks a slow period.
     recent: u32,
     /// Number of consecutive normal periods while the device is marked as slow. Otherwise, the number of
@@ -53,9 +57,10 @@ impl Mean {
         self.time = self.time + took;
     }
 
-    fn take(&mut self) -> Duration {
+    /// Returns the mean without `busy`, and starts anew. The noted times never overlap, so `busy` counts only once.
+    fn take(&mut self, busy: Duration) -> Duration {
         let Mean { count, time } = core::mem::take(self);
-        Duration(time.0 / count.max(1))
+        Duration(time.0.saturating_sub(busy.0) / count.max(1))
     }
 }
 
@@ -67,6 +72,7 @@ impl LatencyMonitor {
             period_end: ends,
             journal,
             reads,
+            busy: Duration::ZERO,
             recent: 0,
             clean: RELAPSE_PERIODS,
             clean_needed: CLEAN_PERIODS,
@@ -87,6 +93,10 @@ impl LatencyMonitor {
         self.end_period_if_due(now, out);
     }
 
+    pub(crate) fn note_busy(&mut self, busy: Duration) {
+        self.busy = self.busy + busy;
+    }
+
     /// Ends the current measurement period if its time is up, and reports whether the device has become slow
     /// or has recovered.
     fn end_period_if_due(&mut self, now: Time, out: &mut Vec<StoreOutput>) {
@@ -94,7 +104,10 @@ impl LatencyMonitor {
             return;
         }
         self.period_end = now + PERIOD;
-        let (journal, reads) = (self.journal.take(), self.reads.take());
+
+        let busy = core::mem::take(&mut self.busy);
+        let journal = self.journal.take(busy);
+        let reads = self.reads.take(busy);
         let takes = journal.max(reads);
         let is_slow = takes >= SLOW_FROM;
         // A latency of several seconds counts as several slow periods. The cap keeps one stall, such as a
@@ -185,6 +198,23 @@ mod tests {
 
     fn keeps_up(after: u64) -> StoreEvent {
         StoreEvent::DiskKeepsUp { after: Duration::from_secs(after) }
+    }
+
+    #[test]
+    fn a_busy_thread_makes_no_device_slow_and_hides_no_slow_one() {
+        let busy_for = |ms: u64| {
+            move |pace: &mut LatencyMonitor, now: Time, took: Duration, out: &mut Vec<StoreOutput>| {
+                pace.note_busy(Duration::from_millis(ms));
+                pace.wrote(now, took, out);
+            }
+        };
+        let mut rig = Rig::new();
+
+        rig.each(SLOW, 20_000, busy_for(SLOW - FAST));
+        assert_eq!(rig.take_events(), []);
+
+        rig.each(SLOW, 20_000, busy_for(200));
+        assert_eq!(rig.take_events(), [(25, is_slow(300, 0))]);
     }
 
     #[test]
