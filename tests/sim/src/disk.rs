@@ -8,7 +8,7 @@ use holdfast_procedures::disk::OpenNonces;
 use holdfast_store::DiskIdentity;
 use holdfast_store::testing::{Cut, Rng, SimDisk, Traces};
 use holdfast_types::{BLOCK_BYTES, DiskDone, DiskId, DiskOrder, DiskOrderKind, HostId};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 
 /// Magic bytes at the start of an extent page.
@@ -44,8 +44,10 @@ pub struct Disk {
     pub drops_page_write: bool,
     /// Number of page writes that have had no effect.
     dropped_page_writes: u64,
-    /// Number of those that came before the last crash, and that a replay may therefore have to repeat.
-    pub dropped_before_crash: u64,
+    /// The blocks that held a slot of an extent page when they were damaged.
+    damaged_slots: BTreeSet<u64>,
+    /// Number of page writes that had left no trace at the last crash, and that a replay may therefore have to repeat.
+    pub vanished_before_crash: u64,
 }
 
 impl Disk {
@@ -61,7 +63,8 @@ impl Disk {
             slow: false,
             drops_page_write: false,
             dropped_page_writes: 0,
-            dropped_before_crash: 0,
+            damaged_slots: BTreeSet::new(),
+            vanished_before_crash: 0,
         }
     }
 
@@ -102,7 +105,13 @@ impl Disk {
     /// Simulates a power cut, or only a daemon crash with `Cut::KeepAll`.
     pub fn power_cut(&mut self, cut: Cut) {
         self.ignored.clear();
-        self.dropped_before_crash = self.dropped_page_writes;
+
+        // A page's two slots are neighbours. Without both, the store cannot tell that the page was ever written.
+        let has_lost_twin =
+            |slot: &&u64| slot.is_multiple_of(2) && self.damaged_slots.contains(&(**slot + 1));
+        let destroyed_pages = self.damaged_slots.iter().filter(has_lost_twin).count() as u64;
+        self.vanished_before_crash = self.dropped_page_writes + destroyed_pages;
+
         self.disk.power_cut(cut);
     }
 
@@ -133,6 +142,7 @@ impl Disk {
     pub fn flip_bit(&mut self, rng: &mut Rng) -> Option<u64> {
         let block = self.some_block(rng)?;
         let bit = rng.below(8 * BLOCK_BYTES as u64);
+        self.note_damage(block..block + 1);
         self.disk.flip_bit(block * BLOCK_BYTES as u64 + bit / 8, (bit % 8) as u8);
         Some(block)
     }
@@ -143,8 +153,13 @@ impl Disk {
         let block = self.some_block(rng)?;
         let count = if block.is_multiple_of(3) { FLASH_PAGE_BLOCKS } else { 1 };
         let first = block - block % count;
+        self.note_damage(first..first + count);
         self.disk.faults.reads.extend(first..first + count);
         Some(block)
+    }
+
+    fn note_damage(&mut self, blocks: Range<u64>) {
+        self.damaged_slots.extend(blocks.filter(|block| self.disk.peek(*block).starts_with(PAGE_MAGIC)));
     }
 
     /// Makes the disk acknowledge and drop its next write of an extent page. Returns the number of some block in use.

@@ -59,17 +59,17 @@ impl World {
 
     /// Checks that the free space of a shard's disks covers their records. This also runs after a disk has opened.
     ///
-    /// Each dropped page write may cost a replay one extent. Simulated disks are too small to have a margin for that, so
-    /// they may be that much short after a crash. They must still write everything back.
+    /// Each dropped page write may cost a replay one extent, and so may a page that has lost both slots. Simulated disks are
+    /// too small to have a margin for that, so they may be that much short after a crash. They must still write everything back.
     pub(crate) fn check_space(&mut self, at: ShardRef) -> Result<(), Failure> {
         let stores = self.shard(at).into_iter().flat_map(|shard| shard.engine.stores());
         let errors: Vec<_> =
             stores.filter_map(|(disk, store)| Some((disk, store.check_space().err()?))).collect();
         errors.into_iter().try_for_each(|(disk, error)| {
-            let dropped = self.hosts[&at.host].disks.get(&disk).map_or(0, |disk| disk.dropped_before_crash);
+            let vanished = self.hosts[&at.host].disks.get(&disk).map_or(0, |disk| disk.vanished_before_crash);
             match error {
                 SpaceError::Overdrawn { promised, free }
-                    if promised.0 <= free.0 + dropped && promised.1 <= free.1 =>
+                    if promised.0 <= free.0 + vanished && promised.1 <= free.1 =>
                 {
                     Ok(())
                 }

@@ -7,7 +7,8 @@
 //! records, so it never needs more than the first execution had, and writeback never lacks space.
 //!
 //! A disk that acknowledges a page write and drops it takes that back: after a crash, replay needs up to one extent
-//! more for each such write. A part of the emergency reserve is therefore never promised.
+//! more for each such write. So does the loss of both slots of a page that no state entry lists yet. A part of the
+//! emergency reserve is therefore never promised.
 //!
 //! - [`claims`] computes one copy's need.
 //! - [`admission`] accepts or refuses what adds to it.
