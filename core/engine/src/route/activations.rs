@@ -1,8 +1,10 @@
-//! Lets new owners activate their segments in turns (docs/decisions/0150).
+//! Lets owners change the epochs of their segments in turns (docs/decisions/0150).
 //!
 //! A large volume or the death of a host brings thousands of grants at once. Their messages and journal entries would
 //! queue ahead of all writes, and their uncommitted records could fill the journals. Only a window of them is therefore
 //! under way, and the volumes take turns. An owner for which a client waits begins without a turn.
+//!
+//! The drop of a dead host's copies and their return lead to as many grants, so they use the same window.
 
 use crate::Engine;
 use crate::io::Outputs;
@@ -37,19 +39,33 @@ impl Activations {
         }
     }
 
-    /// Returns the time at which a turn ends, if an owner waits for one.
+    pub(crate) fn has_turn(&self, segment: SegmentKey) -> bool {
+        self.turns.contains_key(&segment)
+    }
+
+    /// Returns the time at which the next turns may begin, if an owner waits for one.
     pub(crate) fn next_timer(&self) -> Option<Time> {
-        if self.queued.is_empty() { None } else { self.turns.values().min().copied() }
+        if self.queued.is_empty() {
+            None
+        } else if self.has_room() {
+            Some(Time(0))
+        } else {
+            self.turns.values().min().copied()
+        }
+    }
+
+    fn has_room(&self) -> bool {
+        self.turns.len() <= ACTIVATION_WINDOW / 2
     }
 
     /// Ends the turns that are over, and returns the number of new ones. These begin together, so that they share
     /// their flushes and their change of the cluster map.
-    fn free_turns(&mut self, now: Time, is_activating: impl Fn(&SegmentKey) -> bool) -> usize {
+    fn free_turns(&mut self, now: Time, uses_turn: impl Fn(&SegmentKey) -> bool) -> usize {
         if self.queued.is_empty() {
             return 0;
         }
-        self.turns.retain(|segment, until| now < *until && is_activating(segment));
-        if self.turns.len() > ACTIVATION_WINDOW / 2 { 0 } else { ACTIVATION_WINDOW - self.turns.len() }
+        self.turns.retain(|segment, until| now < *until && uses_turn(segment));
+        if self.has_room() { ACTIVATION_WINDOW - self.turns.len() } else { 0 }
     }
 
     /// Gives a turn to the first segment of the next volume. Forgets the owners that have begun without one.
@@ -69,11 +85,10 @@ impl Activations {
 }
 
 impl Engine {
-    /// Starts the activations for which the window has room.
+    /// Starts the turns for which the window has room.
     pub(crate) fn begin_activations(&mut self, now: Time, out: &mut Outputs) {
-        let is_activating =
-            |key: &SegmentKey| self.copies.owners.get(key).is_some_and(|it| it.owner.is_activating());
-        for _ in 0..self.activations.free_turns(now, is_activating) {
+        let uses_turn = |key: &SegmentKey| self.copies.owners.get(key).is_some_and(|it| it.owner.uses_turn());
+        for _ in 0..self.activations.free_turns(now, uses_turn) {
             let is_queued =
                 |key: &SegmentKey| self.copies.owners.get(key).is_some_and(|it| it.owner.is_queued());
             let Some(segment) = self.activations.next_turn(now, is_queued) else { break };

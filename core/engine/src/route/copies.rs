@@ -112,7 +112,13 @@ impl Engine {
         let others = self.copies.retained_bytes - owned.owner.retained_bytes();
         owned.owner.retain_at_most(self.config.owner.retained_bytes.saturating_sub(others));
         owned.owner.set_resync_share(self.copies.resyncs.share(segment, self.config.owner.resync_ops));
+        owned.owner.set_turn(self.activations.has_turn(segment));
+
         call(&mut owned.owner, &mut orders);
+
+        if owned.owner.is_queued() {
+            self.activations.push(segment);
+        }
         self.copies.retained_bytes = others + owned.owner.retained_bytes();
         self.copies.resyncs.update(segment, owned.owner.resync_demand(), owned.owner.resync_ops_in_flight());
 

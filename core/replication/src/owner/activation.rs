@@ -112,7 +112,7 @@ impl Activation {
 
 impl Owner {
     /// Starts to activate the epoch, unless that has happened.
-    pub fn begin(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
+    pub(super) fn begin_activation(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         if let Phase::Queued = self.phase {
             self.activation.began = now;
             self.activation.stuck_check_at = now + self.config.activation_timeout;
@@ -122,7 +122,7 @@ impl Owner {
     }
 
     /// Returns true until [`Self::begin`].
-    pub fn is_queued(&self) -> bool {
+    pub(super) fn awaits_activation(&self) -> bool {
         matches!(self.phase, Phase::Queued)
     }
 

@@ -266,7 +266,9 @@ impl Owner {
             self.proposals.next_drop_check = Some(now + DROP_RECHECK_INTERVAL);
             return;
         }
-        self.propose_drop(now, leave, stay, out);
+        if !self.defer_to_turn(now) {
+            self.propose_drop(now, leave, stay, out);
+        }
     }
 
     pub(super) fn propose_drop(
@@ -295,7 +297,7 @@ impl Owner {
     }
 
     pub(super) fn drop_timer_at(&self) -> Option<Time> {
-        if !self.active() || self.proposals.grant_pending() {
+        if !self.active() || self.proposals.grant_pending() || self.has_deferred_work {
             return None;
         }
         let due = |c: &super::Copy| {

@@ -16,7 +16,7 @@
 //! - [`space`] reserves space for new data.
 //! - [`streams`] sends records to the copies, and [`commit`] advances the commit LSN.
 //! - [`read`] and [`lease`] serve reads and prove ownership.
-//! - [`laggard`] drops copies from S, and [`resync`] adds copies to S.
+//! - [`laggard`] drops copies from S, and [`resync`] adds copies to S. Both wait for a turn in the [`window`].
 //! - [`repair`] replaces damaged blocks, and [`check`] compares all copies.
 //! - [`versions`] copies and repairs the blocks of snapshots, and [`discards`] records discards in a clone.
 
@@ -37,6 +37,7 @@ mod status;
 mod streams;
 mod stuck;
 mod versions;
+mod window;
 mod write;
 mod writers;
 
@@ -176,6 +177,10 @@ pub struct Owner {
     /// Current limit, in bytes, on the records retained for lagging copies.
     max_retained_bytes: usize,
     resync_share: ResyncShare,
+    /// True while this owner has its turn in the shard's window.
+    has_turn: bool,
+    /// True if a drop or a learner waits for that turn.
+    has_deferred_work: bool,
 }
 
 impl Owner {
@@ -229,6 +234,8 @@ impl Owner {
             write_latency: holdfast_types::Duration::ZERO,
             max_retained_bytes: config.retained_bytes,
             resync_share: ResyncShare::ALONE,
+            has_turn: true,
+            has_deferred_work: false,
             config,
         };
         owner.links.insert(host);

@@ -335,9 +335,14 @@ impl Owner {
         if let Phase::Queued = self.phase {
             return;
         }
-        c.note_sent(now);
+
+        // An idle learner is sealed in the owner's turn.
+        let is_idle_learner = matches!(self.phase, Phase::Active) && !c.counts && c.next.is_none();
+        if !is_idle_learner {
+            c.note_sent(now);
+            self.probe_copy(now, copy, out);
+        }
         self.reservations_link_up(now);
-        self.probe_copy(now, copy, out);
         self.begin_resyncs(now, out);
     }
 

@@ -517,3 +517,27 @@ fn a_sessions_fence_or_a_check_skips_the_queue_but_a_gateways_fence_does_not() {
     rig.owner.start_check(rig.now, ms(0), CheckScope::Listed, &mut Vec::new());
     assert!(rig.owner.is_activating());
 }
+
+#[test]
+fn an_owner_drops_a_copy_only_in_its_turn_or_for_a_client() {
+    for has_client in [false, true] {
+        let mut rig = Rig::new(3, &[]);
+        rig.activate();
+        rig.owner.set_turn(false);
+
+        rig.call(|owner, now, out| owner.link(now, HostId(3), false, out));
+        rig.advance(ms(60_000));
+        assert_eq!(rig.sets(), []);
+        assert!(rig.owner.is_queued());
+        assert_eq!(rig.owner.next_timer(), None);
+
+        if has_client {
+            rig.write(1);
+        } else {
+            rig.owner.set_turn(true);
+            rig.call(|owner, now, out| owner.begin(now, out));
+        }
+        assert_eq!(rig.sets(), [(HostId(1), vec![1, 2])]);
+        assert!(rig.owner.uses_turn() && !rig.owner.is_queued());
+    }
+}

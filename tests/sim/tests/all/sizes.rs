@@ -1,6 +1,6 @@
 //! Counts the flushes, messages and timer events that a volume with many empty segments costs.
 
-use holdfast_cluster::{Command, CommandResult, Subject, UnixSeconds, VolumeCommand};
+use holdfast_cluster::{ACTIVATION_WINDOW, Command, CommandResult, Subject, UnixSeconds, VolumeCommand};
 use holdfast_director::protection::HOLD_LIMIT;
 use holdfast_procedures::snapshot::SnapshotError;
 use holdfast_replication::OwnerConfig;
@@ -170,5 +170,40 @@ fn raised_copies_take_turns_and_wait_without_timers() -> Result<(), Failure> {
         "{most_incomplete}"
     );
     assert!(timer_events < 20 * SEGMENTS, "{timer_events} timer events");
+    Ok(())
+}
+
+/// Runs until `is_done`, and returns the largest number of grants that awaited their activation at one time.
+fn most_unactivated(world: &mut World, is_done: impl Fn(&World) -> bool) -> Result<usize, Failure> {
+    let until = world.queue.now() + LIMIT;
+    let mut most = 0;
+    while !is_done(world) {
+        assert!(world.queue.now() < until, "the in-sync sets have not changed");
+        world.run_for(Duration::from_millis(5))?;
+
+        let map = world.map();
+        let unactivated = map.segments.values().filter(|info| info.active.epoch != info.granted.epoch);
+        most = most.max(unactivated.count());
+    }
+    Ok(most)
+}
+
+#[test]
+fn idle_segments_drop_and_add_the_copies_of_a_host_in_turns() -> Result<(), Failure> {
+    const SEGMENTS: u64 = 640;
+    /// The windows of the two owners, and a few segments of the volumes with clients.
+    const MOST: usize = 2 * ACTIVATION_WINDOW + 16;
+    let options = Options { shards: 1, journal_bytes: Some(128 << 20), ..options() };
+    let (mut world, _) = with_volume(&options, SEGMENTS, 3)?;
+
+    world.crash(HOSTS[2], Cut::KeepAll);
+    let has_dropped = |world: &World| world.map().segments.values().all(|info| info.active.set.len() < 3);
+    let while_dropping = most_unactivated(&mut world, has_dropped)?;
+
+    world.start(HOSTS[2]);
+    let while_adding = most_unactivated(&mut world, World::all_copies_in_set)?;
+
+    let most = [while_dropping, while_adding];
+    assert!(most.iter().all(|count| (1..=MOST).contains(count)), "{most:?} grants awaited their activation");
     Ok(())
 }

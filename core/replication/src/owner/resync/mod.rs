@@ -228,6 +228,10 @@ impl Owner {
             .map(|c| c.replica)
             .filter(|r| !self.resyncs.contains_key(r) && self.members.contains(r))
             .collect();
+        if learners.is_empty() || self.defer_to_turn(now) {
+            return;
+        }
+
         for copy in learners {
             self.seal(now, copy, out);
         }
@@ -558,7 +562,7 @@ impl Owner {
     }
 
     fn propose_add(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
-        if !self.active() {
+        if !self.active() || self.defer_to_turn(now) {
             return;
         }
         if self.proposals.grant_pending() {
@@ -669,6 +673,7 @@ impl Owner {
 
     fn has_idle_learner(&self) -> bool {
         self.active()
+            && !self.has_deferred_work
             && self.copies.values().any(|c| {
                 !c.counts
                     && c.up
