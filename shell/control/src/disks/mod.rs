@@ -5,6 +5,7 @@
 //! longer needed, and this daemon hears the hosts with the other copies.
 
 pub mod new_disk;
+mod openings;
 pub mod preparing;
 pub mod reports;
 mod search;
@@ -28,13 +29,14 @@ use holdfast_procedures::disk::{
 use holdfast_store::format::superblock::{SUPERBLOCK_OFFSETS, Superblock};
 use holdfast_store::{DiskIdentity, OpenError, OpenReport, SILENT_AFTER, StoreEvent};
 use holdfast_types::{BLOCK_BYTES, DiskId, HostId};
+use openings::CurrentOpenings;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::AsyncSeekExt;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -65,8 +67,7 @@ pub struct LocalDisks {
     /// The disks that a task keeps trying to open.
     wanted: BTreeSet<DiskId>,
     openings: BTreeMap<String, OpenNonces>,
-    /// For each disk, a channel that closes when its next opening begins.
-    current_openings: BTreeMap<DiskId, watch::Sender<()>>,
+    current_openings: CurrentOpenings,
 }
 
 /// Returns an unpredictable, non-zero nonce for a disk opening or a daemon incarnation.
@@ -421,7 +422,7 @@ async fn open(
     let mut openings = disks.nonces(id);
     let map = shared.map();
     openings.begin_opening(&map, &heard_hosts(shared, &map), id, found.boot_nonce, boot_nonce)?;
-    disks.current_openings.remove(&id);
+    disks.current_openings.begin_next(id);
     // With a saved nonce, an old image would pass for the disk itself after an interrupted opening.
     if !found.is_old_image || openings.is_reformatting() {
         disks.save_nonces(shared, id, openings).await?;
@@ -541,18 +542,11 @@ pub(crate) async fn disk_opened(
 ) {
     let mut disks = service.local.lock().await;
     let procedure = AcceptDisk::new(&report, disks.nonces(disk));
-    let mut opening = disks.current_openings.entry(disk).or_default().subscribe();
+    let accepting = drive(&shared, procedure, |action| Box::pin(act(&shared, &service, disk, action)));
+    let accepting = disks.current_openings.while_current(disk, accepting);
     drop(disks);
 
-    // The procedure knows nothing of a later opening. It would take that one's nonce for a sign of an old image, and empty
-    // the disk.
-    let accepting = drive(&shared, procedure, |action| Box::pin(act(&shared, &service, disk, action)));
-    let outcome = tokio::select! {
-        biased;
-        _ = opening.changed() => return,
-        outcome = accepting => outcome,
-    };
-
+    let Some(outcome) = accepting.await else { return };
     match outcome {
         Ok(outcome) => shared.events.disk_opened(disk, &report, outcome == OpenOutcome::Regressed),
         Err(error) => refuse_disk(&shared, disk, &error.to_string()).await,
