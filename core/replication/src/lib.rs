@@ -26,7 +26,7 @@ pub use message::{
 };
 pub use owner::{
     CheckDifference, CheckReport, CheckScope, CopyRole, CopyStatus, DifferenceKind, Owner, OwnerOutput,
-    OwnerStatus, RecordTimes, ResyncDemand, ResyncShare, ResyncStatus, ResyncUrgency, Verdict, WriteTimes,
-    data_reply, status_reply,
+    OwnerStatus, QueuedWork, RecordTimes, ResyncDemand, ResyncShare, ResyncStatus, ResyncUrgency, Verdict,
+    WriteTimes, data_reply, status_reply,
 };
 pub use replica::{Replica, ReplicaOutput, ReplicaStatus};

@@ -8,17 +8,28 @@
 
 use crate::Engine;
 use crate::io::Outputs;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
+use alloc::collections::btree_map::Entry;
 use holdfast_cluster::ACTIVATION_WINDOW;
+use holdfast_replication::QueuedWork;
 use holdfast_types::{Duration, SegmentKey, Time, VolumeId};
 
 /// Time after which an activation leaves the window, because it may be waiting for an absent host.
 const TURN: Duration = Duration::from_secs(1);
 
+/// A place in a volume's queue. An owner that comes again goes behind the others, so that it cannot starve them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    work: QueuedWork,
+    ticket: u64,
+}
+
 /// The owners that wait for their turn, and those that have it.
 #[derive(Debug, Default)]
 pub(crate) struct Activations {
-    queued: BTreeMap<VolumeId, BTreeSet<SegmentKey>>,
+    queued: BTreeMap<VolumeId, BTreeMap<Rank, SegmentKey>>,
+    ranks: BTreeMap<SegmentKey, Rank>,
+    last_ticket: u64,
     /// The end of each current turn.
     turns: BTreeMap<SegmentKey, Time>,
     /// The volume whose segment had the last turn.
@@ -26,14 +37,23 @@ pub(crate) struct Activations {
 }
 
 impl Activations {
-    pub(crate) fn push(&mut self, segment: SegmentKey) {
-        self.queued.entry(segment.segment.volume).or_default().insert(segment);
+    /// Queues a segment, unless it has a place already.
+    pub(crate) fn push(&mut self, segment: SegmentKey, work: QueuedWork) {
+        let Entry::Vacant(place) = self.ranks.entry(segment) else { return };
+        self.last_ticket += 1;
+        let rank = *place.insert(Rank { work, ticket: self.last_ticket });
+        self.queued.entry(segment.segment.volume).or_default().insert(rank, segment);
     }
 
     pub(crate) fn forget(&mut self, segment: SegmentKey) {
         self.turns.remove(&segment);
+        self.leave_queue(segment);
+    }
+
+    pub(crate) fn leave_queue(&mut self, segment: SegmentKey) {
+        let Some(rank) = self.ranks.remove(&segment) else { return };
         let Some(of_volume) = self.queued.get_mut(&segment.segment.volume) else { return };
-        of_volume.remove(&segment);
+        of_volume.remove(&rank);
         if of_volume.is_empty() {
             self.queued.remove(&segment.segment.volume);
         }
@@ -68,19 +88,16 @@ impl Activations {
         if self.has_room() { ACTIVATION_WINDOW - self.turns.len() } else { 0 }
     }
 
-    /// Gives a turn to the first segment of the next volume. Forgets the owners that have begun without one.
-    fn next_turn(&mut self, now: Time, is_queued: impl Fn(&SegmentKey) -> bool) -> Option<SegmentKey> {
-        loop {
-            let mut later = self.queued.range(VolumeId(self.last.0 + 1)..);
-            let segment = *later.next().or(self.queued.first_key_value())?.1.first()?;
-            self.forget(segment);
+    /// Gives a turn to the first segment of the next volume.
+    fn next_turn(&mut self, now: Time) -> Option<SegmentKey> {
+        let mut later = self.queued.range(VolumeId(self.last.0 + 1)..);
+        let (volume, of_volume) = later.next().or(self.queued.first_key_value())?;
+        let segment = *of_volume.values().next()?;
 
-            if is_queued(&segment) {
-                self.last = segment.segment.volume;
-                self.turns.insert(segment, now + TURN);
-                return Some(segment);
-            }
-        }
+        self.last = *volume;
+        self.leave_queue(segment);
+        self.turns.insert(segment, now + TURN);
+        Some(segment)
     }
 }
 
@@ -89,9 +106,7 @@ impl Engine {
     pub(crate) fn begin_activations(&mut self, now: Time, out: &mut Outputs) {
         let uses_turn = |key: &SegmentKey| self.copies.owners.get(key).is_some_and(|it| it.owner.uses_turn());
         for _ in 0..self.activations.free_turns(now, uses_turn) {
-            let is_queued =
-                |key: &SegmentKey| self.copies.owners.get(key).is_some_and(|it| it.owner.is_queued());
-            let Some(segment) = self.activations.next_turn(now, is_queued) else { break };
+            let Some(segment) = self.activations.next_turn(now) else { break };
             self.with_owner(now, segment, out, |owner, o| owner.begin(now, o));
         }
     }
@@ -109,24 +124,34 @@ mod tests {
 
     fn begin(activations: &mut Activations, now: Time, are_done: bool) -> Vec<SegmentKey> {
         let count = activations.free_turns(now, |_| !are_done);
-        (0..count).map_while(|_| activations.next_turn(now, |_| true)).collect()
+        (0..count).map_while(|_| activations.next_turn(now)).collect()
     }
 
     #[test]
-    fn an_owner_that_has_begun_by_itself_takes_no_turn() {
+    fn activations_come_first_and_an_owner_that_comes_again_goes_behind_the_others() {
         let mut activations = Activations::default();
-        (0..1000).for_each(|index| activations.push(key(1, index)));
-        assert_eq!(activations.next_turn(Time(0), |key| key.segment.index >= 900), Some(key(1, 900)));
-        assert_eq!(activations.turns.len(), 1);
+        let grant = |copies| QueuedWork::Grant { copies };
+        activations.push(key(1, 0), grant(2));
+        activations.push(key(1, 1), grant(2));
+        assert_eq!(activations.next_turn(Time(0)), Some(key(1, 0)));
+
+        activations.push(key(1, 0), grant(2));
+        activations.push(key(1, 1), grant(2));
+        activations.push(key(1, 2), grant(1));
+        activations.push(key(1, 3), QueuedWork::Activation);
+        activations.push(key(1, 4), QueuedWork::Activation);
+        activations.leave_queue(key(1, 4));
+
+        assert_eq!(begin(&mut activations, Time(0), false), [3, 2, 1, 0].map(|index| key(1, index)));
     }
 
     #[test]
     fn a_small_volume_waits_neither_for_a_large_one_nor_for_blocked_segments() {
         let mut activations = Activations::default();
-        (0..10_000).for_each(|index| activations.push(key(1, index)));
+        (0..10_000).for_each(|index| activations.push(key(1, index), QueuedWork::Activation));
         assert_eq!(begin(&mut activations, Time(0), false).len(), ACTIVATION_WINDOW);
 
-        activations.push(key(2, 0));
+        activations.push(key(2, 0), QueuedWork::Activation);
         assert_eq!(begin(&mut activations, Time(1), false), []);
         assert_eq!(begin(&mut activations, Time(1), true)[0], key(2, 0));
 

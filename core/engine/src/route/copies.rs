@@ -116,8 +116,9 @@ impl Engine {
 
         call(&mut owned.owner, &mut orders);
 
-        if owned.owner.is_queued() {
-            self.activations.push(segment);
+        match owned.owner.queued_work() {
+            Some(work) => self.activations.push(segment, work),
+            None => self.activations.leave_queue(segment),
         }
         self.copies.retained_bytes = others + owned.owner.retained_bytes();
         self.copies.resyncs.update(segment, owned.owner.resync_demand(), owned.owner.resync_ops_in_flight());

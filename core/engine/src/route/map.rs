@@ -11,7 +11,7 @@ use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use holdfast_cluster::{ClusterMap, HostState};
-use holdfast_replication::{Owner, Replica};
+use holdfast_replication::{Owner, QueuedWork, Replica};
 use holdfast_types::{
     BlockError, DiskId, GatewayId, HostId, ProcessIncarnation, ReplicaRef, SegmentId, SegmentIncarnation,
     SegmentInfo, SegmentKey, SnapshotId, SnapshotNumber, Time, VolumeId,
@@ -217,7 +217,7 @@ impl Engine {
         let (disk, epoch) = (own.disk, grant.epoch);
         let owned = OwnedSegment { owner, epoch, disk, checks: Vec::new(), fenced: BTreeSet::new() };
         self.copies.owners.insert(info.key, owned);
-        self.activations.push(info.key);
+        self.activations.push(info.key, QueuedWork::Activation);
         self.restore_fence(now, info.key, out);
     }
 

@@ -127,7 +127,7 @@ impl Owner {
     }
 
     /// Returns true from [`Self::begin`] until the epoch is active or superseded.
-    pub fn is_activating(&self) -> bool {
+    pub(super) fn is_activating(&self) -> bool {
         !matches!(self.phase, Phase::Queued | Phase::Active | Phase::Ended)
     }
 

@@ -278,7 +278,6 @@ impl Owner {
         if self.ended() {
             return;
         }
-        self.begin(now, out);
 
         let copies: BTreeSet<ReplicaRef> = self.set.iter().copied().collect();
         let mut remaining: BTreeSet<ExtentIndex> = match scope {
@@ -305,6 +304,7 @@ impl Owner {
             versions: None,
             report: CheckReport { epoch: self.epoch, ..CheckReport::default() },
         });
+        self.begin(now, out);
         self.ask_digests(now, out);
     }
 

@@ -45,11 +45,17 @@ pub(crate) struct Proposals {
     /// Deadline of a proposed handover. The owner has released its leases, and requests none until this time
     /// or until the control plane refuses.
     hand_over_until: Option<Time>,
+    /// True if the control plane has answered that a newer grant exists.
+    pub(super) is_superseded: bool,
 }
 
 impl Proposals {
     pub(super) fn is_idle(&self) -> bool {
         self.pending.is_empty() && self.retries.is_empty()
+    }
+
+    pub(super) fn is_awaiting_answer(&self) -> bool {
+        !self.pending.is_empty()
     }
 
     pub(super) fn hands_over(&self, now: Time) -> bool {
@@ -121,7 +127,11 @@ impl Owner {
             (SegmentCommand::Activated { .. }, SegmentCommandResult::Done) if recording => {
                 self.activated(now, out)
             }
-            // No action is needed. If a newer grant now exists, the next map update will end this owner.
+            // A newer grant now exists, and the next map update will end this owner.
+            (
+                SegmentCommand::Grant { .. },
+                SegmentCommandResult::Done | SegmentCommandResult::Stale { .. },
+            ) => self.proposals.is_superseded = true,
             (_, SegmentCommandResult::Done | SegmentCommandResult::Stale { .. }) => {}
             // The activation may or may not have been recorded. Retry, and serve nothing until the result is
             // known.
@@ -297,7 +307,7 @@ impl Owner {
     }
 
     pub(super) fn drop_timer_at(&self) -> Option<Time> {
-        if !self.active() || self.proposals.grant_pending() || self.has_deferred_work {
+        if !self.active() || self.proposals.grant_pending() || self.has_deferred_grant {
             return None;
         }
         let due = |c: &super::Copy| {

@@ -67,6 +67,7 @@ pub use resync::turns::{ResyncDemand, ResyncShare, ResyncUrgency};
 use space::Reservations;
 use status::Counters;
 pub use status::{CopyRole, CopyStatus, OwnerStatus, RecordTimes, ResyncStatus, WriteTimes};
+pub use window::QueuedWork;
 
 /// An action that an owner requests from the engine.
 #[derive(Clone, Debug, PartialEq)]
@@ -179,8 +180,8 @@ pub struct Owner {
     resync_share: ResyncShare,
     /// True while this owner has its turn in the shard's window.
     has_turn: bool,
-    /// True if a drop or a learner waits for that turn.
-    has_deferred_work: bool,
+    /// True if a grant that drops or adds a copy waits for that turn.
+    has_deferred_grant: bool,
 }
 
 impl Owner {
@@ -235,7 +236,7 @@ impl Owner {
             max_retained_bytes: config.retained_bytes,
             resync_share: ResyncShare::ALONE,
             has_turn: true,
-            has_deferred_work: false,
+            has_deferred_grant: false,
             config,
         };
         owner.links.insert(host);

@@ -156,6 +156,12 @@ pub(crate) struct Fences {
 }
 
 impl Fences {
+    /// Returns true if a session's fence is not committed yet.
+    pub(super) fn has_session(&self) -> bool {
+        self.wanted.iter().any(|(_, session)| session.is_some())
+            || self.pending.iter().any(|(.., session)| session.is_some())
+    }
+
     pub(crate) fn pop_committed(&mut self, commit: Lsn) -> Option<(GatewayId, Option<SessionId>)> {
         self.pending.first().filter(|(lsn, ..)| *lsn <= commit)?;
         self.pending.pop_first().map(|(_, gateway, session)| (gateway, session))
@@ -394,12 +400,13 @@ impl Owner {
             return;
         }
 
+        self.fences.wanted.insert((gateway, session));
+
         // A client waits for a session's fence. A gateway's fence may come for all segments at once, and takes its turn.
         if session.is_some() {
             self.begin(now, out);
         }
 
-        self.fences.wanted.insert((gateway, session));
         if self.active() {
             self.begin_fences(now, out);
         }

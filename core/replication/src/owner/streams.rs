@@ -335,14 +335,9 @@ impl Owner {
         if let Phase::Queued = self.phase {
             return;
         }
-
-        // An idle learner is sealed in the owner's turn.
-        let is_idle_learner = matches!(self.phase, Phase::Active) && !c.counts && c.next.is_none();
-        if !is_idle_learner {
-            c.note_sent(now);
-            self.probe_copy(now, copy, out);
-        }
+        c.note_sent(now);
         self.reservations_link_up(now);
+        self.probe_copy(now, copy, out);
         self.begin_resyncs(now, out);
     }
 

@@ -509,35 +509,55 @@ fn the_wait_for_a_turn_does_not_count_against_a_slow_disk() {
 fn a_sessions_fence_or_a_check_skips_the_queue_but_a_gateways_fence_does_not() {
     let mut rig = Rig::queued(3, &[]);
     rig.call(|owner, now, out| owner.fence(now, GATEWAY, None, out));
-    assert!(rig.owner.is_queued());
+    assert_eq!(rig.owner.queued_work(), Some(QueuedWork::Activation));
     rig.call(|owner, now, out| owner.fence(now, GATEWAY, Some(SessionId(1)), out));
-    assert!(rig.owner.is_activating());
+    assert!(rig.owner.uses_turn());
 
     let mut rig = Rig::queued(3, &[]);
     rig.owner.start_check(rig.now, ms(0), CheckScope::Listed, &mut Vec::new());
-    assert!(rig.owner.is_activating());
+    assert!(rig.owner.uses_turn());
 }
 
 #[test]
-fn an_owner_drops_a_copy_only_in_its_turn_or_for_a_client() {
-    for has_client in [false, true] {
-        let mut rig = Rig::new(3, &[]);
+fn an_idle_owner_drops_a_copy_only_in_its_turn() {
+    let mut rig = Rig::new(3, &[]);
+    rig.activate();
+    rig.owner.set_turn(false);
+
+    rig.call(|owner, now, out| owner.link(now, HostId(3), false, out));
+    rig.advance(ms(60_000));
+    assert_eq!(rig.sets(), []);
+    assert_eq!(rig.owner.queued_work(), Some(QueuedWork::Grant { copies: 3 }));
+    assert_eq!(rig.owner.next_timer(), None);
+
+    rig.owner.set_turn(true);
+    rig.call(|owner, now, out| owner.begin(now, out));
+    assert_eq!(rig.sets(), [(HostId(1), vec![1, 2])]);
+    assert!(rig.owner.uses_turn());
+
+    let (number, _) = rig.proposals.pop().expect("the drop was proposed");
+    rig.call(|owner, now, out| owner.control(now, number, SegmentCommandResult::Refused, out));
+    assert!(!rig.owner.uses_turn());
+}
+
+#[test]
+fn a_drop_for_which_a_write_a_read_or_a_fence_waits_needs_no_turn() {
+    let clients: [fn(&mut Rig); 3] = [
+        |rig| rig.write(1),
+        |rig| rig.read(1),
+        |rig| rig.call(|owner, now, out| owner.fence(now, GATEWAY, Some(SessionId(1)), out)),
+    ];
+    for (index, client) in clients.into_iter().enumerate() {
+        let mut rig = Rig::new(2, &[]);
         rig.activate();
         rig.owner.set_turn(false);
+        rig.advance(ms(5000));
 
-        rig.call(|owner, now, out| owner.link(now, HostId(3), false, out));
-        rig.advance(ms(60_000));
-        assert_eq!(rig.sets(), []);
-        assert!(rig.owner.is_queued());
-        assert_eq!(rig.owner.next_timer(), None);
+        rig.mute = true;
+        rig.call(|owner, now, out| owner.link(now, HostId(2), false, out));
+        client(&mut rig);
+        rig.advance(ms(2000));
 
-        if has_client {
-            rig.write(1);
-        } else {
-            rig.owner.set_turn(true);
-            rig.call(|owner, now, out| owner.begin(now, out));
-        }
-        assert_eq!(rig.sets(), [(HostId(1), vec![1, 2])]);
-        assert!(rig.owner.uses_turn() && !rig.owner.is_queued());
+        assert_eq!(rig.sets(), [(HostId(1), vec![1])], "client {index}");
     }
 }

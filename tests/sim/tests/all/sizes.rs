@@ -190,7 +190,7 @@ fn most_unactivated(world: &mut World, is_done: impl Fn(&World) -> bool) -> Resu
 
 #[test]
 fn idle_segments_drop_and_add_the_copies_of_a_host_in_turns() -> Result<(), Failure> {
-    const SEGMENTS: u64 = 640;
+    const SEGMENTS: u64 = 900;
     /// The windows of the two owners, and a few segments of the volumes with clients.
     const MOST: usize = 2 * ACTIVATION_WINDOW + 16;
     let options = Options { shards: 1, journal_bytes: Some(128 << 20), ..options() };

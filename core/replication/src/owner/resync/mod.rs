@@ -228,10 +228,6 @@ impl Owner {
             .map(|c| c.replica)
             .filter(|r| !self.resyncs.contains_key(r) && self.members.contains(r))
             .collect();
-        if learners.is_empty() || self.defer_to_turn(now) {
-            return;
-        }
-
         for copy in learners {
             self.seal(now, copy, out);
         }
@@ -562,7 +558,7 @@ impl Owner {
     }
 
     fn propose_add(&mut self, now: Time, copy: ReplicaRef, out: &mut Vec<OwnerOutput>) {
-        if !self.active() || self.defer_to_turn(now) {
+        if !self.active() {
             return;
         }
         if self.proposals.grant_pending() {
@@ -570,6 +566,10 @@ impl Owner {
             self.resyncs.entry(copy).and_modify(|resync| resync.step_until = now + RETRY_INTERVAL);
             return;
         }
+        if self.defer_to_turn(now) {
+            return;
+        }
+
         // A learner takes the place of an in-sync copy on its host, because S never lists a host twice. The
         // control plane accepts this only if that copy is moving (decision 0050).
         let set = self.set.iter().filter(|r| r.host != copy.host).copied().chain([copy]).collect();
@@ -673,7 +673,6 @@ impl Owner {
 
     fn has_idle_learner(&self) -> bool {
         self.active()
-            && !self.has_deferred_work
             && self.copies.values().any(|c| {
                 !c.counts
                     && c.up
@@ -686,6 +685,7 @@ impl Owner {
         let at = |r: &Resync| match r.stage {
             Stage::Listing => (r.not_before != Time::NEVER).then_some(r.not_before),
             Stage::Copying | Stage::Comparing if r.in_flight() == 0 => Some(r.not_before.min(r.step_until)),
+            Stage::Proposing if self.has_deferred_grant => None,
             Stage::Learning | Stage::Copying | Stage::Comparing | Stage::Finishing | Stage::Proposing => {
                 Some(r.step_until)
             }

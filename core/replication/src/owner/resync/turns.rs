@@ -91,15 +91,6 @@ impl Owner {
         Some(ResyncDemand { urgency, disk: learner.disk, is_stuck, is_blocked })
     }
 
-    /// Returns true if a learner is being asked for its state, or may join S without a turn in this queue.
-    pub(in crate::owner) fn has_quick_resync(&self) -> bool {
-        let mut learners = self.copies.values().filter(|copy| !copy.counts && copy.up);
-        learners.any(|copy| match self.resyncs.get(&copy.replica) {
-            Some(resync) => !resync.needs_turn(),
-            None => copy.resend_at.is_some(),
-        })
-    }
-
     /// Proposes the learners that are complete.
     pub(in crate::owner) fn propose_learners(&mut self, now: Time, out: &mut Vec<OwnerOutput>) {
         let complete = self.resyncs.iter().filter(|(_, resync)| resync.stage == Stage::Proposing);
